@@ -14,6 +14,11 @@ MOVED = {f"zactor.{name}": f"zactor.kernel.{name}" for name in _KERNEL.split()} 
     "zactor.heartbeat": "zactor.kernel.peers",
     "zactor.neighbours": "zactor.kernel.peers",
     "zactor.peer": "zactor.kernel.link",
+    "zactor.cli.know": "zactor.cli.kinds",
+    "zactor.judges.shown": "zactor.judges.deductions",
+    "zactor.testing.grounds": "zactor.testing.worlds",
+    "nodes.files.opened": "nodes.files.fileobjects",
+    "nodes.paxos.nothing": "nodes.paxos.emptymachine",
 }
 
 

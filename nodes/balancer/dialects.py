@@ -29,7 +29,7 @@ Request = tuple[str, Frames]
 """The service that a client asks for, and the body."""
 
 
-class Client:
+class ClientDialect:
     """A plain client. Its requests are for the one service that plain workers offer."""
 
     has_errors = True
@@ -48,7 +48,7 @@ class Client:
         return None
 
 
-class OldClient(Client):
+class OldClient(ClientDialect):
     """A client of Majordomo 0.1."""
 
     header = b"MDPC01"
@@ -63,7 +63,7 @@ class OldClient(Client):
         return [self.header, service.encode(), *body]
 
 
-class NewClient(Client):
+class NewClient(ClientDialect):
     """A client of Majordomo 0.2."""
 
     header = b"MDPC02"
@@ -109,7 +109,7 @@ Told = tuple[Said, bytes, Frames]
 """The kind of a worker's message, the tag of the request, and the body. The body of `READY` names the service."""
 
 
-class Worker:
+class WorkerDialect:
     """A plain worker. It sends `READY`, gets a tag and a request, and returns the tag with the answer."""
 
     wants: int | None = None
@@ -133,7 +133,7 @@ class Worker:
         return [tag, *body]
 
 
-class ReqWorker(Worker):
+class ReqWorker(WorkerDialect):
     """A plain worker with a REQ socket, which adds an envelope: an empty frame also follows the tag."""
 
     def told(self, said: Frames) -> Told | None:
@@ -147,7 +147,7 @@ class ReqWorker(Worker):
         return [tag, b"", *body]
 
 
-class NewWorker(Worker):
+class NewWorker(WorkerDialect):
     """A worker of Majordomo 0.2, which takes one request at a time."""
 
     header = b"MDPW02"
@@ -192,8 +192,8 @@ def _text(name: bytes) -> str:
     return name.decode(errors="replace")
 
 
-PLAIN, MAJORTOMO, BARE, REQ = Client(), MajortomoClient(), Worker(), ReqWorker()
-MAJORDOMO: dict[bytes, Client | Worker] = {
+PLAIN, MAJORTOMO, BARE, REQ = ClientDialect(), MajortomoClient(), WorkerDialect(), ReqWorker()
+MAJORDOMO: dict[bytes, ClientDialect | WorkerDialect] = {
     each.header: each for each in (OldClient(), NewClient(), OldWorker(), NewWorker())
 }
 FAMILY = b"MDP"
@@ -213,7 +213,7 @@ def envelope_size(frames: Frames) -> int:
     return 0
 
 
-def learn(said: Frames, *, has_envelope: bool) -> Client | Worker | None:
+def learn(said: Frames, *, has_envelope: bool) -> ClientDialect | WorkerDialect | None:
     """Find the dialect of the frames behind an envelope. Return None if it is unknown.
 
     An answer of a plain worker looks like a plain request, so the caller must remember the connections of plain
@@ -225,3 +225,7 @@ def learn(said: Frames, *, has_envelope: bool) -> Client | Worker | None:
     if len(said) == 1 and header == READY:
         return REQ if has_envelope else BARE
     return PLAIN
+
+
+Client = ClientDialect  # the former name, which programs may import
+Worker = WorkerDialect  # the former name, which programs may import

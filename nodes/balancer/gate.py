@@ -16,8 +16,7 @@ from zactor.errors import ActorFailed, Failure, TooLarge
 from zactor.message import MESSAGE_SIZE_MAX, Message, Opaque
 
 from .core import Balancer
-from .dialects import BARE, ERROR, Client, Frames, Said, envelope_size, learn
-from .dialects import Worker as Dialect
+from .dialects import BARE, ERROR, ClientDialect, Frames, Said, WorkerDialect, envelope_size, learn
 from .messages import NoService, lost
 from .workers import Request, Worker
 
@@ -49,7 +48,7 @@ class Asker(NamedTuple):
     """A client that waits for an answer: its return address, its dialect, and the service that it asked for."""
 
     address: Address
-    dialect: Client
+    dialect: ClientDialect
     service: str
 
 
@@ -61,7 +60,7 @@ class Hired:
 
     __slots__ = ("address", "dialect", "free", "missed", "service", "worker")
 
-    def __init__(self, address: Address, dialect: Dialect) -> None:
+    def __init__(self, address: Address, dialect: WorkerDialect) -> None:
         self.address = address
         self.dialect = dialect
         self.free: deque[Address] = deque()
@@ -102,7 +101,7 @@ class Gate:
         dialect = learn(said, has_envelope=size > 0) if plain is None else plain.dialect
         if dialect is None:
             self._stranger(name, frames)
-        elif isinstance(dialect, Client):
+        elif isinstance(dialect, ClientDialect):
             self._on_client(dialect, address, said, now_ns)
         else:
             self._on_worker(dialect, address, said)
@@ -125,7 +124,7 @@ class Gate:
             self._broker.log.warning("not_understood", source=name.hex(), message=shown, count=self.strangers)
 
     # --- clients
-    def _on_client(self, dialect: Client, address: Address, said: Frames, now_ns: int) -> None:
+    def _on_client(self, dialect: ClientDialect, address: Address, said: Frames, now_ns: int) -> None:
         asked = dialect.request(said)
         if asked is None:
             self._stranger(address[0], said)
@@ -164,7 +163,7 @@ class Gate:
             self._broker.log.warning("not_answered", service=asker.service, because=str(error), count=self.untold)
 
     # --- workers
-    def _on_worker(self, dialect: Dialect, address: Address, said: Frames) -> None:
+    def _on_worker(self, dialect: WorkerDialect, address: Address, said: Frames) -> None:
         told = dialect.told(said)
         if told is None:
             self._stranger(address[0], said)
@@ -186,7 +185,7 @@ class Gate:
         elif what is Said.PART:
             self._on_part(hired, tag, body)
 
-    def _meet(self, dialect: Dialect, address: Address) -> Hired:
+    def _meet(self, dialect: WorkerDialect, address: Address) -> Hired:
         if dialect.heartbeat:
             hired = self._hired.setdefault(address[0], {})[address] = Hired(address, dialect)
         else:

@@ -25,7 +25,7 @@ from zactor.version import VERSION
 
 from .client import FilesClient, Writable
 from .folders import copy, join
-from .local import PIECE_SIZE, Feed, NobodyReads, Readable
+from .local import PIECE_SIZE, Feed, LocalReadable, NobodyReads
 from .messages import SMALL_SIZE_MAX, NotFound
 from .names import refusal
 from .operations import Attributes, Denied, MakeFolder, MakeLink, Remove, SetMode, SetTime, Stat
@@ -68,7 +68,7 @@ async def save(files: FilesClient, path: str, sink: Writable, progress: Progress
     return await _Saving(files, sink, progress).run(path)
 
 
-async def restore(files: FilesClient, source: Readable, path: str, progress: Progress | None = None) -> Moved:
+async def restore(files: FilesClient, source: LocalReadable, path: str, progress: Progress | None = None) -> Moved:
     """Put what an archive has into a folder, which is made when it is not there. `source` may block.
 
     The archive may be compressed by gzip, bzip2 or xz. Raises UserError for one that is none, or ends too early; what
@@ -234,7 +234,7 @@ class _Restoring:
         self._puts: dict[str, asyncio.Task[None]] = {}
         self._times: dict[str, int] = {}  # of folders, and copies: each name that comes changes that of its folder
 
-    async def run(self, source: Readable) -> Moved:
+    async def run(self, source: LocalReadable) -> Moved:
         feed: Feed[_Item] = Feed(b"")
         # A daemon: see `read_pieces`.
         threading.Thread(target=_take_apart, args=(source, feed), name="zactor.fs", daemon=True).start()
@@ -397,7 +397,7 @@ class _Content:
             pass
 
 
-def _take_apart(source: Readable, feed: Feed[_Item]) -> None:
+def _take_apart(source: LocalReadable, feed: Feed[_Item]) -> None:
     """In a thread: each member, and behind it its content."""
     with suppress(NobodyReads):
         try:

@@ -671,7 +671,7 @@ async def _each(sources: Sequence[str], work: Callable[[str], Awaitable[Sequence
     return code
 
 
-def _problems(found: folders.Report) -> list[str]:
+def _problems(found: folders.TreeReport) -> list[str]:
     """One line for each failure in a tree."""
     return [_words_of(each.path, each.error) for each in found.problems]
 

@@ -35,11 +35,11 @@ from zactor.durable import is_no_file
 from zactor.errors import Failure, UserError
 from zactor.launchers.folders import FILE_SUFFIXES, find_running
 
+from .fileobjects import Compressed, Text, ZactorFile, as_os_error, forgotten
 from .folders import join
 from .library import Files
 from .local import PIECE_SIZE, read_pieces, whole_file
 from .messages import IsAFolder, NotAFolder
-from .opened import Compressed, Text, ZactorFile, as_os_error, forgotten
 from .operations import Stat
 
 PROTOCOL = "zactor"

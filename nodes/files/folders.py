@@ -43,20 +43,20 @@ TreeProgress: TypeAlias = Callable[[int, int], None]
 """Called with the files and the bytes so far; of files under way, too."""
 
 
-class Problem(msgspec.Struct, frozen=True):
+class PathProblem(msgspec.Struct, frozen=True):
     """The failure of one name."""
 
     path: str
     error: Exception
 
 
-class Report(msgspec.Struct):
+class TreeReport(msgspec.Struct):
     """The result for a tree. `skipped` files were there already."""
 
     files: int = 0
     bytes: int = 0
     skipped: int = 0
-    problems: list[Problem] = msgspec.field(default_factory=list)
+    problems: list[PathProblem] = msgspec.field(default_factory=list)
 
 
 # --- trees there
@@ -100,7 +100,7 @@ async def copy(files: FilesClient, source: str, to: str, *, progress: Callable[[
         return await files.put(pieces(), to, size=found.size, mode=found.mode, attributes=said, progress=progress)
 
 
-async def copy_tree(files: FilesClient, source: str, to: str, *, progress: TreeProgress | None = None) -> Report:
+async def copy_tree(files: FilesClient, source: str, to: str, *, progress: TreeProgress | None = None) -> TreeReport:
     """Copy a folder and all that is below it, or a file. `to` is the name of the copy. Links are copied as they are.
 
     Raises `BadPath` for a copy into the source itself.
@@ -127,7 +127,7 @@ def join(folder: str, name: str) -> str:
 # --- between here and there
 async def put_tree(
     files: FilesClient, local: Path, path: str, *, resume: bool = False, progress: TreeProgress | None = None
-) -> Report:
+) -> TreeReport:
     """Put a folder of this computer, or a file, under `path`, with links and modes.
 
     With `resume` a file that is there with the same size and checksum is left as it is.
@@ -155,7 +155,7 @@ async def put_tree(
 
 async def get_tree(
     files: FilesClient, path: str, local: Path, *, resume: bool = False, progress: TreeProgress | None = None
-) -> Report:
+) -> TreeReport:
     """Get a folder, or a file, as `local` on this computer, with links and modes.
 
     With `resume` a file that is here with the same size and checksum is left as it is, and one that an earlier try with
@@ -236,7 +236,7 @@ class _Work:
     """
 
     def __init__(self, progress: TreeProgress | None) -> None:
-        self._report = Report()
+        self._report = TreeReport()
         self._progress = progress
         self._rooms = {False: asyncio.Semaphore(SMALL_AT_ONCE), True: asyncio.Semaphore(LARGE_AT_ONCE)}
         self._tasks: set[asyncio.Task[None]] = set()
@@ -264,7 +264,7 @@ class _Work:
         except Exception as error:  # whatever it is, it belongs to this name
             self.failed(path, error)
 
-    async def finish(self) -> Report:
+    async def finish(self) -> TreeReport:
         """Wait for all files under way."""
         if self._tasks:
             await asyncio.wait(self._tasks)
@@ -272,7 +272,7 @@ class _Work:
 
     def failed(self, path: str, error: Exception) -> None:
         """Note what went wrong."""
-        self._report.problems.append(Problem(path, error))
+        self._report.problems.append(PathProblem(path, error))
 
     def moved(self, size: int) -> None:
         """Count bytes that were copied."""
@@ -449,3 +449,7 @@ def _crcs(local: Path, content: Content) -> Iterator[int]:
             if left:
                 return
             yield seal_crc(checksums)
+
+
+Problem = PathProblem  # the former name, which programs may import
+Report = TreeReport  # the former name, which programs may import

@@ -22,7 +22,7 @@ from zactor.replication.snapshots import JOURNAL, SNAPSHOT, numbers, read_snapsh
 from .namespace import Namespace
 
 
-class Head(msgspec.Struct, frozen=True, array_like=True):
+class FormerHead(msgspec.Struct, frozen=True, array_like=True):
     """How a journal or a snapshot began. `index` and `time_ns` are of the last change in a snapshot, else 0."""
 
     format: int
@@ -40,7 +40,7 @@ class Batch(msgspec.Struct, frozen=True, array_like=True):
     records: tuple[bytes, ...]
 
 
-_decode_head = decoder(Head)
+_decode_head = decoder(FormerHead)
 _decode_batch = decoder(Batch)
 
 
@@ -64,7 +64,7 @@ async def bring_over(disk: Disk, machine: str, node: str, rng: Random, log: Log)
 async def _is_former(disk: Disk, number: int) -> bool:
     """Whether a journal is a former one; an empty one says nothing."""
     try:
-        head: Head = _decode_head(await Journal(disk, f"{JOURNAL}{number}").first())
+        head: FormerHead = _decode_head(await Journal(disk, f"{JOURNAL}{number}").first())
     except UNDECODABLE:
         return False
     return head.number == number
@@ -102,3 +102,6 @@ async def _restore(disk: Disk, snapshots: list[int], journals: list[int], sessio
             sessions.apply(batch.index, batch.time_ns, batch.records)
             index, time_ns = index + batch.count, batch.time_ns
     return index, time_ns
+
+
+Head = FormerHead  # the former name, which programs may import

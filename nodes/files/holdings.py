@@ -20,7 +20,7 @@ _CRC, _SIZE, _OFFSET = ((1 << bits) - 1 for bits in (CRC_BITS, SIZE_BITS, OFFSET
 _SIZE_AT, _OFFSET_AT, _SEGMENT_AT = CRC_BITS, CRC_BITS + SIZE_BITS, CRC_BITS + SIZE_BITS + OFFSET_BITS
 
 
-class Place(msgspec.Struct, frozen=True):
+class SealedChunk(msgspec.Struct, frozen=True):
     """A sealed chunk: what it is, and in which segment at which offset. In segment 0 it has a file of its own."""
 
     size: int
@@ -43,14 +43,16 @@ class Holdings:
         self.used = 0
         self.count = 0
 
-    def get(self, chunk: int) -> Place | None:
+    def get(self, chunk: int) -> SealedChunk | None:
         """Where a chunk is; None when it is not there."""
         packed = self._buckets[bucket_of(chunk)].get(chunk)
         if packed is None:
             return None
-        return Place(packed >> _SIZE_AT & _SIZE, packed & _CRC, packed >> _SEGMENT_AT, packed >> _OFFSET_AT & _OFFSET)
+        return SealedChunk(
+            packed >> _SIZE_AT & _SIZE, packed & _CRC, packed >> _SEGMENT_AT, packed >> _OFFSET_AT & _OFFSET
+        )
 
-    def add(self, chunk: int, place: Place) -> None:
+    def add(self, chunk: int, place: SealedChunk) -> None:
         """A chunk is there, in the place of what there was."""
         self.remove(chunk)
         assert place.size <= _SIZE, f"{place} is too large"
@@ -62,7 +64,7 @@ class Holdings:
         self.used += place.size
         self.count += 1
 
-    def remove(self, chunk: int) -> Place | None:
+    def remove(self, chunk: int) -> SealedChunk | None:
         """A chunk is there no more. Returns where it was."""
         place = self.get(chunk)
         if place is not None:
@@ -83,3 +85,6 @@ class Holdings:
         places = [(chunk, self.get(chunk)) for chunk in ids[:limit]]
         held = tuple(Held(chunk, place.size, place.crc, True) for chunk, place in places if place is not None)
         return HeldPage(held, len(ids) > limit)
+
+
+Place = SealedChunk  # the former name, which programs may import

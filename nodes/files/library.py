@@ -268,19 +268,19 @@ class Files:
         """As `folders.copy`."""
         return self.run(lambda files: folders.copy(files, source, to, progress=progress))
 
-    def copy_tree(self, source: str, to: str, *, progress: folders.TreeProgress | None = None) -> folders.Report:
+    def copy_tree(self, source: str, to: str, *, progress: folders.TreeProgress | None = None) -> folders.TreeReport:
         """As `folders.copy_tree`."""
         return self.run(lambda files: folders.copy_tree(files, source, to, progress=progress))
 
     def put_tree(
         self, local: Path, path: str, *, resume: bool = False, progress: folders.TreeProgress | None = None
-    ) -> folders.Report:
+    ) -> folders.TreeReport:
         """As `folders.put_tree`."""
         return self.run(lambda files: folders.put_tree(files, local, path, resume=resume, progress=progress))
 
     def get_tree(
         self, path: str, local: Path, *, resume: bool = False, progress: folders.TreeProgress | None = None
-    ) -> folders.Report:
+    ) -> folders.TreeReport:
         """As `folders.get_tree`."""
         return self.run(lambda files: folders.get_tree(files, path, local, resume=resume, progress=progress))
 

@@ -42,7 +42,7 @@ class NobodyReads(Exception):
     """The reader of a feed has ended, so no more pieces are needed."""
 
 
-class Readable(Protocol):
+class LocalReadable(Protocol):
     """A file opened for reading, in binary."""
 
     def read(self, size: int, /) -> bytes | None:
@@ -120,7 +120,7 @@ class Feed(Generic[T]):
             self.close()
 
 
-async def read_pieces(file: Readable) -> AsyncGenerator[bytes, None]:
+async def read_pieces(file: LocalReadable) -> AsyncGenerator[bytes, None]:
     """The content of a file or a pipe, read by a thread; b"" when nothing came for `STALL_S`.
 
     `file` should be unbuffered: a thread that waits in the buffer of standard input cannot be left at the exit.
@@ -136,7 +136,7 @@ async def read_pieces(file: Readable) -> AsyncGenerator[bytes, None]:
         feed.close()
 
 
-def _read_all(file: Readable, feed: Feed[bytes]) -> None:
+def _read_all(file: LocalReadable, feed: Feed[bytes]) -> None:
     with suppress(NobodyReads):
         try:
             while piece := file.read(PIECE_SIZE):
@@ -204,3 +204,6 @@ def render_bar(what: str, done: int, size: int | None) -> str:
     share = min(1.0, done / size) if size else 1.0
     filled = int(share * BAR_WIDTH)
     return f"{what} [{'#' * filled}{'-' * (BAR_WIDTH - filled)}] {share:4.0%} {format_size(done)}"
+
+
+Readable = LocalReadable  # the former name, which programs may import

@@ -46,7 +46,7 @@ from .messages import (
 )
 from .placement import footprint
 from .servers import Servers
-from .snapshots import FORMAT, Head, OrphansPart, PinsPart, PutsPart, decode_head, decode_part, held_parts
+from .snapshots import FORMAT, FirstPart, OrphansPart, PinsPart, PutsPart, decode_head, decode_part, held_parts
 from .tables import (
     COMPOSED,
     ROOT,
@@ -496,7 +496,7 @@ class Namespace:
 
     def _little(self, index: int) -> list[bytes]:
         """The parts of a snapshot before the entries."""
-        head = Head(
+        head = FirstPart(
             FORMAT, self.volume, self.copies, self.chunk_size, self.next_inode, self.tables.folders[ROOT],
             self.servers.table, *self._counts(), self.fence, index,
         )  # fmt: skip
@@ -540,7 +540,7 @@ class Namespace:
                 case OrphansPart(orphans):
                     self._orphans.update(dict.fromkeys([inode for inode, _ in orphans]))
                     self.tables.leaves.update(orphans)
-                case Head():
+                case FirstPart():
                     raise Corrupt("a snapshot has two heads")
 
     def _derive(self) -> None:

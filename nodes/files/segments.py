@@ -60,7 +60,7 @@ class SegmentName(msgspec.Struct, frozen=True):
         return None if matched is None else cls(int(matched[1], 16), matched[2])
 
 
-class Entry(msgspec.Struct, frozen=True):
+class SegmentRecord(msgspec.Struct, frozen=True):
     """A record of a segment: a chunk, or its tombstone (`crc` and `size` are 0)."""
 
     chunk: int
@@ -94,7 +94,7 @@ def content_of(stored: bytes, chunk: int, crc: int) -> bytes | None:
     return content if content_crc(content) == crc else None
 
 
-def closing_records(entries: list[Entry], offset: int) -> bytes:
+def closing_records(entries: list[SegmentRecord], offset: int) -> bytes:
     """The index of a segment that ends at `offset`, and the record that says where it is."""
     packed = b"".join(
         _ENTRY.pack(TOMBSTONE if each.is_tombstone else CHUNK, each.chunk, each.offset, each.size, each.crc)
@@ -111,13 +111,13 @@ def index_offset(end: bytes) -> int | None:
     return int(_END.unpack(records[0])[1])
 
 
-def read_index(stored: bytes) -> list[Entry] | None:
+def read_index(stored: bytes) -> list[SegmentRecord] | None:
     """The entries of an index by its record; None if it is not what was written."""
     records = scan(stored).records
     if not records or records[0][:1] != INDEX or (len(records[0]) - 1) % _ENTRY.size:
         return None
     return [
-        Entry(chunk, offset, size, crc, kind == TOMBSTONE)
+        SegmentRecord(chunk, offset, size, crc, kind == TOMBSTONE)
         for kind, chunk, offset, size, crc in _ENTRY.iter_unpack(memoryview(records[0])[1:])
     ]
 
@@ -125,13 +125,13 @@ def read_index(stored: bytes) -> list[Entry] | None:
 class Found(msgspec.Struct, frozen=True):
     """The content of a whole segment: its entries, and the number of bytes that are no record."""
 
-    entries: list[Entry]
+    entries: list[SegmentRecord]
     lost_bytes: int
 
 
 def scan_segment(content: bytes) -> Found:
     """All whole records of a segment, also those behind damaged bytes."""
-    entries: list[Entry] = []
+    entries: list[SegmentRecord] = []
     position = lost = 0
     while position < len(content):
         found = _read_record(content, position)
@@ -157,14 +157,14 @@ def _read_record(content: bytes, position: int) -> tuple[bytes, int] | None:
     return (records[0], end) if records else None
 
 
-def _entry(payload: bytes, offset: int) -> Entry | None:
+def _entry(payload: bytes, offset: int) -> SegmentRecord | None:
     if payload[:1] not in (CHUNK, TOMBSTONE) or len(payload) < HEAD.size:
         return None  # the index of a segment that was sealed before
     kind, chunk = HEAD.unpack_from(payload)
     content = payload[HEAD.size :]
     if kind == TOMBSTONE:
-        return Entry(chunk, offset, 0, 0, True)
-    return Entry(chunk, offset, len(content), content_crc(content))
+        return SegmentRecord(chunk, offset, 0, 0, True)
+    return SegmentRecord(chunk, offset, len(content), content_crc(content))
 
 
 _RECORD_START = re.compile(rb"(?s)(?=...[\0].{8}[CT])")
@@ -201,7 +201,7 @@ class Ledger:
         self._tombstones: dict[int, tuple[int, int]] = {}  # segment and offset of the one that is needed, by chunk
         self._damaged: dict[int, int] = {}  # the segment of the only record of a chunk, which is not whole
 
-    def stored(self, number: int, entry: Entry, was: tuple[int, int] | None) -> None:
+    def stored(self, number: int, entry: SegmentRecord, was: tuple[int, int] | None) -> None:
         """A chunk is in a segment now; `was` is the segment and size of its record until now."""
         self.segments[number].needed += entry.record_size
         if was is not None:
@@ -210,7 +210,7 @@ class Ledger:
         # Older records may come back now: they say the same.
         self._forget_tombstone(entry.chunk)
 
-    def dropped(self, number: int, entry: Entry, was: tuple[int, int] | None) -> None:
+    def dropped(self, number: int, entry: SegmentRecord, was: tuple[int, int] | None) -> None:
         """A tombstone is in a segment now; `was` is the segment and size of the record that it is for."""
         if was is not None:
             self._unneeded(was[0], OVERHEAD + was[1])
@@ -230,7 +230,7 @@ class Ledger:
         """A damaged chunk has another record, or is not needed any more."""
         self._damaged.pop(chunk, None)
 
-    def unstored(self, number: int, entry: Entry) -> None:
+    def unstored(self, number: int, entry: SegmentRecord) -> None:
         """The record of a chunk, the newest until now, did not reach the disk."""
         self._unneeded(number, entry.record_size)
 
@@ -238,13 +238,13 @@ class Ledger:
         """Whether no record of these segments waits to be healed."""
         return not any(number in numbers for number in self._damaged.values())
 
-    def is_needed(self, number: int, entry: Entry, at: tuple[int, int] | None) -> bool:
+    def is_needed(self, number: int, entry: SegmentRecord, at: tuple[int, int] | None) -> bool:
         """Whether a record must be kept; `at` is the segment and offset of its chunk's newest one."""
         if entry.is_tombstone:
             at = self._tombstones.get(entry.chunk)
         return at == (number, entry.offset)
 
-    def erased(self, entry: Entry) -> None:
+    def erased(self, entry: SegmentRecord) -> None:
         """A record that was not needed is not on the disk any more."""
         if entry.is_tombstone:
             return
@@ -255,7 +255,7 @@ class Ledger:
         del self._dead[entry.chunk]
         self._forget_tombstone(entry.chunk)
 
-    def moved(self, entry: Entry, number: int) -> None:
+    def moved(self, entry: SegmentRecord, number: int) -> None:
         """A tombstone is in another segment now, which counts it already."""
         self._tombstones[entry.chunk] = (number, entry.offset)
 
@@ -290,3 +290,6 @@ class Ledger:
 
 MERGED_AT_ONCE = 4
 """So many small neighbours are worth one write: their number stays within four for each half segment."""
+
+
+Entry = SegmentRecord  # the former name, which programs may import

@@ -18,16 +18,16 @@ from zactor.errors import Corrupt, DiskFull
 
 from .chunkfiles import READINGS, read_surely
 from .chunks import block_checksums
-from .holdings import Holdings, Place
+from .holdings import Holdings, SealedChunk
 from .messages import READ_SIZE, Piece
 from .segments import (
     END_SIZE,
     OVERHEAD,
     RECORDS_MAX,
-    Entry,
     Ledger,
     Segment,
     SegmentName,
+    SegmentRecord,
     chunk_record,
     closing_records,
     content_of,
@@ -45,7 +45,7 @@ class Growing(msgspec.Struct, eq=False):
     """A segment without an index. `is_named`: its name is durable."""
 
     number: int
-    entries: list[Entry]
+    entries: list[SegmentRecord]
     is_named: bool = False
 
 
@@ -53,8 +53,8 @@ class Copied(msgspec.Struct):
     """A record that is in a merged segment, too: where it was, and where it is there."""
 
     number: int
-    was: Entry
-    now: Entry
+    was: SegmentRecord
+    now: SegmentRecord
 
 
 class SegmentStore:
@@ -93,7 +93,7 @@ class SegmentStore:
             for entry in entries:
                 self._note(name.number, entry)
 
-    async def _index(self, name: SegmentName, size: int) -> list[Entry] | None:
+    async def _index(self, name: SegmentName, size: int) -> list[SegmentRecord] | None:
         """Read the index of a sealed segment. Return None if it stays unreadable after several attempts."""
         for _ in range(READINGS):
             offset = index_offset(await self._disk.read(str(name), max(0, size - END_SIZE), END_SIZE))
@@ -105,7 +105,7 @@ class SegmentStore:
         self._actor.log.error("index_corrupt", file=str(name))
         return None
 
-    async def _salvage(self, name: SegmentName, segment: Segment) -> list[Entry]:
+    async def _salvage(self, name: SegmentName, segment: Segment) -> list[SegmentRecord]:
         """All that can be read of a segment without an index; it will be given one."""
         content = await read_surely(self._disk, str(name))
         found = scan_segment(content)
@@ -117,13 +117,13 @@ class SegmentStore:
         self._full.append(Growing(segment.number, found.entries, is_named=True))
         return found.entries
 
-    def _note(self, number: int, entry: Entry) -> None:
+    def _note(self, number: int, entry: SegmentRecord) -> None:
         was = self._small_place(entry.chunk)
         if entry.is_tombstone:
             self._holdings.remove(entry.chunk)
             self._ledger.dropped(number, entry, was)
         else:
-            self._holdings.add(entry.chunk, Place(entry.size, entry.crc, number, entry.offset))
+            self._holdings.add(entry.chunk, SealedChunk(entry.size, entry.crc, number, entry.offset))
             self._ledger.stored(number, entry, was)
 
     def _small_place(self, chunk: int) -> tuple[int, int] | None:
@@ -135,7 +135,7 @@ class SegmentStore:
         """Keep a chunk; durable when this returns. Raises `DiskFull`."""
         growing = self._room(OVERHEAD + len(content))
         segment = self._ledger.segments[growing.number]
-        entry = Entry(chunk, segment.size, len(content), crc)
+        entry = SegmentRecord(chunk, segment.size, len(content), crc)
         written = self._disk.write(self._file(growing.number), segment.size, chunk_record(chunk, content))
         segment.size += entry.record_size
         growing.entries.append(entry)
@@ -145,7 +145,7 @@ class SegmentStore:
             await written
         except DiskFull:
             growing.entries.remove(entry)
-            if self._holdings.get(chunk) == Place(entry.size, entry.crc, growing.number, entry.offset):
+            if self._holdings.get(chunk) == SealedChunk(entry.size, entry.crc, growing.number, entry.offset):
                 self._holdings.remove(chunk)
                 self._ledger.unstored(growing.number, entry)
             raise
@@ -180,7 +180,7 @@ class SegmentStore:
         return str(SegmentName(number, self._kinds[number]))
 
     # --- reading
-    async def piece(self, chunk: int, place: Place) -> Piece:
+    async def piece(self, chunk: int, place: SealedChunk) -> Piece:
         """A small chunk, which is one block, verified. Raises `Corrupt`."""
         stored = await self._disk.read(self._file(place.segment), place.offset, OVERHEAD + place.size)
         content = content_of(stored, chunk, place.crc)
@@ -188,7 +188,7 @@ class SegmentStore:
             raise Corrupt(f"its record in {self._file(place.segment)} is not what was written")
         return Piece(content, block_checksums(content))
 
-    async def record_of(self, place: Place) -> bytes:
+    async def record_of(self, place: SealedChunk) -> bytes:
         """The bytes of a record as they are."""
         return await self._disk.read(self._file(place.segment), place.offset, OVERHEAD + place.size)
 
@@ -197,7 +197,7 @@ class SegmentStore:
         """Forget a chunk. On a full disk it may come back after a restart, and be dropped again."""
         growing = self._room(OVERHEAD)
         segment = self._ledger.segments[growing.number]
-        entry = Entry(chunk, segment.size, 0, 0, is_tombstone=True)
+        entry = SegmentRecord(chunk, segment.size, 0, 0, is_tombstone=True)
         written = self._disk.write(self._file(growing.number), segment.size, tombstone_record(chunk))
         segment.size += entry.record_size
         growing.entries.append(entry)
@@ -300,12 +300,12 @@ class SegmentStore:
         self._actor.log.info("segments_merged", segments=len(run), records=len(copied), bytes=len(written))
         return True
 
-    async def _entries(self, number: int) -> list[Entry]:
+    async def _entries(self, number: int) -> list[SegmentRecord]:
         name, size = SegmentName(number), self._ledger.segments[number].size
         entries = await self._index(name, size)
         return scan_segment(await read_surely(self._disk, str(name))).entries if entries is None else entries
 
-    async def _copy(self, merged: str, found: dict[int, list[Entry]], copied: list[Copied]) -> bytes:
+    async def _copy(self, merged: str, found: dict[int, list[SegmentRecord]], copied: list[Copied]) -> bytes:
         """Write all that is needed into a file. Returns the bytes of the file."""
         content = bytearray()
         for number, entries in found.items():
@@ -317,7 +317,7 @@ class SegmentStore:
                         continue  # dropped in the meantime
                     stored = stretch[entry.offset - start : entry.offset - start + entry.record_size]
                     stored = self._checked(number, entry, stored)
-                    now = Entry(entry.chunk, len(content), entry.size, entry.crc, entry.is_tombstone)
+                    now = SegmentRecord(entry.chunk, len(content), entry.size, entry.crc, entry.is_tombstone)
                     copied.append(Copied(number, entry, now))
                     content += stored
         if copied:
@@ -326,7 +326,7 @@ class SegmentStore:
             await self._disk.write(merged, start, bytes(content[start : start + READ_SIZE]))
         return bytes(content)
 
-    def _checked(self, number: int, entry: Entry, stored: bytes) -> bytes:
+    def _checked(self, number: int, entry: SegmentRecord, stored: bytes) -> bytes:
         if entry.is_tombstone:
             return tombstone_record(entry.chunk)
         if content_of(stored, entry.chunk, entry.crc) is None:
@@ -339,12 +339,12 @@ class SegmentStore:
             if await self._disk.read(merged, start, READ_SIZE) != written[start : start + READ_SIZE]:
                 raise Corrupt(f"{merged} on {self._actor.ref.name} is not what was written")
 
-    def _is_needed(self, number: int, entry: Entry) -> bool:
+    def _is_needed(self, number: int, entry: SegmentRecord) -> bool:
         place = self._holdings.get(entry.chunk)
         at = None if place is None else (place.segment, place.offset)
         return self._ledger.is_needed(number, entry, at)
 
-    def _switch(self, found: dict[int, list[Entry]], copied: list[Copied], size: int) -> None:
+    def _switch(self, found: dict[int, list[SegmentRecord]], copied: list[Copied], size: int) -> None:
         """From here on the merged segment counts, and the others do not."""
         number = min(found)
         kept = {(each.number, each.was.offset) for each in copied}
@@ -359,16 +359,18 @@ class SegmentStore:
                 if each.now.is_tombstone:
                     self._ledger.moved(each.now, number)
                 else:
-                    self._holdings.add(each.now.chunk, Place(each.now.size, each.now.crc, number, each.now.offset))
+                    self._holdings.add(
+                        each.now.chunk, SealedChunk(each.now.size, each.now.crc, number, each.now.offset)
+                    )
         for old, entries in found.items():
             for entry in entries:
                 if (old, entry.offset) not in kept:
                     self._ledger.erased(entry)
 
 
-def _stretches(entries: list[Entry]) -> Iterator[list[Entry]]:
+def _stretches(entries: list[SegmentRecord]) -> Iterator[list[SegmentRecord]]:
     """Entries that stand near enough to be read together."""
-    group: list[Entry] = []
+    group: list[SegmentRecord] = []
     for entry in entries:
         if group and entry.offset + entry.record_size - group[0].offset > READ_SIZE:
             yield group

@@ -25,7 +25,7 @@ PLACE_SIZE = 48
 """Bytes of one place of a put, about."""
 
 
-class Head(msgspec.Struct, frozen=True, array_like=True, tag=0):
+class FirstPart(msgspec.Struct, frozen=True, array_like=True, tag=0):
     """The first part. The counts say when one of the others is missing."""
 
     format: int
@@ -61,9 +61,9 @@ class OrphansPart(msgspec.Struct, frozen=True, array_like=True, tag=3):
     orphans: list[tuple[int, bytes]]
 
 
-Part: TypeAlias = Head | PutsPart | PinsPart | OrphansPart | Block
+Part: TypeAlias = FirstPart | PutsPart | PinsPart | OrphansPart | Block
 
-_decode = decoder(Head | PutsPart | PinsPart | OrphansPart | Block)
+_decode = decoder(FirstPart | PutsPart | PinsPart | OrphansPart | Block)
 
 
 def held_parts(writes: Writes, pins: Pins, orphans: Iterable[int], tables: Tables) -> Iterator[bytes]:
@@ -87,11 +87,14 @@ def decode_part(part: bytes) -> Part:
     return decoded
 
 
-def decode_head(part: bytes) -> Head:
+def decode_head(part: bytes) -> FirstPart:
     """The first part of a snapshot. Raises `Corrupt`."""
     head = decode_part(part)
-    if not isinstance(head, Head):
+    if not isinstance(head, FirstPart):
         raise Corrupt("a snapshot does not begin with its head")
     if head.format > FORMAT:
         raise Corrupt(f"a snapshot in format {head.format}; this version reads up to {FORMAT}")
     return head
+
+
+Head = FirstPart  # the former name, which programs may import

@@ -12,7 +12,7 @@ from zactor.errors import Corrupt
 
 from .chunkfiles import READINGS, ChunkFiles
 from .chunks import SealedName, pack_checksums
-from .holdings import Holdings, Place
+from .holdings import Holdings, SealedChunk
 from .messages import READ_SIZE, MissingChunk, Piece
 from .segmentstore import SegmentStore
 
@@ -73,20 +73,20 @@ class Store:
                 await self._distrust(chunk, place, error, is_last=attempt == READINGS - 1)
         raise MissingChunk(f"{self.name(chunk)} changed while it was being read")
 
-    def place(self, chunk: int) -> Place:
+    def place(self, chunk: int) -> SealedChunk:
         """Where a sealed chunk is. Raises `MissingChunk`."""
         place = self.holdings.get(chunk)
         if place is None:
             raise MissingChunk(f"{self.name(chunk)} is not there" + (": it is damaged" * (chunk in self.damaged)))
         return place
 
-    async def _piece(self, chunk: int, place: Place, offset: int, size: int) -> Piece:
+    async def _piece(self, chunk: int, place: SealedChunk, offset: int, size: int) -> Piece:
         if place.segment:
             # Of what has one block, all is read or, behind its end, nothing.
             return await self.segments.piece(chunk, place) if not offset else Piece(b"", ())
         return await self.files.piece(SealedName(chunk, place.size, place.crc), offset, size)
 
-    async def _distrust(self, chunk: int, place: Place, error: Corrupt, *, is_last: bool) -> None:
+    async def _distrust(self, chunk: int, place: SealedChunk, error: Corrupt, *, is_last: bool) -> None:
         """A chunk was misread. The last time it is set aside, if it is still the same, and `Corrupt` raised."""
         if not is_last:
             self._actor.log.warning("misread", chunk=f"{chunk:016x}", error=str(error))
@@ -95,7 +95,7 @@ class Store:
             await self._damage(chunk, place)
             raise Corrupt(f"{self.name(chunk)}: {error}") from error
 
-    async def _damage(self, chunk: int, place: Place) -> None:
+    async def _damage(self, chunk: int, place: SealedChunk) -> None:
         self.damaged[chunk] = None
         if place.segment:
             self.segments.lost(chunk)

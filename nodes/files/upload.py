@@ -59,7 +59,7 @@ Progress: TypeAlias = Callable[[int], None]
 """Called with the bytes so far: those that all of a chain took, or those that came and were verified."""
 
 
-class Lost(Exception):
+class CopiesLost(Exception):
     """All copies of a chunk that is being written are gone; it begins again, if the source can."""
 
     def __init__(self, chunk: ChunkWrite, because: Failure) -> None:
@@ -147,7 +147,7 @@ class Upload:
                 try:
                     await self._send_all()
                     break
-                except Lost as lost:
+                except CopiesLost as lost:
                     await self._go_back(lost)
         except Exception:
             await self._settle()
@@ -293,7 +293,7 @@ class Upload:
 
     # --- what went wrong
     async def _mend(self, chunk: ChunkWrite, because: Failure) -> None:
-        """Go on with those servers that can. Raises `Lost` when the chunk is nowhere."""
+        """Go on with those servers that can. Raises `CopiesLost` when the chunk is nowhere."""
         chunk.sealing = None
         frames = [frame for frame in self._window if frame.chunk is chunk]
         self._window = deque(frame for frame in self._window if frame.chunk is not chunk)
@@ -326,11 +326,11 @@ class Upload:
             error = next(iter(problems.values()))
             if chunk.taken and all(isinstance(problem, Refused) for problem in problems.values()):
                 # Who has no room drops what was begun, so that is gone, too: the first failure says why.
-                raise Lost(chunk, because if isinstance(because, Refused) else error)
+                raise CopiesLost(chunk, because if isinstance(because, Refused) else error)
             try:
                 await patience.pause(error)
             except Failure:
-                raise Lost(chunk, error) from None
+                raise CopiesLost(chunk, error) from None
 
     async def _step(self, chunk: ChunkWrite, servers: tuple[str, ...], frame: Frame | None) -> dict[str, Failure]:
         """Have each server alone reopen the chunk and do the next step. Returns the failures of those that did not."""
@@ -363,7 +363,7 @@ class Upload:
                 chunk.avoid = tuple(problems)
                 await patience.pause(next(iter(problems.values())))
 
-    async def _go_back(self, lost: Lost) -> None:
+    async def _go_back(self, lost: CopiesLost) -> None:
         """Begin again with the chunk that was lost. Those before it go on."""
         first = lost.chunk.index
         await self._settle(first)
@@ -445,3 +445,6 @@ def _write(frame: Frame, chain: tuple[Ref[Any], ...]) -> WriteChunk:
 
 def _seal(chunk: ChunkWrite, chain: tuple[Ref[Any], ...]) -> SealChunk:
     return SealChunk(chunk=chunk.id, version=chunk.version, chain=chain, size=chunk.size, crc=chunk.crc)
+
+
+Lost = CopiesLost  # the former name, which programs may import

@@ -10,7 +10,7 @@ from .workload import KvWorkload
 KINDS: dict[str, type[Actor]] = {"kv.fenced": Fenced, "kv.workload": KvWorkload}
 MACHINES = {"kv.store": "nodes.kv.store:Store"}
 COMMANDS = {"kv": "nodes.kv.cli:app"}
-MODELS = {"kv.items": "nodes.kv.models:Items"}
+MODELS = {"kv.items": "nodes.kv.models:ItemsModel"}
 JUDGES = {
     "kv.session": "nodes.kv.judges:judge_session",
     "kv.bounded": "nodes.kv.judges:judge_bounded",

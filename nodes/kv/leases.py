@@ -23,7 +23,7 @@ class Held(msgspec.Struct, frozen=True, array_like=True, gc=False):
     expires_ns: Number
 
 
-class Leases:
+class LeaseTable:
     """Leases by id, which is the revision that granted them, and their keys. `weight` is the sum of their weights."""
 
     def __init__(self, held: Iterable[Held] = ()) -> None:
@@ -109,3 +109,6 @@ class Leases:
         keys = self._keys.get(lease)
         if keys is not None:
             del keys[key]
+
+
+Leases = LeaseTable  # the former name, which programs may import

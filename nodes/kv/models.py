@@ -48,7 +48,7 @@ class State(NamedTuple):
     items: tuple[tuple[str, Any], ...] = ()
 
 
-class Items:
+class ItemsModel:
     """The model: groups of keys, and resources that locks protect."""
 
     reads = frozenset({"get", "list"}) | ELSEWHERE
@@ -101,3 +101,6 @@ def _change(names: dict[str, Any], call: Call) -> tuple[tuple[Any, ...], tuple[t
     conditions, puts = call.arguments
     done = all(names.get(name) == expected for name, expected in conditions)
     return (done,), tuple((name, value) for name, value in puts if value is not None or name in names) if done else ()
+
+
+Items = ItemsModel  # the former name, which programs may import

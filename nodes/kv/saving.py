@@ -27,7 +27,7 @@ BATCH_SIZE = 1 << 20
 """Bytes of keys and values that are put in one transaction, unless one item is larger."""
 
 
-class Head(msgspec.Struct):
+class FirstLine(msgspec.Struct):
     """The first line of a file. `zactor`: the version that wrote the file, empty if it does not say so."""
 
     zactor_kv: int
@@ -44,13 +44,13 @@ class Line(msgspec.Struct, forbid_unknown_fields=True):
 
 
 _encode = msgspec.json.Encoder().encode
-_decode_head = msgspec.json.Decoder(Head).decode
+_decode_head = msgspec.json.Decoder(FirstLine).decode
 _decode_line = msgspec.json.Decoder(Line).decode
 
 
 def written(revision: int, items: list[op.Item]) -> Iterator[bytes]:
     """Yield the lines of a file with these items."""
-    yield _encode(Head(FORMAT, revision, len(items), VERSION)) + b"\n"
+    yield _encode(FirstLine(FORMAT, revision, len(items), VERSION)) + b"\n"
     for item in items:
         yield _encode(Line(item.key, item.value)) + b"\n"
 
@@ -86,3 +86,6 @@ async def put_all(client: KvClient, items: list[Line]) -> None:
         size += len(item.key) + len(item.value)
     if puts:
         await client.transaction(success=tuple(puts.values()))
+
+
+Head = FirstLine  # the former name, which programs may import

@@ -16,7 +16,7 @@ from zactor.message import UNDECODABLE, decoder, encode
 
 from .backlog import Backlog
 from .items import Items
-from .leases import Held, Leases
+from .leases import Held, LeaseTable
 from .operations import Item, Number
 
 T = TypeVar("T")
@@ -31,7 +31,7 @@ ITEM_SIZE = 40
 """Bytes of an item besides its key and value, about; and of a lease."""
 
 
-class Head(msgspec.Struct, frozen=True, array_like=True, tag=0):
+class FirstPart(msgspec.Struct, frozen=True, array_like=True, tag=0):
     """The first part. Its counts show whether another part is missing."""
 
     format: int
@@ -62,7 +62,7 @@ class ItemsPart(msgspec.Struct, frozen=True, array_like=True, tag=3):
     items: list[Item]
 
 
-Part: TypeAlias = Head | LeasesPart | ChangesPart | ItemsPart
+Part: TypeAlias = FirstPart | LeasesPart | ChangesPart | ItemsPart
 
 _decode = decoder(Part)
 
@@ -70,22 +70,24 @@ _decode = decoder(Part)
 class Restored(msgspec.Struct, frozen=True):
     """The content of a snapshot."""
 
-    head: Head
-    leases: Leases
+    head: FirstPart
+    leases: LeaseTable
     backlog: Backlog
     items: Items
 
 
-def freeze(revision: int, time_ns: int, leases: Leases, backlog: Backlog, items: Items) -> Generator[bytes]:
+def freeze(revision: int, time_ns: int, leases: LeaseTable, backlog: Backlog, items: Items) -> Generator[bytes]:
     """Yield the state as it is at this call, in parts. Only one may exist; `close` it to give it up."""
     held, changes = list(leases.by_id.values()), list(backlog.changes)
-    head = Head(FORMAT, revision, time_ns, backlog.compacted, backlog.first, len(held), len(changes), len(items.by_key))
+    head = FirstPart(
+        FORMAT, revision, time_ns, backlog.compacted, backlog.first, len(held), len(changes), len(items.by_key)
+    )
     parts = _parts(head, held, changes, items.freeze())
     next(parts)  # run up to the `try`, so that `close` drops the items
     return parts
 
 
-def _parts(head: Head, held: list[Held], changes: list[Item], blocks: Generator[list[Item]]) -> Generator[bytes]:
+def _parts(head: FirstPart, held: list[Held], changes: list[Item], blocks: Generator[list[Item]]) -> Generator[bytes]:
     try:
         yield b""
         yield encode(head)
@@ -132,9 +134,9 @@ def restore(parts: Iterable[bytes]) -> Restored:
                 changes += part.changes
             case ItemsPart():
                 items += part.items
-            case Head():
+            case FirstPart():
                 raise Corrupt("a snapshot has two heads")
-    restored = Restored(head, Leases(held), Backlog(changes, head.compacted, head.first_change), Items(items))
+    restored = Restored(head, LeaseTable(held), Backlog(changes, head.compacted, head.first_change), Items(items))
     counts = (len(restored.leases.by_id), len(changes), len(restored.items.by_key))
     if counts != (head.lease_count, head.change_count, head.item_count):
         raise Corrupt(f"a snapshot has other leases, changes and items {counts} than its head says: {head}")
@@ -158,10 +160,13 @@ def _decode_part(part: bytes) -> Part:
     return decoded
 
 
-def _decode_head(part: bytes) -> Head:
+def _decode_head(part: bytes) -> FirstPart:
     head = _decode_part(part)
-    if not isinstance(head, Head):
+    if not isinstance(head, FirstPart):
         raise Corrupt("a snapshot does not begin with its head")
     if head.format != FORMAT:
         raise Corrupt(f"a snapshot in format {head.format}; this version reads {FORMAT}")
     return head
+
+
+Head = FirstPart  # the former name, which programs may import

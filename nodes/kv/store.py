@@ -21,7 +21,7 @@ from zactor.statemachine import Entry, Told
 from . import operations as op
 from .backlog import Backlog
 from .items import Items, weight
-from .leases import Leases
+from .leases import LeaseTable
 from .questions import check, holds, newest, oldest, page, size_of
 from .snapshots import freeze, restore
 from .watches import Watches
@@ -33,7 +33,7 @@ class Store:
     def __init__(self) -> None:
         self.revision = 0
         self.time_ns = 0
-        self._set_up(Items(), Leases(), Backlog())
+        self._set_up(Items(), LeaseTable(), Backlog())
         self._operations: dict[type, Callable[[Any], Any]] = {
             op.Put: self._put, op.CompareAndSet: self._compare_and_set, op.Delete: self._delete,
             op.Transaction: self._transact, op.Grant: self._grant, op.KeepAlive: self._keep_alive,
@@ -49,7 +49,7 @@ class Store:
             op.Oldest: self._oldest, op.Newest: self._newest,
         }  # fmt: skip
 
-    def _set_up(self, items: Items, leases: Leases, backlog: Backlog) -> None:
+    def _set_up(self, items: Items, leases: LeaseTable, backlog: Backlog) -> None:
         self.items, self.leases, self.backlog = items, leases, backlog
         self._watches = Watches(backlog)
 

@@ -11,14 +11,14 @@ from typing import ClassVar
 from zactor.actor import link
 from zactor.message import Ref, Refs
 from zactor.registry import MachineName, machine
-from zactor.replication.member import Host
+from zactor.replication.member import ServingMember
 from zactor.replication.service import Service
 
 from .core import MultiPaxos
-from .member import Member, Said
+from .member import PaxosMember, Said
 
 
-class Peer(Host[MultiPaxos], Member):
+class Peer(ServingMember[MultiPaxos], PaxosMember):
     """A peer with all roles of Paxos, in a group that replicates the state machine `machine`.
 
     `election_timeout`: how long the leader must be silent until another peer runs for leader. The leader sends a
@@ -58,7 +58,7 @@ class Learner(Replica):
     is_proposer: ClassVar[bool] = False
 
 
-class AcceptorAlone(Member):
+class AcceptorAlone(PaxosMember):
     """An acceptor only, beside other `acceptors`. `peers` are replicas and learners."""
 
     is_proposer: ClassVar[bool] = False

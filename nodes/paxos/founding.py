@@ -15,15 +15,15 @@ from .messages import Hello
 from .storage import Recovered, Storage
 
 if TYPE_CHECKING:
-    from .member import Member
+    from .member import PaxosMember
 
 
-class Founding(founding.Founding["Member", Recovered]):
+class PaxosFounding(founding.Founding["PaxosMember", Recovered]):
     """Founding of one member: it forms its group, or joins one that exists."""
 
     hello = Hello()
 
-    def __init__(self, actor: Member, storage: Storage) -> None:
+    def __init__(self, actor: PaxosMember, storage: Storage) -> None:
         super().__init__(actor)
         self._storage = storage
 
@@ -52,3 +52,6 @@ class Founding(founding.Founding["Member", Recovered]):
         """Start the core of the actor with the state from the disk."""
         first = [new_identity(name, token) for name, token in known.genesis.items()]
         self._actor.begin(found, self.identity, first)
+
+
+Founding = PaxosFounding  # the former name, which programs may import

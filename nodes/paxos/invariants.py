@@ -12,7 +12,7 @@ from zactor.actor import Actor
 
 from .ballots import ZERO, Ballot
 from .core import MultiPaxos
-from .member import Member
+from .member import PaxosMember
 from .quorums import Quorums
 
 Actors = Mapping[str, Actor]
@@ -83,7 +83,7 @@ class IsSafe:
         look.chosen = slots.chosen
         return None
 
-    def _machine(self, look: _Look, peer: Member) -> str | None:
+    def _machine(self, look: _Look, peer: PaxosMember) -> str | None:
         """State machines that have applied equally many commands have equal states."""
         if peer.applied == look.applied or not peer.is_replica:
             return None
@@ -107,5 +107,5 @@ def agree(actors: Actors) -> str | None:
     return None
 
 
-def _members(actors: Actors) -> Iterator[tuple[str, Member]]:
-    return ((name, actor) for name, actor in actors.items() if isinstance(actor, Member))
+def _members(actors: Actors) -> Iterator[tuple[str, PaxosMember]]:
+    return ((name, actor) for name, actor in actors.items() if isinstance(actor, PaxosMember))

@@ -1,7 +1,7 @@
 """A member of a Paxos group as an actor, whatever its roles: see `actor` for the kinds.
 
 `zactor.replication.member` connects the pure core with messages, disk and time. This file defines the messages, and how
-chosen values are applied. `Founding` checks whether this member still remembers its promises.
+chosen values are applied. `PaxosFounding` checks whether this member still remembers its promises.
 """
 
 from __future__ import annotations
@@ -23,7 +23,8 @@ from zactor.replication.service import Service
 from .ballots import Ballot
 from .configs import Config, Configs, decode_quorums
 from .core import MultiPaxos, Ready, Settings, shown
-from .founding import Founding
+from .emptymachine import EmptyMachine
+from .founding import PaxosFounding
 from .messages import (
     NO_OP,
     AcceptSlots,
@@ -44,7 +45,6 @@ from .messages import (
     Status,
     TakeSnapshotNow,
 )
-from .nothing import Nothing
 from .quorums import Quorums, flexible
 from .reconfiguring import Reconfiguring
 from .slots import Slots
@@ -74,7 +74,7 @@ Said: TypeAlias = (
 """All messages between peers, of all roles."""
 
 
-class Member(member.Member[MultiPaxos]):
+class PaxosMember(member.Member[MultiPaxos]):
     """One member of a group. The kinds say which roles it has, and which questions of clients it answers."""
 
     is_acceptor: ClassVar[bool] = True
@@ -116,7 +116,7 @@ class Member(member.Member[MultiPaxos]):
         others = (*self.peers, *self.other_acceptors)
         self.set_up(others, self.service(), self._storage, Cut(self, self._storage))
         self.quorums_of(name for name in (self.ref.name, *self._refs) if self.may_accept(name))
-        await self.find_group(Founding(self, self._storage), await self._storage.recover(self.sessions.restore))
+        await self.find_group(PaxosFounding(self, self._storage), await self._storage.recover(self.sessions.restore))
 
     @property
     def machine_name(self) -> str:
@@ -125,7 +125,7 @@ class Member(member.Member[MultiPaxos]):
 
     def service(self) -> Service:
         """Return the service that hosts the state machine."""
-        return Service(self, Nothing(), lease_ns=NO_LEASE_NS)
+        return Service(self, EmptyMachine(), lease_ns=NO_LEASE_NS)
 
     @property
     def other_acceptors(self) -> tuple[Ref[Said], ...]:
@@ -341,3 +341,6 @@ class Member(member.Member[MultiPaxos]):
     async def take_snapshot_now(self, message: TakeSnapshotNow) -> int:  # noqa: ARG002
         """Write a snapshot, and delete the slots before it. Raises `Refused`, `DiskFull`."""
         return await self._snapshots.take_now()
+
+
+Member = PaxosMember  # the former name, which programs may import

@@ -13,7 +13,7 @@ from .messages import Hello
 from .quorums import Quorums
 
 if TYPE_CHECKING:
-    from .member import Member
+    from .member import PaxosMember
 
 ASK_S = 1.0
 BEHIND_MAX = 64
@@ -27,7 +27,7 @@ PATIENCE_NS = 4 * 10**9
 class Reconfiguring:
     """Changes the acceptors of one member's group."""
 
-    def __init__(self, actor: Member) -> None:
+    def __init__(self, actor: PaxosMember) -> None:
         self._actor = actor
 
     async def ask_for(self, nodes: Sequence[str]) -> tuple[str, ...]:

@@ -13,10 +13,10 @@ from zactor.message import Ref
 from .core import Save
 from .messages import SnapshotChunk
 from .slots import Slots
-from .storage import Head, Storage
+from .storage import PaxosHead, Storage
 
 if TYPE_CHECKING:
-    from .member import Member
+    from .member import PaxosMember
 
 
 class Cut:
@@ -24,7 +24,7 @@ class Cut:
 
     rule = "Paxos Made Live 5.5"
 
-    def __init__(self, actor: Member, storage: Storage) -> None:
+    def __init__(self, actor: PaxosMember, storage: Storage) -> None:
         self._actor = actor
         self._storage = storage
 
@@ -33,7 +33,7 @@ class Cut:
         return self._actor.core.slots
 
     # --- taken
-    def head(self) -> Head:
+    def head(self) -> PaxosHead:
         """Return the head of a snapshot of the state machine as it is now."""
         actor = self._actor
         if not actor.core.is_replica:
@@ -41,7 +41,7 @@ class Cut:
         index = actor.applied_index
         return self._storage.head(index, actor.applied, actor.time_ns, actor.core.configs.as_of(index))
 
-    async def switch(self, head: Head) -> None:
+    async def switch(self, head: PaxosHead) -> None:
         """Go on in the next journal, with the slots behind that snapshot. Raises `DiskFull`."""
         slots = self._slots
         await self._storage.switch(head, Save(0, slots.promised, slots.chosen, slots.after(head.index)))

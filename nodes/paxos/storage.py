@@ -38,7 +38,7 @@ class Begin(msgspec.Struct, frozen=True, array_like=True):
     phases: tuple[int, int]
 
 
-class Head(msgspec.Struct, frozen=True, array_like=True):
+class PaxosHead(msgspec.Struct, frozen=True, array_like=True):
     """The head of a snapshot, which replaces all slots up to `index`.
 
     `applied` and `time_ns` belong to the replica: its count of commands, and the time of the last one. `configs`: the
@@ -64,7 +64,7 @@ class Written(msgspec.Struct, frozen=True, array_like=True):
 class Recovered(msgspec.Struct, frozen=True):
     """The state found on the disk: the snapshot's head (`index` 0: there is none), and the values behind it."""
 
-    head: Head
+    head: PaxosHead
     promised: Ballot
     chosen: int
     accepted: tuple[PValue, ...]
@@ -72,11 +72,11 @@ class Recovered(msgspec.Struct, frozen=True):
 
 
 _decode_begin = decoder(Begin)
-_decode_head = decoder(Head)
+_decode_head = decoder(PaxosHead)
 _decode_written = decoder(Written)
 
 
-class Storage(LogFiles[Head]):
+class Storage(LogFiles[PaxosHead]):
     """The files of one member.
 
     `phases`: the sizes of quorums. They must not change: with other sizes a chosen value might be overlooked.
@@ -125,7 +125,7 @@ class Storage(LogFiles[Head]):
         await self._settle()
         return Recovered(head, promised, chosen, behind, torn_size)
 
-    async def _restore(self, snapshots: list[int], restore: Callable[[Iterable[bytes]], None]) -> Head:
+    async def _restore(self, snapshots: list[int], restore: Callable[[Iterable[bytes]], None]) -> PaxosHead:
         if not snapshots:
             return self.head()
         # A snapshot gets its name when it is complete. Older ones are deleted soon.
@@ -163,11 +163,11 @@ class Storage(LogFiles[Head]):
         self._journal.append(*map(encode, _records(save)))
 
     # --- a snapshot of one's own
-    def head(self, index: int = 0, applied: int = 0, time_ns: int = 0, configs: tuple[Config, ...] = ()) -> Head:
+    def head(self, index: int = 0, applied: int = 0, time_ns: int = 0, configs: tuple[Config, ...] = ()) -> PaxosHead:
         """Return the head of a snapshot of this machine."""
-        return Head(FORMAT, self._machine, index, applied, time_ns, configs)
+        return PaxosHead(FORMAT, self._machine, index, applied, time_ns, configs)
 
-    async def switch(self, head: Head, tail: Save) -> None:
+    async def switch(self, head: PaxosHead, tail: Save) -> None:
         """Go on in the next journal, which was prepared. `tail`: the acceptor's whole state behind the snapshot.
 
         Raises `DiskFull`; then nothing has changed. After `adopt` it is durable when this returns.
@@ -197,3 +197,6 @@ def _in_a_row(journals: list[int], first: int) -> list[int]:
     while first - 1 in journals:
         first -= 1
     return [number for number in journals if number >= first]
+
+
+Head = PaxosHead  # the former name, which programs may import

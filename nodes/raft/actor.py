@@ -18,7 +18,7 @@ from zactor.message import Envelope, Message, Refs, decoder, encode
 from zactor.registry import MachineName, machine
 from zactor.replication.batches import decode_batch, encode_records
 from zactor.replication.forming import Here, node_of
-from zactor.replication.member import BULK_SIZE, Host
+from zactor.replication.member import BULK_SIZE, ServingMember
 from zactor.replication.saving import Full
 from zactor.replication.sessions import encode_skip
 
@@ -62,7 +62,7 @@ from .storage import Recovered, Storage
 _decode_entries = decoder(tuple[LogEntry, ...])
 
 
-class Peer(Host[Raft]):
+class Peer(ServingMember[Raft]):
     """A Raft peer, in a group that replicates the state machine `machine`.
 
     `election_timeout`: how long the leader must be silent until another one is elected. The leader sends a heartbeat

@@ -12,7 +12,7 @@ from zactor.replication.forming import node_of
 
 from .core import Raft
 from .messages import SnapshotChunk, SnapshotTaken
-from .storage import Head, Storage
+from .storage import RaftHead, Storage
 
 if TYPE_CHECKING:
     from .actor import Peer
@@ -32,7 +32,7 @@ class Cut:
         return self._actor.core
 
     # --- taken
-    def head(self) -> Head:
+    def head(self) -> RaftHead:
         """Return the head of a snapshot of the machine as it is now."""
         actor, log = self._actor, self._raft.log
         index = actor.applied_index
@@ -42,7 +42,7 @@ class Cut:
             index, term, members=log.members_at(index), applied=actor.applied, time_ns=actor.time_ns
         )
 
-    async def switch(self, head: Head) -> None:
+    async def switch(self, head: RaftHead) -> None:
         """Go on in the next journal, with the entries behind that snapshot. Raises `DiskFull`."""
         raft = self._raft
         await self._storage.switch(head, raft.hard_state, raft.log.slice(head.index + 1, raft.log.last_index))

@@ -39,7 +39,7 @@ class Begin(msgspec.Struct, frozen=True, array_like=True):
     members: Members | None = None
 
 
-class Head(msgspec.Struct, frozen=True, array_like=True):
+class RaftHead(msgspec.Struct, frozen=True, array_like=True):
     """The head of a snapshot, which replaces all entries up to `index`, of `term`; with the members as of there.
 
     `applied` and `time_ns` belong to the replica: its count of commands, and the time of the last one.
@@ -60,18 +60,18 @@ class Recovered(msgspec.Struct, frozen=True):
     """
 
     hard_state: HardState
-    head: Head
+    head: RaftHead
     entries: list[LogEntry]
     torn_size: int
     damaged: list[str]
 
 
 _decode_begin = decoder(Begin)
-_decode_head = decoder(Head)
+_decode_head = decoder(RaftHead)
 _decode_written = decoder(Written)
 
 
-class Storage(LogFiles[Head]):
+class Storage(LogFiles[RaftHead]):
     """The files of one peer."""
 
     format = FORMAT
@@ -111,7 +111,7 @@ class Storage(LogFiles[Head]):
 
     async def _restore(
         self, snapshots: list[int], restore: Callable[[Iterable[bytes]], None], damaged: list[str]
-    ) -> Head | None:
+    ) -> RaftHead | None:
         for number in reversed(snapshots):
             try:
                 snapshot = await read_snapshot(self._disk, f"{SNAPSHOT}{number}")
@@ -160,7 +160,7 @@ class Storage(LogFiles[Head]):
                 self._is_told = self._is_told or not written.has_more
         return begin
 
-    async def _tell_anew(self, head: Head, replay: Replay) -> None:
+    async def _tell_anew(self, head: RaftHead, replay: Replay) -> None:
         """All that follows on the snapshot, and what is owed: so that what comes now does not follow on a hole."""
         if not self._journal.size:  # its name was durable, and nothing in it
             await self._append_first(self._journal, self.number)
@@ -189,11 +189,11 @@ class Storage(LogFiles[Head]):
         self._journal.append(*map(encode, records))
 
     # --- a snapshot of one's own
-    def head(self, index: int = 0, term: int = 0, *, members: Members, applied: int = 0, time_ns: int = 0) -> Head:
+    def head(self, index: int = 0, term: int = 0, *, members: Members, applied: int = 0, time_ns: int = 0) -> RaftHead:
         """Return the head of a snapshot of this machine."""
-        return Head(FORMAT, self._machine, index, term, members, applied, time_ns)
+        return RaftHead(FORMAT, self._machine, index, term, members, applied, time_ns)
 
-    async def switch(self, head: Head, hard_state: HardState, tail: Sequence[LogEntry]) -> None:
+    async def switch(self, head: RaftHead, hard_state: HardState, tail: Sequence[LogEntry]) -> None:
         """Go on in the journal that was prepared. `tail`: all entries behind the snapshot with that head.
 
         Raises `DiskFull`; then nothing has changed. After `adopt` it is durable when this returns.
@@ -217,7 +217,7 @@ async def found_alone(
     await storage.write_snapshot(head, state)
 
 
-def _carried(hard_state: HardState, head: Head, tail: Sequence[LogEntry]) -> Iterator[Written]:
+def _carried(hard_state: HardState, head: RaftHead, tail: Sequence[LogEntry]) -> Iterator[Written]:
     """Return the first records of a journal that follows on a snapshot with that head."""
     return _records(hard_state, head.index, head.term, tail, is_carried=True)
 
@@ -247,3 +247,6 @@ def _in_a_row(journals: list[int], first: int) -> list[int]:
     while needed - 1 in journals:
         needed -= 1
     return [number for number in journals if number >= needed]
+
+
+Head = RaftHead  # the former name, which programs may import

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
-from zactor.cli.story import Story
+from zactor.cli.story import StoryPrinter
 from zactor.workload import ANSWERED, FAILED, INVOKED
 
 
 def story(*events: tuple[int, str, str, dict[str, Any]]) -> list[str]:
     """The lines, without their times."""
     lines: list[str] = []
-    told = Story(lines.append)
+    told = StoryPrinter(lines.append)
     for at_ns, node, event, fields in events:
         told.hear((at_ns, "info", node, event, fields))
     told.end()

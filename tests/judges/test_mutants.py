@@ -11,7 +11,7 @@ import pytest
 from tests.judges.brute import in_real_time, is_ordered
 from tests.judges.making import ALIKE, SERVICES, Service
 from tests.judges.test_brute_force import histories
-from zactor.judges import linearizability, models, search, shown
+from zactor.judges import deductions, linearizability, models, search
 from zactor.judges.linearizability import LINEARIZABLE, judge_order
 from zactor.judges.models import BUILT_IN
 
@@ -57,7 +57,7 @@ GUIDES = {
     "what nobody took was never enqueued": ("if item.end == NEVER and item.call", "if item.call"),
     "what nobody read was never written": ("for number in optional if number in writes and", "for number in writes if"),
 }
-"""Mistakes in what is taken for shown."""
+"""Mistakes in what is deduced from answers."""
 
 
 def broken(whole: ModuleType, old: str, new: str) -> ModuleType:
@@ -82,7 +82,7 @@ def test_a_broken_search_is_found_by_brute_force(name: str, monkeypatch: pytest.
 
 @pytest.mark.parametrize("name", GUIDES)
 def test_a_wrong_guide_is_found_by_brute_force(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    module = broken(shown, *GUIDES[name])
+    module = broken(deductions, *GUIDES[name])
     for changed in ("shown_of_appends", "shown_of_queue", "shown_of_writes"):
         monkeypatch.setattr(models, changed, getattr(module, changed))
 

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from zactor.errors import UserError
-from zactor.launchers.keyhome import KeyHome, Told
+from zactor.launchers.keyhome import KeyHome, ReceivedBooks
 from zactor.live.keys import KeyPair, new_secret
 from zactor.live.world import Book, BookEntry
 
@@ -54,7 +54,7 @@ def book(version: int, run: str, port: int) -> Book:
     )
 
 
-def answered(home: KeyHome, *books: Book) -> tuple[Told, Answers]:
+def answered(home: KeyHome, *books: Book) -> tuple[ReceivedBooks, Answers]:
     told = home.books()
     told.close()
     told._inquiry = answers = Answers(*books)  # type: ignore[assignment]

@@ -17,7 +17,7 @@ from tests.live.test_strangers import is_shut, shake_hands
 from zactor.errors import UserError
 from zactor.live import addresses, doorkeeper
 from zactor.live.addresses import to_listen
-from zactor.live.host import Host
+from zactor.live.host import NodeProcess
 from zactor.live.keys import KeyPair, new_secret
 from zactor.live.sockets import BESIDE
 from zactor.live.world import LiveWorld
@@ -139,7 +139,7 @@ def test_a_process_listens_where_its_assignment_says_and_at_the_next_port_for_bu
         given = msgspec.structs.replace(
             assignment(tmp_path, runtime), transport="tcp", address="127.0.0.1", port=port, curve=new_secret()
         )
-        host = Host(given, lambda _report: None)
+        host = NodeProcess(given, lambda _report: None)
         assert host.bind() == f"tcp://127.0.0.1:{port}|tcp://127.0.0.1:{port + 1}"
         await host.close()
 

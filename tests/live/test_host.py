@@ -17,7 +17,7 @@ from tests.live.running import PATIENCE_S, Launched, eventually_in_loop, kind, p
 from zactor.debug import recording
 from zactor.errors import ActorFailed, UserError
 from zactor.live import disk
-from zactor.live.host import BECAUSE_LENGTH_MAX, Assignment, Host, Report
+from zactor.live.host import BECAUSE_LENGTH_MAX, Assignment, NodeProcess, Report
 from zactor.live.world import Book, BookEntry
 from zactor.statefolder import STATE_FORMAT, StateNote
 from zactor.topology.model import PEER_TIMEOUT_NS, Instance
@@ -55,7 +55,7 @@ def note_of(folder: Path) -> Path:
     return folder / "node" / "@node.json"
 
 
-def start(host: Host) -> None:
+def start(host: NodeProcess) -> None:
     host.use_book(Book(1, "r", {"node": "node"}, {"node": BookEntry(1, 1, host.bind())}))
 
 
@@ -63,7 +63,7 @@ def write_state(folder: Path, runtime: Path) -> StateNote:
     """Let a node write something; the note that is in its folder then."""
 
     async def main() -> None:
-        host = Host(assignment(folder, runtime), lambda _report: None)
+        host = NodeProcess(assignment(folder, runtime), lambda _report: None)
         start(host)
         writer = host.world.kernel.cells["node"].actor
         assert writer is not None
@@ -77,7 +77,7 @@ def write_state(folder: Path, runtime: Path) -> StateNote:
 def refusal(folder: Path, runtime: Path, **given: Any) -> str:
     async def main() -> str:
         with pytest.raises(UserError) as raised:
-            Host(assignment(folder, runtime, **given), lambda _report: None)
+            NodeProcess(assignment(folder, runtime, **given), lambda _report: None)
         return str(raised.value)
 
     return asyncio.run(main())
@@ -95,7 +95,7 @@ def test_a_state_folder_says_whose_it_is(tmp_path: Path, runtime: Path) -> None:
 
 def test_a_node_that_writes_nothing_has_no_state_folder(tmp_path: Path, runtime: Path) -> None:
     async def main() -> None:
-        host = Host(assignment(tmp_path, runtime, "Echo"), lambda _report: None)
+        host = NodeProcess(assignment(tmp_path, runtime, "Echo"), lambda _report: None)
         start(host)
         await host.stop()
 
@@ -221,7 +221,7 @@ def test_a_host_tells_how_its_nodes_fare_and_ends_when_all_have_stopped(tmp_path
     reports: list[Report] = []
 
     async def main() -> None:
-        host = Host(assignment(tmp_path, runtime, "Echo"), reports.append)
+        host = NodeProcess(assignment(tmp_path, runtime, "Echo"), reports.append)
         start(host)
         assert [(report.node, report.state) for report in reports] == [("node", "ready")]
         host.world.kernel.life.stop("node", "enough")
@@ -236,7 +236,7 @@ def test_a_host_tells_how_its_nodes_fare_and_ends_when_all_have_stopped(tmp_path
 def test_a_node_says_whether_it_keeps_something(tmp_path: Path, runtime: Path) -> None:
     async def reports(*writes: bytes) -> list[bool]:
         found: list[Report] = []
-        host = Host(assignment(tmp_path, runtime), found.append)
+        host = NodeProcess(assignment(tmp_path, runtime), found.append)
         start(host)
         writer = host.world.kernel.cells["node"].actor
         assert writer is not None
@@ -254,7 +254,7 @@ def test_a_node_says_whether_it_keeps_something(tmp_path: Path, runtime: Path) -
 def test_a_node_that_fails_beyond_its_policy_ends_its_host(tmp_path: Path, runtime: Path) -> None:
     async def main() -> str | None:
         instance = assignment(tmp_path, runtime, "FailsAtStart")
-        host = Host(instance, lambda _report: None)
+        host = NodeProcess(instance, lambda _report: None)
         host.world.kernel.cells["node"].policy = msgspec.structs.replace(
             host.world.kernel.cells["node"].policy, limit_count=0
         )
@@ -273,7 +273,7 @@ def test_a_host_starts_and_stops_single_nodes_and_reports_what_is_wrong_with_one
     reports: list[Report] = []
 
     async def main() -> None:
-        host = Host(assignment(tmp_path, runtime, "Echo"), reports.append)
+        host = NodeProcess(assignment(tmp_path, runtime, "Echo"), reports.append)
         more = msgspec.structs.replace(assignment(tmp_path, runtime, "Echo").instances[0], name="more", node="more")
         host.start_node(more)  # before the first book: it starts with the others
         assert reports == []
@@ -304,7 +304,7 @@ def test_a_recording_goes_on_after_one_of_several_nodes_has_stopped(
     monkeypatch.setattr(recording, "RING_SEGMENT_BYTES", 1 << 16)
 
     async def main() -> None:
-        host = Host(assignment(tmp_path, runtime, "Echo"), lambda _report: None)
+        host = NodeProcess(assignment(tmp_path, runtime, "Echo"), lambda _report: None)
         host.start_node(msgspec.structs.replace(assignment(tmp_path, runtime, "Echo").instances[0], name="more"))
         start(host)
         host.stop_node("more", "enough")
@@ -331,7 +331,7 @@ def test_a_report_is_short_enough_for_whoever_reads_it() -> None:
 
 def test_what_is_sent_while_a_host_stops_leaves_before_it_ends(tmp_path: Path, runtime: Path) -> None:
     async def main() -> str:
-        host = Host(assignment(tmp_path, runtime, "Echo"), lambda _report: None)
+        host = NodeProcess(assignment(tmp_path, runtime, "Echo"), lambda _report: None)
         start(host)
         kernel = host.world.kernel
         echo = kernel.cells["node"].actor

@@ -13,7 +13,7 @@ from zactor.sim.runner import invariants_of
 from zactor.topology.read import load
 
 MACHINE = """
-from nodes.paxos.nothing import Nothing
+from nodes.paxos.emptymachine import Nothing
 
 class {name}(Nothing):
     pass

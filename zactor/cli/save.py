@@ -20,7 +20,7 @@ from zactor.launchers.control import IsThere, with_image
 from zactor.launchers.folders import CLUSTER, AlreadyRunning, Home, NotRunning, make_folder
 from zactor.launchers.hosts import check_free, survey
 from zactor.launchers.places import places_of, sources, targets
-from zactor.launchers.saves import Head, Writer, content_of, has_state, head_of, kinds_of, new_save, read_save
+from zactor.launchers.saves import SaveHead, Writer, content_of, has_state, head_of, kinds_of, new_save, read_save
 from zactor.topology.model import Topology
 from zactor.units import format_size
 
@@ -65,7 +65,7 @@ def save(
 
 
 def _copy(
-    topology: Topology, home: Home, head: Head, writer: Writer, opened: ExitStack, image: int, is_there: IsThere
+    topology: Topology, home: Home, head: SaveHead, writer: Writer, opened: ExitStack, image: int, is_there: IsThere
 ) -> None:
     """Copy the state from all its places, as long as the image is there: else its launcher says why."""
     try:

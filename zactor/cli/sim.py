@@ -32,7 +32,7 @@ from zactor.cli.common import (
     seconds,
     shown,
 )
-from zactor.cli.story import Story
+from zactor.cli.story import StoryPrinter
 from zactor.errors import UserError
 from zactor.launchers.folders import command_name, make_folder
 from zactor.launchers.trial_runs import run_recorded
@@ -170,7 +170,7 @@ def _telling(as_json: bool) -> Iterator[Callable[[Log], None]]:
     if as_json:
         yield _tell_json
         return
-    story = Story()
+    story = StoryPrinter()
     try:
         yield story.hear
     finally:

@@ -15,7 +15,7 @@ from zactor.workload import ANSWERED, FAILED, INVOKED, UNKNOWN
 LEFT_OUT = frozenset({"hlc", "message_id", "cause", "traceback"})
 
 
-class Story:
+class StoryPrinter:
     """Writes the events as lines. The last line comes with `end`."""
 
     def __init__(self, write: Callable[[str], object] | None = None) -> None:
@@ -66,3 +66,6 @@ class Story:
         is_known = self._answers.get((client, call), self) == fields["result"]
         self._answers[client, call] = fields["result"]
         return None if is_known else told
+
+
+Story = StoryPrinter  # the former name, which programs may import

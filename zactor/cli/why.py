@@ -41,7 +41,7 @@ DECISIVE = frozenset(
 """Events of supervisors: of the actor's own, and of the launcher, which has its process."""
 
 
-class History(msgspec.Struct):
+class NodeHistory(msgspec.Struct):
     """A node in a run's log: its last failure, what was decided, and what it or its process printed last."""
 
     failure: Event | None
@@ -77,7 +77,7 @@ def why(
     _show(node, process, now, history)
 
 
-def history_of(events: Iterable[Event], node: str, process: str) -> History:
+def history_of(events: Iterable[Event], node: str, process: str) -> NodeHistory:
     """The last failure of a node, the last decisions about it and its process, and what these printed last."""
     failure: Event | None = None
     decisions: deque[Event] = deque(maxlen=DECISIONS_KEPT)
@@ -92,7 +92,7 @@ def history_of(events: Iterable[Event], node: str, process: str) -> History:
             if about == "" and event.get("process") != process:
                 continue
             decisions.append(event)
-    return History(failure, list(decisions), printed)
+    return NodeHistory(failure, list(decisions), printed)
 
 
 def _with_printed(printed: list[Event], event: Event) -> list[Event]:
@@ -119,7 +119,7 @@ async def _now(home: Home, node: str) -> dict[str, Any]:
     return row | {"waits_through": chain, "ends_at": rows[chain[-1]]["state"] if chain else None}
 
 
-def _show(node: str, process: str, now: dict[str, Any], history: History) -> None:
+def _show(node: str, process: str, now: dict[str, Any], history: NodeHistory) -> None:
     if now:
         shared = "" if process == node else f", in process {process}"
         sys.stdout.write(f"{node}  {now['state']}, pid {now['pid']}{shared}\n")
@@ -151,3 +151,6 @@ def _waits(now: dict[str, Any]) -> str:
     if not chain:
         return now["waits_for"] or "nothing"
     return f"{', which waits for '.join(chain)}, which is {now['ends_at']}"
+
+
+History = NodeHistory  # the former name, which programs may import

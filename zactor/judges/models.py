@@ -11,9 +11,9 @@ from __future__ import annotations
 from collections.abc import Hashable, Sequence
 from typing import Any, Protocol, runtime_checkable
 
+from zactor.judges.deductions import shown_of_appends, shown_of_names, shown_of_queue, shown_of_writes
 from zactor.judges.history import Call
 from zactor.judges.search import NEVER, NOTHING_SHOWN, Item, Shown
-from zactor.judges.shown import shown_of_appends, shown_of_names, shown_of_queue, shown_of_writes
 
 
 class Model(Protocol):
@@ -57,7 +57,7 @@ class Overwriting(Protocol):
 
 @runtime_checkable
 class Showing(Protocol):
-    """An optional part of a model: facts about calls from the answers of a whole history; see `zactor.judges.shown`."""
+    """An optional part of a model: facts about calls from all answers of a history; see `zactor.judges.deductions`."""
 
     def shown(self, items: Sequence[Item], ordered: bool) -> Shown:
         """Return the facts about calls. `ordered`: a call that ends before another starts takes effect before it."""

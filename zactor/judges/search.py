@@ -13,7 +13,7 @@ configuration is the progress in every chain, and the state. Six rules keep the 
 - Optional calls that do the same are one chain: of two, the one that may start first is used first.
 - Of configurations with the same progress in all other chains and the same state, only the one with fewer optional
   calls is continued.
-- Facts about single calls that follow from all answers together are used: see `zactor.judges.shown`.
+- Facts about single calls that follow from all answers together are used: see `zactor.judges.deductions`.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ from typing import Protocol
 import msgspec
 
 from zactor.errors import UserError
-from zactor.launchers.member import Member, Outcome
+from zactor.launchers.member import LaunchedProcess, Outcome
 from zactor.live.faults import ProcessFault
 from zactor.units import format_duration
 
@@ -36,7 +36,7 @@ class Faults:
         self._number = 0
 
     async def begin(
-        self, fault: ProcessFault, homes: Mapping[str, Member], for_s: float, timeout_s: float, because: str
+        self, fault: ProcessFault, homes: Mapping[str, LaunchedProcess], for_s: float, timeout_s: float, because: str
     ) -> Outcome:
         """Cause a fault in the processes of these nodes for `for_s`, 0: until it is undone. Wait until it has begun."""
         self._number += 1
@@ -50,7 +50,7 @@ class Faults:
         failed = {name: refused[member] for name, member in homes.items() if member in refused}
         return await self._outcome(dict.fromkeys(homes, word), failed, homes, timeout_s)
 
-    def _add(self, member: Member, fault: ProcessFault, because: str) -> str | None:
+    def _add(self, member: LaunchedProcess, fault: ProcessFault, because: str) -> str | None:
         """Cause a fault in one process. Return why it was not done, or None."""
         if member.handle is None:
             return "it does not run"
@@ -65,12 +65,14 @@ class Faults:
             self.renew(member, because)
         return None
 
-    def _time_is_up(self, number: int, members: Iterable[Member]) -> None:
+    def _time_is_up(self, number: int, members: Iterable[LaunchedProcess]) -> None:
         for member in members:
             if number in member.faults:  # else it was undone, or its process has ended
                 self._take_back(member, [member.faults[number]], TIME_IS_UP)
 
-    async def end(self, homes: Mapping[str, Member], only: str | None, timeout_s: float, because: str) -> Outcome:
+    async def end(
+        self, homes: Mapping[str, LaunchedProcess], only: str | None, timeout_s: float, because: str
+    ) -> Outcome:
         """Undo all faults of the processes of these nodes, or `only` one kind of them. Wait until they have ended."""
         words = {}
         found = {
@@ -83,12 +85,12 @@ class Faults:
             self._take_back(member, faults, because)
         return await self._outcome(words, {}, homes, timeout_s)
 
-    def end_all(self, members: Iterable[Member], because: str) -> None:
+    def end_all(self, members: Iterable[LaunchedProcess], because: str) -> None:
         """Undo all faults, and do not wait."""
         for member in members:
             self._take_back(member, list(member.faults.values()), because)
 
-    def _take_back(self, member: Member, faults: Iterable[ProcessFault], because: str) -> None:
+    def _take_back(self, member: LaunchedProcess, faults: Iterable[ProcessFault], because: str) -> None:
         before = member.inside()
         for fault in faults:
             del member.faults[fault.number]
@@ -99,14 +101,14 @@ class Faults:
             self.renew(member, because)
 
     @staticmethod
-    def _is_paused(member: Member) -> bool:
+    def _is_paused(member: LaunchedProcess) -> bool:
         return any(fault.do == "pause" for fault in member.faults.values())
 
-    def _told(self, fault: ProcessFault, member: Member, state: str, because: str) -> None:
+    def _told(self, fault: ProcessFault, member: LaunchedProcess, state: str, because: str) -> None:
         say = self._say if fault.do == "pause" else self._tell  # the process logs its other faults itself
         say("fault", member.process.name, state, f"{fault}; {because}")
 
-    def renew(self, member: Member, because: str) -> None:
+    def renew(self, member: LaunchedProcess, because: str) -> None:
         """Send a process its present faults."""
         if member.handle is not None:
             self._number += 1
@@ -114,7 +116,7 @@ class Faults:
             member.handle.use_faults(member.inside(), member.told, because)
 
     async def _outcome(
-        self, words: dict[str, str], failed: dict[str, str], homes: Mapping[str, Member], timeout_s: float
+        self, words: dict[str, str], failed: dict[str, str], homes: Mapping[str, LaunchedProcess], timeout_s: float
     ) -> Outcome:
         """Wait until the processes of these nodes have done their commands. Return the outcome for each node."""
         outcome = Outcome(failed=failed)
@@ -129,7 +131,7 @@ class Faults:
         return outcome
 
 
-def _each(homes: Mapping[str, Member]) -> list[Member]:
+def _each(homes: Mapping[str, LaunchedProcess]) -> list[LaunchedProcess]:
     return list(dict.fromkeys(homes.values()))
 
 

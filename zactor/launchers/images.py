@@ -16,7 +16,7 @@ from pathlib import Path
 
 from zactor.errors import UserError
 from zactor.launchers.folders import Late
-from zactor.launchers.member import Member
+from zactor.launchers.member import LaunchedProcess
 from zactor.live.host import Report
 from zactor.live.image import ImageStep, forget_all_images
 
@@ -42,7 +42,7 @@ class Images:
     def __init__(
         self,
         state: Path,
-        members: Callable[[], Iterable[Member]],
+        members: Callable[[], Iterable[LaunchedProcess]],
         until: Callable[[Callable[[], object]], Awaitable[None]],
         away: Callable[[], Collection[str]],
     ) -> None:
@@ -57,7 +57,7 @@ class Images:
         self.number = 0
         """The number of the present image, or 0. A process that starts now must know it."""
 
-    def hear(self, member: Member, report: Report) -> None:
+    def hear(self, member: LaunchedProcess, report: Report) -> None:
         """Handle the report of a step from a process."""
         if report.number != self._last:
             if report.state != "ended":  # a report of an earlier launcher, or of an attempt that was given up
@@ -100,7 +100,7 @@ class Images:
         late = await self._behind("taken", SETTLE_S)
         return self._lost or {member.process.name: "it still waits for its disk" for member in late}
 
-    def renew(self, member: Member, number: int) -> None:
+    def renew(self, member: LaunchedProcess, number: int) -> None:
         """Tell a process that was started with an older image's number the present one."""
         if number != self.number:
             _tell(member, ImageStep("join" if self.number else "end", self.number or number))
@@ -131,16 +131,16 @@ class Images:
         finally:
             self._is_busy = False
 
-    def _silent(self, members: Iterable[Member]) -> dict[str, str]:
+    def _silent(self, members: Iterable[LaunchedProcess]) -> dict[str, str]:
         """Return why these processes do not answer, as far as is known."""
         hosts = {member.process.name: member.process.host for member in members}
         away = self._away()
         return {name: f"host {host} does not answer" if host in away else NO_ANSWER for name, host in hosts.items()}
 
-    async def _behind(self, state: str, patience_s: float) -> list[Member]:
+    async def _behind(self, state: str, patience_s: float) -> list[LaunchedProcess]:
         """Wait until all processes have done a step. Return those that have not. A process that ends need not do it."""
 
-        def behind() -> list[Member]:
+        def behind() -> list[LaunchedProcess]:
             return [
                 member
                 for member in self._members()
@@ -155,6 +155,6 @@ class Images:
         return behind()
 
 
-def _tell(member: Member, step: ImageStep) -> None:
+def _tell(member: LaunchedProcess, step: ImageStep) -> None:
     if member.handle is not None:
         member.handle.use_image(step)

@@ -16,7 +16,7 @@ import msgspec
 from zactor.errors import UserError
 from zactor.launchers.local import Engine, Handle, OnExit, OnReport
 from zactor.live.faults import ProcessFault
-from zactor.live.host import Assignment, Host, Report
+from zactor.live.host import Assignment, NodeProcess, Report
 from zactor.live.image import ImageStep
 from zactor.live.main import EXIT_ENDED, EXIT_USAGE
 from zactor.live.world import Book
@@ -30,13 +30,13 @@ class Inline(Engine):
     async def start(self, assignment: Assignment, output: Path, on_report: OnReport, on_exit: OnExit) -> Handle:
         """Run the nodes here. Their printed output goes where the launcher prints."""
         del output
-        return Guest(assignment, on_report, on_exit)
+        return InlineProcess(assignment, on_report, on_exit)
 
     def close(self) -> None:
         """Do nothing: an inline engine has nothing to free."""
 
 
-class Guest:
+class InlineProcess:
     """The nodes of one process, and the task that runs them.
 
     Its reports arrive in a later pass of the loop, as if they came from another process: an actor may be in the middle
@@ -49,9 +49,9 @@ class Guest:
         self._on_exit = on_exit
         self._loop = asyncio.get_running_loop()
         self._told = asyncio.Event()
-        self._host: Host | None = None
+        self._host: NodeProcess | None = None
         try:
-            self._host = Host(assignment, self._report)
+            self._host = NodeProcess(assignment, self._report)
             self._report(Report("bound", endpoint=self._host.bind()))
         except (UserError, TypeError, OSError) as problem:
             self._report(Report("failed", because=str(problem)))
@@ -133,3 +133,6 @@ class Guest:
     def kill(self) -> None:
         """End it now, without goodbyes to others."""
         self._task.cancel()
+
+
+Guest = InlineProcess  # the former name, which programs may import

@@ -73,9 +73,9 @@ class KeyHome(Home):
         """Return a lock without a launcher. Only a question to the processes shows whether the topology runs."""
         return Lock(0, "", self.name, str(self._path))
 
-    def books(self) -> Told:
+    def books(self) -> ReceivedBooks:
         """Return the books that its processes send."""
-        return Told(self._path, self._key, self._keep)
+        return ReceivedBooks(self._path, self._key, self._keep)
 
     def _keep(self, book: Book) -> None:
         self._book = book
@@ -110,7 +110,7 @@ class KeyHome(Home):
         return Instance(name, name.partition("/")[0], kind, str(self._folder), settings, links, None)
 
 
-class Told:
+class ReceivedBooks:
     """The books of a topology that its processes send to a program: see `zactor.launchers.books.Books`."""
 
     def __init__(self, path: Path, key: KeyFile, keep: Callable[[Book], None]) -> None:
@@ -153,3 +153,6 @@ class Told:
     def close(self) -> None:
         """Stop asking."""
         self._inquiry.close()
+
+
+Told = ReceivedBooks  # the former name, which programs may import

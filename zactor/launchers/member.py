@@ -54,7 +54,7 @@ class NodeState(msgspec.Struct):
         return self.wanted and self.state != "stopped"
 
 
-class Member:
+class LaunchedProcess:
     """A process: its present incarnation, or the reason why there is none."""
 
     def __init__(self, process: Process) -> None:
@@ -168,3 +168,6 @@ class Member:
             if node.state != "stopped":
                 node.state = "stopped"
                 node.because = because if node.wanted else node.because
+
+
+Member = LaunchedProcess  # the former name, which programs may import

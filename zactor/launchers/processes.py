@@ -23,7 +23,7 @@ from zactor.launchers.faults import Faults
 from zactor.launchers.folders import Home
 from zactor.launchers.images import Images
 from zactor.launchers.local import HOST_LOST, Engine
-from zactor.launchers.member import Member, NodeState
+from zactor.launchers.member import LaunchedProcess, NodeState
 from zactor.launchers.programs import Programs, kinds_of
 from zactor.launchers.runfiles import RunFiles
 from zactor.live.host import Assignment, Report
@@ -87,7 +87,7 @@ class Processes:
         self._stopping = False
         self._changed = asyncio.Event()
         self._turn = asyncio.Lock()
-        self._members = {process.name: Member(process) for process in topology.processes}
+        self._members = {process.name: LaunchedProcess(process) for process in topology.processes}
         self._rng = random.Random()  # noqa: S311 - jitter
         self._faults = Faults(self._until, self._tell, self.say)
         self.images = Images(home.state, lambda: self._members.values(), self._until, lambda: self._away)
@@ -145,7 +145,7 @@ class Processes:
                     await self._until(lambda: all(each.endpoint or self._is_away(each) for each in coming))
             self._publish()
 
-    def _is_away(self, member: Member) -> bool:
+    def _is_away(self, member: LaunchedProcess) -> bool:
         return member.process.host in self._away
 
     def look_at_hosts(self) -> None:
@@ -223,7 +223,7 @@ class Processes:
         for member in self._members.values():
             self._kill(member)
 
-    def _kill(self, member: Member) -> None:
+    def _kill(self, member: LaunchedProcess) -> None:
         if member.handle is not None:
             self.say("process", member.process.name, "killed", "it did not stop in time")
             member.handle.kill()
@@ -252,7 +252,7 @@ class Processes:
             self._changed.clear()
             await self._changed.wait()
 
-    def _homes(self, names: Iterable[str]) -> dict[str, Member]:
+    def _homes(self, names: Iterable[str]) -> dict[str, LaunchedProcess]:
         homes = {name: member for member in self._members.values() for name in member.nodes}
         return {name: homes[name] for name in names}
 
@@ -268,11 +268,11 @@ class Processes:
                 missing[name] = f"{name} waits for {why} ({member.because or node.state})"
         return missing
 
-    def _launch(self, member: Member) -> None:
+    def _launch(self, member: LaunchedProcess) -> None:
         member.begin()
         member.launching = asyncio.get_running_loop().create_task(self._start_process(member))
 
-    async def _start_process(self, member: Member) -> None:
+    async def _start_process(self, member: LaunchedProcess) -> None:
         try:
             known = await self._engine.known(member.process.name)
             if known.incarnation:
@@ -296,7 +296,7 @@ class Processes:
             member.launching = None
             self._changed.set()
 
-    def _assignment(self, member: Member) -> Assignment:
+    def _assignment(self, member: LaunchedProcess) -> Assignment:
         """Return all that the next incarnation of a process has to know."""
         process, folder, stem = member.process, self._home.run_folder(self.id), file_stem(member.process.name)
         return Assignment(
@@ -320,19 +320,19 @@ class Processes:
             programs=dict(self.programs),
         )
 
-    def _forget_timer(self, member: Member) -> None:
+    def _forget_timer(self, member: LaunchedProcess) -> None:
         if member.timer is not None:
             member.timer.cancel()
             member.timer = None
 
-    async def _call_off(self, member: Member) -> None:
+    async def _call_off(self, member: LaunchedProcess) -> None:
         """Cancel the start of a new incarnation."""
         self._forget_timer(member)
         if member.launching is not None:
             member.launching.cancel()
             await asyncio.wait((member.launching,))
 
-    def _on_report(self, member: Member, incarnation: int, report: Report) -> None:
+    def _on_report(self, member: LaunchedProcess, incarnation: int, report: Report) -> None:
         if incarnation != member.incarnation:
             return
         if report.event == "bound":
@@ -349,7 +349,7 @@ class Processes:
             self._on_life(member, report)
         self._changed.set()
 
-    def _on_life(self, member: Member, report: Report) -> None:
+    def _on_life(self, member: LaunchedProcess, report: Report) -> None:
         before = member.nodes[report.node].state
         member.nodes[report.node].keeps = report.keeps
         if before == report.state == "ready":
@@ -363,7 +363,7 @@ class Processes:
         if report.state == "stopped" and member.at_rest():
             self._publish()  # its process goes on without it
 
-    def _on_exit(self, member: Member, incarnation: int, code: int) -> None:
+    def _on_exit(self, member: LaunchedProcess, incarnation: int, code: int) -> None:
         if incarnation != member.incarnation or member.handle is None:
             pass  # the start was given up
         elif code == HOST_LOST:
@@ -373,7 +373,7 @@ class Processes:
             self._over(member, f"{member.because} ({how})" if member.because else how, clean=code == 0)
         self._changed.set()
 
-    def _lose(self, member: Member) -> None:
+    def _lose(self, member: LaunchedProcess) -> None:
         """Restart a process whose host was off. That is no failure, so it does not count as a restart."""
         name, because = member.process.name, f"host {member.process.host} was off, or had no launcher for too long"
         ending = member.ending
@@ -384,7 +384,7 @@ class Processes:
         self.say("process", name, "restarting", because)
         self._launch(member)
 
-    def _over(self, member: Member, because: str, *, clean: bool) -> None:
+    def _over(self, member: LaunchedProcess, because: str, *, clean: bool) -> None:
         """Handle the end of an incarnation. The command that ended it decides what follows, or else the policy."""
         name, ending = member.process.name, member.ending
         member.end(because)
@@ -398,7 +398,7 @@ class Processes:
         if self._version:
             self._publish()
 
-    def _decide(self, member: Member, because: str, *, clean: bool) -> None:
+    def _decide(self, member: LaunchedProcess, because: str, *, clean: bool) -> None:
         loop, name = asyncio.get_running_loop(), member.process.name
         error = None if clean else StartFailed(because)
         decision = member.restarts.decide(member.policy(), error, int(loop.time() * 1e9), self._rng)
@@ -414,7 +414,7 @@ class Processes:
             member.gone = because if starting else f"{because}; {decision.because}"
             self.say("process", name, "gone", member.gone)
 
-    def _wait_for_room(self, member: Member) -> None:
+    def _wait_for_room(self, member: LaunchedProcess) -> None:
         """Restart a process as soon as the disk has room. Its failures are counted from 0 again."""
         if self._home.has_room():
             member.restarts = Restarts()

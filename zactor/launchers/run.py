@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mappi
 
 from zactor.errors import ZactorError
 from zactor.launchers.changes import Change, check_moves, differences, renumbered
-from zactor.launchers.member import Member, Outcome
+from zactor.launchers.member import LaunchedProcess, Outcome
 from zactor.launchers.processes import LAUNCHER as LAUNCHER
 from zactor.launchers.processes import LOG as LOG
 from zactor.launchers.processes import STARTUP_S as STARTUP_S
@@ -160,7 +160,7 @@ class Run(Processes):
                 outcome.failed[name] = because
         return outcome
 
-    def _begin(self, homes: Mapping[str, Member]) -> None:
+    def _begin(self, homes: Mapping[str, LaunchedProcess]) -> None:
         """Start stopped nodes: with their process, or inside it."""
         inside = {name: member for name, member in homes.items() if member.handle is not None}
         for name, member in homes.items():
@@ -202,14 +202,14 @@ class Run(Processes):
         self._publish()
         return outcome
 
-    async def _give_up(self, member: Member) -> None:
+    async def _give_up(self, member: LaunchedProcess) -> None:
         """Give up a process whose host does not answer: it stops when its host is back."""
         await self._call_off(member)
         if member.handle is not None:
             member.handle.stop("it was stopped while its host did not answer")
         member.end(f"host {member.process.host} does not answer")
 
-    def _end(self, member: Member, reasons: Mapping[str, str], returning: Collection[str]) -> None:
+    def _end(self, member: LaunchedProcess, reasons: Mapping[str, str], returning: Collection[str]) -> None:
         """Stop some nodes of a process: inside it, or with it when no others run there."""
         because = next(iter(reasons.values()))
         if member.handle is None:
@@ -225,7 +225,7 @@ class Run(Processes):
             member.handle.stop(because)
             asyncio.get_running_loop().call_later(STOP_S, self._overdue, member, member.incarnation)
 
-    def _overdue(self, member: Member, incarnation: int) -> None:
+    def _overdue(self, member: LaunchedProcess, incarnation: int) -> None:
         if member.incarnation == incarnation:
             self._kill(member)
 
@@ -234,7 +234,7 @@ class Run(Processes):
         before, self._members = self._members, {}
         for process in wanted.processes:
             member = self._members[process.name] = (
-                before.pop(process.name) if process.name in before else Member(process)
+                before.pop(process.name) if process.name in before else LaunchedProcess(process)
             )
             member.install(process)
         for name, member in before.items():  # kept, since neither its number nor its incarnations may be used again

@@ -33,7 +33,7 @@ FORMAT = 1
 ABOUT, STATE = "save.jsonl", "state"
 
 
-class Head(msgspec.Struct, frozen=True, kw_only=True):
+class SaveHead(msgspec.Struct, frozen=True, kw_only=True):
     """The first line of a save. `zactor` is the version that wrote it; `nodes` has the kinds of the nodes."""
 
     format: int = FORMAT
@@ -61,9 +61,9 @@ class End(msgspec.Struct, frozen=True):
     checksum: int
 
 
-def head_of(topology: Topology, home: Home) -> Head:
+def head_of(topology: Topology, home: Home) -> SaveHead:
     """Return the head of a save that begins now."""
-    return Head(
+    return SaveHead(
         zactor=VERSION,
         topology=topology.name,
         file=topology.file,
@@ -81,7 +81,7 @@ def kinds_of(topology: Topology) -> dict[str, str]:
 class Writer:
     """Writes a save into a new folder. The save is complete when `finish` has returned. Raises OSError."""
 
-    def __init__(self, folder: Path, head: Head) -> None:
+    def __init__(self, folder: Path, head: SaveHead) -> None:
         self._folder = folder
         self._about = (folder / ABOUT).open("xb", buffering=0)
         self._files = self._bytes = self._checksum = 0
@@ -134,7 +134,7 @@ def _write_file(path: Path, name: str, pieces: Iterable[bytes]) -> SavedFile:
 
 
 @contextmanager
-def new_save(folder: Path, head: Head) -> Iterator[Writer]:
+def new_save(folder: Path, head: SaveHead) -> Iterator[Writer]:
     """Begin a save in a folder that is new or empty. If it fails, nothing is left there.
 
     Raises `UserError` when the folder is not empty, and OSError.
@@ -153,7 +153,7 @@ def new_save(folder: Path, head: Head) -> Iterator[Writer]:
         raise
 
 
-def read_save(folder: Path) -> tuple[Head, list[SavedFile]]:
+def read_save(folder: Path) -> tuple[SaveHead, list[SavedFile]]:
     """Read the description of a save. Raises `UserError` when it is no save, is damaged or was not finished."""
     path = folder / ABOUT
     try:
@@ -175,13 +175,13 @@ def read_save(folder: Path) -> tuple[Head, list[SavedFile]]:
     return head, files
 
 
-def _read_head(line: bytes, path: Path) -> Head:
+def _read_head(line: bytes, path: Path) -> SaveHead:
     try:
         about = json.loads(line)
         if isinstance(about, dict) and isinstance(about.get("format"), int) and about["format"] > FORMAT:
             wrote = f"zactor {about.get('zactor')} wrote it in format {about['format']}"
             raise UserError(f"{path}: {wrote}, and this one reads {FORMAT}; restore it with that version")
-        return msgspec.convert(about, Head)
+        return msgspec.convert(about, SaveHead)
     except (ValueError, msgspec.ValidationError):
         raise UserError(f"{path} is damaged: its first line does not say what it is") from None
 
@@ -250,3 +250,6 @@ class Replacement:
         """Finish, when all hosts have replaced their state."""
         (self._home.state / UNFINISHED).unlink(missing_ok=True)
         sync(self._home.state)
+
+
+Head = SaveHead  # the former name, which programs may import

@@ -112,7 +112,7 @@ class Report(msgspec.Struct, frozen=True, omit_defaults=True):
         return encode_line(msgspec.structs.replace(self, because=self.because[:BECAUSE_LENGTH_MAX]))
 
 
-class Host:
+class NodeProcess:
     """The nodes of one process. Raises UserError for a kind, a setting or a state folder that is wrong."""
 
     def __init__(self, assignment: Assignment, report: Callable[[Report], None]) -> None:
@@ -336,3 +336,6 @@ def die_with_parent(parent: int, number: int = signal.SIGKILL) -> None:
 def encode_line(value: Any) -> bytes:
     """Return a value as a line of JSON, as launcher and process send them over pipes."""
     return encode(value) + b"\n"
+
+
+Host = NodeProcess  # the former name, which programs may import

@@ -19,7 +19,7 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.live import printed
-from zactor.live.host import Assignment, Command, Host, Report, calm_allocator, calm_collector, die_with_parent
+from zactor.live.host import Assignment, Command, NodeProcess, Report, calm_allocator, calm_collector, die_with_parent
 from zactor.live.leftovers import MARK, end_leftovers
 
 EXIT_FAILED = 1
@@ -62,13 +62,13 @@ class Pipes:
         line, _, self._rest = self._rest.partition(b"\n")
         return line
 
-    def attend(self, host: Host) -> None:
+    def attend(self, host: NodeProcess) -> None:
         """Handle commands as they come."""
         os.set_blocking(self._commands, False)
         asyncio.get_running_loop().add_reader(self._commands, self._read, host)
         self._handle(host)
 
-    def _read(self, host: Host) -> None:
+    def _read(self, host: NodeProcess) -> None:
         try:
             part = os.read(self._commands, 1 << 16)
         except BlockingIOError:
@@ -80,7 +80,7 @@ class Pipes:
         self._rest += part
         self._handle(host)
 
-    def _handle(self, host: Host) -> None:
+    def _handle(self, host: NodeProcess) -> None:
         *lines, self._rest = self._rest.split(b"\n")
         for line in lines:
             command = _decode_command(line)
@@ -108,7 +108,7 @@ async def _serve(pipes: Pipes, assignment: Assignment) -> int:
     mark = os.environ.get(MARK, "none")
     loop = asyncio.get_running_loop()
     try:
-        host = Host(assignment, pipes.report)
+        host = NodeProcess(assignment, pipes.report)
         endpoint = host.bind()
     except (UserError, TypeError, OSError) as error:
         pipes.report(Report("failed", because=str(error)))

@@ -41,7 +41,7 @@ class SendSnapshot(Message[None]):
     peer: str
 
 
-class Headed(Protocol):
+class SentHead(Protocol):
     """The head of a snapshot."""
 
     @property
@@ -49,13 +49,13 @@ class Headed(Protocol):
         """The index of the last entry that it replaces."""
 
 
-H = TypeVar("H", bound=Headed)
+H = TypeVar("H", bound=SentHead)
 
 
-H_contra = TypeVar("H_contra", bound=Headed, contravariant=True)
+H_contra = TypeVar("H_contra", bound=SentHead, contravariant=True)
 
 
-class Files(Protocol[H_contra]):
+class SnapshotFiles(Protocol[H_contra]):
     """The files of journals and snapshots."""
 
     @property
@@ -137,7 +137,7 @@ class Cutting(Protocol[H]):
 class Snapshots(Generic[H]):
     """Takes, sends and receives snapshots. `is_installing`: its state is being replaced."""
 
-    def __init__(self, actor: Member[Any], storage: Files[H], log: Cutting[H]) -> None:
+    def __init__(self, actor: Member[Any], storage: SnapshotFiles[H], log: Cutting[H]) -> None:
         self._actor = actor
         self._storage = storage
         self._log = log
@@ -254,3 +254,7 @@ class Snapshots(Generic[H]):
             finally:
                 self.is_installing = False
         return wanted
+
+
+Files = SnapshotFiles  # the former name, which programs may import
+Headed = SentHead  # the former name, which programs may import

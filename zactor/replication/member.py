@@ -5,7 +5,7 @@ end of the turn. Then the core returns once what to send, save and apply. Reques
 saves under way in `Saving`, snapshots in `Snapshots`, and `Founding` finds the group. Only a leader that has applied
 all that was committed before it led answers clients (Raft thesis 6.4).
 
-A `Member` says what its messages are, and what a `Ready` of its core means; a `Host` is one that clients talk to.
+A `Member` says what its messages are, and what a `Ready` of its core means; a `ServingMember` also answers clients.
 """
 
 from __future__ import annotations
@@ -101,11 +101,11 @@ class Core(Protocol):
         """Return the actions to do now: a `Ready`."""
 
 
-class Files(exchange.Files[Any], saving.Files, Protocol):
+class Files(exchange.SnapshotFiles[Any], saving.JournalFiles, Protocol):
     """The files of journals and snapshots."""
 
 
-class Headed(Protocol):
+class InstalledHead(Protocol):
     """The head of a snapshot."""
 
     @property
@@ -223,7 +223,7 @@ class Member(Actor, Generic[C]):
         """The saves that are under way to the disk."""
         return self._saving
 
-    def restored(self, head: Headed) -> None:
+    def restored(self, head: InstalledHead) -> None:
         """Note that the state is that of a snapshot now."""
         self._service.restored(head.index, head.applied, head.time_ns)
 
@@ -480,7 +480,7 @@ class Member(Actor, Generic[C]):
         await self._snapshots.send_to(message.peer)
 
 
-class Host(Member[C]):
+class ServingMember(Member[C]):
     """A member that runs a machine for clients. `lease`: how long one may be silent before its session ends."""
 
     lease: Duration = 30_000 * MS_NS
@@ -524,3 +524,7 @@ class Host(Member[C]):
     def watch_machine(self, message: Watch) -> Later[bytes]:
         """Answer a watch from the state here. Raises refusals of the machine."""
         return self._service.reads.watch(message)
+
+
+Headed = InstalledHead  # the former name, which programs may import
+Host = ServingMember  # the former name, which programs may import

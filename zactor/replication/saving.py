@@ -35,7 +35,7 @@ class Full(Message[None]):
     """Tells the others that a peer's disk is full. It is repeated after each check."""
 
 
-class Files(Protocol):
+class JournalFiles(Protocol):
     """The files to which saves are written."""
 
     @property
@@ -54,7 +54,7 @@ class Saving:
     since.
     """
 
-    def __init__(self, actor: Member[Any], storage: Files) -> None:
+    def __init__(self, actor: Member[Any], storage: JournalFiles) -> None:
         self._actor = actor
         self._storage = storage
         self._write_id = 0
@@ -132,3 +132,6 @@ class Saving:
         finally:
             self.is_held = False
             self._actor.go_on()
+
+
+Files = JournalFiles  # the former name, which programs may import

@@ -42,7 +42,7 @@ class ProcessEnded(ZactorError):
     """A process ended without being told to."""
 
 
-class Member:
+class SimulatedProcess:
     """A process, over all its incarnations."""
 
     def __init__(self, process: Process) -> None:
@@ -70,7 +70,7 @@ class Launcher:
         self._held: dict[str, bool] = {}  # processes that stay away; True: their next incarnation is due
         self._chance = Chance(sim.stream("launcher"))
         self._policy_stream = sim.stream("supervision")
-        self.members = {process.name: Member(process) for process in topology.processes} if topology else {}
+        self.members = {process.name: SimulatedProcess(process) for process in topology.processes} if topology else {}
         self._pushed_ns: dict[str, int] = {}
         sim.observe = self._observed
 
@@ -81,7 +81,7 @@ class Launcher:
 
     def add(self, process: Process) -> None:
         """Start another process."""
-        member = self.members[process.name] = Member(process)
+        member = self.members[process.name] = SimulatedProcess(process)
         self._boot(member)
 
     def hold(self, process: str) -> None:
@@ -122,7 +122,7 @@ class Launcher:
         """Return the processes at a place, such as `host:b`."""
         return [process.name for process in at_place(self._topology, place)] if self._topology else []
 
-    def _boot(self, member: Member) -> None:
+    def _boot(self, member: SimulatedProcess) -> None:
         if self._is_held(member):
             return
         member.incarnation += 1
@@ -130,14 +130,14 @@ class Launcher:
         span_ns = self._sim.knobs.boot_ns
         self._sim.push(self._sim.now_ns + span_ns + self._chance.below(span_ns + 1), self._bind, member)
 
-    def _is_held(self, member: Member) -> bool:
+    def _is_held(self, member: SimulatedProcess) -> bool:
         """Return whether the next incarnation of a process has to wait for `let`."""
         held = member.process.name in self._held
         if held:
             self._held[member.process.name] = True
         return held
 
-    def _bind(self, member: Member) -> None:
+    def _bind(self, member: SimulatedProcess) -> None:
         if self._is_held(member):
             return
         world = self._sim.boot(member.process.name, member.process.number, member.incarnation, member.process.host)
@@ -172,7 +172,7 @@ class Launcher:
         if world.up:
             self.kill(world, because)
 
-    def _over(self, member: Member, because: str) -> None:
+    def _over(self, member: SimulatedProcess, because: str) -> None:
         now_ns = self._sim.now_ns
         if member.gone is not None:
             self._boot(member)
@@ -187,10 +187,10 @@ class Launcher:
             member.gone = f"{because}; {decision.because}"
         self.publish()
 
-    def _is_full(self, member: Member) -> bool:
+    def _is_full(self, member: SimulatedProcess) -> bool:
         return self._sim.machines[member.process.name].free_bytes() <= 0
 
-    def _wait_for_room(self, member: Member) -> None:
+    def _wait_for_room(self, member: SimulatedProcess) -> None:
         """Restart a process when its disk has room, as the real launcher does."""
         if self._is_full(member):
             self._sim.push(self._sim.now_ns + ROOM_NS, self._wait_for_room, member)
@@ -212,3 +212,6 @@ class Launcher:
                 at_ns = self._sim.now_ns + self._chance.between(1, most_ns)
                 self._pushed_ns[process] = at_ns = max(at_ns, self._pushed_ns.get(process, 0))
                 self._sim.push(at_ns, world.use_book, nodes, entries)
+
+
+Member = SimulatedProcess  # the former name, which programs may import

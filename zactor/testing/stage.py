@@ -29,9 +29,9 @@ from zactor.sim.escapes import SimulationEscape, StandIns, guarded
 from zactor.sim.heap import SECOND_NS, Heap
 from zactor.sim.launcher import Launcher, fill
 from zactor.sim.world import Knobs, Simulation
-from zactor.testing.grounds import Ground, SimulatedGround, VirtualGround
 from zactor.testing.probe import Answer, Listener, Probe, name_of
-from zactor.testing.story import Story
+from zactor.testing.story import StageStory
+from zactor.testing.worlds import Ground, SimulatedGround, VirtualGround
 from zactor.topology.model import PEER_TIMEOUT_NS, Instance, Process
 from zactor.topology.read import load
 from zactor.topology.trials import FAULTS, Fault
@@ -60,8 +60,8 @@ class Stage:
 
     seed: int | None = None
 
-    def __init__(self, ground: Callable[[Stage, Story], Ground]) -> None:
-        self._story = Story()
+    def __init__(self, ground: Callable[[Stage, StageStory], Ground]) -> None:
+        self._story = StageStory()
         self._kinds: dict[str, tuple[type[Actor], dict[str, Any], dict[str, Any]]] = {}
         self._waiting: dict[str, list[Instance]] = {}
         self._processes: list[Process] = []

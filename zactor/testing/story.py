@@ -37,7 +37,7 @@ class _Event(msgspec.Struct):
     mail: Mail | None
 
 
-class Story:
+class StageStory:
     """Lines of `seconds  node  what`; the earliest are forgotten."""
 
     def __init__(self) -> None:
@@ -153,3 +153,6 @@ def _kinds(base: type[Message[Any]]) -> dict[str, type[Message[Any]]]:
 
 def _cut(text: str) -> str:
     return text if len(text) <= LINE_LENGTH_MAX else f"{text[: LINE_LENGTH_MAX - 3]}..."
+
+
+Story = StageStory  # the former name, which programs may import

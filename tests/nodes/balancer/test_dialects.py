@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import pytest
 
 from nodes.balancer.dialects import (
-    Client,
+    ClientDialect,
     MajortomoClient,
     NewClient,
     NewWorker,
@@ -15,7 +15,7 @@ from nodes.balancer.dialects import (
     OldWorker,
     ReqWorker,
     Said,
-    Worker,
+    WorkerDialect,
     envelope_size,
     learn,
 )
@@ -52,8 +52,8 @@ def test_rfc_28_an_envelope_is_all_up_to_the_first_empty_frame(frames: Frames, s
 @pytest.mark.parametrize(
     ("kind", "asked", "answered", "part"),
     [
-        (Client, [b"tea"], [b"done"], None),
-        (Client, [b"", b"tea"], [b"", b"done"], None),
+        (ClientDialect, [b"tea"], [b"done"], None),
+        (ClientDialect, [b"", b"tea"], [b"", b"done"], None),
         (OldClient, [b"", b"MDPC01", b"cook", b"tea"], [b"", b"MDPC01", b"cook", b"done"], None),
         (
             NewClient,
@@ -70,7 +70,9 @@ def test_rfc_28_an_envelope_is_all_up_to_the_first_empty_frame(frames: Frames, s
     ],
     ids=["DEALER", "REQ", "0.1", "0.2", "majortomo"],
 )
-def test_a_client_is_answered_as_it_asks(kind: type[Client], asked: Frames, answered: Frames, part: Frames) -> None:
+def test_a_client_is_answered_as_it_asks(
+    kind: type[ClientDialect], asked: Frames, answered: Frames, part: Frames
+) -> None:
     envelope, said = parted(asked)
     client = learn(said, has_envelope=bool(envelope))
 
@@ -84,7 +86,7 @@ def test_a_client_is_answered_as_it_asks(kind: type[Client], asked: Frames, answ
 @pytest.mark.parametrize(
     ("kind", "ready", "service", "given", "answers"),
     [
-        (Worker, [b"READY"], b"", [b"7", b"tea"], [b"7", b"done"]),
+        (WorkerDialect, [b"READY"], b"", [b"7", b"tea"], [b"7", b"done"]),
         (ReqWorker, [b"", b"READY"], b"", [b"", b"7", b"", b"tea"], [b"", b"7", b"", b"done"]),
         (
             OldWorker,
@@ -111,7 +113,7 @@ def test_a_client_is_answered_as_it_asks(kind: type[Client], asked: Frames, answ
     ids=["DEALER", "REQ", "0.1", "0.2", "majortomo"],
 )
 def test_a_worker_is_given_requests_as_it_knows_them(
-    kind: type[Worker], ready: Frames, service: bytes, given: Frames, answers: Frames
+    kind: type[WorkerDialect], ready: Frames, service: bytes, given: Frames, answers: Frames
 ) -> None:
     envelope, said = parted(ready)
     worker = learn(said, has_envelope=bool(envelope))

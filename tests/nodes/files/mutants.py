@@ -92,9 +92,9 @@ MUTANTS = (
     Mutant(
         "the name of a copy is not made durable",
         CHUNKS,
-        "        self._holdings.add(name.chunk, Place(name.size, name.crc))\n"
+        "        self._holdings.add(name.chunk, SealedChunk(name.size, name.crc))\n"
         "        await renamed\n        await self._disk.sync_folder()\n",
-        "        self._holdings.add(name.chunk, Place(name.size, name.crc))\n        await renamed\n",
+        "        self._holdings.add(name.chunk, SealedChunk(name.size, name.crc))\n        await renamed\n",
     ),
     Mutant(
         "a journal is cut before it is written again",

@@ -69,7 +69,7 @@ def seen(top: Path) -> dict[str, Any]:
 def test_a_folder_comes_back_as_it_was_put(tree: Path, tmp_path: Path) -> None:
     cluster = Cluster()
 
-    async def work(files: FilesClient) -> tuple[folders.Report, folders.Report]:
+    async def work(files: FilesClient) -> tuple[folders.TreeReport, folders.TreeReport]:
         return (
             await folders.put_tree(files, tree, "/a/tree"),
             await folders.get_tree(files, "/a/tree", tmp_path / "back" / "here"),
@@ -100,7 +100,7 @@ def test_what_is_there_already_is_left(tree: Path, tmp_path: Path) -> None:
     cluster = Cluster()
     back = tmp_path / "back"
 
-    async def work(files: FilesClient) -> list[folders.Report]:
+    async def work(files: FilesClient) -> list[folders.TreeReport]:
         await folders.put_tree(files, tree, "/t")
         await folders.get_tree(files, "/t", back)
         cluster.asked.clear()
@@ -144,7 +144,7 @@ def test_what_was_begun_is_not_gone_on_with_when_a_file_has_its_name(tmp_path: P
     content, name = content_of(LARGE), part_of(tmp_path / "a").name
     (tmp_path / name).write_bytes(content[:10])
 
-    async def work(files: FilesClient) -> folders.Report:
+    async def work(files: FilesClient) -> folders.TreeReport:
         await files.mkdir("/t")
         await files.put([content], "/t/a")
         await files.put([content[:10]], f"/t/{name}")  # somebody has put what an earlier try had left
@@ -159,7 +159,7 @@ def test_what_was_begun_is_not_gone_on_with_when_a_file_has_its_name(tmp_path: P
 def test_a_folder_that_goes_meanwhile_does_not_end_the_others(tree: Path, tmp_path: Path) -> None:
     cluster = Cluster()
 
-    async def work(files: FilesClient) -> tuple[folders.Report, list[str]]:
+    async def work(files: FilesClient) -> tuple[folders.TreeReport, list[str]]:
         await folders.put_tree(files, tree, "/t")
         seen = []
         async for here, _ in folders.walk(files, "/t"):
@@ -196,7 +196,7 @@ def test_what_fails_with_one_file_is_said_and_the_rest_goes_on(tree: Path, tmp_p
     cluster = Cluster()
     os.mkfifo(tree / "pipe")
 
-    async def work(files: FilesClient) -> list[folders.Report]:
+    async def work(files: FilesClient) -> list[folders.TreeReport]:
         await files.mkdir("/t/large", parents=True)  # where a file is to go
         put = await folders.put_tree(files, tree, "/t")
         await files.remove("/t/large")
@@ -221,7 +221,7 @@ def test_links_are_put_again_in_the_place_of_links_only(tmp_path: Path) -> None:
     top.mkdir()
     (top / "a").symlink_to("one")
 
-    async def work(files: FilesClient) -> tuple[str, folders.Report]:
+    async def work(files: FilesClient) -> tuple[str, folders.TreeReport]:
         await folders.put_tree(files, top, "/t")
         (top / "a").unlink()
         (top / "a").symlink_to("two")
@@ -315,7 +315,7 @@ def test_sixteen_small_files_are_under_way_at_once_and_two_large_ones(tmp_path: 
 
     cluster.before = before
 
-    async def work(files: FilesClient) -> folders.Report:
+    async def work(files: FilesClient) -> folders.TreeReport:
         real = files.put
         now = {"small": 0, "large": 0}
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from nodes.files import operations as op
-from nodes.files.former import Batch, Head, bring_over
+from nodes.files.former import Batch, FormerHead, bring_over
 from nodes.files.namespace import Namespace
 from nodes.raft.storage import Recovered, Storage
 from tests.nodes.raft.disks import Crash, StepDisk, run
@@ -38,7 +38,7 @@ class Former:
 
     async def begin(self, number: int) -> None:
         self.number, self.journal = number, Journal(self.disk, f"journal.{number}")
-        await self.journal.append(encode(Head(2, number)))
+        await self.journal.append(encode(FormerHead(2, number)))
 
     async def log(self, record: bytes, count: int = 1) -> Any:
         batch = Batch(self.index + 1, count, self.index * 1_000, (record,))
@@ -49,7 +49,7 @@ class Former:
 
     async def snapshot(self) -> None:
         await self.begin(self.number + 1)
-        head = Head(2, self.number, self.index, (self.index - 1) * 1_000)
+        head = FormerHead(2, self.number, self.index, (self.index - 1) * 1_000)
         await write_snapshot(self.disk, self.number, encode(head), self.sessions.snapshot())
 
     async def live(self, *, with_snapshot: bool) -> None:

@@ -7,15 +7,15 @@ import random
 import pytest
 
 from nodes.files.chunks import content_crc
-from nodes.files.holdings import Holdings, Place
+from nodes.files.holdings import Holdings, SealedChunk
 from nodes.files.messages import SMALL_SIZE_MAX, Held, chunk_id, held_digest
 from nodes.files.segments import (
     END_SIZE,
     OVERHEAD,
-    Entry,
     Ledger,
     Segment,
     SegmentName,
+    SegmentRecord,
     chunk_record,
     closing_records,
     content_of,
@@ -30,13 +30,13 @@ from zactor.journal import record
 A = "store/0"
 
 
-def segment_of(*contents: bytes) -> tuple[bytes, list[Entry]]:
+def segment_of(*contents: bytes) -> tuple[bytes, list[SegmentRecord]]:
     """A segment with chunks 1, 2, ... and a tombstone, and its entries."""
     content, entries = b"", []
     for chunk, each in enumerate(contents, 1):
-        entries.append(Entry(chunk, len(content), len(each), content_crc(each)))
+        entries.append(SegmentRecord(chunk, len(content), len(each), content_crc(each)))
         content += chunk_record(chunk, each)
-    entries.append(Entry(99, len(content), 0, 0, is_tombstone=True))
+    entries.append(SegmentRecord(99, len(content), 0, 0, is_tombstone=True))
     return content + tombstone_record(99), entries
 
 
@@ -150,8 +150,8 @@ def test_segments_are_merged_when_that_frees_half_or_many_files(
 
 def test_a_tombstone_is_needed_as_long_as_an_older_record_is_on_the_disk() -> None:
     ledger = ledger_of((100, 0), (100, 0), (100, 0))
-    first, second = Entry(5, 0, 10, 1), Entry(5, 0, 10, 1)
-    tombstone = Entry(5, 30, 0, 0, is_tombstone=True)
+    first, second = SegmentRecord(5, 0, 10, 1), SegmentRecord(5, 0, 10, 1)
+    tombstone = SegmentRecord(5, 30, 0, 0, is_tombstone=True)
     ledger.stored(1, first, None)
     ledger.stored(2, second, (1, 10))
     ledger.dropped(3, tombstone, (2, 10))
@@ -166,10 +166,10 @@ def test_a_tombstone_is_needed_as_long_as_an_older_record_is_on_the_disk() -> No
 
 def test_of_two_tombstones_in_one_segment_the_newer_is_needed() -> None:
     ledger = ledger_of((100, 0), (100, 0))
-    older, newer = (Entry(5, offset, 0, 0, is_tombstone=True) for offset in (0, 90))
-    ledger.stored(1, Entry(5, 0, 10, 1), None)
+    older, newer = (SegmentRecord(5, offset, 0, 0, is_tombstone=True) for offset in (0, 90))
+    ledger.stored(1, SegmentRecord(5, 0, 10, 1), None)
     ledger.dropped(2, older, (1, 10))
-    ledger.stored(2, Entry(5, 30, 10, 1), None)
+    ledger.stored(2, SegmentRecord(5, 30, 10, 1), None)
     ledger.dropped(2, newer, (2, 10))
 
     assert not ledger.is_needed(2, older, None)
@@ -179,23 +179,23 @@ def test_of_two_tombstones_in_one_segment_the_newer_is_needed() -> None:
 
 def test_a_tombstone_of_what_was_stored_again_is_not_needed() -> None:
     ledger = ledger_of((100, 0), (100, 0), (100, 0))
-    tombstone = Entry(5, 0, 0, 0, is_tombstone=True)
-    ledger.stored(1, Entry(5, 0, 10, 1), None)
+    tombstone = SegmentRecord(5, 0, 0, 0, is_tombstone=True)
+    ledger.stored(1, SegmentRecord(5, 0, 10, 1), None)
     ledger.dropped(2, tombstone, (1, 10))
-    ledger.stored(3, Entry(5, 0, 10, 1), None)
+    ledger.stored(3, SegmentRecord(5, 0, 10, 1), None)
 
     assert not ledger.is_needed(2, tombstone, (3, 0))
     assert [segment.needed for segment in ledger.segments.values()] == [0, 0, OVERHEAD + 10]
-    ledger.dropped(3, Entry(5, 50, 0, 0, is_tombstone=True), (3, 10))
-    ledger.erased(Entry(5, 0, 10, 1))
-    assert ledger.is_needed(3, Entry(5, 50, 0, 0, is_tombstone=True), None), "the one in 3 is still there"
+    ledger.dropped(3, SegmentRecord(5, 50, 0, 0, is_tombstone=True), (3, 10))
+    ledger.erased(SegmentRecord(5, 0, 10, 1))
+    assert ledger.is_needed(3, SegmentRecord(5, 50, 0, 0, is_tombstone=True), None), "the one in 3 is still there"
 
 
 # --- holdings
 def test_holdings_keep_what_they_are_given() -> None:
     holdings = Holdings()
-    large = Place(64 << 20, 0xFFFFFFFF)
-    small = Place(0, 0, 0xFFFFFF, (256 << 20) - 1)
+    large = SealedChunk(64 << 20, 0xFFFFFFFF)
+    small = SealedChunk(0, 0, 0xFFFFFF, (256 << 20) - 1)
     holdings.add(chunk_id(1, 0), large)
     holdings.add(chunk_id(65, 3), small)
 

@@ -14,7 +14,7 @@ from nodes.kv.judges import (
     judge_session,
     judge_watches,
 )
-from nodes.kv.models import Items
+from nodes.kv.models import ItemsModel
 from zactor.judges.history import History, Operation
 from zactor.judges.linearizability import LINEARIZABLE, judge_order
 
@@ -47,7 +47,7 @@ def history(*lines: Line, key: str = "g") -> list[Operation]:
 
 def word(*lines: Line) -> str:
     """What the model says."""
-    return judge_order(history(*lines), Items(), LINEARIZABLE).word
+    return judge_order(history(*lines), ItemsModel(), LINEARIZABLE).word
 
 
 PUT = (0, 10, "a", "put", ("x", "v1"), [5])

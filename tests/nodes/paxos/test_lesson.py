@@ -11,7 +11,7 @@ from nodes.paxos.lesson.judging import judge_answers
 from nodes.paxos.lesson.messages import Propose, WhatChosen
 from tests.live.running import PATIENCE_S, private_runtime
 from tests.nodes.paxos.mutants import MUTANTS
-from zactor.cli.story import Story
+from zactor.cli.story import StoryPrinter
 from zactor.judges.history import History
 from zactor.sim import runner
 from zactor.testing.stage import Simulated
@@ -63,7 +63,7 @@ def test_without_a_majority_nothing_is_chosen_and_with_it_something_is(simulated
 def test_the_story_is_short_and_every_line_of_it_says_why() -> None:
     topology = load(LESSON)
     lines: list[str] = []
-    story = Story(lines.append)
+    story = StoryPrinter(lines.append)
     result = runner.run(topology, runner.plan_of(topology, 1), story.hear)
     story.end()
 

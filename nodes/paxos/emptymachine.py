@@ -9,7 +9,7 @@ from zactor.errors import Refused
 from zactor.statemachine import Entry
 
 
-class Nothing:
+class EmptyMachine:
     """A state machine that ignores all chosen values."""
 
     def apply(self, entries: Sequence[Entry]) -> list[bytes]:
@@ -37,3 +37,6 @@ class Nothing:
     def digest(self) -> int:
         """Return the same digest always."""
         return 0
+
+
+Nothing = EmptyMachine  # the former name, which programs may import
