@@ -25,7 +25,7 @@ from .messages import Drain, NoService, Report, Status, WorkerStatus, lost
 from .policies import PolicyName, policy
 from .policies.consistent_hashing import hash_of
 from .policies.policy import PUSHED
-from .workers import Request, Worker, percentile
+from .workers import Request, Worker, latency_text, state_text
 
 FOREVER_S = 86_400.0
 """How long a worker may be busy with a request that nobody waits for."""
@@ -108,7 +108,7 @@ class Broker(Actor):
         workers = self._report()
         waiting = sum(service.queue.count for service in self.services.values())
         held, well = sum(each.held for each in workers), sum(each.state == "well" for each in workers)
-        lines = [f"{waiting} wait, {held} at workers, {well} of {len(workers)} are well"]
+        lines = [f"{waiting} wait, {held} at workers, {well} of {len(workers)} are ok"]
         return "\n".join(lines + [shown(each) for each in workers])
 
     # --- services and their workers
@@ -397,6 +397,6 @@ def _status(name: str, worker: Worker | None, service: str = "") -> WorkerStatus
 
 def shown(worker: WorkerStatus) -> str:
     """Describe a worker in one line."""
-    slow = percentile(worker.latencies, 0.99)
-    rest = f"{worker.held} held, {worker.rate:.0f}/s, 99 % under {slow:.3g} ms, {worker.errors} errors"
-    return f"{worker.name} {worker.state}: {rest}"
+    slow = latency_text(worker.latencies, 0.99)
+    rest = f"{worker.held} held, {worker.rate:.0f}/s, 99 % under {slow}, {worker.errors} errors"
+    return f"{worker.name} {state_text(worker.state)}: {rest}"

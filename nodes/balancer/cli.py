@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import msgspec
 import typer
 
+from zactor.cli import screen
 from zactor.cli.common import (
     DirOption,
     JsonOption,
@@ -18,9 +19,10 @@ from zactor.cli.common import (
     print_table,
     seconds,
 )
+from zactor.units import format_duration
 
 from .messages import Drain, Report, Status, WorkerStatus
-from .workers import percentile
+from .workers import latency_text, state_text
 
 if TYPE_CHECKING:
     from zactor.cli.client import TopologyClient
@@ -52,7 +54,8 @@ def status(
             print_json(msgspec.structs.asdict(report))
             return
         head = ("WORKER", "STATE", "SERVICE", "HELD", "RATE", "TAKES", "P50", "P99", "ERRORS", "LATENCY")
-        print_table(head, [_row(worker) for worker in report.workers])
+        workers = sorted(report.workers, key=lambda worker: screen.urgency(worker.state))
+        print_table(head, [_row(worker) for worker in workers])
         typer.echo(
             f"{report.policy}: {report.waiting} wait, {report.answered} were answered, {report.refused} refused"
             + (f", {report.strangers} messages were of no dialect" if report.strangers else "")
@@ -104,10 +107,10 @@ def _row(worker: WorkerStatus) -> tuple[object, ...]:
     if worker.state == "gone":
         return (worker.name, worker.state, *["-"] * 8)
     held = f"{worker.held} of {worker.credit}" if worker.credit else worker.held
-    p50, p99 = (f"{percentile(worker.latencies, share):.3g}ms" for share in (0.5, 0.99))
-    takes = f"{worker.execution_ns / 1e6:.3g}ms"
+    p50, p99 = (latency_text(worker.latencies, share) for share in (0.5, 0.99))
+    takes = format_duration(round(worker.execution_ns)) if worker.execution_ns else "-"
     rest = (held, f"{worker.rate:.0f}/s", takes, p50, p99, worker.errors, histogram(worker.latencies))
-    return (worker.name, worker.state, worker.service or "-", *rest)
+    return (worker.name, state_text(worker.state), worker.service or "-", *rest)
 
 
 def histogram(latencies: tuple[int, ...]) -> str:
@@ -117,7 +120,7 @@ def histogram(latencies: tuple[int, ...]) -> str:
         return "-"
     shown, most = latencies[known[0] : known[-1] + 1], max(latencies)
     bars = "".join([BARS[-(-count * (len(BARS) - 1) // most)] for count in shown])
-    return f"{bars} {percentile(latencies, 1.0):.3g}ms"
+    return f"{bars} {latency_text(latencies, 1.0)}"
 
 
 def _run(

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from zactor.message import Load
+from zactor.units import format_duration
 
 if TYPE_CHECKING:
     from random import Random
@@ -47,6 +48,17 @@ def percentile(latencies: Sequence[int], share: float) -> float:
         if count and left <= 0:
             return float(2**number) * 1.024e-3
     return 0.0
+
+
+def latency_text(latencies: Sequence[int], share: float) -> str:
+    """Return a percentile for people, to three digits and with its unit; `-` when there are no answers."""
+    latency_ms = float(f"{percentile(latencies, share):.3g}")
+    return format_duration(round(latency_ms * 1e6)) if latency_ms else "-"
+
+
+def state_text(state: str) -> str:
+    """Return the state of a worker for people: `ok` where messages and JSON have `well`."""
+    return "ok" if state == "well" else state
 
 
 class Request(msgspec.Struct, eq=False):

@@ -173,7 +173,9 @@ def range_(
     key: Annotated[str, typer.Argument(metavar="[KEY]", help="Where to begin; default: all keys.")] = "",
     end: Annotated[str | None, typer.Argument(metavar="[END]", help="The first key behind the range.")] = None,
     prefix: PrefixOption = False,
-    limit: Annotated[int, typer.Option("--limit", metavar="COUNT", min=1, help="Show only so many.")] = sys.maxsize,
+    limit: Annotated[
+        int | None, typer.Option("--limit", metavar="COUNT", min=1, help="Show only so many; default: no limit.")
+    ] = None,
     keys_only: Annotated[bool, typer.Option("--keys-only", help="No values.")] = False,
     count: Annotated[bool, typer.Option("--count", help="Only how many there are.")] = False,
     read: ReadOption = "linearizable",
@@ -245,8 +247,9 @@ def watch(
         int, typer.Option("--start", metavar="REVISION", min=0, help="From that revision on; default: from now on.")
     ] = 0,
     count: Annotated[
-        int, typer.Option("--count", metavar="COUNT", min=1, help="End after so many changes.")
-    ] = sys.maxsize,
+        int | None,
+        typer.Option("--count", metavar="COUNT", min=1, help="End after so many changes; default: no limit."),
+    ] = None,
     node: StoreOption = None,
     topology: TopologyOption = None,
     folder: DirOption = None,
@@ -470,7 +473,8 @@ def status(
         head = ("REPLICA", "REVISION", "KEYS", "SIZE", "LEASES", "WATCH FROM", "DIGEST")
         if as_json:
             for row in rows:
-                print_json(dict(zip([each.lower().replace(" ", "_") for each in head], row, strict=False)))
+                fields = dict(zip([each.lower().replace(" ", "_") for each in head], row, strict=False))
+                print_json(fields | {"node": row[0]} | ({"error": row[1]} if len(row) < len(head) else {}))
         else:
             print_table(head, [(*row, *[""] * (len(head) - len(row))) for row in rows])
         return OK if found else FAILED

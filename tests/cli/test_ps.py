@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import sys
 from typing import Any, cast
 
 import msgspec
@@ -96,8 +97,8 @@ def test_what_was_lost_with_a_process_is_summed_over_those_that_it_was_lost_for(
 
     assert said(client, capsys)[-3:] == [
         "messages: 3 sent, 6 handled, 0 waiting; dead letters: none",
-        "lost with a: at most 1",
-        "lost with store/1: at most 12",
+        "up to 1 message was lost when a died",
+        "up to 12 messages were lost when store/1 died",
     ]
 
 
@@ -106,3 +107,20 @@ def test_versions_of_zactor_are_named_while_there_are_several(capsys: pytest.Cap
 
     assert said(client, capsys)[-1] == "several versions of zactor: 1.0 in a, c; 1.1 in b"
     assert "versions" not in said(Answers(a=process("a", version="1.0"), b=process("b")), capsys)[-1]
+
+
+def test_asks_that_were_taken_back_are_no_dead_letters(capsys: pytest.CaptureFixture[str]) -> None:
+    assert said(Answers(a=process("a", dead_letters={"taken back": 3})), capsys)[-1].endswith("dead letters: none")
+
+
+def test_on_a_terminal_a_hung_node_is_first_and_red(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    client = Answers(a=process("a"), b=AskTimeout("no answer"))
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    monkeypatch.setenv("COLUMNS", "80")
+
+    monkeypatch.setenv("NO_COLOR", "")
+    assert said(client, capsys)[1].split()[:2] == ["b", "\x1b[31mhung\x1b[0m"]
+    monkeypatch.setenv("NO_COLOR", "1")
+    assert said(client, capsys)[1].split()[:2] == ["b", "hung"]

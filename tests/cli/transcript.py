@@ -53,6 +53,8 @@ _MASKS: list[tuple[re.Pattern[str], str | Callable[[re.Match[str]], str]]] = [
     (re.compile(r"\bRUN +\d+ "), "RUN  PID "),
     (re.compile(r"\bRUN +DATE TIME +\S+ +(\d+) +\S+"), r"RUN  DATE TIME  T  \1  SIZE"),
     (re.compile(r'"began_ns":\d+,"ended_ns":\d+'), '"began_ns":N,"ended_ns":N'),
+    (re.compile(r'"at_ns":\d{19}'), '"at_ns":N'),
+    (re.compile(r'("size_bytes":\d+,"size":)\d+'), r"\1N"),
     (re.compile(r'"(size_bytes|sent_ns|handled_ns|answered_ns)":\d+'), r'"\1":N'),
     (re.compile(r"[0-9]+\.[0-9]{3} ms\b"), "N ms"),
     (re.compile(r"\b(saved|restored) \d+ files, [0-9.]+[KMGT]?i?B"), r"\1 N files, SIZE"),

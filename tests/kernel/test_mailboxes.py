@@ -399,6 +399,7 @@ def test_a_full_actor_can_be_stopped_and_looked_at() -> None:
 
     assert about["receiver"]["mailbox"] == 10
     assert about["receiver"]["waits_for"] == "itself"
+    assert about["receiver"]["awaits"] == "a timer"
     assert kernel.dead == {"stopped": 10}
     assert_all_balanced(virtual)
 

@@ -6,23 +6,29 @@ import asyncio
 import signal
 import sys
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
+from zactor.cli import screen
 from zactor.errors import UserError
 from zactor.launchers import folders
 from zactor.launchers.folders import AlreadyRunning, Home, Lock, command_name, home_of
 from zactor.text import harmless
 from zactor.topology.model import RECORDS, Topology
-from zactor.units import parse_duration
+from zactor.units import format_duration, format_size, parse_duration
 from zactor.values.words import to_json as to_json
 
 OK, FAILED, USAGE, VIOLATION, DIFFERS, NOT_RUNNING, DEADLINE, INTERRUPTED = 0, 1, 2, 3, 4, 5, 124, 130
 
 DEFAULT_FILE = Path("topology.yaml")
+
+UNITS: dict[str, Callable[[int], str]] = {"ns": format_duration, "bytes": format_size}
+
+AMOUNT_MAX = 10**17
+"""Three years in nanoseconds. A larger number is a date, which rounding would make useless."""
 
 TopologyOption = Annotated[
     str | None,
@@ -138,8 +144,29 @@ def table(head: Sequence[str], rows: Iterable[Sequence[object]]) -> list[str]:
 
 
 def print_table(head: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
-    """Write a table to standard output."""
-    sys.stdout.writelines(f"{line}\n" for line in table(head, rows))
+    """Write a table to standard output. On a terminal it has colours, and fits the width."""
+    columns = screen.width()
+    cells = [[harmless(str(cell)) for cell in row] for row in rows]
+    lines = table(head, cells) if columns is None else screen.fitted(head, cells, columns)
+    sys.stdout.writelines(f"{line}\n" for line in lines)
+
+
+def lost_line(process: str, count: int) -> str:
+    """Say how many messages may have been on their way to a process that died."""
+    return f"up to {count} {'message was' if count == 1 else 'messages were'} lost when {process} died"
+
+
+def with_units(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Convert the fields of a log event for people: `delay_ns=105412404` becomes `delay=105.4ms`."""
+    converted = {}
+    for key, value in fields.items():
+        name, _, unit = key.rpartition("_")
+        is_amount = type(value) in (int, float) and abs(value) < AMOUNT_MAX
+        if is_amount and unit in UNITS and name and name not in fields and name not in converted:
+            converted[name] = "-" * (value < 0) + UNITS[unit](round(abs(value)))
+        else:
+            converted[key] = value
+    return converted
 
 
 def shown(path: Path) -> str:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import fnmatch
 import functools
-import os
 import sys
 import time
 from datetime import datetime, timedelta
@@ -26,8 +25,10 @@ from zactor.cli.common import (
     print_json,
     say,
     to_json,
+    with_units,
 )
 from zactor.cli.runs import fetch_hosts, home_and_run
+from zactor.cli.screen import BOLD, CYAN, DIM, GREEN, RED, YELLOW, has_colours
 from zactor.debug.runlog import Log, time_ns
 from zactor.errors import UserError
 from zactor.live.logs import PRINTED
@@ -114,14 +115,13 @@ def moment_ns(written: str) -> int:
 HIDDEN = ("hlc", "process", "cause", "message_id")
 """Fields that only `--json` shows."""
 
-DIM, BOLD, CYAN, RED, YELLOW, GREEN = "\033[2m", "\033[1m", "\033[36m", "\033[31m", "\033[33m", "\033[32m"
 LEVEL_STYLES = {"debug": DIM, "info": GREEN, "warning": YELLOW, "error": RED}
 
 
 @functools.cache
 def _renderer() -> ConsoleRenderer:
     """Time, node, level, event, fields; in colour on a terminal, unless `NO_COLOR` is set."""
-    colour = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
+    colour = has_colours()
 
     def style(code: str) -> str:
         return code if colour else ""
@@ -151,7 +151,7 @@ def _node_of(event: dict[str, Any]) -> str:
 def show_event(event: dict[str, Any], as_json: bool) -> None:
     """Write one event of a log, as a line for people or as JSON."""
     if as_json:
-        print_json(event)
+        print_json({"at_ns": time_ns(event)} | event)
         return
     shown = {key: value for key, value in event.items() if key not in HIDDEN}
     shown |= {"clock": clock_of(time_ns(event)), "node": _node_of(event)}
@@ -159,7 +159,7 @@ def show_event(event: dict[str, Any], as_json: bool) -> None:
         shown.pop("goes_on", None)
         shown["event"] = shown.pop("text", "")
     traceback = shown.pop("traceback", None)
-    sys.stdout.write(_renderer()(None, "", shown).rstrip() + "\n")
+    sys.stdout.write(_renderer()(None, "", with_units(shown)).rstrip() + "\n")
     if traceback:
         sys.stdout.write("".join(f"    {harmless(line)}\n" for line in str(traceback).splitlines()))
 

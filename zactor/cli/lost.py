@@ -17,6 +17,7 @@ from zactor.cli.common import (
     TopologyOption,
     UntilOption,
     clock_of,
+    lost_line,
     print_json,
     print_table,
 )
@@ -74,7 +75,7 @@ def lost(
     sys.stdout.write(f"dead letters: {counts or 'none'}{shown}\n")
     for process, count in sorted(losses.with_process.items()):
         if count:
-            sys.stdout.write(f"lost with {process}: at most {count}\n")
+            sys.stdout.write(lost_line(process, count) + "\n")
 
 
 def _age(age_ns: int) -> str:

@@ -55,6 +55,15 @@ _VERBS = {
     "judge": "judge",
 }
 
+_GROUPS = {
+    "Run a topology": "up down ls check graph save restore key",
+    "Work with nodes": "ps top start stop restart kill ask send",
+    "Learn and set up": "help kinds schema new doctor completion",
+    "Find out what happened": "logs runs lost trace why replay",
+    "Test with faults": "sim chaos fault judge",
+}
+"""The headings of `--help`. A verb that is in no group stands under the first one; verbs of kinds come last."""
+
 COMPLETE = "ZACTOR_COMPLETE"
 """In the environment when a shell's completion calls; see `zactor.cli.completion`."""
 
@@ -84,10 +93,17 @@ class _Lazy(TyperGroup):
     def format_commands(self, context: Any, formatter: Any) -> None:
         """The list of verbs. To import all of them for their help would take longer than people wait for it."""
         names = self.list_commands(context)
-        limit = formatter.width - 6 - max(map(len, names))
+        width = max(map(len, names))
         commands = {name: _stand_in(name) or self.get_command(context, name) for name in names}
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, each.get_short_help_str(limit)) for name, each in commands.items()])
+        titles = dict.fromkeys(_VERBS, next(iter(_GROUPS)))
+        titles |= {name: title for title, verbs in _GROUPS.items() for name in verbs.split()}
+        groups: dict[str, list[tuple[str, str]]] = {}
+        for name, each in commands.items():
+            row = (name.ljust(width), each.get_short_help_str(sys.maxsize))
+            groups.setdefault(titles.get(name, "Use a system"), []).append(row)
+        for title, rows in groups.items():
+            with formatter.section(title):
+                formatter.write_dl(rows)
 
     def resolve_command(self, context: Any, words: list[str]) -> Any:
         if self.get_command(context, words[0]) is None and not words[0].startswith("-"):

@@ -12,9 +12,11 @@ from typing import Any
 
 import typer
 
+from zactor.cli import screen
 from zactor.cli.client import TopologyClient, connect
-from zactor.cli.common import DirOption, JsonOption, NodeOption, TopologyOption, print_json, print_table
+from zactor.cli.common import DirOption, JsonOption, NodeOption, TopologyOption, lost_line, print_json, print_table
 from zactor.errors import AskTimeout, Failure, UserError
+from zactor.kernel.mailroom import TAKEN_BACK
 
 app = typer.Typer()
 
@@ -66,6 +68,7 @@ async def _ps(client: TopologyClient, pattern: str | None, as_json: bool) -> Non
         return
     for row in rows:
         _for_people(row)
+    rows.sort(key=lambda row: screen.urgency(row["state"]))
     columns = ["node", "state", "pid", "mailbox", "handled", "restarts", "waits_for", "last_error"]
     if any(row["host"] for row in rows):
         columns.insert(2, "host")
@@ -76,7 +79,7 @@ async def _ps(client: TopologyClient, pattern: str | None, as_json: bool) -> Non
     if client.book.rights is None:  # else nobody tells how much the others do
         sys.stdout.write(_books_line(books, dead) + "\n")
     for process, count in sorted(_lost(answers).items()):
-        sys.stdout.write(f"lost with {process}: at most {count}\n")
+        sys.stdout.write(lost_line(process, count) + "\n")
     if len(versions := _versions(every_row)) > 1:
         sys.stdout.write(f"several versions of zactor: {'; '.join(versions)}\n")
 
@@ -140,12 +143,15 @@ def _row(client: TopologyClient, node: str, process: str, about: dict[str, Any])
         "late_ms": about.get("late_ms"),
         "silent_ms": about["silent_ms"],
         "version": about.get("version"),
+        "awaits": actor.get("awaits"),
+        "restarts_in_all": (actor.get("restarts") or 0) + entry.incarnation - 1,
     }
 
 
 def _for_people(row: dict[str, Any]) -> None:
     """Convert a row of `--json` for the table. The state is that of the process if this says more."""
-    row["restarts"] = (row["restarts"] or 0) + row["process_restarts"]  # of actor and process together
+    row["restarts"] = row["restarts_in_all"]
+    row["waits_for"] = row["awaits"] or row["waits_for"]
     if row["state"] == "hung" and row["silent_ms"] is not None:
         row["last_error"] += f", silent for {row['silent_ms'] / 1000:.1f} s"
     if (row["late_ms"] or 0) > BUSY_MS and row["mailbox"] is not None:
@@ -172,6 +178,7 @@ def _books_line(books: list[dict[str, int]], dead: list[dict[str, int]]) -> str:
     reasons: Counter[str] = Counter()
     for each in dead:
         reasons.update(each)
+    del reasons[TAKEN_BACK]  # the normal work of a balancer: nothing is lost
     lost = ", ".join(f"{count} {reason}" for reason, count in sorted(reasons.items())) or "none"
     waiting = total["queued"] + total["outbox"]
     return f"messages: {total['sent']} sent, {total['handled']} handled, {waiting} waiting; dead letters: {lost}"

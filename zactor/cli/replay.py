@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import pdb
 import sys
 from collections.abc import Iterator
@@ -28,10 +29,13 @@ from zactor.cli.logs import show_event
 from zactor.cli.runs import recordings_of, run_folder
 from zactor.debug.recording import NothingRecorded, Recording, read
 from zactor.debug.replay import OnLog, Outcome, Replay
+from zactor.debug.runlog import Log
 from zactor.errors import UserError
+from zactor.kernel.tap import digest_of
 from zactor.launchers.folders import Home
 from zactor.message import parse_id
 from zactor.supervision import Supervision
+from zactor.text import harmless
 from zactor.topology.model import Instance
 
 app = typer.Typer()
@@ -79,6 +83,8 @@ def replay(
         fed += trial.fed()
         outcome = trial.run()
         sys.settrace(None)
+        if not as_json:
+            outcome = _with_logged_event(outcome, where)
         stopped = stopped or bool(outcome.stopped_at)
         code = max(code or OK, _show(recording, outcome, as_json))
         if code or stopped:
@@ -149,6 +155,24 @@ def _shower(level: str | None, as_json: bool) -> OnLog:
             show_event({"level": found, "node": node, "event": event} | fields, as_json)
 
     return show
+
+
+def _with_logged_event(outcome: Outcome, where: Path) -> Outcome:
+    """Replace the digest of a recorded log event, which is all that a recording has, by the event in the run's log."""
+    difference = outcome.difference
+    if difference is None or not difference.recorded.startswith("log, digest "):
+        return outcome
+    text, digest = difference.recorded, int(difference.recorded.split()[-1], 16)
+    handled = difference.handling.split()[:2]  # the type and the id of the message
+    with contextlib.suppress(UserError, OSError), Log(where) as log:  # without a log, the digest stays
+        for event in log.read(is_last=True):
+            logged = (event.get("level"), event.get("event"))
+            if event.get("node") == outcome.node and digest_of(logged) == digest:
+                text = f"log {logged}"
+                if "error" in event and event.get("message_id") in handled:
+                    text = harmless(f"{event['event']}: {event['error']}")
+                    break
+    return msgspec.structs.replace(outcome, difference=msgspec.structs.replace(difference, recorded=text))
 
 
 def _damage(recording: Recording) -> list[str]:

@@ -60,7 +60,7 @@ def runs(
     found = list(_abouts(home))
     if as_json:
         for about in found:
-            print_json(about)
+            print_json(msgspec.structs.asdict(about) | {"size": about.size_bytes})
     elif found:
         rows = [
             (

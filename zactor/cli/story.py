@@ -9,6 +9,7 @@ import sys
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from zactor.cli.common import with_units
 from zactor.sim.world import Log
 from zactor.workload import ANSWERED, FAILED, INVOKED, UNKNOWN
 
@@ -47,7 +48,7 @@ class StoryPrinter:
             return
         at_ns, node, event, fields = self._line
         words = [f"to={', '.join(map(str, self._targets))}"] if self._targets else []
-        words += [f"{name}={value}" for name, value in fields.items()]
+        words += [f"{name}={value}" for name, value in with_units(fields).items()]
         self._write(f"{at_ns / 1e9:10.6f}  {node:<12} {event} {' '.join(words)}\n")
         self._line = None
 

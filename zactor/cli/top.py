@@ -23,6 +23,7 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
+from zactor.cli import screen
 from zactor.cli.client import TopologyClient, connect
 from zactor.cli.common import (
     DirOption,
@@ -32,11 +33,11 @@ from zactor.cli.common import (
     print_json,
     print_table,
     seconds,
-    table,
 )
 from zactor.cli.ps import states
 from zactor.errors import UserError
 from zactor.kernel.mailroom import TAKEN_BACK
+from zactor.text import harmless
 
 app = typer.Typer()
 
@@ -84,7 +85,7 @@ def top(
             picture = between(before, await look(client), node)
             if as_json:
                 for row in picture.rows:
-                    print_json(row)
+                    print_json(msgspec.structs.asdict(row) | {"restarts_in_all": row.restarts})
             else:
                 print_table(COLUMNS, _cells(picture.rows))
                 sys.stdout.write(picture.sums + "\n")
@@ -172,7 +173,7 @@ def _span_ns(before: Look, after: Look, process: str) -> int:
 
 def _sums(before: Look, after: Look) -> str:
     if any("books" not in now for now in after.processes.values()):
-        return "what processes do in all is not told to who has a key"
+        return "a program with a key does not get the totals of processes"
     rates: Counter[str] = Counter()
     for process, now in after.processes.items():
         if span_ns := _span_ns(before, after, process):
@@ -193,7 +194,7 @@ def _sums(before: Look, after: Look) -> str:
 
 def _cells(rows: Iterable[Row]) -> Iterator[tuple[str, ...]]:
     """A line for each; what else a node says of itself stands below it."""
-    for row in rows:
+    for row in sorted(rows, key=lambda row: screen.urgency(row.state)):
         yield _first(row)
         for line in row.status.splitlines()[1:]:
             yield (*[""] * (len(COLUMNS) - 1), line)
@@ -279,11 +280,13 @@ def _draw(title: str, before: Look, now: Look, pattern: str | None) -> None:
         picture = between(before, now, pattern)
     except UserError:  # the last node that was like it has just been removed
         picture = Picture([], f"no node is like {pattern!r} any more")
-    lines = table(COLUMNS, _cells(picture.rows))
-    room = max(size.lines - 3, 2)
-    if len(lines) > room:
-        lines[room - 1 :] = [f"... {len(lines) - room + 1} more; choose some with -n PATTERN"]
+    columns = size.columns - 1
     head = f"{title}  {time.strftime('%H:%M:%S')}  q ends it"
-    shown = [line[: size.columns - 1] for line in (head, picture.sums, *lines)]
+    above = [*screen.wrapped(head, columns), *screen.wrapped(picture.sums, columns)]
+    lines = list(screen.fitted(COLUMNS, [[*map(harmless, row)] for row in _cells(picture.rows)], columns))
+    room = max(size.lines - len(above) - 1, 2)
+    if len(lines) > room:
+        lines[room - 1 :] = [f"... {len(lines) - room + 1} more; choose some with -n PATTERN"[:columns]]
+    shown = [*above, *lines]
     sys.stdout.write(HOME + "".join(f"{line}{REST_OF_LINE}\r\n" for line in shown) + REST_OF_SCREEN)
     sys.stdout.flush()

@@ -12,12 +12,24 @@ import typer
 
 from zactor import registry
 from zactor.actor import describe
-from zactor.cli.common import DirOption, JsonOption, RunOption, TopologyOption, clock_of, print_json, print_table, say
+from zactor.cli import screen
+from zactor.cli.common import (
+    DirOption,
+    JsonOption,
+    RunOption,
+    TopologyOption,
+    clock_of,
+    print_json,
+    print_table,
+    say,
+    table,
+)
 from zactor.cli.runs import nodes_of, recordings_of, run_folder
 from zactor.debug.trace import MESSAGES_MAX, Hop, Traces
 from zactor.errors import UserError
 from zactor.message import Message, decoder, format_id, parse_id
 from zactor.registry import did_you_mean
+from zactor.text import harmless
 from zactor.values.codec import encoded, exactly, read
 from zactor.values.words import plain, written
 
@@ -27,6 +39,8 @@ SHOWN_MAX = 1_000
 """Messages that are listed for people; `--json` has all of them."""
 
 BODY_LENGTH_MAX = 60
+
+COLUMNS = ("MESSAGE", "WAY", "AT", "WAITED", "ANSWERED", "ID", "")
 
 
 @app.command()
@@ -141,10 +155,27 @@ def _show(top: Hop, number: int, classes: dict[str, type[Message[Any]]]) -> None
         )
     if began_ns is not None:
         sys.stdout.write(f"{clock_of(began_ns)}\n")
-    print_table(("MESSAGE", "WAY", "AT", "WAITED", "ANSWERED", "ID", ""), rows)
+    columns = screen.width()
+    if columns is not None and max(map(len, table(COLUMNS, rows))) > columns:
+        sys.stdout.writelines(f"{line}\n" for row in rows for line in _stacked(row, columns))
+    else:
+        print_table(COLUMNS, rows)
     left = sum(1 for _ in _walk(top)) - len(rows)
     if left:
         sys.stdout.write(f"and {left} more, which --json has\n")
+
+
+def _stacked(row: tuple[str, ...], columns: int) -> Iterator[str]:
+    """Yield a row for a narrow terminal: the message, and below it its way, its times and how it ended."""
+    head, way, at, waited, answered, number, ending = map(harmless, row)
+    indent = " " * min(len(head) - len(head.lstrip()), columns // 3)
+    below = f"{indent}| "
+    times = [f"{name} {span}" for name, span in (("at", at), ("waited", waited), ("answered", answered)) if span != "-"]
+    for line in screen.wrapped(f"{indent}{head.lstrip()}  {number}", columns, below):
+        yield screen.painted(line, screen.BOLD)
+    for text, colour in ((ending, screen.RED), (", ".join(filter(None, (way, *times))), None)):
+        if text:
+            yield from (screen.painted(line, colour) for line in screen.wrapped(below + text, columns, below))
 
 
 def _ending(hop: Hop) -> str:

@@ -149,7 +149,7 @@ def _show(node: str, process: str, now: dict[str, Any], history: NodeHistory) ->
 def _waits(now: dict[str, Any]) -> str:
     chain = now["waits_through"]
     if not chain:
-        return now["waits_for"] or "nothing"
+        return now["awaits"] or now["waits_for"] or "nothing"
     return f"{', which waits for '.join(chain)}, which is {now['ends_at']}"
 
 

@@ -5,11 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from zactor.actor import Actor
-from zactor.kernel.cell import NOTHING, Cell, Mail
+from zactor.kernel.cell import NOTHING, Cell, Mail, Wait
 from zactor.kernel.rights import Rights
 from zactor.message import format_id
 from zactor.text import readable
 from zactor.version import VERSION
+from zactor.world import Call, Hear, InThread, Listen
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -87,9 +88,23 @@ def _about(cell: Cell) -> dict[str, Any]:
         "busy_ns": cell.busy_ns,
         "restarts": 0 if cell.restarts is None else cell.restarts.count,
         "waits_for": waits_for,
+        "awaits": None if busy is None else _awaited(busy.wait),
         "last_error": None if cell.last_error is None else cell.last_error[:ERROR_LENGTH_MAX],
         "status": status(cell),
     }
+
+
+def _awaited(wait: Wait) -> str | None:
+    """Name what a handler waits for, unless that is another actor."""
+    if wait.target is not None:
+        return None
+    if wait.operation is not None:
+        names: dict[type, str] = {InThread: "a thread", Call: "a library", Listen: "its port", Hear: "its port"}
+        return names.get(type(wait.operation), "its disk")
+    waits, disk = wait.cell.kernel.waits, wait.cell.disk
+    if disk is not None and (wait in disk.wanted or any(wait in sync[-1] for sync in waits.syncs.values())):
+        return "its disk"
+    return "a timer" if wait.id in waits.timers else None
 
 
 def status(cell: Cell) -> str:

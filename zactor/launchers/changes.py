@@ -6,6 +6,7 @@ number, and no number is used twice in a run, since the ids of messages contain 
 
 from __future__ import annotations
 
+import os
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Literal
 
@@ -143,11 +144,11 @@ def _of_instance(before: Instance, after: Instance) -> Iterator[str]:
     for name in sorted(before.settings.keys() | after.settings.keys()):
         old, new = _setting(before, name), _setting(after, name)
         if old != new:
-            yield f"settings.{name} {_short(old)} -> {_short(new)}"
+            yield f"settings.{name} {_difference(old, new)}"
     for role in sorted(before.links.keys() | after.links.keys()):
         targets = [", ".join(each.links.get(role, ())) or "nobody" for each in (before, after)]
         if targets[0] != targets[1]:
-            yield f"links.{role} {_short(targets[0])} -> {_short(targets[1])}"
+            yield f"links.{role} {_difference(*targets)}"
     if before.restart != after.restart:
         yield f"restart {_policy(before.restart)} -> {_policy(after.restart)}"
     if before.record != after.record:
@@ -163,6 +164,14 @@ def _of_instance(before: Instance, after: Instance) -> Iterator[str]:
 def _setting(instance: Instance, name: str) -> str:
     value: Any = instance.settings.get(name, msgspec.UNSET)
     return "default" if value is msgspec.UNSET else repr(value)
+
+
+def _difference(old: str, new: str) -> str:
+    """Return `old -> new`. Long values are shown from just before the place where they begin to differ."""
+    start = len(os.path.commonprefix([old, new])) - VALUE_LENGTH_MAX // 4  # noqa: RUF071 - these are no paths
+    if max(len(old), len(new)) > VALUE_LENGTH_MAX and start > len("..."):
+        old, new = f"...{old[start:]}", f"...{new[start:]}"
+    return f"{_short(old)} -> {_short(new)}"
 
 
 def _short(text: str) -> str:
