@@ -1,4 +1,4 @@
-"""Called by hatchling when zactor is installed: compiles what is written in C, where that can be done."""
+"""Called by hatchling when zactor is installed: adds the examples, and compiles the C code if it can."""
 
 from __future__ import annotations
 
@@ -17,6 +17,10 @@ class Compile(BuildHookInterface):  # type: ignore[type-arg]
     _folder: str | None = None
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
+        if version != "editable":  # file by file: state folders and caches beside them stay out
+            for example in (Path(self.root) / "configs").iterdir():
+                if example.suffix in (".yaml", ".py"):
+                    build_data["force_include"][str(example)] = f"zactor/configs/{example.name}"
         compile_ = runpy.run_path(str(Path(self.root) / "zactor/debug/compile.py"))
         try:
             if version == "editable":

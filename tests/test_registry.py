@@ -310,14 +310,14 @@ def test_a_file_beside_its_topology_may_belong_to_a_package(tmp_path: Path) -> N
 
 def test_a_folder_that_is_called_like_a_package_of_others_hides_it_not(tmp_path: Path) -> None:
     """Its files stand alone, and one that cannot is told why."""
-    (tmp_path / "nodes").mkdir()
-    (tmp_path / "nodes" / "__init__.py").touch()
-    (tmp_path / "nodes" / "baker_nine.py").write_text(KIND.format(name="Baker"))
-    (tmp_path / "nodes" / "baker_ten.py").write_text("from .baker_nine import Baker")
+    (tmp_path / "json").mkdir()
+    (tmp_path / "json" / "__init__.py").touch()
+    (tmp_path / "json" / "baker_nine.py").write_text(KIND.format(name="Baker"))
+    (tmp_path / "json" / "baker_ten.py").write_text("from .baker_nine import Baker")
 
-    assert registry.find("./nodes/baker_nine.py:Baker", tmp_path).__module__ == "baker_nine"
-    with pytest.raises(UserError, match=r"already a module 'nodes' \(.*rename the folder 'nodes'.*baker_ten.py:1: Imp"):
-        registry.find("./nodes/baker_ten.py:Baker", tmp_path)
+    assert registry.find("./json/baker_nine.py:Baker", tmp_path).__module__ == "baker_nine"
+    with pytest.raises(UserError, match=r"already a module 'json' \(.*rename the folder 'json'.*baker_ten.py:1: Imp"):
+        registry.find("./json/baker_ten.py:Baker", tmp_path)
 
 
 def test_what_a_package_raises_is_shown_with_its_line(tmp_path: Path) -> None:

@@ -8,11 +8,13 @@ an event loop. Inside zactor a name is imported from where it is defined.
 import importlib
 from typing import TYPE_CHECKING, Any
 
-from zactor import moved
+from zactor import moved, shipped
 
 moved.install()
+shipped.install()
 
 if TYPE_CHECKING:
+    from nodes.balancer.policies.policy import Policy
     from zactor.actor import Actor, Down, Up, Zone, link, on
     from zactor.client import AsyncClient, Client, ClientClosed
     from zactor.door import Disk, Later
@@ -65,12 +67,13 @@ else:
         "launchers.folders": "AlreadyRunning NotRunning",
         "launchers.processes": "StartFailed",
     }
-    _HOMES = {name: home for home, names in _NAMES.items() for name in names.split()}
+    _HOMES = {name: f"zactor.{home}" for home, names in _NAMES.items() for name in names.split()}
+    _HOMES["Policy"] = "nodes.balancer.policies.policy"
 
     def __getattr__(name: str) -> Any:
         if name not in _HOMES:
             raise AttributeError(f"module 'zactor' has no attribute {name!r}")
-        value = globals()[name] = getattr(importlib.import_module(f"zactor.{_HOMES[name]}"), name)
+        value = globals()[name] = getattr(importlib.import_module(_HOMES[name]), name)
         return value
 
 
@@ -105,6 +108,7 @@ __all__ = [
     "NotRunning",
     "Opaque",
     "Overloaded",
+    "Policy",
     "Ref",
     "Refs",
     "Refused",

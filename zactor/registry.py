@@ -28,6 +28,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Annotated, Any, TypeAlias, TypeVar
 
+from zactor import shipped
 from zactor.actor import Actor, describe
 from zactor.errors import UserError, other_plugin_name
 from zactor.statemachine import StateMachine
@@ -36,7 +37,7 @@ from zactor.units import Unit
 
 T = TypeVar("T")
 
-SHIPPED = "nodes"
+SHIPPED = shipped.NAME
 KINDS_GROUP = "zactor.nodes"
 COMMANDS_GROUP = "zactor.commands"
 MODELS_GROUP = "zactor.models"
@@ -235,7 +236,7 @@ def _changed_ns(folder: str) -> int:
 
 
 def _shipped() -> tuple[str, ...]:
-    folders = importlib.import_module(SHIPPED).__path__
+    folders = shipped.folders()
     return _packages_in(tuple([(folder, _changed_ns(folder)) for folder in folders]))
 
 
@@ -394,7 +395,9 @@ def _names(path: Path, project: Path | None) -> tuple[tuple[str, ...], Path]:
         root = path.parent
     parts = path.relative_to(root).with_suffix("").parts
     whole = ".".join(parts[:-1] if path.stem == "__init__" and len(parts) > 1 else parts)
-    return ((whole, path.stem) if packages or is_relative else (path.stem, whole)), root
+    # In a user's `nodes`, a file that can stand alone gives its own name to its messages.
+    is_in_package = packages and (parts[0] != SHIPPED or path.is_relative_to(shipped.FOLDER))
+    return ((whole, path.stem) if is_in_package or is_relative else (path.stem, whole)), root
 
 
 def _is_package(folder: Path) -> bool:
@@ -412,6 +415,8 @@ def _imports_relatively(path: Path) -> bool:
 def _holder(name: str, path: Path, root: Path) -> str | None:
     """Return the owner of the name of a file's module, or of its outermost package. None: the file itself."""
     top, dot, _ = name.partition(".")
+    if shipped.is_shared(name, str(root / top)):
+        return None
     taken = sys.modules.get(top)
     if getattr(taken, "__name__", top).endswith(f".{top}"):
         return None  # the second name of another file
@@ -430,10 +435,13 @@ def _holder(name: str, path: Path, root: Path) -> str | None:
 def _execute(names: Sequence[str], path: Path) -> ModuleType:
     """Import a file under the first of these names. It is found under the others, too."""
     packages = {name: name.rpartition(".")[0] for name in names if "." in name}
-    for package in packages.values():
+    for name, package in packages.items():
         importlib.import_module(package)
-    if (known := _imported(names[0], path)) is not None:  # by its package
-        return known
+        if package == SHIPPED:
+            shipped.prepare(name)
+    for name in names:
+        if (known := _imported(name, path)) is not None:  # by its package
+            return known
     spec = importlib.util.spec_from_file_location(names[0], path)
     assert spec is not None, "a name that ends in .py has a loader"
     assert spec.loader is not None, "a name that ends in .py has a loader"

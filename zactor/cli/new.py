@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import importlib.util
 import keyword
+import os
 import re
+import shlex
 import shutil
 import sys
 from pathlib import Path
@@ -25,11 +27,15 @@ _NAME = re.compile(r"[a-z][a-z0-9_]{0,31}")
 @app.command()
 def new(
     name: Annotated[str, typer.Argument(metavar="NAME", help="The plugin's name, and that of its folder.")],
+    examples: Annotated[bool, typer.Option("--examples", help="Copy the example topologies there instead.")] = False,
 ) -> None:
     """Write a project in a folder of that name: a plugin, a topology, tests in virtual time and under seeds."""
     folder = Path(name)
     if folder.exists():
         raise UserError(f"{folder} exists already: choose another name, or remove it")
+    if examples:
+        _copy_examples(folder)
+        return
     _check(name)
     try:
         for file, text in FILES.items():
@@ -41,6 +47,20 @@ def new(
     for file in FILES:
         typer.echo(f"{folder / file.replace('NAME', name)}")
     typer.echo(f"try:\n  {_python()} -m pytest {folder}\n  {command_name()} up {folder}/topology.yaml")
+
+
+def _copy_examples(folder: Path) -> None:
+    """Copy `configs`, which a wheel has inside the package, and a checkout beside it."""
+    package = Path(__file__).parents[1]
+    source = package / "configs" if (package / "configs").is_dir() else package.with_name("configs")
+    examples = sorted(path for path in source.iterdir() if path.suffix in (".yaml", ".py"))
+    quickstart = shlex.quote(str(folder / "quickstart.yaml"))
+    folder.mkdir(parents=True)
+    for path in examples:
+        # Their suggested commands put the README of a checkout, which is not here.
+        (folder / path.name).write_bytes(path.read_bytes().replace(b"README.md", os.fsencode(quickstart)))
+        typer.echo(folder / path.name)
+    typer.echo(f"try:\n  {command_name()} up -d {quickstart}")
 
 
 def _python() -> str:

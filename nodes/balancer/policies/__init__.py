@@ -52,7 +52,7 @@ def policy(name: str) -> type[Policy]:
         raise UserError(f"there is no policy {name!r}.{near} There are: {', '.join(BY_NAME)}")
     found: type[Policy] = registry.load(name, None)
     if not _is_policy(found):
-        raise UserError(f"{name} is no policy: expected a subclass of nodes.balancer.policies.policy.Policy")
+        raise UserError(f"{name} is no policy: expected a subclass of zactor.Policy")
     return found
 
 
