@@ -139,7 +139,7 @@ class Clock:
         spread_ns = (raw_ns - self._since_ns) // STEADY
         earliest = raw_ns + self._low_ns - spread_ns
         latest = raw_ns + self._high_ns + spread_ns
-        # What was too early, or late enough, a moment ago is so now.
+        # A time that was too early, or late enough, a moment ago is still so.
         if earliest < self._earliest:
             earliest = self._earliest
         else:

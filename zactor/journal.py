@@ -247,7 +247,7 @@ class Journal:
             found = scan(rest, self._origin + self.size)
             records += map(self._without_writer, found.records)
             if found.size:
-                # It may stand in the page cache alone, and count as clean: a sync that failed leaves it so
+                # The data may be only in the page cache, and count as clean: a sync that failed leaves it so
                 # (fsyncgate). Written again it is part of the next sync.
                 await self._disk.write(self.file, self.size, rest[: found.size])
             self.size += found.size

@@ -315,7 +315,7 @@ def _from_file(kind: str, base: Path | None) -> tuple[type[Actor], Path]:
         raise UserError(f"{kind.rpartition(':')[2]!r} in {path} is no subclass of Actor")
     assert issubclass(found, Actor)
     for handler in found._handlers.values():
-        # Whoever imports the file in the other way has another name for its messages.
+        # A program that imports the file in the other way has another name for its messages.
         other = f"{other_plugin_name(handler.message.__module__)}.{handler.message.__name__}"
         found._wires.setdefault(other, handler)
     return found, path.parent

@@ -490,7 +490,9 @@ async def _emptied(files: FilesClient, server: str, progress: Callable[[int], No
         before = left.chunks
         because = report.hindrance(space, left)
         if not because and still_s >= STILL_S:
-            because = "what is left is being read or written, or its other copies are missing; see: zactor fs fsck"
+            because = (
+                "the last chunks are being read or written, or their other copies are missing; see: zactor fs fsck"
+            )
         if because != said:
             _say_why(left, because)
             said = because

@@ -619,7 +619,7 @@ class Keeper:
         if actions:
             # One that is small costs a sync all the same.
             cost_ns = max(seen.size, SMALL_SIZE_MAX) * 10**9 // self._settings.balance_rate
-            # What was not used since the last tick may be used now.
+            # The budget that was not used since the last tick may be used now.
             self._unequal.pause_ns = max(self._unequal.pause_ns, now_ns - self._settings.survey_every_ns) + cost_ns
             self._is_evening = True
         return actions
@@ -650,7 +650,7 @@ class Keeper:
         missing = self._namespace.copies - len(staying) - 1
         if missing < 0:
             return ()
-        # What is gone stays in the list until there are copies enough without it: it may come back.
+        # A lost copy stays in the list until there are copies enough without it: it may come back.
         gone = [each for each in chunk.servers if each not in staying]
         return (*staying, name, *gone[:missing])
 

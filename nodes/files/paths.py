@@ -51,7 +51,7 @@ def plain_name(name: str) -> bytes | None:
 
 
 def _encode(text: str, what: str) -> bytes:
-    # What can be printed has no control characters; that is quick to see, and true of nearly all.
+    # A printable name has no control characters; that is quick to see, and true of nearly all.
     if not text.isprintable() and _CONTROL.search(text):
         raise BadPath(f"the {what} {text!r} has a control character in it")
     try:

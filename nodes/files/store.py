@@ -82,7 +82,7 @@ class Store:
 
     async def _piece(self, chunk: int, place: SealedChunk, offset: int, size: int) -> Piece:
         if place.segment:
-            # Of what has one block, all is read or, behind its end, nothing.
+            # A chunk of one block is read whole; behind its end, nothing is read.
             return await self.segments.piece(chunk, place) if not offset else Piece(b"", ())
         return await self.files.piece(SealedName(chunk, place.size, place.crc), offset, size)
 

@@ -325,7 +325,7 @@ class Upload:
                 return
             error = next(iter(problems.values()))
             if chunk.taken and all(isinstance(problem, Refused) for problem in problems.values()):
-                # Who has no room drops what was begun, so that is gone, too: the first failure says why.
+                # A full server also drops the chunk that it had begun: the first failure says why.
                 raise CopiesLost(chunk, because if isinstance(because, Refused) else error)
             try:
                 await patience.pause(error)

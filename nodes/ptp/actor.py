@@ -240,7 +240,7 @@ class Clock(Actor):
             self._servo.sample(exchange.middle_ns, exchange.middle_ns + exchange.offset_ns)
             time_ns = min(raw_ns + highest, max(raw_ns + lowest, self._servo.time_ns(raw_ns)))
             frequency_ppb = round(self._servo.frequency_ppb)
-        # Of a few exchanges anything may be guessed, and who leads later goes on with it, for others to rely on.
+        # A few exchanges give a poor estimate, which a later grandmaster would pass on to others.
         frequency_ppb = max(-DRIFT_PPM * 1000, min(DRIFT_PPM * 1000, frequency_ppb))
         times = (time_ns, raw_ns + lowest, raw_ns + highest)
         self._steering = Steering(raw_ns, *times, frequency_ppb, self._fresh_ns())

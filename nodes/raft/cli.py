@@ -87,7 +87,9 @@ def _row(name: str, peer: PeerStatus | Failure) -> tuple[object, ...]:
 
 @app.command()
 def transfer(
-    to: Annotated[str, typer.Argument(metavar="[PEER]", help="Who is to lead; default: who knows most.")] = "",
+    to: Annotated[
+        str, typer.Argument(metavar="[PEER]", help="The new leader; default: the most up-to-date peer.")
+    ] = "",
     node: GroupOption = None,
     topology: TopologyOption = None,
     folder: DirOption = None,
@@ -166,7 +168,7 @@ def recover(
         found = await operator.stand_alone(survivor)
         at = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(found.time_ns // 10**9))
         typer.echo(f"{peer} goes on; " + (f"its last command is of {at}" if found.time_ns else "it has no command"))
-        typer.echo("what was answered after that may be missing")
+        typer.echo("changes that were answered after that may be missing")
         for name, status in await operator.status():
             if isinstance(status, Failure) and name != peer:
                 members = await operator.add(name)

@@ -456,7 +456,7 @@ class Raft:
     def _on_append_entries(self, source: str, message: AppendEntries) -> None:
         previous, term = message.previous_index, message.previous_term
         if previous < self.commit_index:
-            # What is committed here is the same there (leader completeness): the entries before it say nothing new.
+            # Committed entries equal the leader's (leader completeness), so they say nothing new.
             skipped = self.commit_index - previous
             if len(message.entries) < skipped:
                 self.send_after(source, Appended(term=self.term, index=previous + len(message.entries)))
@@ -511,7 +511,7 @@ class Raft:
     def _changed(self, first_index: int) -> None:
         """Note that the log has changed from that index on."""
         self._unsaved = first_index if self._unsaved is None else min(first_index, self._unsaved)
-        # What is being written of entries that were cut is no promise for those in their place.
+        # A pending write of truncated entries does not make their replacements durable.
         self.durable_index = min(self.durable_index, first_index - 1)
         self._saves = deque([(number, min(last, first_index - 1)) for number, last in self._saves])
 

@@ -45,7 +45,7 @@ RunOption = Annotated[
     str, typer.Option("-r", "--run", metavar="RUN", help="A run's id, the beginning of it, its folder, or latest.")
 ]
 RecordOption = Annotated[
-    str | None, typer.Option("--record", metavar="WAY", help="What is recorded of each node: ring, full or off.")
+    str | None, typer.Option("--record", metavar="WAY", help="The recording of each node: ring, full or off.")
 ]
 JsonOption = Annotated[bool, typer.Option("--json", help="One JSON value a line.")]
 NodeOption = Annotated[str | None, typer.Option("-n", "--node", metavar="PATTERN", help="Only nodes like store/*.")]

@@ -23,7 +23,7 @@ SomeNodesArgument = Annotated[
     list[str] | None, typer.Argument(metavar="NODE...", help="Only these; default: whatever something was done to.")
 ]
 ForOption = Annotated[
-    str | None, typer.Option("--for", metavar="DURATION", help="It ends by itself after this; default: by `heal`.")
+    str | None, typer.Option("--for", metavar="DURATION", help="End the fault after this time; default: at `heal`.")
 ]
 FromOption = Annotated[
     list[str] | None,

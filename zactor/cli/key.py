@@ -47,7 +47,7 @@ def key() -> None:
 def new(
     name: NameArgument,
     may: Annotated[
-        str, typer.Option("--may", metavar="RIGHT,...", help="What it lets a program do, of ask, tell and watch.")
+        str, typer.Option("--may", metavar="RIGHT,...", help="The rights of the key: any of ask, tell and watch.")
     ] = ",".join(RIGHTS),
     node: Annotated[
         list[str] | None,

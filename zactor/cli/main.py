@@ -126,7 +126,7 @@ def _stand_in(name: str) -> TyperCommand | None:
 
 def _command_of(module: str, attribute: str) -> Any:
     found: typer.Typer = getattr(importlib.import_module(module), attribute)
-    # Whoever wrote the verbs: help looks the same on a terminal and in a pipe, and rich is not loaded.
+    # For the verbs of plugins, too: help looks the same on a terminal and in a pipe, and rich is not loaded.
     found.rich_markup_mode = None
     found._add_completion = False
     return typer.main.get_command(found)

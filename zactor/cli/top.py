@@ -88,7 +88,7 @@ def top(
                     print_json(msgspec.structs.asdict(row) | {"restarts_in_all": row.restarts})
             else:
                 print_table(COLUMNS, _cells(picture.rows))
-                sys.stdout.write(picture.sums + "\n")
+                sys.stdout.writelines(f"{line}\n" for line in screen.wrapped(picture.sums, screen.width()))
 
     asyncio.run(main())
 
@@ -183,7 +183,7 @@ def _sums(before: Look, after: Look) -> str:
             for count in ("bytes_received", "busy_ns"):
                 rates[count] += (now[count] - was[count]) * 1e9 / span_ns
     waiting = sum(now["books"]["queued"] + now["books"]["outbox"] for now in after.processes.values())
-    # What was taken back in time is nobody's loss.
+    # An ask that was taken back in time is no loss.
     dead = sum(now["books"]["dead"] - now["dead_letters"].get(TAKEN_BACK, 0) for now in after.processes.values())
     return (
         f"in a second: {rates['sent']:.0f} messages sent, {rates['handled']:.0f} handled, "

@@ -51,7 +51,7 @@ class Log:
 
         With `is_last`, text that was printed without a line's end is an event, too.
         """
-        # What was put aside comes first: the last stamp there may be the first one of the new file, too.
+        # The rotated file comes first: the last stamp there may be the first one of the new file, too.
         for path in sorted(self._folder.glob("*.jsonl"), key=lambda path: (".older." not in path.name, path.name)):
             try:
                 file = path.open("rb")
@@ -85,7 +85,7 @@ class _Tail:
                 self.rest = whole
                 break
             self.rest = b""
-            # Of one that is none, the own place in the order is not known: after the one before it.
+            # A line that is no event has no time: it goes after the line before it.
             event = _event(whole) or {
                 "level": "error",
                 "hlc": self._stamp,

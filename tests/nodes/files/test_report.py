@@ -109,7 +109,7 @@ def test_drain_shows_how_much_has_gone_and_says_once_that_nothing_goes(
     said = capsys.readouterr()
     assert (code, drawn) == (0, [0, *[200] * 6])
     assert said.err.count("\n") == 1
-    assert said.err.startswith("zactor: c still has 2 chunks: what is left is being read or written")
+    assert said.err.startswith("zactor: c still has 2 chunks: the last chunks are being read or written")
     assert said.out.startswith("c is empty")
 
 
