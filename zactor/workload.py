@@ -31,6 +31,9 @@ class Workload(Actor):
     model: ClassVar[str] = "register"
     """The model by which its operations are judged: `zactor judge --help` lists the models."""
 
+    needed: ClassVar[tuple[str, ...]] = ()
+    """Functions that must succeed after the healing, even if the faults let none of their calls succeed before."""
+
     _operations = 0
 
     def on_start(self) -> None:

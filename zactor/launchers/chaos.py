@@ -288,7 +288,7 @@ class Trial:
         if not playing.cancelled():
             playing.result()
         self._nemesis.heal()
-        self._seen.healed()
+        self._seen.healed(runner.workload_kind(self._topology).needed)
         span_s = trial.heal_ns // 1_000_000_000
         self._say(f"healed: every client must get on within {span_s} s")
         await self._go_on(trial.heal_ns, lambda: not self._seen.late(names))

@@ -280,7 +280,7 @@ class _Run:
             last_ns = max((fault.at_ns for fault in self._plan.faults), default=0)
             self._go_on(last_ns - self._plan.for_ns, lambda: not self._idle())
         self._nemesis.heal()
-        self._seen.healed()
+        self._seen.healed(workload_kind(self._topology).needed)
         self._go_on(trial.heal_ns, lambda: not self._seen.late(names))
         late = self._seen.late(names)
         if late:

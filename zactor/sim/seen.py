@@ -97,10 +97,10 @@ class Seen:
             place = _place(fields.get("traceback", ""))
             self._accuse(f"{fields['error']} (in {fields['where']}{handling}{place})", "mistake")
 
-    def healed(self) -> None:
-        """Begin the time after the faults: all clients must succeed, with each function that ever succeeded."""
+    def healed(self, needed: Iterable[str] = ()) -> None:
+        """Begin the time after the faults: all clients must succeed, and each function that ever did or is `needed`."""
         self._answered.clear()
-        self._known, self._functions = self._functions, set()
+        self._known, self._functions = {*self._functions, *needed}, set()
 
     def late(self, clients: Iterable[str]) -> list[str]:
         """Return the clients and the functions that have not succeeded since the healing."""

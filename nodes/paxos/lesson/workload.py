@@ -25,6 +25,8 @@ class LessonWorkload(Workload):
     looks: int = 100
     rest_ms: int = 150
 
+    needed = ("propose",)
+
     async def run(self) -> None:
         """Propose, ask, and begin anew."""
         drink = DRINKS[self.number % len(DRINKS)]
