@@ -12,6 +12,7 @@ import msgspec
 
 from zactor.launchers.local import Handle
 from zactor.live.faults import ProcessFault
+from zactor.live.world import BookEntry
 from zactor.supervision import Restarts, Supervision
 from zactor.topology.model import Instance, Process
 
@@ -63,6 +64,7 @@ class LaunchedProcess:
         self.incarnation = 0
         self.handle: Handle | None = None
         self.endpoint: str | None = None
+        self.found: BookEntry | None = None  # its entry in the last launcher's book, until its host has answered
         self.gone: str | None = None  # why it is not restarted
         self.because: str | None = None  # its last words before its end
         self.ending: str | None = None  # the reason why it was told to stop
@@ -161,7 +163,7 @@ class LaunchedProcess:
 
     def end(self, because: str) -> None:
         """Note that the current incarnation has ended."""
-        self.handle = self.endpoint = self.ending = self.because = None
+        self.handle = self.found = self.endpoint = self.ending = self.because = None
         self.faults = {fault.number: fault for fault in self.inside()}
         self.did = self.told  # the next incarnation starts with them
         for node in self.nodes.values():

@@ -126,13 +126,14 @@ class Processes:
         """Take over the processes of another launcher. Those that run go on; those that have ended are started, unless
         they were finished.
 
-        Hosts that do not answer are not waited for.
+        Hosts that do not answer are not waited for. Their processes keep their entries: others may still reach them.
         """
         self._key, self._ready = book.key, True
         for name, member in self._members.items():
             entry = book.processes.get(name)
             if entry is not None:
                 member.incarnation, member.gone, member.proven = entry.incarnation, entry.gone, True
+                member.found = entry if entry.endpoint else None
             for node in member.nodes.keys() & book.stopped.keys():
                 member.nodes[node].wanted, member.nodes[node].because = False, book.stopped[node]
         async with self._turn:
@@ -142,7 +143,7 @@ class Processes:
                 self._launch(member)
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(startup_s):
-                    await self._until(lambda: all(each.endpoint or self._is_away(each) for each in coming))
+                    await self._until(lambda: all(each.endpoint or each.gone or self._is_away(each) for each in coming))
             self._publish()
 
     def _is_away(self, member: LaunchedProcess) -> bool:
@@ -279,6 +280,8 @@ class Processes:
                 member.incarnation = max(member.incarnation, known.incarnation + 1)
                 if known.runs:
                     member.incarnation = known.incarnation
+            if not known.runs:
+                member.found = None
             incarnation = member.incarnation
             assignment = self._assignment(member)
             member.handle = await self._engine.start(
@@ -336,7 +339,7 @@ class Processes:
         if incarnation != member.incarnation:
             return
         if report.event == "bound":
-            member.endpoint = report.endpoint
+            member.endpoint, member.found = report.endpoint, None
             if self._version:  # a restart: the others need its new address
                 self._publish()
         elif report.event == "failed":
@@ -432,7 +435,7 @@ class Processes:
                 continue  # a new process, which is about to be started
             pid = None if member.handle is None else member.handle.pid
             place = (member.endpoint, member.gone, pid, member.process.host)
-            entries[name] = BookEntry(member.process.number, member.incarnation, *place)
+            entries[name] = member.found or BookEntry(member.process.number, member.incarnation, *place)
             nodes |= dict.fromkeys(member.nodes, name)
             stopped |= member.stopped()
         timeout_ns = self._topology.peer_timeout_ns
