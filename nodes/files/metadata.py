@@ -23,8 +23,10 @@ from typing import Any, ClassVar, cast
 
 from nodes.raft.actor import Peer
 from zactor.actor import Down, Need, Placed, Up, link, on
+from zactor.door import Later
 from zactor.errors import Failure, UserError
-from zactor.message import Message, Ref, Refs, encode
+from zactor.message import UNDECODABLE, Message, Ref, Refs, encode
+from zactor.replication.messages import Query, Unavailable
 from zactor.units import ByteSize, Duration, format_duration, format_size
 
 from .former import bring_over
@@ -40,7 +42,7 @@ from .messages import (
     Survey,
 )
 from .namespace import Namespace
-from .operations import Change, Configure, Format, Lead
+from .operations import Change, Configure, Format, GetProblems, GetSpace, Lead, decode_question
 from .reign import Act, Reign, Work
 
 SECOND_NS = 10**9
@@ -188,6 +190,15 @@ class Metadata(Peer):
 
     # --- file servers
     @on
+    def query(self, message: Query) -> Later[bytes]:
+        """Answer a question. One about file servers is for a leader that has asked them: all are down until then."""
+        is_early = self._reign is None or not self._reign.knows_servers
+        if is_early and message.level == "linearizable" and _is_about_servers(message.body):
+            self.leading()
+            raise Unavailable(f"{self.ref.name} has just begun to lead, and is asking the file servers")
+        return super().query(message)
+
+    @on
     def down(self, message: Down) -> None:
         """Handle the loss of a file server, or of another replica."""
         if message.ref.name not in self._stores:
@@ -221,3 +232,10 @@ class Metadata(Peer):
         """Do one action at a file server."""
         if self._reign is not None and self._reign.fence == message.fence:
             await self._reign.act(message.number)
+
+
+def _is_about_servers(body: bytes) -> bool:
+    try:
+        return isinstance(decode_question(body), GetSpace | GetProblems)
+    except UNDECODABLE:  # the namespace refuses it
+        return False

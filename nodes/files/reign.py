@@ -18,7 +18,7 @@ from zactor.replication.messages import NotLeader
 
 from .keeper import Action, Copy, Drop, Keeper, ListHeld, Note, Propose, PutAside, Settings
 from .messages import CopyChunk, DropChunks, Inventory, ListBucket, SetAside, Superseded, Survey, WrongVolume
-from .operations import decode_outcomes
+from .operations import Report, decode_outcomes
 from .writes import Freed
 
 if TYPE_CHECKING:
@@ -75,7 +75,13 @@ class Reign:
         self._outcomes: list[tuple[Propose, bytes]] = []
         self._looking: dict[str, None] = {}
         self._unseen = dict.fromkeys(stores)
+        self._unreported: set[str] = set()  # servers whose first report is on its way through the log
         self._is_over = self._is_working = False
+
+    @property
+    def knows_servers(self) -> bool:
+        """Whether the namespace has the first report of each file server that answers."""
+        return not self._unseen and not self._unreported
 
     def begin(self) -> None:
         """Ask all file servers what they hold."""
@@ -139,6 +145,8 @@ class Reign:
 
     def _propose(self, action: Propose) -> None:
         def tell(answer: bytes | Failure) -> None:
+            if isinstance(action.change, Report):
+                self._unreported.discard(action.change.server)
             if not isinstance(answer, Failure):
                 self._outcomes.append((action, answer))  # until what it has freed is known, too
             elif not isinstance(answer, NotLeader):
@@ -211,6 +219,8 @@ class Reign:
             actions = keeper.on_lost(name, str(answer), now_ns)
         else:
             actions = keeper.on_inventory(name, answer, now_ns)
+        if name in self._unseen and any(isinstance(getattr(each, "change", None), Report) for each in actions):
+            self._unreported.add(name)
         self._unseen.pop(name, None)
         self.has_looked = self.has_looked or not self._unseen or len(keeper.up()) >= self._copies
         return actions
