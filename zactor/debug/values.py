@@ -59,7 +59,10 @@ def keep(value: bytes, full: bool) -> Any:
     """Bytes as they are recorded."""
     if full or len(value) <= PIECE_BYTES:
         return value
-    return msgspec.msgpack.Ext(PIECE, PIECE_FORMAT.pack(len(value), checksum_of(value)))
+    about = PIECE_FORMAT.pack(len(value), checksum_of(value))
+    # A short journal with its room ahead is kept: its file changes, so a replay could not read it again.
+    is_short = value[-1] == value[PIECE_BYTES] == 0 and value[PIECE_BYTES:] == bytes(len(value) - PIECE_BYTES)
+    return msgspec.msgpack.Ext(PIECE, about + bytes(value[:PIECE_BYTES]).rstrip(b"\0") if is_short else about)
 
 
 def unkept(problem: Exception) -> Any:
@@ -219,10 +222,11 @@ _EMPTY = _tagged("dict", [])
 def extension(code: int, content: Any) -> Any:
     """Decode our extension types for msgpack; `thaw` then makes the values whose types are written beside them."""
     if code == PIECE:
-        length, checksum = PIECE_FORMAT.unpack(content)
+        length, checksum = PIECE_FORMAT.unpack_from(content)
         if length > PIECE_BYTES_MAX:
             raise ValueError(f"a piece of {length} bytes")
-        return Unkept.of(length, checksum)
+        beginning = bytes(content[PIECE_FORMAT.size :])
+        return beginning.ljust(length, b"\0") if beginning else Unkept.of(length, checksum)
     if code == UNKEPT:
         return Lost(bytes(content).decode(errors="replace"))
     if code != VALUE:
