@@ -315,6 +315,11 @@ class Actor:
         return ()
 
     @classmethod
+    def room_on_disk(cls, placed: Placed) -> int:  # noqa: ARG003
+        """Return the room that an actor with these settings may fill. It sizes the actor's volume in Kubernetes."""
+        return 0
+
+    @classmethod
     def needs(cls, placed: Placed) -> Iterable[Need]:  # noqa: ARG003
         """Say how many of which actors a node needs: `check` warns of a host or a zone that has too many of them."""
         return ()

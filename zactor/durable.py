@@ -11,13 +11,14 @@ import stat
 from pathlib import Path
 
 
-def write_whole(path: Path, data: bytes, *, durable: bool = True) -> None:
+def write_whole(path: Path, data: bytes, *, durable: bool = True, mode: int = 0o666) -> None:
     """Write a file so that readers see the old one or the new one. Raises OSError.
 
     It is there after a power failure, too, when this returns; unless that does not matter, and it is not to be waited
     for.
     """
     part = path.with_name(path.name + ".part")
+    part.touch(mode)
     part.write_bytes(data)
     if durable:
         put_in_place(part, path)

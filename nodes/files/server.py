@@ -17,7 +17,7 @@ from contextlib import suppress
 
 import msgspec
 
-from zactor.actor import Actor, Down, Up, Zone, on
+from zactor.actor import Actor, Down, Placed, Up, Zone, on
 from zactor.errors import Corrupt, DiskFull
 from zactor.journal import record, scan
 from zactor.message import UNDECODABLE, Envelope, Message, decoder, encode
@@ -120,6 +120,11 @@ class FileServer(Actor):
     _scrub_bucket: int
     _scrub_after: int
     _scrub_offset: int
+
+    @classmethod
+    def room_on_disk(cls, placed: Placed) -> int:
+        """Return its capacity, and an eighth more for checksums and the file system below."""
+        return int(placed.settings["capacity"]) * 9 // 8
 
     async def on_start(self) -> None:
         """Learn what the disk holds. Raises `Corrupt` for chunks of which it does not say whose they are."""

@@ -130,7 +130,8 @@ def test_what_is_no_request_for_counters_is_refused_and_they_are_still_served(po
     assert get(port, "/metrics", "POST")[0] == 405
 
     silent = [socket.create_connection((LOOPBACK, port)) for _ in range(CONNECTIONS_MAX)]
-    assert get(port, "/metrics")[0] == 503
+    assert get(port, "/health") == get(port, "/ready") == (200, "ok\n")
+    assert silent[0].recv(1) == b""  # the oldest has made room
     for connection in silent:
         connection.close()
     flood = socket.create_connection((LOOPBACK, port), timeout=10.0)

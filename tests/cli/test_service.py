@@ -1,71 +1,107 @@
-"""`up` as a service of systemd: the unit of the page about operating, and the life that systemd gives it."""
+"""`export systemd`: the unit, and the life that systemd gives it."""
 
 from __future__ import annotations
 
 import os
 import re
+import secrets
 import shlex
 import shutil
 import signal
+import socket
 import subprocess
 from pathlib import Path
 
 import pytest
 
-from tests.cli.transcript import TIMEOUT_S, Place, lines_until
+from tests.cli.transcript import TIMEOUT_S, Place
+from tests.kubernetes.cluster import remove_cgroup
 
-ROOT = Path(__file__).parents[2]
+TOPOLOGY = "name: kept\nnodes:\n  greeter: {kind: hello.greeter, resources: {cpu: 2, memory: 1GiB}}\n"
+HOSTS = "hosts: {a: {address: 127.0.0.1}}\n"
+
+SYSTEMD = Path("/lib/systemd/systemd")
+
+pytestmark = pytest.mark.live
 
 
-def unit(folder: Path) -> str:
-    """The unit, of a checkout in that folder."""
-    found = re.search(
-        r"^```ini\n(.*?)^```$", (ROOT / "zactor" / "docs" / "operating.md").read_text(), re.DOTALL | re.MULTILINE
-    )
-    assert found is not None
-    return found[1].replace("/home/you/zactor", str(folder))
+def exported(place: Place, flags: str = "", text: str = TOPOLOGY, file: str = "t.yaml") -> Path:
+    (place.folder / file).write_text(text)
+    done = place.command(f"zactor export systemd {shlex.quote(file)} -o units {flags}")
+    assert done.code == 0, done.err
+    return place.folder / "units" / "zactor-kept.service"
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="there is no systemd-analyze")
-def test_systemd_takes_the_unit_as_it_is(tmp_path: Path) -> None:
-    path = tmp_path / "zactor.service"
-    path.write_text(unit(ROOT))
+@pytest.mark.parametrize("flags", ["", "--system root"])
+def test_systemd_takes_the_unit_as_it_is(alone: Place, flags: str) -> None:
+    words = ["systemd-analyze", "verify", "--system" if flags else "--user", str(exported(alone, flags))]
 
-    done = subprocess.run(
-        ["systemd-analyze", "verify", "--user", path],
-        env=os.environ | {"XDG_RUNTIME_DIR": str(tmp_path)},
-        capture_output=True,
-        text=True,
-        timeout=TIMEOUT_S,
-    )
+    done = subprocess.run(words, env=alone.environment, capture_output=True, text=True, timeout=TIMEOUT_S)
 
     assert (done.returncode, done.stderr) == (0, "")
 
 
-@pytest.mark.live
-def test_what_it_starts_comes_up_without_terminal_or_input_and_goes_down_on_sigterm(alone: Place) -> None:
-    shutil.copytree(ROOT / "configs", alone.folder / "configs", ignore=shutil.ignore_patterns(".zactor"))
-    (alone.folder / "bin").symlink_to(alone.base / "bin")
-    started = re.search(r"^ExecStart=(.*)$", unit(alone.folder), re.MULTILINE)
-    assert started is not None
-    environment = {name: alone.environment[name] for name in ("XDG_RUNTIME_DIR",)}  # systemd gives little more
+def test_what_it_starts_says_when_it_is_ready_and_goes_down_on_sigterm(alone: Place) -> None:
+    unit = exported(alone).read_text()
+    assert {"MemoryMax=1152M", "CPUWeight=200"} <= set(unit.splitlines())
+    (started,) = re.findall(r"^ExecStart=(.*)$", unit, re.MULTILINE)
+    address = secrets.token_hex(8)
+    environment = {"XDG_RUNTIME_DIR": alone.environment["XDG_RUNTIME_DIR"], "NOTIFY_SOCKET": f"@{address}"}
 
-    with subprocess.Popen(
-        shlex.split(started[1]),
-        cwd="/",
-        env=environment,
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        bufsize=0,
-        start_new_session=True,
-    ) as service:
-        try:
-            lines_until(service, lambda lines: lines[-1].startswith("ready: 5 nodes"))
-            assert alone.command("zactor ask greeter Greet name=world").out == "Hello, world!\n"
-            service.send_signal(signal.SIGTERM)
-            said, _ = service.communicate(timeout=TIMEOUT_S)
-        finally:
-            service.kill()
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+        manager.bind(f"\0{address}")
+        manager.settimeout(TIMEOUT_S)
+        words = shlex.split(started)
+        with subprocess.Popen(words, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as service:
+            try:
+                assert manager.recv(100) == b"READY=1"
+                assert alone.command("zactor ask greeter Greet name=world").out == "Hello, world!\n"
+                service.send_signal(signal.SIGTERM)
+                said, _ = service.communicate(timeout=TIMEOUT_S)
+            finally:
+                service.kill()
 
-    assert (service.returncode, said.decode().splitlines()[-1]) == (0, "quickstart: stopping")
+    assert (service.returncode, said.decode().splitlines()[-1]) == (0, "kept: stopping")
     assert alone.command("zactor ls --json").out == ""
+
+
+LIFE = """
+set -eu
+mount -t tmpfs none /run; mkdir -p /run/systemd/system /run/user; ip link set lo up
+mount -t cgroup2 none /sys/fs/cgroup
+export XDG_RUNTIME_DIR=/run/user SYSTEMD_UNIT_PATH=$PWD/units SYSTEMD_GENERATOR_PATH=/run/user HOME=$PWD
+for each in default basic; do echo [Unit] >units/$each.target; done
+/lib/systemd/systemd --user >&2 &
+until systemctl --user daemon-reload; do sleep 0.2; done
+systemctl --user start zactor-kept
+zactor ask greeter Greet name=first
+sed -i 's/resources:/settings: {salutation: Hi}, &/' "$1"
+systemctl --user reload zactor-kept
+zactor ask greeter Greet name=changed
+systemctl --user kill --kill-who=main --signal=KILL zactor-kept
+until [ "$(systemctl --user show --value -p NRestarts zactor-kept)" = 1 ]; do sleep 0.2; done
+systemctl --user start zactor-kept
+zactor ask greeter Greet name=again
+systemctl --user stop zactor-kept
+systemctl --user show --value -p Result zactor-kept
+"""
+
+
+@pytest.mark.extra
+@pytest.mark.skipif(os.geteuid() != 0 or not SYSTEMD.exists(), reason="it takes root, and: apt-get install systemd")
+@pytest.mark.parametrize("more", ["", HOSTS])
+def test_a_real_systemd_starts_changes_restarts_and_stops_it(alone: Place, more: str) -> None:
+    file = "50% $odd 'name'.yaml"
+    exported(alone, text=TOPOLOGY + more, file=file)
+    top = next(line.split()[1] for line in Path("/proc/mounts").read_text().splitlines() if " cgroup2 " in line)
+    own = Path(top, f"zactor-test-{secrets.token_hex(4)}")
+    own.mkdir()
+    apart = f'echo $$ >{own}/cgroup.procs; exec unshare -mnpCf --kill-child --mount-proc timeout 90 sh -c "$@"'
+    try:
+        words = ["sh", "-c", apart, "sh", LIFE, "sh", file]
+        done = subprocess.run(words, cwd=alone.folder, env=alone.environment, capture_output=True, text=True)
+    finally:
+        remove_cgroup(own)
+
+    assert done.stdout.splitlines() == ["Hello, first!", "Hi, changed!", "Hi, again!", "success"], done.stderr

@@ -62,6 +62,7 @@ def sections() -> dict[str, tuple[Mapping[str, Any], Any]]:
         "topology": (parts, model.Topology),
         "nodes": (node, model.Node),
         "restart": (node["restart"]["properties"], model.Restart),
+        "resources": (node["resources"]["properties"], model.Resources),
         "hosts": (parts["hosts"]["additionalProperties"]["properties"], model.Host),
         "processes": (parts["processes"]["additionalProperties"]["properties"], model.Process),
         "sim": (parts["sim"]["properties"], trials.Trial),
@@ -110,7 +111,7 @@ def _type(written: Mapping[str, Any]) -> str:
         return "list"
     if "pattern" in written and ".." in written["pattern"].replace(r"\.", "."):
         return "range"
-    return {"string": "text", "object": "mapping"}[written["type"]]
+    return {"string": "text", "object": "mapping", "number": "number"}[written["type"]]
 
 
 def _faults() -> Iterator[str]:

@@ -67,6 +67,12 @@ KEYS: dict[str, dict[str, Key]] = {
         "record": Key("record: full", "The extent of the [recording](debugging.md#recordings)."),
         "host": Key("host: b", "The host on which the node runs.", "the first host"),
         "hosts": Key("hosts: [a, b]", "The hosts for its replicas, in turn.", "the first host"),
+        "resources": Key("resources: {memory: 1GiB}", "The [resources](#resources) of each replica.", "-"),
+    },
+    "resources": {
+        "cpu": Key("cpu: 0.5", "The cores that are reserved for it. It may use more.", "`0.05`"),
+        "memory": Key("memory: 512MiB", "The memory that is reserved for it, and its limit.", "128 MiB, no limit"),
+        "disk": Key("disk: 10GiB", "The size of its volume in Kubernetes.", "2 GiB, and what its kind needs"),
     },
     "restart": {
         "when": Key("when: always", "After which ends the actor and its process are restarted."),
@@ -160,6 +166,7 @@ PLACES: dict[str, tuple[tuple[str, ...], dict[str, Any]]] = {
     "topology": ((), {}),
     "nodes": (("nodes", "x"), {}),
     "restart": (("nodes", "x", "restart"), {}),
+    "resources": (("nodes", "x", "resources"), {}),
     "hosts": (("hosts", "b"), {}),
     "processes": (("processes", "front"), {"nodes": ["greeter"]}),
     "sim": (("sim",), {"workload": "files.workload"}),

@@ -270,3 +270,16 @@ def test_the_sessions_of_the_page_say_what_they_say(hosts: Lab) -> None:
         assert said == expected or not expected, call
 
     hosts.zactor("a", "down")
+
+
+def test_a_launcher_that_cannot_reach_a_host_leaves_its_processes_to_those_who_can(three: Lab) -> None:
+    three.cut("d", "c")
+    three.zactor("d", "up", "--take", "-d", "three.yaml")
+
+    (file,) = sorted(three.home("d").glob(".zactor/*/runs/*/book.json"))[-1:]
+    entry = json.loads(file.read_text())["processes"]["kv/2"]
+    three.heal("d")
+    eventually(all_are_ready(three, "d"), PATIENCE_S)
+
+    assert entry["endpoint"] is not None
+    assert entry == json.loads(file.read_text())["processes"]["kv/2"]

@@ -37,7 +37,7 @@ class Remote(Way):
     """A way to another computer, whose hand answers at once."""
 
     def __init__(self, name: str, _words: Any, _greet: Any, hear: Any, _changed: Any) -> None:
-        self.name, self.is_here, self.code = name, False, set()
+        self.name, self.has_sources, self.code = name, False, set()
         self.orders: list[Order] = []
         self.broken = ""  # why nothing can be started there
         self._tell = hear

@@ -6,6 +6,7 @@ import codecs
 import importlib
 import inspect
 import io
+import itertools
 import os
 import re
 import sys
@@ -28,6 +29,7 @@ _VERBS = {
     "graph": "topology",
     "save": "save",
     "restore": "save",
+    "export": "export",
     "ps": "ps",
     "top": "top",
     "start": "operate",
@@ -199,6 +201,7 @@ def run(arguments: list[str]) -> int:
     from zactor.topology.diagnostics import TopologyError
 
     try:
+        _to_cluster(arguments)
         code = typer.main.get_command(app).main(arguments, prog_name=command_name(), standalone_mode=False)
     except TyperException as problem:
         return _refuse(problem)
@@ -230,6 +233,16 @@ def run(arguments: list[str]) -> int:
             raise
         return _say(f"{problem.filename}: {problem.strerror}", FAILED)
     return code if isinstance(code, int) else OK
+
+
+def _to_cluster(words: list[str]) -> None:
+    """Run a command line with `-t kubernetes:...` in that cluster, and do not return then."""
+    for index, word in enumerate(itertools.takewhile("--".__ne__, words)):
+        end = index + (2 if word in ("-t", "--topology") else 1)
+        if found := re.fullmatch(r"(?:-t|--topology=?)kubernetes:(.*)", "".join(words[index:end])):
+            from zactor.cli.pods import run_there
+
+            run_there(found[1], words[:index] + words[end:])
 
 
 def _refuse(problem: TyperException) -> int:

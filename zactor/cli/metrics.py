@@ -7,7 +7,7 @@ kept and nothing is counted twice; what a process counted begins at 0 again when
 
 from __future__ import annotations
 
-import asyncio
+import hmac
 import socket
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from http import HTTPStatus
@@ -17,17 +17,11 @@ from zactor.cli.client import TopologyClient
 from zactor.cli.ps import states
 from zactor.errors import UserError, ZactorError
 from zactor.launchers.folders import Home
+from zactor.live import status
 
 LOOPBACK = "127.0.0.1"
-PATH = "/metrics"
-TEXT = "text/plain; version=0.0.4; charset=utf-8"
-
-REQUEST_SIZE_MAX = 16 << 10
-REQUEST_S = 5.0
-"""For a request to come, and for its answer to be made: who connects and says nothing does not stay."""
-
-CONNECTIONS_MAX = 8
-"""At a time: more than one who asks for counters is a mistake or an attack."""
+PATH = status.METRICS
+CONNECTIONS_MAX = status.CONNECTIONS_MAX
 
 
 class Metric(NamedTuple):
@@ -132,21 +126,8 @@ async def while_serving(port: int | None, home: Home, work: Callable[[], Corouti
     """
     if port is None:
         return await work()
-    tasks: set[asyncio.Task[None]] = set()
-
-    def on_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        task = asyncio.get_running_loop().create_task(_serve(home, len(tasks), reader, writer))
-        tasks.add(task)
-        task.add_done_callback(tasks.discard)
-        task.add_done_callback(lambda _task: writer.close())
-
-    server = await asyncio.start_server(on_connection, sock=bound(port), limit=REQUEST_SIZE_MAX)
-    try:
+    async with status.serving(bound(port), answering(home)):
         return await work()
-    finally:
-        server.close()
-        for task in tasks:
-            task.cancel()
 
 
 def bound(port: int) -> socket.socket:
@@ -162,28 +143,23 @@ def bound(port: int) -> socket.socket:
     return made
 
 
-async def _serve(home: Home, others: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    try:
-        async with asyncio.timeout(REQUEST_S):
-            status, text = await _reply(home, others, await reader.readuntil(b"\r\n\r\n"))
-            body = text.encode()
-            head = f"HTTP/1.1 {status.value} {status.phrase}\r\nContent-Type: {TEXT}\r\n"
-            writer.write(f"{head}Content-Length: {len(body)}\r\nConnection: close\r\n\r\n".encode() + body)
-            await writer.drain()
-    except (TimeoutError, asyncio.IncompleteReadError, asyncio.LimitOverrunError, ConnectionError):
-        return  # whoever asks for counters will ask again
+def answering(home: Home, token: str = "") -> status.Answer:
+    """Return the answers of a launcher. With a `token`, a request without it gets only `/health`."""
 
+    async def answer(path: str, shown: str) -> status.Reply:
+        if path == status.HEALTH:
+            return status.verdict("")
+        if path not in (PATH, status.READY):
+            return HTTPStatus.NOT_FOUND, f"the counters are at {PATH}\n"
+        if token and not hmac.compare_digest(token.encode(), shown.encode()):
+            return HTTPStatus.FORBIDDEN, "send the token of the topology's Secret: Authorization: Bearer TOKEN\n"
+        try:
+            async with TopologyClient(home) as client:
+                rows, answers = await states(client)
+        except (ZactorError, OSError) as problem:  # it is starting, or stopping
+            return status.verdict(str(problem))
+        if path == PATH:
+            return HTTPStatus.OK, exposition(home.name, rows, answers)
+        return status.verdict("\n".join(f"{row['node']}: {row['state']}" for row in rows if row["state"] != "ready"))
 
-async def _reply(home: Home, others: int, request: bytes) -> tuple[HTTPStatus, str]:
-    method, _, rest = request.partition(b" ")
-    if method != b"GET":
-        return HTTPStatus.METHOD_NOT_ALLOWED, "GET it\n"
-    if rest.split(b" ", 1)[0].split(b"?", 1)[0] != PATH.encode():
-        return HTTPStatus.NOT_FOUND, f"the counters are at {PATH}\n"
-    if others >= CONNECTIONS_MAX:
-        return HTTPStatus.SERVICE_UNAVAILABLE, f"{others} others are asking; try again\n"
-    try:
-        async with TopologyClient(home) as client:
-            return HTTPStatus.OK, exposition(home.name, *await states(client))
-    except (ZactorError, OSError) as problem:  # it is starting, or stopping
-        return HTTPStatus.SERVICE_UNAVAILABLE, f"{problem}\n"
+    return answer

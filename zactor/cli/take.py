@@ -23,8 +23,8 @@ class Left(NamedTuple):
     changes: list[Change]
 
 
-def find_left(wanted: Topology, home: Home) -> Left:
-    """Ask the hosts of a topology for its processes. Raises `UserError` when there are none."""
+def find_left(wanted: Topology, home: Home, *, may_start: bool = False) -> Left | None:
+    """Ask the hosts of a topology for its processes. Raises `UserError` when there are none, unless it `may_start`."""
     if not wanted.hosts:
         raise UserError(f"{wanted.name} has no hosts, so it ended with its launcher; start it with {command_name()} up")
     found = asyncio.run(survey(wanted, home.folder.parent))
@@ -32,6 +32,8 @@ def find_left(wanted: Topology, home: Home) -> Left:
         say(problem)
     newest = found.newest
     if newest is None or newest.book is None:
+        if may_start:
+            return None
         raise UserError(f"{wanted.name} runs on no host that answers; start it with {command_name()} up")
     running = _moved(msgspec.json.decode(newest.topology, type=Topology), wanted)
     return Left(newest.book.run, running, differences(running, wanted, {}))

@@ -66,7 +66,8 @@ def up(
     take: Annotated[
         bool, typer.Option("--take", help="Go on with what runs on its hosts, in the place of another launcher.")
     ] = False,
-    yes: Annotated[bool, typer.Option("--yes", help="With --take: apply the file's changes, too.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="With --take: apply the file, also if nothing runs.")] = False,
+    pods: Annotated[bool, typer.Option("--pods", help="With --take: as the launcher pod in Kubernetes.")] = False,
     timeout: TimeoutOption = "30s",
     folder: DirOption = None,
 ) -> None:
@@ -76,6 +77,11 @@ def up(
     started, removed ones stopped with their state kept, changed ones restarted; all others go on untouched. New code of
     a kind is not among these changes: `restart` loads it.
     """
+    if pods:
+        from zactor.cli.pods import run_launcher
+
+        run_launcher(file)
+        return
     from zactor.cli.change import change_running, show_changes
     from zactor.cli.metrics import bound
     from zactor.cli.up import part, run_up
@@ -94,7 +100,8 @@ def up(
     if take:
         from zactor.cli.take import find_left
 
-        raise typer.Exit(run_up(topology, home, prepared, apart, startup_s, find_left(topology, home), yes=yes))
+        left = find_left(topology, home, may_start=yes)
+        raise typer.Exit(run_up(topology, home, prepared, apart, startup_s, left, yes=yes))
     if dry_run:
         raise typer.Exit(show_changes(topology, home, lock, startup_s))
     if lock is not None and metrics is not None:

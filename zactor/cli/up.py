@@ -24,6 +24,7 @@ from zactor.launchers.hosts import ALONE_S
 from zactor.launchers.launcher import Launcher, occupied
 from zactor.launchers.prepared import Prepared
 from zactor.launchers.processes import StartFailed
+from zactor.launchers.systemd import notify
 from zactor.live import printed
 from zactor.live.host import calm_allocator, calm_collector
 from zactor.text import harmless
@@ -181,6 +182,7 @@ async def _serve(
             _banner(topology, launcher.run.pids(), started_s)
             if left is not None and left.changes:
                 await _apply(launcher, left.changes, wanted, startup_s)
+            notify("READY=1")
             if apart is not None:
                 apart.ready(home.folder / "up.out")
             if await launcher.ended():

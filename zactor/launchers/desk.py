@@ -127,7 +127,16 @@ class Word(msgspec.Struct, frozen=True, omit_defaults=True):
 class Desk:
     """The record of a hand. `take` is the number on its disk; `hand` is a random name for each start of the hand."""
 
-    def __init__(self, hand: str, zactor: str, topology: str, cluster: str, take: int, now_s: float) -> None:
+    def __init__(
+        self,
+        hand: str,
+        zactor: str,
+        topology: str,
+        cluster: str,
+        take: int,
+        now_s: float,
+        first_s: float | None = NEW_S,
+    ) -> None:
         self._hand = hand
         self._zactor = zactor
         self._name = topology
@@ -139,7 +148,7 @@ class Desk:
         self.book: Book | None = None
         self.topology = ""
         self.code: tuple[str, ...] = ()
-        self._alone_s: float | None = NEW_S
+        self._alone_s = first_s
         self._left_s: float | None = now_s  # when the last launcher left; None while there is one
         self.is_wanted = True
 

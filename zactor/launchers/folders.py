@@ -259,7 +259,7 @@ class Home:
 
     def new_run(self) -> str:
         """Create a folder for a run, and remove the oldest ones when there are more than `RUNS_KEPT`. Return its id."""
-        run = _id_after(max(self.runs(), default=""))
+        run = run_id_after(max(self.runs(), default=""))
         self.make_run(run)
         return run
 
@@ -357,7 +357,7 @@ def _holder(path: Path) -> Lock | None:
     return None
 
 
-def _id_after(last: str) -> str:
+def run_id_after(last: str) -> str:
     """Return an id for a run that begins now. It sorts after the last one, even within the same second."""
     second = time.strftime("%Y%m%d-%H%M%S-", time.gmtime())
     first = int(last[len(second) :], 16) + 1 if last.startswith(second) else 0

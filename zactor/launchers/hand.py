@@ -20,7 +20,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -29,13 +29,14 @@ import msgspec
 
 from zactor.durable import make_folders, write_whole
 from zactor.errors import UserError
-from zactor.launchers.desk import Desk, Greet, Order, Word
+from zactor.launchers.desk import NEW_S, Desk, Greet, Order, Word
 from zactor.launchers.folders import AlreadyRunning, HandHome, file_of
-from zactor.launchers.local import Child, Local
+from zactor.launchers.local import HOST_LOST, Child, Local
+from zactor.launchers.prepared import Prepared
 from zactor.launchers.reach import unreachable
 from zactor.launchers.runfiles import RunFiles
 from zactor.launchers.session import Garbled
-from zactor.live.host import Assignment
+from zactor.live.host import Assignment, Report
 from zactor.live.unixpath import reachable
 from zactor.live.world import Book
 from zactor.topology.model import Topology
@@ -66,14 +67,26 @@ _order = msgspec.json.Decoder(Order).decode
 
 
 class Hand:
-    """The processes of one topology on this host."""
+    """The processes of one topology on this host.
 
-    def __init__(self, home: HandHome) -> None:
+    `adapt` may change each assignment. `first_s`: how long it waits for its first launcher; None for ever.
+    """
+
+    def __init__(
+        self,
+        home: HandHome,
+        prepared: Prepared | None = None,
+        adapt: Callable[[Assignment], Assignment] = lambda assignment: assignment,
+        first_s: float | None = NEW_S,
+    ) -> None:
+        self._adapt = adapt
+        self._leaving = ""
         self._home = home
         take = home.folder / TAKE
         taken = int(take.read_text()) if take.exists() else 0
-        self._desk = Desk(secrets.token_hex(8), VERSION, home.name, home.known_cluster(), taken, _now_s())
-        self._local = Local()
+        self._desk = Desk(secrets.token_hex(8), VERSION, home.name, home.known_cluster(), taken, _now_s(), first_s)
+        self.processes = self._desk.processes
+        self._local = Local(prepared)
         self._children: dict[str, Child] = {}
         self._starting: dict[str, asyncio.Task[None]] = {}
         self._ended = asyncio.Event()
@@ -88,7 +101,7 @@ class Hand:
         path = reachable(self._home.sockets / SOCKET)
         server = await asyncio.start_unix_server(self._on_connection, path, limit=LINE_BYTES_MAX)
         try:
-            while self._desk.is_wanted and not self._desk.is_alone(_now_s()):
+            while self._desk.is_wanted and not self._leaving and not self._desk.is_alone(_now_s()):
                 await self._news(LOOK_S)
             await self._stop()
             if self._is_forgotten and not self._children:
@@ -98,6 +111,11 @@ class Hand:
             for task in self._tasks:
                 task.cancel()
             await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    def leave(self, because: str) -> None:
+        """Stop the processes in order, since this host goes away. To the launcher that is no failure of theirs."""
+        self._leaving = because
+        self._ended.set()
 
     async def _news(self, within_s: float) -> None:
         """Wait until a process has ended, or the hand is told to end, for `within_s` at most."""
@@ -110,12 +128,20 @@ class Hand:
         """Stop the remaining processes. Those that do not stop in time end with this process."""
         because = "no launcher came back to its host" if self._desk.is_wanted else "the topology goes down"
         for child in self._children.values():
-            child.stop(because)
+            child.stop(self._leaving or because)
         deadline_s = _now_s() + STOP_S
         while self._children and (left_s := deadline_s - _now_s()) > 0:
             await self._news(left_s)
 
     # --- launchers
+    def attach(self, connection: socket.socket) -> None:
+        """Serve a launcher that has come by another way than the hand's socket file."""
+
+        async def attached() -> None:
+            await self._attached(*await asyncio.open_unix_connection(sock=connection, limit=LINE_BYTES_MAX))
+
+        self._spawn(attached())
+
     def _on_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._spawn(self._attached(reader, writer))
 
@@ -166,7 +192,7 @@ class Hand:
         if order.topology:
             self._desk.topology = order.topology
             self._file = file_of(msgspec.json.decode(order.topology, type=Topology))
-        if order.start is not None:
+        if order.start is not None and not self._leaving:  # else the next hand gets the order
             self._begin(order, order.start)
         if order.book is not None:
             self._use_book(order.book, order.readers)
@@ -193,13 +219,13 @@ class Hand:
         try:
             if order.files:
                 self._keep_code(order.code, order.files)
-            placed = self._placed(assignment, order.code)
+            placed = self._adapt(self._placed(assignment, order.code))
             log = Path(placed.log)
             self._home.make_run(assignment.run)
             child = await self._local.start(
                 placed,
                 log.parent / order.output,
-                lambda report: self._say(Word(name, report=report)),
+                partial(self._on_report, name),
                 partial(self._on_exit, name),
             )
         except (OSError, UserError) as problem:
@@ -208,10 +234,14 @@ class Hand:
         self._children[name] = child
         self._say(Word(name, pid=child.pid))
 
+    def _on_report(self, name: str, report: Report) -> None:
+        if not self._leaving:  # else a book would call its nodes stopped, and the next launcher would leave them so
+            self._say(Word(name, report=report))
+
     def _on_exit(self, name: str, code: int) -> None:
         del self._children[name]
         self._ended.set()
-        self._say(Word(name, code=code))
+        self._say(Word(name, code=HOST_LOST if self._leaving else code))
 
     def _placed(self, assignment: Assignment, code: str) -> Assignment:
         """Return the assignment with the folders of this host: the launcher's paths are relative to its own folder."""
@@ -271,8 +301,8 @@ def _home_of(name: str, folder: str) -> HandHome:
         folder = last.read_text()
     chosen = Path(folder).expanduser() if folder else usual
     if chosen != usual:
-        make_folders(last.parent)
-        with contextlib.suppress(FileNotFoundError):  # another host on this computer has replaced the state instead
+        with contextlib.suppress(OSError):  # the home is read-only, or another host on this computer was quicker
+            make_folders(last.parent)
             write_whole(last, str(chosen.absolute()).encode(), durable=False)
     return HandHome(chosen / name, name)
 

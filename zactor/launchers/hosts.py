@@ -23,7 +23,7 @@ from zactor.launchers.desk import PROTOCOL, Greet, Kept, Met, Order, Word
 from zactor.launchers.folders import command_name
 from zactor.launchers.local import HOST_LOST, Engine, Handle, Last, OnExit, OnReport, Told
 from zactor.launchers.sources import NOTHING, sources_of
-from zactor.launchers.way import Way, look, words_for
+from zactor.launchers.way import Way, look, route_to
 from zactor.live.addresses import SCHEME, split
 from zactor.live.host import Assignment, Command
 from zactor.live.sockets import BESIDE
@@ -74,7 +74,7 @@ async def survey(topology: Topology, own: Path) -> Survey:
 
     async def ask(name: str, host: Host) -> tuple[Met, float] | UserError:
         try:
-            return await look(name, words_for(host, topology.name, own), greet)
+            return await look(name, route_to(host, topology.name, own), greet)
         except UserError as problem:
             return problem
 
@@ -188,6 +188,8 @@ class Hosts(Engine):
         self._places: dict[str, tuple[str, str] | None] = {}
         self._dismissed: dict[Way, asyncio.Task[None]] = {}
         self._about = Order()
+        self.unused: set[str] = set()
+        """The hosts whose present hand has not started any process."""
 
     async def open(self, cluster: Callable[[str], str], alone_s: float | None, *, take: bool) -> Survey:
         """Become the launcher that the hands obey. Raises `UserError` if the topology runs already, unless it may
@@ -216,7 +218,7 @@ class Hosts(Engine):
         for name, host in topology.hosts.items():
             if name not in self._ways:
                 self._places[name] = _place(host)
-                words = words_for(host, topology.name, self._own)
+                words = route_to(host, topology.name, self._own)
                 self._ways[name] = Way(name, words, self._greet, self._hear, self._on_way)
         self._about = Order(topology=encode(topology).decode())
         for name in self._hands:
@@ -249,6 +251,7 @@ class Hosts(Engine):
         """Start a process on its host, or connect to this incarnation if it runs already."""
         name, way = assignment.process, self._way_of(assignment.process)
         await way.there()
+        self.unused.discard(way.name)
         guest = Guest(self, way, name, on_report, on_exit)
         kept = self._known.pop(name, None)
         if kept is not None and kept.runs and (kept.run, kept.incarnation) == (assignment.run, assignment.incarnation):
@@ -278,7 +281,7 @@ class Hosts(Engine):
             assignment, transport="tcp", address=place.address, port=self._port(name, host), **paths
         )
         way = self._ways[host]
-        sources = NOTHING if way.is_here else sources_of(assignment.instances)
+        sources = NOTHING if way.has_sources else sources_of(assignment.instances)
         files = {} if sources.name in way.code else sources.files
         way.code.add(sources.name)
         return Order(name, start=placed, output=output.name, code=sources.name, files=files)
@@ -351,6 +354,8 @@ class Hosts(Engine):
                 guest = self._guests.pop(name, None)
                 if guest is not None:
                     guest.lose()
+            if all(kept.code == HOST_LOST for kept in way.met.processes.values()):
+                self.unused.add(way.name)
             if is_first:
                 self._know(way.met)
         self._changed()

@@ -152,6 +152,6 @@ class Launcher:
             self._announcer.cancel()
         await self._control.close()
         if self.replaced:
-            self.run.leave(self.replaced)
+            await self.run.hand_over(self.replaced)
         else:
             await self.run.stop()

@@ -13,7 +13,7 @@ import contextlib
 import random
 import secrets
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from pathlib import Path
 from typing import Protocol
 
@@ -208,9 +208,18 @@ class Processes:
         self._files.close()
         self._lines.close()
 
-    def leave(self, because: str) -> None:
+    def revive(self, hosts: Collection[str]) -> None:
+        """Start the processes of these hosts that were given up, and count their failures from 0 again."""
+        for member in self._members.values():
+            if member.process.host in hosts and member.gone and member.wanted() and member.policy().when != "never":
+                member.restarts = Restarts()
+                self._launch(member)
+
+    async def hand_over(self, because: str) -> None:
         """Leave all processes running, for another launcher that takes over."""
         self._stopping = True
+        for member in self._members.values():
+            await self._call_off(member)
         self.say("launcher", LAUNCHER, "replaced", because)
         self._engine.close()
         self._files.close()
@@ -379,6 +388,8 @@ class Processes:
     def _lose(self, member: LaunchedProcess) -> None:
         """Restart a process whose host was off. That is no failure, so it does not count as a restart."""
         name, because = member.process.name, f"host {member.process.host} was off, or had no launcher for too long"
+        if any(host.pod for host in self._topology.hosts.values()):
+            because = f"pod {member.process.host} has ended"
         ending = member.ending
         member.end(because)
         if self._stopping or ending is not None:

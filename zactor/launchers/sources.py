@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from zactor.errors import UserError
 from zactor.registry import is_file, names_class
-from zactor.topology.model import Instance
+from zactor.topology.model import Instance, Topology
 from zactor.units import format_size
 
 FILES_MAX = 2_000
@@ -33,10 +33,19 @@ NOTHING = Sources("", {})
 def sources_of(instances: tuple[Instance, ...]) -> Sources:
     """Return the sources that these nodes may need; none for installed kinds. Raises `UserError` for too many."""
     folders = {each.folder for each in instances if is_file(each.kind) or any(map(names_class, each.settings.values()))}
-    if not folders:
-        return NOTHING
+    return _read(folders.pop()) if folders else NOTHING
+
+
+def sources_in(topology: Topology) -> Sources:
+    """Return the sources that reading a topology's file needs: those of its nodes, and of its workload."""
+    if topology.sim is not None and is_file(topology.sim.workload):
+        return _read(topology.folder)
+    return sources_of(tuple(each for process in topology.processes for each in process.instances))
+
+
+def _read(folder: str) -> Sources:
     files: dict[str, bytes] = {}
-    folder, size = folders.pop(), 0
+    size = 0
     for path in _sources(Path(folder)):
         content = path.read_bytes()
         size += len(content)

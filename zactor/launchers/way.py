@@ -1,4 +1,4 @@
-"""The connection from a launcher to the hand of one host: an ssh, or a local process where the host is this computer.
+"""The connection from a launcher to the hand of one host: an ssh, a local process, or a socket file for a pod.
 
 It is renewed when it breaks. Meanwhile the host is **away**: the state of its processes is unknown, so none of them
 counts as crashed, and their commands wait.
@@ -20,9 +20,11 @@ from pathlib import Path
 import msgspec
 
 from zactor.errors import UserError
+from zactor.launchers import relay
 from zactor.launchers.desk import Greet, Met, Order, Word
 from zactor.launchers.hand import LINE_BYTES_MAX
 from zactor.launchers.session import Garbled, Session
+from zactor.live.unixpath import reachable
 from zactor.topology.model import Host
 from zactor.values.words import encode
 
@@ -34,7 +36,13 @@ BEAT_S = 0.5
 SILENT_S = 3.0
 """Seconds without a line after which a host is away, and the connection is renewed."""
 
-AGAIN_S = 0.5
+AGAIN_S, POD_AGAIN_S = 0.5, 0.1
+"""Seconds between two tries to connect. One to a pod starts no program."""
+
+PODS = "pods"
+
+Route = list[str] | Path
+"""The command that connects to a hand, or a socket file that leads to it."""
 
 CONNECT_S = 10.0
 """Seconds for a host to answer at all."""
@@ -66,12 +74,24 @@ def is_here(address: str) -> bool:
     return True
 
 
+def socket_of(home: Path, pod: str, purpose: str = "") -> Path:
+    """Return the socket file that leads to a pod; see `zactor.kubernetes.switchboard`."""
+    return home / PODS / f"{pod}{purpose}"
+
+
+def route_to(host: Host, topology: str, own: Path) -> Route:
+    """Return the route to the hand of a host."""
+    return socket_of(own / topology, host.pod) if host.pod else words_for(host, topology, own)
+
+
 def words_for(host: Host, topology: str, own: Path, *more: str) -> list[str]:
     """Return the command that connects to the hand of a host. `own`: the folder where this computer keeps its
     topologies.
 
     `more`: arguments for other tasks of the hand's command.
     """
+    if host.pod:
+        return [sys.executable, "-I", "-S", relay.__file__, str(socket_of(own / topology, host.pod, *more))]
     if is_here(host.address):
         return [sys.executable, "-P", "-m", "zactor.launchers.hand", topology, host.folder or str(own), *more]
     # If zactor is in the same place there as here, its Python need not be named.
@@ -86,18 +106,26 @@ def words_for(host: Host, topology: str, own: Path, *more: str) -> list[str]:
 class Stream:
     """One connection to a hand. Raises `UserError` when it fails or has ended."""
 
-    def __init__(self, host: str, process: asyncio.subprocess.Process) -> None:
-        assert process.stdin is not None
-        assert process.stdout is not None
-        assert process.stderr is not None
+    def __init__(
+        self,
+        host: str,
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
+        process: asyncio.subprocess.Process | None = None,
+    ) -> None:
         self._host = host
         self._process = process
-        self._out, self._in = process.stdin, process.stdout
-        self._errors = asyncio.get_running_loop().create_task(_last_words(process.stderr))
+        self._out, self._in = writer, reader
+        self._errors = asyncio.get_running_loop().create_task(_last_words(None if process is None else process.stderr))
 
     @classmethod
-    async def open(cls, name: str, words: list[str]) -> Stream:
+    async def open(cls, name: str, words: Route) -> Stream:
         """Begin to connect."""
+        if isinstance(words, Path):
+            try:
+                return cls(name, *await asyncio.open_unix_connection(reachable(words), limit=LINE_BYTES_MAX))
+            except OSError:
+                raise UserError(relay.NO_POD) from None
         pipe = asyncio.subprocess.PIPE
         try:
             process = await asyncio.create_subprocess_exec(
@@ -105,7 +133,9 @@ class Stream:
             )
         except OSError as problem:
             raise UserError(f"host {name}: {words[0]} cannot be run: {problem.strerror}") from None
-        return cls(name, process)
+        assert process.stdin is not None
+        assert process.stdout is not None
+        return cls(name, process.stdout, process.stdin, process)
 
     async def greet(self, greet: Greet) -> Met:
         """Send the greeting, and wait for the hand's answer."""
@@ -127,6 +157,8 @@ class Stream:
                 line = await self._in.readline()
         except TimeoutError:
             raise UserError(f"no answer for {within_s:g} s") from None
+        except ConnectionError:
+            line = b""
         except ValueError:
             raise UserError(f"a line of more than {LINE_BYTES_MAX >> 20} MiB came") from None
         if not line:
@@ -138,16 +170,18 @@ class Stream:
         """End the connection. Processes on the host go on."""
         self._out.close()
         self._errors.cancel()
+        if self._process is None:
+            return
         if self._process.returncode is None:
             with contextlib.suppress(ProcessLookupError):  # `Process.kill` may reap the process, as only asyncio should
                 os.kill(self._process.pid, signal.SIGKILL)
         await self._process.wait()
 
 
-async def _last_words(stream: asyncio.StreamReader) -> bytes:
+async def _last_words(stream: asyncio.StreamReader | None) -> bytes:
     """Return the end of a stream's content, after the stream is closed."""
     said = b""
-    while part := await stream.read(1 << 16):
+    while stream is not None and (part := await stream.read(1 << 16)):
         said = (said + part)[-(1 << 16) :]
     return said
 
@@ -158,13 +192,13 @@ class Way:
     def __init__(
         self,
         name: str,
-        words: list[str],
+        words: Route,
         greet: Greet,
         hear: Callable[[Way, Word], None],
         changed: Callable[[Way], None],
     ) -> None:
         self.name = name
-        self.is_here = words[0] != SSH
+        self.has_sources = isinstance(words, Path) or words[0] != SSH
         self.met: Met | None = None
         self.away = ""
         """The reason why the host does not answer; empty while it does."""
@@ -227,7 +261,7 @@ class Way:
                     await stream.close()
             except (UserError, Garbled, msgspec.MsgspecError) as problem:
                 self._note(str(problem))
-            await asyncio.sleep(AGAIN_S)
+            await asyncio.sleep(POD_AGAIN_S if isinstance(self._words, Path) else AGAIN_S)
 
     async def _use(self, stream: Stream) -> None:
         """Use one connection until it ends, which raises `UserError`."""
@@ -266,7 +300,7 @@ class Way:
         self._news.set()
 
 
-async def look(name: str, words: list[str], greet: Greet) -> tuple[Met, float]:
+async def look(name: str, words: Route, greet: Greet) -> tuple[Met, float]:
     """Ask a hand which processes run there, without taking over. Return its answer, and how many seconds its clock is
     ahead.
 
@@ -279,7 +313,7 @@ async def look(name: str, words: list[str], greet: Greet) -> tuple[Met, float]:
         met = await stream.greet(greet)
         after_ns = time.time_ns()
     except UserError as problem:
-        raise UserError(f"host {name} ({' '.join(words[:1])}): {problem}") from None
+        raise UserError(f"host {name} ({'pod' if isinstance(words, Path) else words[0]}): {problem}") from None
     finally:
         await stream.close()
     ahead_ns = met.wall_ns - (before_ns + after_ns) // 2

@@ -39,6 +39,7 @@ class Node(msgspec.Struct, frozen=True, omit_defaults=True):
     record: model.Record | None = None
     host: str | None = None
     hosts: Sequence[str] = ()
+    resources: Mapping[str, str | float] = {}
 
 
 class Topology(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, rename={"try_": "try"}):

@@ -20,15 +20,18 @@ def costs(topology: Topology) -> list[str]:
     if len(topology.hosts) < 2:
         return []
     hosts = {each.name: process.host for process in topology.processes for each in process.instances}
+    return [f"{name}: {line}" for name, need in needs_of(topology) for line in _lost(need, hosts, topology.hosts)]
+
+
+def needs_of(topology: Topology) -> Iterator[tuple[str, Need]]:
+    """Yield each group of actors of which some must run, with the first node that needs it."""
     kinds = {name: registry.find(node.kind, Path(topology.folder)) for name, node in topology.nodes.items()}
-    seen: set[frozenset[str]] = set()  # all nodes of a group give the same warning
-    found: list[str] = []
+    seen: set[frozenset[str]] = set()
     for name, placed in placed_nodes(topology.nodes, kinds).items():
         for need in kinds[name].needs(placed):
             if frozenset(need.actors) not in seen:
                 seen.add(frozenset(need.actors))
-                found += [f"{name}: {line}" for line in _lost(need, hosts, topology.hosts)]
-    return found
+                yield name, need
 
 
 def _lost(need: Need, places: Mapping[str, str], hosts: Mapping[str, Host]) -> Iterator[str]:

@@ -165,7 +165,7 @@ def on_hosts(
     def on_host(process: Process) -> Process:
         host = next(iter(_wanted(process, nodes, said).values()), next(iter(hosts)))
         zone = zone_of(host, hosts[host])
-        instances = tuple(_in_zone(instance, zone) for instance in process.instances)
+        instances = tuple(in_zone(instance, zone) for instance in process.instances)
         return msgspec.structs.replace(process, host=host, transport="tcp", instances=instances)
 
     return tuple(map(on_host, processes))
@@ -180,7 +180,8 @@ def _wanted(process: Process, nodes: Mapping[str, Node], said: Mapping[str, str]
     return {name: host for name, host in wanted.items() if host}
 
 
-def _in_zone(instance: Instance, zone: str) -> Instance:
+def in_zone(instance: Instance, zone: str) -> Instance:
+    """Return an instance whose settings of the type `Zone` have this value, unless they are written."""
     settings = describe(registry.find(instance.kind, Path(instance.folder))).settings
     missing = [
         name

@@ -64,6 +64,14 @@ class Restart(msgspec.Struct, frozen=True, kw_only=True):
         return Supervision(**msgspec.structs.asdict(self))
 
 
+class Resources(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The resources that each actor of a node asks of Kubernetes or systemd. 0: the file names none."""
+
+    millicores: int = 0
+    memory_bytes: int = 0
+    disk_bytes: int = 0
+
+
 class Node(msgspec.Struct, frozen=True):
     """A node as it was written. `replicas` is None for a node with a single instance without a number.
 
@@ -81,6 +89,7 @@ class Node(msgspec.Struct, frozen=True):
     mailbox: int | None = None
     overflow: Overflow | None = None
     hosts: tuple[str, ...] = ()
+    resources: Resources = Resources()
 
     def instances(self) -> list[str]:
         """Return the names of its instances: `store/0`, `store/1`, or only `greeter`."""
@@ -121,6 +130,8 @@ class Host(msgspec.Struct, frozen=True):
     zone: str = ""
     python: str = ""
     folder: str = ""
+    pod: str = ""
+    """The name of the pod that this host is. Its hand calls the launcher. No file has this key."""
 
 
 class Process(msgspec.Struct, frozen=True):

@@ -36,10 +36,12 @@ from zactor.topology.model import (
     Host,
     Node,
     Process,
+    Resources,
     Restart,
     Topology,
 )
 from zactor.topology.placement import Group
+from zactor.topology.resources import read_resources
 from zactor.topology.source import Tree
 from zactor.topology.trial_reader import TrialReader
 from zactor.topology.values import NAME_FORM, Values, is_name
@@ -53,7 +55,9 @@ PEER_TIMEOUT_MIN_NS, PEER_TIMEOUT_MAX_NS = parse_duration("100ms"), parse_durati
 more."""
 
 KEYS = ("include", "vars", "name", "hosts", "nodes", "processes", "clock", "peer_timeout", "sim", "nemesis", "try")
-NODE_KEYS = ("kind", "replicas", "links", "settings", "mailbox", "overflow", "restart", "record", "host", "hosts")
+NODE_KEYS = (
+    "kind", "replicas", "links", "settings", "mailbox", "overflow", "restart", "record", "host", "hosts", "resources",
+)  # fmt: skip
 
 _LIMIT = re.compile(r"([0-9]{1,9}) in (\S+)")
 
@@ -259,9 +263,12 @@ class _Reader:
         if "mailbox" in entries:
             mailbox = self._values.count(entries["mailbox"], join(path, "mailbox"), MAILBOX_MAX)
         hosts = self._hosts.of_node(entries, path, is_one="replicas" not in entries)
+        resources = Resources()
+        if "resources" in entries:
+            resources = read_resources(entries["resources"], join(path, "resources"), self._report)
         if kind is None:
             return None
-        return Node(name, kind, replicas, settings, links, restart, record, mailbox, overflow, hosts)
+        return Node(name, kind, replicas, settings, links, restart, record, mailbox, overflow, hosts, resources)
 
     def _links(self, tree: Tree, path: str) -> dict[str, tuple[str, ...]]:
         links: dict[str, tuple[str, ...]] = {}

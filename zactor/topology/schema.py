@@ -89,6 +89,7 @@ def _node(kinds: Mapping[str, type[Actor]], types_: dict[Any, Schema]) -> Schema
         "overflow": {"enum": list(OVERFLOWS), "description": "The reaction to a tell when the mailbox is full."},
         "restart": _object({"when": {"enum": list(WHENS)}, "backoff": _TEXT, "limit": _TEXT}),
         "record": {"enum": list(RECORDS), "description": "The inputs to record: the last ones, all, or none."},
+        "resources": _object({"cpu": {"anyOf": [{"type": "number"}, _TEXT]}, "memory": _TEXT, "disk": _TEXT}),
         "host": _ON_HOST,
         "hosts": _TEXTS | {"minItems": 1, "description": "The hosts to which its replicas are assigned in turn."},
     }

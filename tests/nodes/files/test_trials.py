@@ -80,7 +80,7 @@ def test_a_file_outlives_the_disk_of_a_host_since_its_copies_lie_apart() -> None
     [
         (
             hosts,
-            "_in_zone",
+            "in_zone",
             "if not missing:",
             "if missing:",
             "damaged chunks that are not mended|is lost: chunk",

@@ -40,3 +40,9 @@ def test_a_mistake_is_found_under_faults_and_not_without_them(mutant: Mutant) ->
         found = hunt_in(copy, mutant.seed, mutant.seed, TRIAL)
 
     assert (found.seed, found.calm) == (mutant.seed, 0)
+
+
+def test_seed_39_goes_on_until_a_value_is_chosen() -> None:
+    topology = load(CONFIGS / "paxos-trial.yaml")
+
+    assert run(topology, plan_of(topology, 39)).verdict == "ok"

@@ -1,0 +1,197 @@
+"""Topologies on a real Kubernetes of three computers."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.docs.pages import DOCS, ROOT, examples
+from tests.docs.test_sessions import steps
+from tests.kubernetes.applied import Applied
+from tests.kubernetes.cluster import CGROUPS, Cluster, missing, started, until
+from tests.kubernetes.images import FOREIGN, LATER, THIS, Builder
+from zactor.version import VERSION
+
+pytestmark = [pytest.mark.live, pytest.mark.extra, pytest.mark.skipif(bool(missing()), reason=missing())]
+
+OTHERS = sorted(
+    {path.stem for path in ROOT.glob("configs/*.yaml") if "trial" not in path.stem}
+    - {"raft-kv", "files", "bank", "quickstart"}
+)
+"""Trials are for the simulator, and four topologies have tests of their own."""
+
+
+@pytest.fixture(scope="module")
+def images(tmp_path_factory: pytest.TempPathFactory) -> list[Path]:
+    return Builder(tmp_path_factory.mktemp("images")).archives()
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory, images: list[Path]) -> Iterator[Cluster]:
+    folder = tmp_path_factory.mktemp("cluster")
+    with started(folder, images) as found:
+        yield found
+    assert not folder.exists()
+    assert not list(CGROUPS.glob(f"*/{found._cgroup}"))  # one with a process in it cannot be removed
+    assert str(folder) not in Path("/proc/mounts").read_text()
+
+
+def test_the_image_is_small_and_runs_as_any_user_on_a_read_only_root(images: list[Path], cluster: Cluster) -> None:
+    assert images[0].stat().st_size <= 170e6
+    with Applied(cluster, "quickstart") as one:
+        cluster.sh(f"{one.export} && sed -i s/65532/4711/ {one.space}/[45]* && kubectl apply -f {one.space}")
+        one.ready()
+        assert one.kubectl("exec quickstart-greeter-0 -- id -u") == "4711\n"
+        assert one.zactor("ask greeter Greet name=world") == "Hello, world!\n"
+
+
+def test_the_lines_of_the_page_do_what_they_say(cluster: Cluster) -> None:
+    (session,) = [each for each in examples(DOCS / "where.md") if each.language == "shell"]
+    for command, expected in steps(session.text):
+        assert cluster.sh(f"timeout 120 {command}").stdout.splitlines() == expected, command
+
+    again = "zactor export kubernetes configs/raft-kv.yaml --namespace shop -o elsewhere >/dev/null"
+    assert cluster.sh(f"{again} && diff -r deploy elsewhere && kubectl diff -f elsewhere").stdout == ""
+    forward = "timeout 20 kubectl -n shop port-forward service/raft-kv-launcher 9464 >/dev/null 2>&1 &"
+    assert (
+        "zactor_node_ready" in cluster.sh(f"{forward} curl --retry 9 --retry-connrefused 127.0.0.1:9464/metrics").stdout
+    )
+    inside = "curl -s raft-kv-launcher.shop.svc:9464/ready"
+    token = "$(kubectl -n shop get secret raft-kv-keys -o jsonpath={.data.token} | base64 -d)"
+    assert cluster.sh(inside).stdout.startswith("send the token")
+    assert cluster.sh(f"{inside} --oauth2-bearer {token}").stdout == "ok\n"
+
+    cluster.sh("kubectl delete -f deploy --cascade=foreground && kubectl apply -f deploy")
+    cluster.sh("kubectl -n shop rollout status statefulset --timeout=120s")
+    assert (
+        cluster.sh("zactor kv get greeting -t kubernetes:shop/raft-kv && kubectl delete -f deploy >&2").stdout
+        == "hello\n"
+    )
+
+
+def test_verbs_work_from_outside_and_new_code_comes_by_apply(cluster: Cluster) -> None:
+    with Applied(cluster, "bank") as bank:
+        bank.apply()
+        bank.ready()
+        bank.zactor("ask bank Transfer source=0 target=1 cents=2500")
+        assert "account/1" in bank.zactor("trace Transfer")
+        assert "IndexError" in bank.zactor("logs")
+        bank.zactor("replay account/0")
+        bank.zactor("kill account/0")
+        bank.ready()
+        assert "kill" in bank.zactor("why account/0")
+        assert "IndexError" in bank.kubectl("logs bank-account-1")
+        assert cluster.sh(f"zactor ask bank Nothing {bank.target}", check=False).returncode == 2
+        assert cluster.sh(f"zactor ps {bank.target}s", check=False).returncode == 5
+        assert "forbidden" in cluster.sh(f"KUBECONFIG=guest zactor ps {bank.target}", check=False).stderr
+
+        cluster.sh("""echo 'Account.status = lambda self: "new code"' >>configs/bank.py""")
+        bank.apply()
+        bank.ready()
+        assert "new code" in bank.kubectl("exec bank-account-1 -- cat /tmp/topology/bank.py")
+
+
+def test_a_node_that_was_given_up_starts_again_in_a_new_pod(cluster: Cluster) -> None:
+    text = "name: frail\nnodes:\n  one: {kind: hello.greeter, restart: {limit: 1 in 1h}}\n"
+    (cluster.folder / "configs" / "frail.yaml").write_text(text)
+    with Applied(cluster, "frail") as frail:
+        frail.apply()
+        for _ in range(2):
+            frail.ready()
+            frail.zactor("kill one")
+        assert cluster.sh(f"curl -s frail-one-0.frail-one.{frail.space}.svc:9464/health").stdout == "failed\n"
+        frail.kubectl("delete pod frail-one-0")
+        frail.ready()
+
+
+@pytest.mark.parametrize(
+    ("name", "system", "pods"), [("raft-kv", "kv", "kv-0 kv-1 kv-2"), ("files", "files", "metadata-0 near-0 far-1")]
+)
+def test_nothing_is_lost_while_pods_are_deleted_and_computers_drained_and_killed(
+    cluster: Cluster, name: str, system: str, pods: str
+) -> None:
+    with Applied(cluster, name) as store:
+        store.apply()
+        before = store.ready()
+        with store.under_load(system) as goes_on:
+            store.kubectl("delete pod -l app.kubernetes.io/component=launcher")
+            assert [row["process_restarts"] for row in store.ready()] == [0] * len(before)
+            for pod in pods.split():
+                store.kubectl(f"delete pod {name}-{pod}")
+                store.ready()
+                goes_on()
+
+            drain = f"kubectl drain --delete-emptydir-data --pod-selector=app.kubernetes.io/instance={name}"
+            quorum = f"{drain},app.kubernetes.io/component={pods.partition('-')[0]}"
+            cluster.sh(f"{quorum} two --timeout=90s")
+            goes_on()
+            second = cluster.sh(f"{quorum} three --timeout=2s", check=False)
+            cluster.sh("kubectl uncordon two three")
+            assert "disruption budget" in second.stderr
+            store.ready()
+
+            computer = next(pod["spec"]["nodeName"] for own, pod in store.pods().items() if "launcher" in own)
+            cluster.power_off(computer)
+            try:
+                goes_on()
+                until(lambda: "away" in cluster.sh(f"zactor ps {store.target}", check=False).stdout, every_s=3)
+                goes_on()
+            finally:
+                cluster.power_on(computer)
+            store.ready()
+            goes_on()
+        assert "saved" in store.zactor("save /tmp/all")
+        if system == "files":
+            until(lambda: "no problem" in cluster.sh(f"zactor fs fsck --verify {store.target}", check=False).stdout)
+            cluster.sh(f"zactor fs put - /x {store.target} <volumes && zactor fs cat /x {store.target} | cmp - volumes")
+
+
+def test_images_are_replaced_under_load_and_one_that_cannot_talk_stops_at_the_first_pod(cluster: Cluster) -> None:
+    with Applied(cluster, "raft-kv") as store:
+        store.apply()
+        store.ready()
+        with store.under_load("kv") as goes_on:
+            store.apply(f"--image {LATER}")
+            assert {row["version"] for row in store.ready()} == {"99.0"}
+            store.apply(f"--image {FOREIGN}")
+            until(lambda: re.search(r"launcher.*zactor: zactor 99.0 cannot talk", store.story()))
+            goes_on()
+            assert [store.pods()[f"raft-kv-kv-{each}"]["spec"]["containers"][0]["image"] for each in "01"] == [
+                LATER
+            ] * 2
+            store.apply(f"--image {THIS}")
+            assert {row["version"] for row in store.ready()} == {VERSION}
+            goes_on()
+        assert "unknown" not in (cluster.folder / f"{store.space}.jsonl").read_text()
+
+
+@pytest.mark.parametrize(
+    ("node", "before", "flags", "says"),
+    [
+        ("", "", "--storage-class fast", "no storage class 'fast'"),
+        ("resources: {memory: 9TiB}", "", "", "lower its resources"),
+        ("replicas: 4", "", "", "one computer would hold 2 of 4 peers"),
+        ("", "KUBECONFIG=guest", "", "ask for the role `edit`"),
+        ("", "", "--namespace nowhere", 'namespaces "nowhere" not found'),
+    ],
+)
+def test_what_cannot_work_gets_one_message_and_no_file(
+    cluster: Cluster, node: str, before: str, flags: str, says: str
+) -> None:
+    (cluster.folder / "bad.yaml").write_text(f"include: configs/raft-kv.yaml\nnodes: {{kv: {{{node}}}}}\n")
+
+    done = cluster.sh(f"{before} zactor export kubernetes bad.yaml -o bad {flags}", check=False)
+
+    assert (done.returncode, len(done.stderr.splitlines())) == (2, 1), done.stderr
+    assert says in done.stderr
+    assert not (cluster.folder / "bad").exists()
+
+
+@pytest.mark.parametrize("name", OTHERS)
+def test_a_topology_is_valid_and_becomes_ready(cluster: Cluster, name: str) -> None:
+    with Applied(cluster, name) as applied:
+        applied.apply()
+        assert applied.ready()

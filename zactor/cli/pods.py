@@ -1,0 +1,77 @@
+"""Commands and pods: `-t kubernetes:NAMESPACE/NAME` runs a verb in the launcher's pod; `up --pods` is that launcher."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import sys
+from pathlib import Path
+from typing import NoReturn
+
+from zactor.cli.common import catch_signals, say
+from zactor.errors import UserError
+from zactor.kubernetes.kubectl import KUBECTL, Kubectl
+from zactor.launchers.folders import Home, NotRunning
+
+_TARGET = re.compile(r"(?:([a-z0-9][a-z0-9-]*)/)?([a-z0-9][a-z0-9_-]*)")
+
+ELSEWHERE = {
+    "down": "Kubernetes would start it again; stop it with: kubectl delete -f DIR",
+    "restore": "pods always use their volumes; use `kv restore`, `fs restore`, or snapshots of the volumes",
+}
+"""Verbs that cannot work in a cluster, and what to do instead."""
+
+
+def run_there(target: str, words: list[str]) -> NoReturn:
+    """Become a `kubectl exec` of a command line in the launcher's pod. Raises `UserError` and `NotRunning`."""
+    matched = _TARGET.fullmatch(target)
+    if matched is None:
+        raise UserError(f"-t: expected kubernetes:NAMESPACE/NAME, found {'kubernetes:' + target!r}")
+    if words and words[0] in ELSEWHERE:
+        raise UserError(f"{words[0]} is not for a topology in a cluster: {ELSEWHERE[words[0]]}")
+    kubectl = Kubectl(matched[1] or "")
+    launchers = kubectl.get("pods", "--selector=app.kubernetes.io/name=zactor,app.kubernetes.io/component=launcher")
+    running = {
+        pod["metadata"]["labels"]["app.kubernetes.io/instance"]: pod["metadata"]["name"]
+        for pod in launchers
+        if "deletionTimestamp" not in pod["metadata"]
+        and any((each["type"], each["status"]) == ("Ready", "True") for each in pod["status"].get("conditions", ()))
+    }
+    pod = running.get(matched[2].replace("_", "-").rstrip("-"))
+    if pod is None:
+        others = ", ".join(running) or "none"
+        raise NotRunning(
+            f"{target} has no running launcher; running are: {others}; see: {' '.join(kubectl.words)} get pods"
+        )
+    terminal = ["--tty"] if sys.stdin.isatty() and sys.stdout.isatty() else []
+    looks = [f"{name}={os.environ[name]}" for name in ("NO_COLOR", "COLUMNS") if name in os.environ]
+    there = ["exec", "--stdin", *terminal, pod, "--container=zactor", "--", "env", *looks, "zactor", *words]
+    os.execvp(KUBECTL, [*kubectl.words, *there])  # noqa: S606 - no shell reads the words
+
+
+def run_launcher(file: Path) -> None:
+    """Be the launcher of a topology's pods until SIGTERM."""
+    from zactor.cli.metrics import LOOPBACK, answering
+    from zactor.kubernetes.inside import inside
+    from zactor.kubernetes.launcher import launch
+    from zactor.kubernetes.layout import STATUS_PORT
+    from zactor.launchers.launcher import occupied
+    from zactor.live.status import listening, serving
+
+    given = inside(file)
+    home = Home(given.folder, given.topology.name)
+
+    async def serve() -> None:
+        asked = asyncio.Event()
+        catch_signals(lambda _number: asked.set())
+        async with (
+            serving(listening(given.address, STATUS_PORT), answering(home, given.keys.token)),
+            serving(listening(LOOPBACK, STATUS_PORT), answering(home)),  # for `kubectl port-forward`
+        ):
+            await launch(
+                given, home, lambda event, name, state, because: say(f"{event} {name} {state}: {because}"), asked
+            )
+
+    with occupied(home, given.topology, run=given.keys.run):
+        asyncio.run(serve())

@@ -1,0 +1,100 @@
+"""Checks of manifests against a cluster, before anything is created. Each function yields what would not work."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+
+import msgspec
+
+from zactor.kubernetes.inside import Speaks
+from zactor.kubernetes.kubectl import Declined, Kubectl
+from zactor.kubernetes.layout import LAUNCHER
+from zactor.kubernetes.manifests import SPEAKS, Manifests, Object
+from zactor.units import format_size
+
+DEFAULT_CLASS = "storageclass.kubernetes.io/is-default-class"
+
+_FACTORS = {"": 1, "m": 1e-3, "k": 1e3} | {
+    letter + suffix: base**power
+    for power, letter in enumerate("KMGTPE", 1)
+    for suffix, base in (("", 1000), ("i", 1024))
+}
+
+
+def problems(made: Manifests, text: str, kubectl: Kubectl, say: Callable[[str], None]) -> Iterator[str]:
+    """Try the manifests in `text` without effect, and do all checks. `say` hears of those that need more rights."""
+    try:
+        kubectl.run("apply", "--dry-run=server", "--validate=strict", "--filename=-", given=text)
+    except Declined as problem:
+        yield f"the cluster would refuse the manifests: {problem}{_mend(problem)}"
+        return
+    yield from of_version(kubectl.get("deployment", made.name(LAUNCHER)))
+    for what, check in (("storageclasses", of_volumes), ("nodes", of_nodes)):
+        try:
+            yield from check(made, kubectl.get(what))
+        except Declined as problem:
+            if not problem.is_forbidden:
+                raise
+            say(f"the cluster's {what} were not checked: you may not list them")
+
+
+def _mend(problem: Declined) -> str:
+    if "updates to statefulset spec" in str(problem):
+        return "; a volume keeps its size and class: write the old size as resources: {disk: SIZE}"
+    return "; ask for the role `edit` there, or name another --namespace" if problem.is_forbidden else ""
+
+
+def of_version(launchers: list[Object]) -> Iterator[str]:
+    """Check that this zactor, which the image should have, can talk to the one that was applied."""
+    for launcher in launchers:
+        said = launcher["metadata"].get("annotations", {}).get(SPEAKS)
+        if said and (misfit := Speaks().misfit(msgspec.json.decode(said, type=Speaks))):
+            yield misfit
+
+
+def of_volumes(made: Manifests, classes: list[Object]) -> Iterator[str]:
+    """Check that claims will get volumes."""
+    marks = {each["metadata"]["name"]: each["metadata"].get("annotations", {}).get(DEFAULT_CLASS) for each in classes}
+    wanted = made.options.storage_class
+    if not (wanted in marks if wanted else "true" in marks.values()):
+        missing = f"storage class {wanted!r}" if wanted else "default storage class"
+        mend = f"choose with --storage-class: {', '.join(marks)}" if marks else "install a provisioner of volumes"
+        yield f"the cluster has no {missing}, so no pod would get a volume; {mend}"
+
+
+def of_nodes(made: Manifests, nodes: list[Object]) -> Iterator[str]:
+    """Check that each pod fits on a computer, and that no computer would hold too much of a quorum."""
+    sizes = [
+        (_number(node["status"]["allocatable"]["cpu"]), _number(node["status"]["allocatable"]["memory"]))
+        for node in nodes
+        if not any(map(_keeps_away, node["spec"].get("taints", ())))
+    ]
+    fitting: dict[str, int] = {}
+    for pods in made.sets:
+        asked = made.requests(pods)
+        cores = asked.millicores / 1000
+        fitting[pods.component] = sum(cpu >= cores and memory >= asked.memory_bytes for cpu, memory in sizes)
+        if not fitting[pods.component]:
+            cpu, memory = max(sizes, default=(0, 0))
+            yield (
+                f"{pods.component} asks for {cores:g} cores and {format_size(asked.memory_bytes)}, and the largest "
+                f"computer of the cluster has {cpu:g} and {format_size(int(memory))}; lower its resources"
+            )
+    for quorum in () if made.options.together else made.quorums:
+        count = max(fitting[component] for component in quorum.components)
+        if count and 0 < quorum.spare < (most := -(-quorum.pods // count)):
+            yield (
+                f"{', '.join(quorum.components)}: one computer would hold {most} of {quorum.pods} {quorum.who}, since "
+                f"the cluster has {count}: its loss {quorum.otherwise}; add computers, or accept it with --together"
+            )
+
+
+def _keeps_away(taint: Object) -> bool:
+    """Return whether a taint keeps pods away for good. A computer that is drained or down comes back."""
+    return taint["effect"] != "PreferNoSchedule" and not taint["key"].startswith("node.kubernetes.io/")
+
+
+def _number(quantity: str) -> float:
+    suffix = re.sub(r".*[0-9.]", "", quantity)
+    return float(quantity.removesuffix(suffix)) * _FACTORS[suffix]

@@ -1,0 +1,47 @@
+"""The user's `kubectl`, by which zactor reaches a cluster from outside: with the user's context and rights."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from typing import Any
+
+from zactor.errors import UserError
+
+KUBECTL = "kubectl"
+
+ANSWER_S = 60.0
+
+
+class Declined(UserError):
+    """The cluster has refused a request, or cannot be reached. The text is kubectl's."""
+
+    @property
+    def is_forbidden(self) -> bool:
+        """Whether the user lacks a right."""
+        return "is forbidden" in str(self)
+
+
+class Kubectl:
+    """Runs kubectl in a namespace; "" is that of the user's context."""
+
+    def __init__(self, namespace: str) -> None:
+        self.words = [KUBECTL, *([f"--namespace={namespace}"] if namespace else [])]
+
+    def run(self, *words: str, given: str = "") -> str:
+        """Return the output of a command. Raises `Declined`."""
+        try:
+            done = subprocess.run([*self.words, *words], input=given, capture_output=True, text=True, timeout=ANSWER_S)  # noqa: S603
+        except OSError as problem:
+            raise Declined(f"{KUBECTL} cannot be run: {problem.strerror}") from None
+        except subprocess.TimeoutExpired:
+            raise Declined(f"the cluster did not answer within {ANSWER_S:g} s") from None
+        if done.returncode:
+            last = (done.stderr.strip().splitlines() or [f"{KUBECTL} ended with {done.returncode}"])[-1]
+            raise Declined(last.rpartition('"STDIN": ')[2])
+        return done.stdout
+
+    def get(self, *words: str) -> list[dict[str, Any]]:
+        """Return the objects that `kubectl get` finds. Raises `Declined`."""
+        found = json.loads(self.run("get", *words, "--ignore-not-found", "--output=json") or '{"items": []}')
+        return list(found.get("items", [found]))

@@ -1,0 +1,112 @@
+"""The layout of a topology in a cluster: one pod for each process, and one StatefulSet for each node.
+
+The export, the launcher and every pod compute it from the same file. To the launcher each pod is a host.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from zactor.errors import UserError
+from zactor.topology.costs import needs_of
+from zactor.topology.hosts import in_zone
+from zactor.topology.model import Host, Process, Topology
+
+MAIL_PORT, BULK_PORT, HANDS_PORT, STATUS_PORT = 5000, 5001, 5002, 9464
+
+LAUNCHER = "launcher"
+
+NAME_LENGTH_MAX = 52
+"""Characters of a StatefulSet's name. Kubernetes adds 11 for a label, which may have 63."""
+
+
+class PodSet(NamedTuple):
+    """A StatefulSet. Pod `i` runs `processes[i]`. `component` is its name within the topology."""
+
+    name: str
+    component: str
+    processes: tuple[Process, ...]
+
+
+class Quorum(NamedTuple):
+    """Sets whose `pods` stand in for each other. `spare` of them may be lost; the rest is as in `Need`."""
+
+    components: tuple[str, ...]
+    pods: int
+    spare: int
+    who: str
+    otherwise: str
+
+
+def name_of(*parts: str) -> str:
+    """Return the name of an object in the cluster. Raises `UserError` if Kubernetes would refuse it."""
+    name = "-".join(parts).replace("_", "-").replace("/", "-").rstrip("-")
+    if not name[:1].isalpha() or len(name) > NAME_LENGTH_MAX:
+        raise UserError(
+            f"{name}: a name in Kubernetes begins with a letter, and has at most {NAME_LENGTH_MAX} characters; "
+            "rename the topology or the node"
+        )
+    return name
+
+
+def sets_of(topology: Topology) -> list[PodSet]:
+    """Return a set for each node whose replicas have processes of their own, and one for each other process."""
+    left = {process.name: process for process in topology.processes}
+    found = [
+        (node.name, tuple(left.pop(name) for name in node.instances()))
+        for node in topology.nodes.values()
+        if left.keys() >= set(node.instances())
+    ]
+    taken = {name_of(topology.name, LAUNCHER): "the launcher"}
+    sets = []
+    for own, processes in [*found, *((name, (process,)) for name, process in left.items())]:
+        name = name_of(topology.name, own)
+        if taken.setdefault(name, own) != own:
+            raise UserError(f"{own} and {taken[name]} would both be called {name} in Kubernetes; rename {own}")
+        sets.append(PodSet(name, name[len(topology.name) + 1 :], processes))
+    return sets
+
+
+def in_pods(topology: Topology, namespace: str, zone: str = "") -> Topology:
+    """Return the topology with pods in the place of its hosts. Settings of the type `Zone` get `zone`, if any."""
+    hosts: dict[str, Host] = {}
+    pods: dict[str, str] = {}
+    for each in sets_of(topology):
+        for index, process in enumerate(each.processes):
+            pod = pods[process.name] = f"{each.name}-{index}"
+            hosts[pod] = Host(f"{pod}.{each.name}.{namespace}.svc", ports=(MAIL_PORT, BULK_PORT), pod=pod)
+
+    def in_pod(process: Process) -> Process:
+        # The settings as they were written: without the zones of the file's hosts.
+        plain = [replace(each, settings=topology.nodes.get(each.node, each).settings) for each in process.instances]
+        instances = tuple(in_zone(each, zone) if zone else each for each in plain)
+        return replace(process, host=pods[process.name], transport="tcp", instances=instances)
+
+    return replace(topology, hosts=hosts, processes=tuple(map(in_pod, topology.processes)))
+
+
+def quorums_of(topology: Topology) -> list[Quorum]:
+    """Return the quorums. Those that share a set are one, since a pod may have only one disruption budget."""
+    sets = sets_of(topology)
+    sizes = {each.component: len(each.processes) for each in sets}
+    homes = {
+        instance.name: (each.component, process.name)
+        for each in sets
+        for process in each.processes
+        for instance in process.instances
+    }
+    found: list[Quorum] = []
+    for _, need in needs_of(topology):
+        pods = [homes[actor] for actor in need.actors]
+        if len(set(pods)) < 2:
+            continue
+        components = {component for component, _ in pods}
+        spare = (len(pods) - need.least) // max(map(pods.count, pods))
+        for other in [each for each in found if not components.isdisjoint(each.components)]:
+            found.remove(other)
+            components, spare = components.union(other.components), min(spare, other.spare)
+        count = sum(sizes[component] for component in components)
+        found.append(Quorum(tuple(sorted(components)), count, spare, need.who, need.otherwise))
+    return found

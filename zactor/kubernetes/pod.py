@@ -1,0 +1,164 @@
+"""The program of a pod: a hand that runs one process, calls the launcher, and answers probes.
+
+    python -m zactor.kubernetes.pod FILE
+
+The launcher decides when the process starts, and gives it the book. Settings and code are the pod's own, so that
+Kubernetes alone decides when they change. SIGTERM stops the process in order.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import signal
+import socket
+import subprocess
+import sys
+import time
+from http import HTTPStatus
+from pathlib import Path
+
+import msgspec
+
+from zactor.durable import write_whole
+from zactor.ending import end_after
+from zactor.errors import UserError
+from zactor.kubernetes.inside import Card, Inside, Speaks, inside
+from zactor.kubernetes.layout import HANDS_PORT, STATUS_PORT
+from zactor.launchers.desk import Kept
+from zactor.launchers.folders import HandHome
+from zactor.launchers.hand import FILES, STATE_MODE, Hand
+from zactor.launchers.local import HOST_LOST
+from zactor.launchers.prepared import Prepared
+from zactor.live import addresses, status
+from zactor.live.host import Assignment
+from zactor.live.logs import OLDER
+from zactor.live.tunnel import Caller
+
+INCARNATION = "incarnation"
+"""The file with the number of the last incarnation. A launcher has no disk, and must not give a number twice."""
+
+SHOW_S = 0.25
+
+
+class Pod:
+    """The hand of one pod."""
+
+    def __init__(self, given: Inside, home: HandHome, prepared: Prepared) -> None:
+        process = next((each for each in given.topology.processes if each.host == given.pod), None)
+        if process is None:
+            raise UserError(
+                f"{given.topology.name} has no process for {given.pod}: set replicas in the file; export it"
+            )
+        self._given, self._home, self._process = given, home, process
+        self._began_ns = time.time_ns()
+        self._hand = Hand(home, prepared, self._own, first_s=None)
+        last = home.folder / INCARNATION
+        if last.exists():
+            self._hand.processes[process.name] = Kept(given.keys.run, int(last.read_text()), code=HOST_LOST)
+        self._logs = home.run_folder(given.keys.run)
+        self._shown = {each.st_ino: each.st_size for each in map(Path.stat, self._logs.glob("*.jsonl"))}
+        self._said = ""
+        launcher = addresses.join(given.launcher, HANDS_PORT)
+        self._caller = Caller(launcher, given.keys.key, self._card, self._provide, ipv6=":" in given.address)
+
+    async def serve(self) -> None:
+        """Run until SIGTERM."""
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, self._hand.leave, "its pod ends")
+        async with status.serving(status.listening(self._given.address, STATUS_PORT), self._probe):
+            serving = asyncio.create_task(self._hand.serve())
+            while not serving.done():
+                await asyncio.wait((serving,), timeout=SHOW_S)
+                self._show()
+        self._caller.close()
+        serving.result()
+
+    def _own(self, assignment: Assignment) -> Assignment:
+        """Return the assignment with the address and the settings of this pod."""
+        write_whole(self._home.folder / INCARNATION, str(assignment.incarnation).encode())
+        own = {each.name: each for each in self._process.instances}
+        instances = tuple(own.get(each.name, each) for each in assignment.instances)
+        timeout_ns = self._given.topology.peer_timeout_ns
+        return msgspec.structs.replace(
+            assignment, address=self._given.address, instances=instances, peer_timeout_ns=timeout_ns
+        )
+
+    # --- for the launcher
+    def _card(self) -> bytes:
+        runs = any(kept.runs for kept in self._hand.processes.values())
+        return msgspec.json.encode(Card(self._given.pod, self._process.name, self._began_ns, runs, Speaks()))
+
+    def _provide(self, purpose: bytes) -> socket.socket:
+        """Return a connection to the hand, or to the program that sends logs or state."""
+        here, there = socket.socketpair()
+        if purpose.decode() not in (FILES, STATE_MODE):
+            self._hand.attach(there)
+            return here
+        words = ["-P", "-m", "zactor.launchers.hand", self._home.name, str(self._home.folder.parent), purpose.decode()]
+        with there:
+            program = subprocess.Popen([sys.executable, *words], stdin=there.fileno(), stdout=there.fileno())  # noqa: S603
+        asyncio.get_running_loop().run_in_executor(None, program.wait)
+        return here
+
+    # --- for Kubernetes
+    async def _probe(self, path: str, _token: str) -> status.Reply:
+        """Answer a probe. Anybody in the cluster may ask, so the reasons stand in the pod's log alone."""
+        kept = self._hand.processes.get(self._process.name)
+        if path == status.HEALTH:
+            return status.verdict("" if kept is None or kept.code in (None, 0, HOST_LOST) else "failed")
+        if path == status.READY:
+            return status.verdict("not ready" if self._waits_for() else "")
+        return HTTPStatus.NOT_FOUND, f"a pod has {status.HEALTH} and {status.READY}\n"
+
+    def _waits_for(self) -> str:
+        """Return why the pod is not ready, or "". A process that runs needs no launcher."""
+        kept = self._hand.processes.get(self._process.name)
+        if kept is None or kept.code == HOST_LOST:
+            if self._caller.answer is None:
+                return f"no launcher with this key answers at {self._given.launcher}"
+            return self._caller.answer.decode() or "its process does not run"
+        if not kept.runs:
+            reasons = [report.because for report in kept.reports.values() if report.because]
+            return ": ".join(["its process has ended", *reasons[-1:]])
+        states = {report.node: report.state for report in kept.reports.values()}
+        late = [each.name for each in self._process.instances if states.get(each.name) != "ready"]
+        return f"waiting for {', '.join(late)}" if late else ""
+
+    def _show(self) -> None:
+        """Copy new lines of the logs to standard output, for `kubectl logs`; and say why the pod is not ready."""
+        shown = {}
+        for path in sorted(self._logs.glob("*.jsonl"), key=lambda each: not each.name.endswith(OLDER)):
+            with contextlib.suppress(FileNotFoundError), path.open("rb") as file:  # it may just be renamed
+                inode = os.fstat(file.fileno()).st_ino
+                begin = file.seek(self._shown.get(inode, 0))
+                lines = file.read()
+                shown[inode] = begin + sys.stdout.buffer.write(lines[: lines.rfind(b"\n") + 1])
+        self._shown = shown
+        because = self._waits_for()
+        if because != self._said:
+            self._said = because
+            event = {"event": "pod_not_ready", "because": because} if because else {"event": "pod_ready"}
+            sys.stdout.buffer.write(msgspec.json.encode({"level": "info", **event}) + b"\n")
+        sys.stdout.buffer.flush()
+
+
+def main() -> None:
+    """Run the pod that the environment describes."""
+    prepared = Prepared.forked()  # before any code of users is loaded
+
+    async def serve() -> None:
+        given = inside(Path(sys.argv[1]))
+        home = HandHome(given.folder, given.topology.name)
+        home.make()
+        home.acquire("", "")
+        await Pod(given, home, prepared).serve()
+
+    try:
+        asyncio.run(serve())
+    except (UserError, OSError) as problem:
+        sys.exit(f"zactor: {problem}")
+
+
+if __name__ == "__main__":
+    end_after(main)

@@ -1,0 +1,90 @@
+"""The switchboard of a launcher pod: it takes the calls of hands, and has socket files for each pod that is connected.
+
+The launcher, `logs` and `save` connect to these files where they would run ssh for a host.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import shutil
+import socket
+from collections.abc import Callable
+
+import msgspec
+
+from zactor.kubernetes.inside import Card, Inside, Speaks
+from zactor.kubernetes.layout import HANDS_PORT
+from zactor.launchers.hand import FILES, STATE_MODE
+from zactor.launchers.way import PODS, socket_of
+from zactor.live import addresses
+from zactor.live.tunnel import Exchange, Tunnel
+from zactor.live.unixpath import reachable
+
+PURPOSES = ("", FILES, STATE_MODE)
+
+
+class Switchboard:
+    """Knows the connected pods. `misfit` says why this launcher cannot take over; then `give_up` was called."""
+
+    def __init__(self, given: Inside, warn: Callable[[str], None], give_up: Callable[[], None]) -> None:
+        self.misfit = ""
+        self.complete = asyncio.Event()
+        self._home = given.folder
+        self._processes = {process.host: process.name for process in given.topology.processes}
+        self._pods: dict[str, tuple[Tunnel, Card, contextlib.ExitStack]] = {}
+        self._give_up = give_up
+        shutil.rmtree(self._home / PODS, ignore_errors=True)
+        (self._home / PODS).mkdir(mode=0o700)
+        address = addresses.join(given.address, HANDS_PORT)
+        self._exchange = Exchange(
+            address, given.keys.key, self._greet, self._part, lambda who: warn(f"{who} called with another key")
+        )
+
+    def _greet(self, tunnel: Tunnel, content: bytes) -> bytes:
+        """Connect a pod, or return why not."""
+        try:
+            card = msgspec.json.decode(content, type=Card)
+        except msgspec.MsgspecError as problem:
+            return f"the launcher cannot read the greeting of this version: {problem}".encode()
+        if misfit := card.speaks.misfit(Speaks()):
+            if card.runs:
+                self.misfit = Speaks().misfit(card.speaks)
+                self._give_up()
+            return misfit.encode()
+        if self._processes.get(card.pod) != card.process:
+            return f"the launcher's topology has no process {card.process} in {card.pod}".encode()
+        if card.pod in self._pods:
+            known, older, _ = self._pods[card.pod]
+            if known is tunnel:
+                return b""
+            if card.began_ns < older.began_ns:
+                return b"a newer pod has the same name"
+            known.close()
+            self._part(known)
+        self._connect(tunnel, card)
+        return b""
+
+    def _connect(self, tunnel: Tunnel, card: Card) -> None:
+        loop, opened = asyncio.get_running_loop(), contextlib.ExitStack()
+        self._pods[card.pod] = (tunnel, card, opened)
+        for purpose in PURPOSES:
+            path = socket_of(self._home, card.pod, purpose)
+            listener = opened.enter_context(socket.create_server(reachable(path), family=socket.AF_UNIX))
+            opened.callback(path.unlink)
+            loop.add_reader(listener, _accept, listener, tunnel, purpose)
+            opened.callback(loop.remove_reader, listener)
+        if len(self._pods) == len(self._processes):
+            self.complete.set()
+
+    def _part(self, tunnel: Tunnel) -> None:
+        for pod in [pod for pod, (known, _, _) in self._pods.items() if known is tunnel]:
+            self._pods.pop(pod)[2].close()
+
+    def close(self) -> None:
+        """Disconnect all pods. Their processes go on."""
+        self._exchange.close()
+
+
+def _accept(listener: socket.socket, tunnel: Tunnel, purpose: str) -> None:
+    tunnel.open(purpose.encode(), listener.accept()[0])

@@ -1,0 +1,79 @@
+"""A very small HTTP server for monitors and probes: it answers GET with a text, and closes the connection."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+from collections.abc import AsyncIterator, Awaitable, Callable
+from http import HTTPStatus
+
+HEALTH, READY, METRICS = "/health", "/ready", "/metrics"
+
+TEXT = "text/plain; version=0.0.4; charset=utf-8"
+
+REQUEST_SIZE_MAX = 16 << 10
+REQUEST_S = 5.0
+"""Seconds for a request to come and for its answer to be made. A client that says nothing is closed then."""
+
+CONNECTIONS_MAX = 8
+"""Connections at a time. One more closes the oldest, so silent clients cannot make a probe fail."""
+
+Reply = tuple[HTTPStatus, str]
+Answer = Callable[[str, str], Awaitable[Reply]]
+"""A function that gets the path and the bearer token of a request."""
+
+
+def verdict(problem: str) -> Reply:
+    """Return the answer to a probe: 200 without a problem, else 503."""
+    return (HTTPStatus.SERVICE_UNAVAILABLE, f"{problem}\n") if problem else (HTTPStatus.OK, "ok\n")
+
+
+def listening(address: str, port: int) -> socket.socket:
+    """Return a socket that listens at a numeric address. Raises OSError."""
+    return socket.create_server((address, port), family=socket.AF_INET6 if ":" in address else socket.AF_INET)
+
+
+@contextlib.asynccontextmanager
+async def serving(bound: socket.socket, answer: Answer) -> AsyncIterator[None]:
+    """Answer requests at a socket while the block runs."""
+    tasks: dict[asyncio.Task[None], None] = {}
+
+    def on_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        if len(tasks) >= CONNECTIONS_MAX:
+            oldest = next(iter(tasks))
+            del tasks[oldest]
+            oldest.cancel()
+        task = asyncio.create_task(_serve(answer, reader, writer))
+        tasks[task] = None
+        task.add_done_callback(lambda _task: tasks.pop(task, None))
+        task.add_done_callback(lambda _task: writer.close())
+
+    server = await asyncio.start_server(on_connection, sock=bound, limit=REQUEST_SIZE_MAX)
+    try:
+        yield
+    finally:
+        server.close()
+        for task in tasks:
+            task.cancel()
+
+
+async def _serve(answer: Answer, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    try:
+        async with asyncio.timeout(REQUEST_S):
+            status, text = await _reply(answer, (await reader.readuntil(b"\r\n\r\n")).decode("latin-1"))
+            body = text.encode()
+            head = f"HTTP/1.1 {status.value} {status.phrase}\r\nContent-Type: {TEXT}\r\n"
+            writer.write(f"{head}Content-Length: {len(body)}\r\nConnection: close\r\n\r\n".encode() + body)
+            await writer.drain()
+    except (TimeoutError, asyncio.IncompleteReadError, asyncio.LimitOverrunError, ConnectionError):
+        return  # monitors and probes ask again
+
+
+async def _reply(answer: Answer, request: str) -> Reply:
+    first, *headers = request.split("\r\n")
+    method, _, rest = first.partition(" ")
+    if method != "GET":
+        return HTTPStatus.METHOD_NOT_ALLOWED, "only GET is answered\n"
+    token = next((line.split()[-1] for line in headers if line.lower().startswith("authorization:")), "")
+    return await answer(rest.partition(" ")[0].partition("?")[0], token)
