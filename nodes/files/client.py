@@ -315,6 +315,8 @@ class FilesClient:
     # --- the whole
     async def space(self) -> Space:
         """The file servers, and how full they are."""
+        # This waits until a new leader has asked all servers. `GetSpace` does not, since puts ask it, too.
+        await self._names.query(GetProblems(limit=1), Problems)
         return await self._names.query(GetSpace(), Space)
 
     async def problems(self) -> AsyncIterator[Problem]:

@@ -42,7 +42,7 @@ from .messages import (
     Survey,
 )
 from .namespace import Namespace
-from .operations import Change, Configure, Format, GetProblems, GetSpace, Lead, decode_question
+from .operations import Change, Configure, Format, GetProblems, Lead, decode_question
 from .reign import Act, Reign, Work
 
 SECOND_NS = 10**9
@@ -191,9 +191,9 @@ class Metadata(Peer):
     # --- file servers
     @on
     def query(self, message: Query) -> Later[bytes]:
-        """Answer a question. One about file servers is for a leader that has asked them: all are down until then."""
+        """Answer a question. One about problems waits for the first survey: all servers are down until then."""
         is_early = self._reign is None or not self._reign.knows_servers
-        if is_early and message.level == "linearizable" and _is_about_servers(message.body):
+        if is_early and message.level == "linearizable" and _is_about_problems(message.body):
             self.leading()
             raise Unavailable(f"{self.ref.name} has just begun to lead, and is asking the file servers")
         return super().query(message)
@@ -234,8 +234,8 @@ class Metadata(Peer):
             await self._reign.act(message.number)
 
 
-def _is_about_servers(body: bytes) -> bool:
+def _is_about_problems(body: bytes) -> bool:
     try:
-        return isinstance(decode_question(body), GetSpace | GetProblems)
+        return isinstance(decode_question(body), GetProblems)
     except UNDECODABLE:  # the namespace refuses it
         return False
