@@ -269,6 +269,8 @@ class Actor:
     """Messages handled in one turn, after which `on_turn_end` is called."""
     supervision: ClassVar[Supervision] = Supervision()
     """The policy for a handler that raises: resume, restart, stop or escalate."""
+    needs_own_process: ClassVar[bool] = False
+    """Whether a topology may put no other node into its process: it runs a server there, for instance."""
     inherits: ClassVar[bool] = False
     """Whether the first replica goes on with what its node kept on the disk when it had no replicas."""
 

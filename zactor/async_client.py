@@ -64,7 +64,7 @@ class AsyncClient:
     there are several. It belongs to the loop in which it was entered.
     """
 
-    def __init__(self, topology: str | os.PathLike[str] | Home | None = None) -> None:
+    def __init__(self, topology: str | os.PathLike[str] | Home | Books | None = None) -> None:
         self._topology = topology
         self._books: Books | None = None
         self._run = ""
@@ -351,10 +351,12 @@ class AsyncWatch:
         self._news.set()
 
 
-def _find(topology: str | os.PathLike[str] | Home | None) -> Books:
+def _find(topology: str | os.PathLike[str] | Home | Books | None) -> Books:
     """The books of a running topology, or of the one run that is meant."""
     if isinstance(topology, Home):
         return topology.books()
+    if not isinstance(topology, str | os.PathLike | None):
+        return topology
     written = None if topology is None else os.fspath(topology)
     suffixes = (*FILE_SUFFIXES, KEY_SUFFIX)
     if written is None or Path(written).suffix in suffixes or (written == topology and "/" not in written):

@@ -5,11 +5,13 @@ from __future__ import annotations
 from zactor.actor import Actor
 
 from .metadata import Metadata
+from .s3.actor import S3Door
 from .server import FileServer
 from .workload import FilesWorkload
 
 KINDS: dict[str, type[Actor]] = {
     "files.metadata": Metadata,
+    "files.s3": S3Door,
     "files.server": FileServer,
     "files.workload": FilesWorkload,
 }

@@ -43,6 +43,7 @@ from .folders import join
 from .local import progress_bar, read_pieces, whole_file
 from .messages import IsAFolder, NotAFolder, NotFound
 from .operations import Denied, Drain, ServerSpace, Stat
+from .s3.cli import s3
 
 app = typer.Typer(no_args_is_help=True, add_completion=False, help="Files: put, get, list, move, remove, check.")
 
@@ -698,6 +699,9 @@ def _said(done: str, moved: archive.Moved) -> int:
     words += [report.count(number, name) for number, name in counted]
     sys.stderr.write(f"{done} {', '.join(words)}\n")
     return FAILED if moved.problems else OK
+
+
+app.command()(s3)
 
 
 def _tree_bar(progress: Callable[[int], None] | None) -> folders.TreeProgress | None:

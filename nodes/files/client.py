@@ -25,6 +25,7 @@ from .operations import (
     Chunk,
     Content,
     Done,
+    GetKeys,
     GetPage,
     GetProblems,
     GetSpace,
@@ -48,7 +49,8 @@ from .operations import (
 )
 from .small import SmallFiles
 from .source import Source, SourceReader
-from .upload import Progress, Upload
+from .upload import WINDOW, Progress, Upload
+from .windows import SharedWindow
 
 Outcomes: TypeAlias = list[Outcome]
 
@@ -86,6 +88,7 @@ class FilesClient:
         self._names = Names(door, metadata, level, bound_s)
         self._small = SmallFiles(door, self._names)
         self._copies = Copies()
+        self._window = SharedWindow(WINDOW, 2 * WINDOW)
 
     # --- content
     async def put(
@@ -129,9 +132,11 @@ class FilesClient:
             reader.give_back(head)
         begun = await self._names.begin((size,))
         (inode,) = begun.inodes
-        upload = Upload(self._door, self._names, begun, size, reader, progress)
+        upload = Upload(self._door, self._names, begun, size, reader, progress, self._window)
         try:
-            return await self._names.change(file.commit(inode, *await upload.run()), Stat)
+            with self._window:
+                stored = await upload.run()
+            return await self._names.change(file.commit(inode, *stored), Stat)
         except Exception as error:
             await self._names.abandon(inode, error)
             raise
@@ -187,9 +192,12 @@ class FilesClient:
             await reader.stream(offset, reader.stat.size, take)
             return reader.stat
 
-    async def open(self, path: str) -> Reader:
-        """Begin to read a file: its content stays as it is now until the reader is closed."""
-        if self._names.level != "linearizable":
+    async def open(self, path: str, *, pin: bool = True) -> Reader:
+        """Begin to read a file: its content stays as it is now until the reader is closed.
+
+        Without `pin` that is quicker, and reading raises `Replaced` if the content has gone meanwhile.
+        """
+        if not pin or self._names.level != "linearizable":
             content = await self._names.content(path)
             return Reader(self._door, self._names, self._copies, path, content, is_pinned=False)
         content = await self._names.change(Pin(path), Content)
@@ -265,6 +273,10 @@ class FilesClient:
             if not page.more:
                 return
             after = page.items[-1].name
+
+    async def keys(self, path: str, prefix: str = "", after: str = "", delimiter: str = "", limit: int = 1_000) -> Page:
+        """Return a page of all that is below a folder, as an object store lists it: see `GetKeys`."""
+        return await self._names.query(GetKeys(path, prefix.encode(), after.encode(), delimiter.encode(), limit), Page)
 
     async def mkdir(self, path: str, parents: bool = False, mode: int = 0o755) -> None:
         """Make a folder; with `parents` also those above it, and none need be missing."""
@@ -395,7 +407,9 @@ class Reader:
 
         await self._hold()
         if start < end:
-            await Download(self._door, self._copies, self._locate).run(self._content.chunks, start, end, hold_and_take)
+            download = Download(self._door, self._copies, self._locate)
+            with self._copies.window:
+                await download.run(self._content.chunks, start, end, hold_and_take)
 
     async def close(self) -> None:
         """Release the version, which need not be kept any longer."""

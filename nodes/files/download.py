@@ -20,6 +20,7 @@ from zactor.replication.client import Door, Patience, forget
 from .chunks import bad_block, block_count, seal_crc, unpack_checksums
 from .messages import BLOCK_SIZE, READ_SIZE, Piece, ReadChecksums, ReadChunk
 from .operations import Chunk
+from .windows import SharedWindow
 
 WINDOW = 8
 """Pieces in flight, 8 MiB: one is half as fast, more gain nothing."""
@@ -39,6 +40,7 @@ class Copies:
     """A client's knowledge of the file servers: those that failed lately, and verified checksums."""
 
     def __init__(self) -> None:
+        self.window = SharedWindow(WINDOW, 4 * WINDOW)
         self.suspects: dict[str, None] = {}
         self._known: dict[int, tuple[int, ...]] = {}
 
@@ -98,7 +100,7 @@ class Download:
         asked = 0
         try:
             for request in _requests(chunks, start, end):
-                if len(window) == WINDOW:
+                while len(window) >= self._copies.window.size:
                     await self._receive(window, start, end, take)
                 if request.chunk.chunk != asked and not request.is_whole:
                     self._ask_checksums(request)

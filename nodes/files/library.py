@@ -64,7 +64,7 @@ class AsyncFiles:
         except BaseException:
             await self._client.close()
             raise
-        self._renewing = asyncio.get_running_loop().create_task(_renew(files))
+        self._renewing = asyncio.get_running_loop().create_task(keep_renewing(files))
         return files
 
     async def __aexit__(self, *_error: object) -> None:
@@ -107,7 +107,7 @@ class Files:
         self, client: AsyncClient, home: Home, node: str | None, level: Level, bound_s: float
     ) -> FilesClient:
         files = await _join(client, home, node, level, bound_s)
-        self._renewing = asyncio.get_running_loop().create_task(_renew(files))
+        self._renewing = asyncio.get_running_loop().create_task(keep_renewing(files))
         return files
 
     def __enter__(self) -> Self:
@@ -331,7 +331,8 @@ async def _take(items: AsyncIterator[A]) -> Sequence[A]:
     return taken
 
 
-async def _renew(files: FilesClient) -> None:
+async def keep_renewing(files: FilesClient) -> None:
+    """Renew the session of a client until cancelled."""
     while True:
         await asyncio.sleep(RENEW_S)
         try:

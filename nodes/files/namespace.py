@@ -25,6 +25,7 @@ from . import operations as op
 from .chunks import file_checksum
 from .inodes import Inodes
 from .inodes import Verdict as Verdict
+from .keyorder import page_of_keys
 from .messages import (
     ATTRIBUTES_SIZE_MAX,
     BLOCK_SIZE,
@@ -99,11 +100,12 @@ class Namespace:
             op.Compose: self._compose, op.Abandon: self._abandon, op.Pin: self._pin, op.Unpin: self._unpin,
             op.Format: self._format, op.Configure: self._configure, op.Lead: self._lead, op.Report: self._report,
             op.Lost: self._lost, op.Drain: self._drain, op.Relocate: self._relocate,
-            op.Where: lambda _: op.At(self._index),
+            op.Where: lambda _: op.At(self._index), op.RemoveKey: self._remove_key,
         }  # fmt: skip
         self._questions: dict[type, Callable[[Any], Any]] = {
             op.GetStat: self._get_stat, op.GetContent: self._get_content, op.GetPage: self._get_page,
             op.GetSpace: self._get_space, op.GetProblems: self._get_problems,
+            op.GetKeys: lambda question: page_of_keys(self.tree, question),
             op.GetDated: lambda question: op.Dated(self._index, self.query(question.question)),
         }  # fmt: skip
 
@@ -228,6 +230,15 @@ class Namespace:
 
     def _remove(self, change: op.Remove) -> op.Done:
         self._unlinked(self.tree.remove(change.path, self._time_ns))
+        return DONE
+
+    def _remove_key(self, change: op.RemoveKey) -> op.Done:
+        _, inode = self.tree.inode(change.path, follow=False)
+        if inode == ROOT or (inode in self.tables.folders) != change.is_folder:
+            raise NotFound(f"{change.path} is not the key of a {'folder' if change.is_folder else 'file'}")
+        if not change.is_folder:
+            return self._remove(op.Remove(change.path))
+        self.tree.imply(inode, self._time_ns)
         return DONE
 
     def _rename(self, change: op.Rename) -> op.Done:

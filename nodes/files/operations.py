@@ -83,6 +83,16 @@ class Remove(Change, frozen=True, tag="remove"):
     path: Path
 
 
+class RemoveKey(Change, frozen=True, tag="unkey"):
+    """Remove a key of `keyorder`: a file, or with `is_folder` that of a folder, which is implied then.
+
+    Outcome: `Done`.
+    """
+
+    path: Path
+    is_folder: bool = False
+
+
 class Rename(Change, frozen=True, tag="rename"):
     """Rename as rename(2) does: a file may replace a file, and a folder an empty folder. Outcome: `Done`.
 
@@ -284,7 +294,7 @@ class Relocate(Change, frozen=True, tag="relocate"):
 
 Operation: TypeAlias = (
     Create | MakeFolder | MakeLink | Remove | Rename | SetMode | SetTime | Begin | Allocate | Rechain | Commit
-    | Compose | Abandon | Pin | Unpin | Where | Format | Configure | Lead | Report | Lost | Drain | Relocate
+    | Compose | Abandon | Pin | Unpin | Where | Format | Configure | Lead | Report | Lost | Drain | Relocate | RemoveKey
 )  # fmt: skip
 
 
@@ -381,6 +391,19 @@ class GetPage(msgspec.Struct, frozen=True, array_like=True, tag="list"):
     limit: Annotated[int, msgspec.Meta(ge=1, le=PAGE_SIZE_MAX)] = PAGE_SIZE_MAX
 
 
+class GetKeys(msgspec.Struct, frozen=True, array_like=True, tag="keys"):
+    """The keys below a folder that begin with `prefix` and follow `after`; see `keyorder`. Answer: `Page`.
+
+    Each name is a whole key. Keys with `delimiter` behind the prefix come as one implied folder, named up to there.
+    """
+
+    path: Path
+    prefix: bytes = b""
+    after: bytes = b""
+    delimiter: bytes = b""
+    limit: Annotated[int, msgspec.Meta(ge=1, le=PAGE_SIZE_MAX)] = PAGE_SIZE_MAX
+
+
 class GetSpace(msgspec.Struct, frozen=True, array_like=True, tag="space"):
     """The file servers, and how full they are. Answer: `Space`."""
 
@@ -398,7 +421,7 @@ class GetDated(msgspec.Struct, frozen=True, array_like=True, tag="dated"):
     question: bytes
 
 
-Question: TypeAlias = GetStat | GetContent | GetPage | GetSpace | GetProblems | GetDated
+Question: TypeAlias = GetStat | GetContent | GetPage | GetKeys | GetSpace | GetProblems | GetDated
 
 
 class Page(msgspec.Struct, frozen=True, array_like=True, tag="page"):

@@ -242,6 +242,11 @@ class Tree:
         self._prune(spot.parent, time_ns)
         return inode
 
+    def imply(self, inode: int, time_ns: int) -> None:
+        """Let a folder go with its last entry, or at once if it has none."""
+        self.tables.changing(inode).is_implied = True
+        self._prune(inode, time_ns)
+
     def take(self, spots: Iterable[Spot], time_ns: int) -> None:
         """Take the names of files away, all at once."""
         spots = list(spots)

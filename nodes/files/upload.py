@@ -30,6 +30,7 @@ from .messages import (
 from .names import Names
 from .operations import Allocate, Begun, Outcome, Placed, Rechain, SealedChunk
 from .source import SourceReader
+from .windows import SharedWindow
 
 WINDOW = 32
 """Frames in flight, 8 MiB: 16 are a tenth slower on a real disk, and 64 gain little."""
@@ -122,7 +123,9 @@ class Upload:
         size: int | None,
         reader: SourceReader,
         progress: Progress | None,
+        share: SharedWindow,
     ) -> None:
+        self._share = share
         self._door = door
         self._names = names
         self._session = names.session
@@ -221,7 +224,7 @@ class Upload:
         return self._places[index]
 
     async def _send(self, chunk: ChunkWrite, content: bytes) -> None:
-        while len(self._window) >= WINDOW:
+        while len(self._window) >= self._share.size:
             await self._take_answer()
         frame = Frame(chunk, chunk.size, content, block_checksums(content))
         chunk.size = frame.end

@@ -6,7 +6,7 @@ import argparse
 import asyncio
 import sys
 
-from tests.bench import balancer, busy, clocks, files, harness, kernel, logs, paxos, ptp, raft, remote, sim, starts
+from tests.bench import balancer, busy, clocks, files, harness, kernel, logs, paxos, ptp, raft, remote, s3, sim, starts
 from zactor.errors import UserError
 from zactor.units import parse_size
 
@@ -19,6 +19,7 @@ BENCHES = {
     "ptp": ptp.BENCH,
     "raft": raft.BENCH,
     "remote": remote.BENCH,
+    "s3": s3.BENCH,
     "sim": sim.BENCH,
     "starts": starts.BENCH,
     "time": clocks.BENCH,

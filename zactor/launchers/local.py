@@ -22,6 +22,7 @@ from zactor.live.faults import ProcessFault
 from zactor.live.host import Assignment, Command, Report, encode_line
 from zactor.live.image import ImageStep
 from zactor.live.leftovers import MARK, Pidfd, end_leftovers
+from zactor.live.listeners import Listeners
 from zactor.live.world import Book
 from zactor.topology.model import Instance, Topology
 
@@ -166,6 +167,7 @@ class Local(Engine):
 
     def __init__(self, prepared: Prepared | None = None) -> None:
         self._prepared = prepared
+        self._listeners: Listeners | None = None
         self._turn = asyncio.Lock()
         self._marks = (f"{secrets.token_hex(8)}.{number}." for number in itertools.count(1))
         self._ended: dict[int, str] = {}  # processes that have ended, but not all programs that they started
@@ -191,7 +193,8 @@ class Local(Engine):
         if len(self._outputs) == 1:
             self._look()
         writer, _ = await asyncio.get_running_loop().connect_write_pipe(asyncio.BaseProtocol, commands)
-        writer.write(encode_line(assignment))
+        self._listeners = self._listeners or Listeners()
+        writer.write(encode_line(msgspec.structs.replace(assignment, listeners=self._listeners.address)))
         return Child(pid, writer, reports, written, on_report, on_exit, partial(self._sweep, pid, mark))
 
     def _look(self) -> None:
@@ -221,6 +224,11 @@ class Local(Engine):
         except asyncio.CancelledError:
             self.close()  # a late answer would be taken for that to the next request
             raise
+
+    async def end(self) -> None:
+        """Close the listening sockets that were kept for processes."""
+        if self._listeners is not None:
+            await self._listeners.close()
 
     def close(self) -> None:
         """End the prepared process. Those that were forked from it go on."""

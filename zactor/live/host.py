@@ -73,6 +73,8 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True):
     """The number of the present image of the state, or 0."""
     programs: dict[str, Rights] = {}
     """The programs with keys of their own, as in the book. Some may connect before the book comes."""
+    listeners: str = ""
+    """The address of the `Listeners` that keep its listening sockets."""
 
 
 class Command(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -144,6 +146,7 @@ class NodeProcess:
             peer_timeout_ns=assignment.peer_timeout_ns,
             curve=assignment.curve,
         )
+        self.world.listeners = assignment.listeners
         self.world.kernel.observer = self._observe
         if assignment.image:
             self.use_image(ImageStep("join", assignment.image))
@@ -156,6 +159,7 @@ class NodeProcess:
     def _add(self, instance: Instance) -> None:
         add_instance(self.world.kernel.life, instance)
         self._instances[instance.name] = instance
+        self.world.folder = Path(instance.folder)
         cell = self.world.kernel.cells[instance.name]
         cell.recorded = instance.record != "off"
         if cell.recorded:

@@ -107,7 +107,8 @@ class LiveWorld:
         server: str = "",
     ) -> None:
         self.loop = asyncio.get_running_loop()
-        self._book_version = -1
+        self.book: Book | None = None
+        self.listeners, self.folder = "", Path()  # for `zactor.beside`
         self._timer: asyncio.TimerHandle | None = None
         self._tasks: dict[int, asyncio.Future[Any]] = {}
         self._operations: set[int] = set()
@@ -157,9 +158,9 @@ class LiveWorld:
 
     def use_book(self, book: Book) -> None:
         """Use a newer book: connect to new processes, disconnect from those that are gone."""
-        if book.version <= self._book_version:
+        if self.book is not None and book.version <= self.book.version:
             return
-        self._book_version = book.version
+        self.book = book
         for process, entry in book.processes.items():
             if process == self.kernel.process:
                 continue

@@ -16,9 +16,10 @@ import pytest
 
 if TYPE_CHECKING:
     from zactor.testing.probe import Answer, Probe
+    from zactor.testing.s3 import S3Server
     from zactor.testing.stage import Simulated, Stage
 else:
-    _HOMES = {"Answer": "probe", "Probe": "probe", "Simulated": "stage", "Stage": "stage"}
+    _HOMES = {"Answer": "probe", "Probe": "probe", "S3Server": "s3", "Simulated": "stage", "Stage": "stage"}
 
     def __getattr__(name: str) -> Any:
         if name in _HOMES:
@@ -26,7 +27,7 @@ else:
         raise AttributeError(f"module 'zactor.testing' has no attribute {name!r}")
 
 
-__all__ = ["Answer", "Probe", "Simulated", "Stage"]
+__all__ = ["Answer", "Probe", "S3Server", "Simulated", "Stage"]
 
 SEED = 1
 """The seed of a test in the simulated world, unless the command line names another."""
@@ -89,6 +90,21 @@ def simulated(request: pytest.FixtureRequest, zactor_seed: int) -> Iterator[Simu
     with Simulated(zactor_seed) as stage:
         request.node.stash[_STAGE] = stage
         yield stage
+
+
+@pytest.fixture
+def s3_server(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> Iterator[S3Server]:
+    """An empty S3 server, to which the environment leads boto3 and others: `url`, `restart`, `fail`."""
+    from zactor.testing.s3 import S3Server
+
+    server = S3Server(tmp_path_factory.mktemp("s3"))
+    for name in [name for name in os.environ if name.startswith("AWS_")]:  # no test may reach a real account
+        monkeypatch.delenv(name)
+    given = {"ENDPOINT_URL": server.url, "ACCESS_KEY_ID": "any", "SECRET_ACCESS_KEY": "any", "CONFIG_FILE": os.devnull}
+    for name, value in (given | {"DEFAULT_REGION": "us-east-1", "EC2_METADATA_DISABLED": "true"}).items():
+        monkeypatch.setenv(f"AWS_{name}", value)
+    yield server
+    server.stop()
 
 
 @pytest.hookimpl(wrapper=True)

@@ -118,6 +118,12 @@ def read(text: str, path: Path, *, inline: bool = False, overrides: Overrides | 
 def _placed(written: _Written, homes: dict[str, str], folder: Path, tree: Tree, report: Report) -> tuple[Process, ...]:
     """Return the processes of a correct file, on their hosts. Raises `TopologyError` if the hosts do not fit."""
     processes = placement.place(written.nodes, written.groups, homes, str(folder))
+    for process in (each for each in processes if len(each.instances) > 1):
+        for kind in dict.fromkeys(each.kind for each in process.instances):
+            if registry.find(kind, folder).needs_own_process:
+                path = ("processes", process.name, "nodes")
+                report.add(tree.place(*path), join(*path), f"a node of kind {kind} needs a process of its own")
+    report.raise_if_any()
     if not written.hosts:
         return processes
     said = {group.name: group.host for group in written.groups}

@@ -1,0 +1,96 @@
+"""Access to a door: its file of keys with their rights, and its certificate. Both are read again when they change."""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Callable
+from pathlib import Path
+from typing import Annotated, Generic, Literal, TypeVar
+
+import msgspec
+from ruamel.yaml import YAML
+from ruamel.yaml.error import YAMLError
+
+from zactor.errors import UserError
+from zactor.topology.compose import read_text
+
+from .errors import S3Error
+
+T = TypeVar("T")
+
+Right = Literal["read", "write", "list"]
+
+
+class AccessKey(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A secret and its rights. They hold `below` a bucket or a folder in it, such as `logs/2026`; "" is everywhere."""
+
+    secret: Annotated[str, msgspec.Meta(min_length=8)]
+    may: tuple[Right, ...] = ("read", "write", "list")
+    below: str = ""
+
+    def sees(self, bucket: str) -> bool:
+        """Return whether its rights concern a bucket."""
+        return self.below.strip("/").partition("/")[0] in ("", bucket)
+
+    def check(self, right: Right, bucket: str, key: str) -> None:
+        """Raise `S3Error` unless it has a right for a key, or for all keys that begin so."""
+        below = self.below.strip("/")
+        if right not in self.may or (below and not f"{bucket}/{key}".startswith(f"{below}/")):
+            raise S3Error("AccessDenied", f"this key may not {right} {bucket}/{key}")
+
+
+ANYBODY = AccessKey("")
+
+
+def read_keys(path: Path) -> dict[str, AccessKey]:
+    """Read a file of keys. Raises `UserError`, whose text has no secret."""
+    text, form = (
+        read_text(path),
+        "expected lines such as NAME: {secret: SECRET, may: [read, list], below: BUCKET/FOLDER}",
+    )
+    if path.stat().st_mode & 0o077:
+        raise UserError(f"{path} has secrets, and others can open it: chmod 600 {path}")
+    try:
+        names = msgspec.convert(YAML(typ="base").load(text) or {}, dict[str, dict[str, object]])
+        if any(entry.keys() - set(AccessKey.__struct_fields__) for entry in names.values()):
+            raise UserError(f"{path}: a key has an unknown field; {form}")  # its name may be half of a secret
+        return msgspec.convert(names, dict[Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9_.@-]+$")], AccessKey])
+    except YAMLError as problem:
+        line = getattr(getattr(problem, "problem_mark", None), "line", 0) + 1
+        raise UserError(f"{path}:{line}: this is no YAML, or a name stands twice; {form}") from None
+    except msgspec.ValidationError as problem:
+        raise UserError(f"{path}: {problem}; {form}") from None
+
+
+def read_certificate(certificate: Path, private_key: Path) -> ssl.SSLContext:
+    """Read a certificate and its key. Raises `UserError`."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    try:
+        context.load_cert_chain(certificate, private_key, password="")
+    except OSError as problem:
+        mend = "expected a certificate and its private key in PEM, without a password"
+        raise UserError(f"{certificate}, {private_key}: {problem.strerror}; {mend}") from None
+    return context
+
+
+class Watched(Generic[T]):
+    """The `value` that a function reads from files. Raises `UserError`."""
+
+    def __init__(self, read: Callable[..., T], *paths: Path) -> None:
+        self.paths = paths
+        self._read = read
+        self._seen = self._states()
+        self.value = read(*paths)
+
+    def _states(self) -> object:
+        try:
+            return [(each.st_ino, each.st_ctime_ns, each.st_size) for each in map(Path.stat, self.paths)]
+        except OSError:  # reading says what is wrong
+            return None
+
+    def refresh(self) -> bool:
+        """Read the files if they have changed, and return whether they have. After an error the value stays."""
+        before, self._seen = self._seen, self._states()
+        if before != self._seen:
+            self.value = self._read(*self.paths)
+        return before != self._seen

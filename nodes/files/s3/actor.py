@@ -1,0 +1,96 @@
+"""The node `files.s3`: it starts a door beside itself, and writes the door's events to its log."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import ClassVar
+
+from zactor.actor import Actor, Placed, on
+from zactor.errors import UserError
+from zactor.message import Message, Refs
+from zactor.replication.messages import EndSession, OpenSession, Query, Renew, Submit
+from zactor.units import Duration
+
+from .settings import EXPIRE_AFTER_NS, LISTEN, DoorSettings
+
+
+class Endpoint(Message[str]):
+    """Ask a door for its URL."""
+
+
+class Fail(Message[None]):
+    """Let a door answer its next requests with an error, to test a client. `call`: only those such as `PutObject`."""
+
+    times: int = 1
+    call: str = ""
+    code: str = "InternalError"
+
+
+class Attend(Message[None]):
+    """A timer message: wait for the news of the door."""
+
+
+class S3Door(Actor):
+    """Serves a file system by the S3 protocol at `listen`. `files` is a link to its metadata server.
+
+    `keys`: a file with the keys of clients. `certificate` and `private_key`: files for TLS. Other computers are served
+    only with both. `expire_after`: how long an upload may go without a new part.
+    """
+
+    files: Refs[OpenSession | Submit | Query | Renew | EndSession]
+    listen: str = LISTEN
+    keys: Path | None = None
+    certificate: Path | None = None
+    private_key: Path | None = None
+    expire_after: Duration = EXPIRE_AFTER_NS
+
+    needs_own_process: ClassVar[bool] = True
+
+    @classmethod
+    def misplaced(cls, placed: Placed) -> Iterator[tuple[str, str]]:
+        """Refuse an address that is not safe."""
+        try:
+            DoorSettings(**placed.settings).address()
+        except UserError as problem:
+            yield "listen", str(problem)
+        if placed.settings["expire_after"] < 10**9:
+            yield "expire_after", "expected at least 1s"
+
+    async def on_start(self) -> None:
+        """Begin to serve. Raises `UserError`."""
+        from .running import Running  # other nodes of the file system need none of it
+
+        self._url, self._served, self._refused = "", 0, 0
+        self._running = Running(
+            DoorSettings(self.listen, self.keys, self.certificate, self.private_key, self.expire_after)
+        )
+        self._url = await self.call(self._running.start, [each.name for each in self.files])
+        self.log.info("door_opened", url=self._url)
+        self.after(0.0, Attend())
+
+    def on_stop(self) -> None:
+        """End the door."""
+        self._running.stop()
+
+    def status(self) -> str:
+        """Show the URL and the counts of requests."""
+        return f"{self._url}, requests: {self._served}, refused: {self._refused}"
+
+    @on(interleave=True)
+    async def attend(self, message: Attend) -> None:
+        """Log the events of the door."""
+        self._served, self._refused, events = await self.call(self._running.news)
+        for level, event, fields in events:
+            getattr(self.log, level)(event, **fields)
+        self.after(0.0, message)
+
+    @on
+    def endpoint(self, message: Endpoint) -> str:  # noqa: ARG002
+        """Answer with the URL."""
+        return self._url
+
+    @on
+    async def fail(self, message: Fail) -> None:
+        """Let the next requests fail."""
+        await self.call(self._running.fail, message.times, message.call, message.code)

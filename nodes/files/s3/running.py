@@ -1,0 +1,78 @@
+"""A door that runs beside an actor. The actor reaches it by `self.call` alone, so a replay needs no server."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from zactor import beside
+from zactor.errors import UserError
+
+from ..client import FilesClient
+from ..library import keep_renewing
+from .settings import DoorSettings
+
+if TYPE_CHECKING:
+    from .door import Door, Log
+
+Event = tuple[str, str, dict[str, Any]]
+
+COUNT_S = 1.0
+
+
+def new_door(settings: DoorSettings, folder: Path, log: Log) -> Door:
+    """Return a door. Raises `UserError`, also if its packages are not installed."""
+    try:
+        from .door import Door
+    except ModuleNotFoundError as problem:
+        raise UserError(f"the S3 door needs the package {problem.name}: pip install 'zactor[s3]'") from None
+    return Door(settings, folder, log)
+
+
+class Running:
+    """Starts a door with a client of its own, and collects its events."""
+
+    def __init__(self, settings: DoorSettings) -> None:
+        self._settings = settings
+        self._events: list[Event] = []
+        self._task: asyncio.Task[None] | None = None
+
+    async def start(self, metadata: Sequence[str]) -> str:
+        """Begin to serve, and return the URL. Raises `UserError`."""
+        self._door = new_door(self._settings, beside.folder(), lambda *event: self._events.append(event))
+        ready: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+        self._task = asyncio.create_task(self._serve(metadata, ready))
+        await asyncio.wait((self._task, ready), return_when=asyncio.FIRST_COMPLETED)
+        if self._task.done():
+            self._task.result()
+        return ready.result()
+
+    async def _serve(self, metadata: Sequence[str], ready: asyncio.Future[str]) -> None:
+        async with contextlib.AsyncExitStack() as stack:
+            client = await stack.enter_async_context(beside.client())
+            files = FilesClient(client, [client.ref(name) for name in metadata])
+            stack.callback(asyncio.create_task(keep_renewing(files)).cancel)
+            await self._door.serve(files, beside.listening, ready.set_result)
+
+    async def news(self) -> tuple[int, int, list[Event]]:
+        """Wait for news: the counts of all and of refused requests, and events. Raises what has ended the door."""
+        assert self._task is not None, "it was started"
+        door, before = self._door, self._door.served
+        while True:
+            if (await asyncio.wait((self._task,), timeout=COUNT_S))[0]:
+                self._task.result()
+            if self._events or door.served != before:
+                events, self._events = self._events, []
+                return door.served, door.refused, events
+
+    async def fail(self, times: int, call: str, code: str) -> None:
+        """See `Door.fail`."""
+        self._door.fail(times, call, code)
+
+    def stop(self) -> None:
+        """End the door."""
+        if self._task is not None:
+            self._task.cancel()

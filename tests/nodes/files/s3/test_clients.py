@@ -1,0 +1,86 @@
+"""Real clients, in a network of their own, while servers are killed; and the session of the README."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.docs.pages import ROOT, examples
+from tests.docs.test_sessions import steps
+
+PACKAGES = ("boto3", "s3fs>=2025.3", "pandas", "pyarrow", "pyiceberg[sql-sqlite]")
+
+pytestmark = [
+    pytest.mark.live,
+    pytest.mark.extra,
+    pytest.mark.skipif(
+        os.geteuid() != 0 or not all(map(shutil.which, ("aws", "rclone"))),
+        reason="it takes root, rclone and the AWS CLI from 2.13 on",
+    ),
+]
+
+KILLING = """
+(umask 077; echo 'admin: {secret: 0123456789}' >configs/keys)
+sed -i 's/kind: files.metadata/&, replicas: 3/' configs/s3.yaml
+bin/zactor up -d configs/s3.yaml --set s3.keys=keys >&2
+export AWS_ENDPOINT_URL=http://127.0.0.1:9000 AWS_ACCESS_KEY_ID=admin AWS_SECRET_ACCESS_KEY=0123456789
+export RCLONE_S3_ENDPOINT=$AWS_ENDPOINT_URL RCLONE_S3_PROVIDER=Other RCLONE_S3_ENV_AUTH=true
+(
+    until [ -e warm ]; do sleep 0.1; done
+    for node in store/0 metadata/0 s3 metadata/1 store/1 metadata/2; do bin/zactor kill $node; sleep 0.5; done
+    touch enough
+) &
+python -P "$@" || { bin/zactor logs -n s3 >&2; exit 1; }
+bin/zactor logs -n s3 | grep -E 'Traceback|NotImplemented' || true
+"""
+
+
+@pytest.fixture(scope="module")
+def clients(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """An environment with `PACKAGES`: that of `ZACTOR_TEST_S3_CLIENTS`, or a new one."""
+    if "ZACTOR_TEST_S3_CLIENTS" in os.environ:
+        return Path(os.environ["ZACTOR_TEST_S3_CLIENTS"])
+    folder = tmp_path_factory.mktemp("clients")
+    subprocess.run([sys.executable, "-m", "venv", folder], check=True)
+    subprocess.run([folder / "bin/pip", "install", "--quiet", *PACKAGES], check=True)
+    return folder
+
+
+def run(folder: Path, clients: Path, script: str, *words: str) -> list[str]:
+    shutil.copytree(ROOT / "configs", folder / "configs", ignore=shutil.ignore_patterns(".*"))
+    shutil.copy(ROOT / "README.md", folder)
+    (folder / "bin").symlink_to(Path(sys.executable).parent)
+    environment = {"PATH": f"{clients}/bin:{os.environ['PATH']}", "HOME": str(folder), "TMPDIR": str(folder)}
+    environment |= {"AWS_EC2_METADATA_DISABLED": "true", "LANG": "C.UTF-8"}
+    apart = ["unshare", "-npf", "--kill-child", "--mount-proc", "timeout", "200", "sh", "-ec"]
+    done = subprocess.run(
+        [*apart, f"ip link set lo up\n{script}", "sh", *words],
+        cwd=folder,
+        env=environment,
+        text=True,
+        capture_output=True,
+    )
+    assert done.returncode == 0, done.stderr[-3000:]
+    return done.stdout.splitlines()
+
+
+@pytest.mark.parametrize("name", ["boto3", "pandas", "pyarrow", "pyiceberg", "rclone", "aws"])
+def test_a_client_does_its_work_while_servers_are_killed(tmp_path: Path, clients: Path, name: str) -> None:
+    said = run(tmp_path, clients, KILLING, str(Path(__file__).with_name("clients.py")), name)
+
+    assert [line.partition(": ")[2] for line in said] == ["killed"] * 6, said
+
+
+def test_the_lines_of_the_readme_do_what_they_say(tmp_path: Path, clients: Path) -> None:
+    (session,) = [
+        list(steps(each.text)) for each in examples(ROOT / "nodes/files/README.md") if each.language == "shell"
+    ]
+
+    assert run(tmp_path, clients, "\n".join(line for line, _ in session)) == [
+        each for _, said in session for each in said
+    ]

@@ -1,0 +1,62 @@
+"""Keys in the order of S3, compared with a sorted list."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+
+from nodes.files import operations as op
+from nodes.files.keyorder import page_of_keys
+from nodes.files.namespace import Namespace
+
+NAMES = ("a", "a-", "a-b", "a.b", "a-b-c", "a b", "a0", "ab", "b", "!", "é")
+
+
+def random_tree(chance: Random) -> tuple[Namespace, set[str]]:
+    """Put and delete keys, and return those that are left."""
+    names, keys = Namespace(), set[str]()
+    names._change(op.MakeFolder("/b"))
+    names._change(op.MakeLink("/b/link", "a"))
+    for _ in range(50):
+        key = "/".join(chance.choices(NAMES, k=chance.randint(1, 3)))
+        if chance.random() < 0.3:
+            names._change(op.MakeFolder(f"/b/{key}", parents=True, is_implied=True))
+            if isinstance(names._change(op.MakeFolder(f"/b/{key}")), op.Done):
+                keys.add(f"{key}/")
+        elif isinstance(names._change(op.Create(f"/b/{key}", below="/b")), op.Stat):
+            keys.add(key)
+        if keys and chance.random() < 0.4:
+            gone = chance.choice(sorted(keys)).rstrip("/") + chance.choice(("", "/"))
+            names._change(op.RemoveKey(f"/b/{gone.rstrip('/')}", gone.endswith("/")))
+            keys.discard(gone)
+    return names, keys
+
+
+@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.share(4)
+def test_a_page_equals_the_sorted_list_at_every_cursor(seed: int) -> None:
+    chance = Random(seed)
+    names, keys = random_tree(chance)
+    cursors = sorted({key[:end] for key in keys for end in range(len(key) + 1)} | {"a//", "a,", "zz"})
+    for prefix in ("", "a", "a/", *chance.sample(cursors, 3)):
+        for delimiter in ("", "/", "-", "b/"):
+            rests = [key[len(prefix) :].partition(delimiter or "\0") for key in keys if key.startswith(prefix)]
+            wanted = sorted({(prefix + first + found, bool(found)) for first, found, _ in rests})
+            for after in cursors:
+                limit, left = chance.choice((1, 3, 100)), [each for each in wanted if each[0] > after]
+
+                page = page_of_keys(
+                    names.tree, op.GetKeys("/b", prefix.encode(), after.encode(), delimiter.encode(), limit)
+                )
+
+                assert [(each.name, each.is_implied) for each in page.items] == left[:limit]
+                assert page.more == (len(left) > limit)
+
+
+def test_no_folder_is_left_when_all_keys_are_removed_from_the_top_down() -> None:
+    names, keys = random_tree(Random(1))
+    for key in sorted({*keys, "link"}):
+        assert names._change(op.RemoveKey(f"/b/{key.rstrip('/')}", key.endswith("/"))) == op.Done()
+
+    assert names._change(op.Remove("/b")) == op.Done()
