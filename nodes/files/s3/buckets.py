@@ -63,6 +63,12 @@ async def delete_bucket(request: Request) -> None:
     await request.answer(204)
 
 
+async def get_bucket_location(request: Request) -> None:
+    """Answer with no region, which means `us-east-1`."""
+    await check_bucket(request, request.head.bucket)
+    await request.report("LocationConstraint")
+
+
 async def get_bucket_versioning(request: Request) -> None:
     """Answer that a bucket never had versions."""
     await check_bucket(request, request.head.bucket)

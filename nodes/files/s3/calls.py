@@ -40,6 +40,7 @@ CALLS = {
     "DELETE /BUCKET": Call(buckets.delete_bucket, "write"),
     "GET /BUCKET": Call(buckets.list_objects, "list"),
     "GET /BUCKET?list-type": Call(buckets.list_objects_v2, "list"),
+    "GET /BUCKET?location": Call(buckets.get_bucket_location),
     "GET /BUCKET?versioning": Call(buckets.get_bucket_versioning),
     "GET /BUCKET?uploads": Call(multipart.list_multipart_uploads, "list"),
     "POST /BUCKET?delete": Call(objects.delete_objects),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import socket
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from typing import Any
 from xml.etree.ElementTree import Element
@@ -142,9 +143,15 @@ class Request:
         await self._send({"type": "http.response.body", "body": piece, "more_body": not is_last})
 
     async def answer(self, status: int = 200, headers: Mapping[str, str] | None = None, body: bytes = b"") -> None:
-        """Send a whole answer."""
+        """Send a whole answer. Head and body leave together, so the client wakes up once."""
+        self._cork(bool(body))
         await self.begin(status, headers or {}, len(body))
         await self.write(body, is_last=True)
+        self._cork(False)
+
+    def _cork(self, is_on: bool) -> None:
+        if self.is_connected and (raw := self._transport.get_extra_info("socket")) is not None:
+            raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, is_on)
 
     async def report(self, name: str, *inner: str) -> None:
         """Answer with a document."""

@@ -21,7 +21,7 @@ NOTHING = hashlib.sha256().hexdigest()
 SKEW_S = 15 * 60
 EXPIRES_S_MAX = 7 * 24 * 3600
 
-SIGNED_BY_V2 = ("delete", "partNumber", "tagging", "uploadId", "uploads", "versioning")
+SIGNED_BY_V2 = ("delete", "location", "partNumber", "tagging", "uploadId", "uploads", "versioning")
 """The parameters of our calls that Version 2 signs, beside `response-*`."""
 
 _HEADER = re.compile(rf"{V4} +Credential=([^, ]+), *SignedHeaders=([^, ]+), *Signature=(\w+)")

@@ -33,7 +33,7 @@ def pandas() -> None:
     frame = tables.DataFrame(COLUMNS)
     frame.to_csv("s3://pandas/a/t.csv", index=False)
     frame.to_parquet("pandas/a/t.parquet", filesystem=files)
-    files.mv("pandas/a", "pandas/b", recursive=True)
+    files.copy("pandas/a", "pandas/b", recursive=True)
     assert tables.read_csv("s3://pandas/b/t.csv").equals(frame)
     assert tables.read_parquet("pandas/b/t.parquet", filesystem=files).equals(frame)
     files.rm("pandas", recursive=True)
