@@ -34,3 +34,6 @@ nemesis:
   - {at: 12s, do: step, host: c, by: -2s}
   - {at: 14s, do: rot, host: b, times: 1000}
   - {at: 17s, do: partition, zone: rack-2, for: 3s}  # meanwhile both copies are put on b, and are spread later
+  # A seed with slow disks goes on until it has enough operations.
+  - {at: 26s, do: kill, host: b}
+  - {at: 32s, do: power, host: b, writing: true}

@@ -33,3 +33,10 @@ nemesis:
   - {at: 13s, do: power, host: c, writing: true}
   - {at: 15s, do: kill, host: b}
   - {at: 17s, do: partition, host: c, for: 6s}
+  # A seed with slow disks goes on until it has enough operations.
+  - {at: 29s, do: partition, host: b, for: 6s}
+  - {at: 43s, do: partition, host: c, for: 6s}
+  - {at: 57s, do: partition, host: b, for: 6s}
+  - {at: 71s, do: partition, host: c, for: 6s}
+  - {at: 85s, do: partition, host: b, for: 6s}
+  - {at: 99s, do: partition, host: c, for: 6s}

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 
 from .namespace import Namespace
-from .placement import UNEQUAL, Move, Site, Sites
+from .placement import UNEQUAL, Move, Site, Sites, footprint
 
 REST_NS = 15 * 10**9
 """How long no copy is moved to a server where one could not be made."""
@@ -29,6 +29,7 @@ class Balance:
         self._moved: Counter[str] = Counter()  # bytes that came to a server since it reported, less those that went
         self._rests_until_ns: dict[str, int] = {}
         self._layout: list[tuple[str, bool, bool]] = []
+        self._taking: set[tuple[str, int]] = set()  # servers, and the sizes of chunks that they take
         self._unequal_ns: int | None = None  # since when servers are; in the future: try no sooner
 
     def look(self, up: Collection[str], coming: Mapping[str, int], now_ns: int) -> None:
@@ -53,12 +54,15 @@ class Balance:
         return name in self._sites.named and self._sites.named[name].is_leaving
 
     def is_changed(self) -> bool:
-        """Whether servers came, went, or are to leave since the last call, so that copies may be in the wrong place."""
-        before = self._layout
+        """Whether copies may have better places than at the last call: servers came, went, leave, or take again."""
+        before, took = self._layout, self._taking
+        sizes = (1, footprint(self._namespace.chunk_size))
+        self._taking = {(name, size) for name, site in self._sites.named.items() for size in sizes if site.free >= size}
         self._layout = [(server.zone, server.is_up, server.is_leaving) for server in self._namespace.servers.table]
-        if self._layout == before:
+        if self._layout != before:
+            self._unequal_ns = None
+        elif self._taking <= took:
             return False
-        self._unequal_ns = None
         return len({zone for zone, _, _ in self._layout}) > 1 or any(is_leaving for _, _, is_leaving in self._layout)
 
     def is_unfinished(self) -> bool:

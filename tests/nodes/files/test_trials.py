@@ -71,8 +71,10 @@ def test_damage_beyond_what_copies_can_mend_is_reported_as_loss() -> None:
     )
 
 
-def test_a_file_outlives_the_disk_of_a_host_since_its_copies_lie_apart() -> None:
-    assert on_hosts() == ("ok", "")
+@pytest.mark.parametrize("seed", [2, 35])
+def test_a_file_outlives_the_disk_of_a_host_since_its_copies_lie_apart(seed: int) -> None:
+    """35: the only server of the other zone rested after a failed copy, and nobody looked again."""
+    assert on_hosts(seed) == ("ok", "")
 
 
 @pytest.mark.parametrize(
@@ -102,10 +104,10 @@ def test_copies_that_lie_together_are_found(owner: Any, function: str, before: s
     assert re.search(says, because)
 
 
-def on_hosts() -> tuple[str, str]:
+def on_hosts(seed: int = 2) -> tuple[str, str]:
     """The verdict of a seed in which the disk of three file servers is ruined."""
     topology = load(ON_HOSTS)
-    result = run(topology, plan_of(topology, 2))
+    result = run(topology, plan_of(topology, seed))
     return result.verdict, result.because
 
 
