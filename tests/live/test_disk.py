@@ -472,7 +472,11 @@ def test_a_sync_is_done_on_the_spot_while_the_disk_is_quick_and_in_a_thread_for_
             takes_s[0] = seconds
             await rig.perform(Sync("n", ("file",)))
             clock[0] += pause_s
+        for size in (2 << 20, 1):  # and after many bytes
+            await rig.perform(Append("n", "file", bytes(size)))
+            await rig.perform(Sync("n", ("file",)))
+            clock[0] += 1.0
 
     run(tmp_path, scenario)
 
-    assert on_the_spot == [False, True, False, True, True]
+    assert on_the_spot == [False, True, False, True, True, False, True]

@@ -47,6 +47,9 @@ INLINE_BYTES = 256 << 10
 saves a third of the processor for a stream of writes. A kernel with too much to write delays it, by 200 ms at most at a
 time."""
 
+INLINE_SYNC_BYTES = 1 << 20
+"""A sync of more bytes goes to a thread, however fast the disk is: that of a snapshot would hold up all actors."""
+
 WARY = 1_000
 """After a sync that took t seconds, all syncs of the next 1,000 t² seconds go to a thread: for a tenth of a second
 after 10 ms, for one and a half minutes after a stall of 300 ms. Without a thread a sync costs half as much, since a
@@ -105,7 +108,12 @@ class Disk:
             path = self._root / operation.folder
             folder = self._folders[operation.folder] = Folder(path, partial(self._open, operation.folder, path))
             folder.keeper = self._keeper(path)
-        if not folder.busy and self._held is None and self._is_quick(operation):
+        is_quick = self._is_quick(operation, folder.unsynced_bytes)
+        if isinstance(operation, Append | Write):
+            folder.unsynced_bytes += len(operation.data)
+        elif isinstance(operation, Sync):
+            folder.unsynced_bytes = 0
+        if not folder.busy and self._held is None and is_quick:
             self._loop.call_soon(self._complete, token, *_attempt(folder, operation, self._work_of(folder, operation)))
         else:
             folder.queue.append((token, operation))
@@ -116,11 +124,12 @@ class Disk:
         self._prepare(folder, path)
         forget_images(path, self._image or sys.maxsize)
 
-    def _is_quick(self, operation: DiskOperation) -> bool:
+    def _is_quick(self, operation: DiskOperation, unsynced_bytes: int) -> bool:
         """Return whether to do an operation without a thread."""
         if isinstance(operation, Append | Write):
             return len(operation.data) <= INLINE_BYTES
-        return isinstance(operation, Sync) and not self.late_s and monotonic() >= self._wary_until_s
+        is_small = isinstance(operation, Sync) and unsynced_bytes <= INLINE_SYNC_BYTES
+        return is_small and not self.late_s and monotonic() >= self._wary_until_s
 
     def _work_of(self, folder: Folder, operation: DiskOperation) -> Callable[[], Any]:
         if isinstance(operation, Sync):
@@ -252,6 +261,7 @@ class Folder:
         self.keeper: Keeper | None = None  # while there is an image of the folder
         self._prepare: Callable[[], None] | None = prepare
         self._files: OrderedDict[str, int] = OrderedDict()
+        self.unsynced_bytes = 0
         self._unsynced: set[str] = set()
         self._unnamed: set[str] = set()  # files with new names here, which may not be durable yet
         self._named: set[str] = set()  # folders whose names were synced since this one was opened
