@@ -82,14 +82,18 @@ class Request:
 
     async def content(self, payload: Payload) -> AsyncGenerator[bytes, None]:
         """Yield the content of the body, and add it to the payload's sums. Close the generator."""
+        if payload.size is not None and payload.size <= LARGE_BYTES:
+            while self.has_body:
+                payload.add(content := payload.content(await self._piece()))
+                yield content
+            return
         loop = asyncio.get_running_loop()
         adding: asyncio.Future[None] | None = None
         with contextlib.ExitStack() as turn:
-            if payload.size is None or payload.size > LARGE_BYTES:
-                await self._turns.acquire()
-                turn.callback(self._turns.release)
-                turn.callback(loop.call_later(TURN_S, turn.close).cancel)
-                read_at_most(self._transport, LARGE_READS)
+            await self._turns.acquire()
+            turn.callback(self._turns.release)
+            turn.callback(loop.call_later(TURN_S, turn.close).cancel)
+            read_at_most(self._transport, LARGE_READS)
             while self.has_body:
                 slow = loop.call_later(SLOW_S, turn.close)
                 content = payload.content(await self._piece())
@@ -144,10 +148,12 @@ class Request:
 
     async def answer(self, status: int = 200, headers: Mapping[str, str] | None = None, body: bytes = b"") -> None:
         """Send a whole answer. Head and body leave together, so the client wakes up once."""
-        self._cork(bool(body))
+        if body:
+            self._cork(True)
         await self.begin(status, headers or {}, len(body))
         await self.write(body, is_last=True)
-        self._cork(False)
+        if body:
+            self._cork(False)
 
     def _cork(self, is_on: bool) -> None:
         if self.is_connected and (raw := self._transport.get_extra_info("socket")) is not None:
