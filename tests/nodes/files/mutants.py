@@ -26,6 +26,7 @@ METADATA, REIGN, FORMER, SERVERS = (FILES + f"{stem}.py" for stem in ("metadata"
 PLACEMENT = FILES + "placement.py"
 UPLOAD, SMALL, CLIENT = FILES + "upload.py", FILES + "small.py", FILES + "client.py"
 SESSIONS, REPLICA, DOOR = (f"zactor/replication/{stem}.py" for stem in ("sessions", "replica", "client"))
+READS, SERVICE = (f"zactor/replication/{stem}.py" for stem in ("reads", "service"))
 JOURNAL = "zactor/journal.py"
 
 LEFT_BEHIND = Mutant(
@@ -321,6 +322,57 @@ MUTANTS = (
         FORMER,
         "    state, number = sessions.snapshot(), journals[-1] + 2\n",
         "    sessions.machine.writes.puts.clear()\n    state, number = sessions.snapshot(), journals[-1] + 2\n",
+    ),
+    Mutant(
+        "a server that leads again has no keeper",
+        METADATA,
+        "        if isinstance(answer, Failure):",
+        "        if isinstance(answer, Failure) or vars(self).setdefault('_first', self.applied) != self.applied:",
+        3,
+    ),
+    Mutant(
+        "a drop that failed stays under way for the whole reign",
+        REIGN,
+        "                return keeper.on_dropped(deed, now_ns)",
+        "                return [] if isinstance(answer, Failure) else keeper.on_dropped(deed, now_ns)",
+        2,
+    ),
+    Mutant(
+        "a server that misses the first survey of a reign is not asked again",
+        REIGN,
+        "        if isinstance(deed, Look):",
+        "        if isinstance(deed, Look) and not (self._actor.peers"
+        " and deed.server in self._unseen and isinstance(answer, Failure)):",
+        1,
+    ),
+    Mutant(
+        "a replica that reaches no leader answers from its own names",
+        READS,
+        "            self._fail_fetched(asked, error)\n",
+        "            for _, message, later in asked:\n                self._answer(message,"
+        " later) if actor.peers else self._fail([(message, later)])\n",
+        1,
+    ),
+    Mutant(
+        "a deposed leader refuses changes that may still be committed",
+        SERVICE,
+        "Deposed(because, error.detail)",
+        "Failure.from_wire('Refused', because, '')",
+        3,
+    ),
+    Mutant(
+        "a follower tells a keeper that it does not have of a lost server",
+        METADATA,
+        "        elif self._reign is not None:\n            self._reign.on_down",
+        "        else:\n            self._reign.on_down",
+        1,
+    ),
+    Mutant(
+        "a follower surveys a server that is back",
+        METADATA,
+        "if self._reign is not None and message.ref.name in",
+        "if message.ref.name in",
+        1,
     ),
     # --- what a client does
     Mutant(

@@ -453,6 +453,14 @@ def test_who_leads_has_the_index_of_its_first_change_as_fence_and_knows_of_no_se
     assert 0 < fences[0] < fences[1] <= len(machine.log)
 
 
+def test_a_leader_gives_no_inode_below_its_fence(machine: Machine) -> None:
+    """After `raft recover` indices jump, and so pass over the inodes that the lost log has given."""
+    for _ in range(50):
+        machine.do(op.Lead(), 0)
+
+    assert machine.do(op.Create("/a")).inode >= machine.namespace.fence
+
+
 # --- how a file appears
 def test_the_attributes_of_a_file_go_with_its_content(machine: Machine) -> None:
     said = (("type", b"text/plain"), ("etag", b"\x00\xff"))

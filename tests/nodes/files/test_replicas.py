@@ -92,3 +92,20 @@ def test_a_client_sees_at_the_level_session_what_it_has_done() -> None:
     for number in range(30):
         system.put(f"/{number}", b"x")
         assert len(system.listing()) == number + 1  # the next replica is asked each time
+
+
+def test_a_leader_that_was_replaced_leaves_the_file_servers_alone(system: System) -> None:
+    paused = leader(system)
+    system.virtual.pause(paused)
+    system.run(2.0)
+    system.virtual.resume(paused)
+    system.run(5.0)
+
+    assert leader(system) != paused
+    assert "servers:" not in system.actors()[paused].status()
+
+
+def test_a_new_leader_shows_all_file_servers_at_once(system: System) -> None:
+    system.kill(leader(system))
+
+    assert {server.is_up for server in system.space().servers} == {True}
