@@ -22,6 +22,7 @@ from zactor.launchers.folders import command_name
 app = typer.Typer()
 
 _NAME = re.compile(r"[a-z][a-z0-9_]{0,31}")
+_WORD = re.compile("NAME|PYTHON|ZACTOR|INSTALL")
 
 
 @app.command()
@@ -37,16 +38,34 @@ def new(
         _copy_examples(folder)
         return
     _check(name)
+    command = command_name()
+    words = {  # the README is read inside the new folder
+        "NAME": name,
+        "PYTHON": "python" if _python() == "python" else shlex.quote(sys.executable),
+        "ZACTOR": shlex.quote(os.path.abspath(command)) if os.sep in command else command,
+    }
+    words["INSTALL"] = _installer(words["PYTHON"])
     try:
         for file, text in FILES.items():
             path = folder / file.replace("NAME", name)
             path.parent.mkdir(exist_ok=True)
-            path.write_text(text.replace("NAME", name))
+            path.write_text(_WORD.sub(lambda found: words[found[0]], text))
     except OSError as problem:
         raise UserError(f"{problem.filename}: cannot be written: {problem.strerror}") from None
     for file in FILES:
         typer.echo(f"{folder / file.replace('NAME', name)}")
-    typer.echo(f"try:\n  {_python()} -m pytest {folder}\n  {command_name()} up {folder}/topology.yaml")
+    python = shlex.quote(_python())
+    typer.echo("try:")
+    if importlib.util.find_spec("pytest") is None:
+        typer.echo(f"  {_installer(python)} pytest")
+    typer.echo(f"  {python} -m pytest {folder}\n  {command} up {folder}/topology.yaml")
+
+
+def _installer(python: str) -> str:
+    """The command that installs a package beside zactor. An environment that uv has made has no pip."""
+    if importlib.util.find_spec("pip") is None and shutil.which("uv"):
+        return f"uv pip install --python {python}"
+    return f"{python} -m pip install"
 
 
 def _copy_examples(folder: Path) -> None:
@@ -103,13 +122,13 @@ class Counter(Actor):
     first: int = 0
 
     def on_start(self) -> None:
-        self.count = self.first
+        self.total = self.first
 
     @on
     def add(self, message: Add) -> int:
-        self.count += message.amount
-        self.log.info("added", amount=message.amount, count=self.count)
-        return self.count
+        self.total += message.amount
+        self.log.info("added", amount=message.amount, count=self.total)
+        return self.total
 
 
 class Front(Actor):
@@ -166,19 +185,19 @@ def test_the_front_has_all_of_them_count(virtual: Stage) -> None:
 
 
 def test_nothing_is_counted_twice_whatever_happens(simulated: Simulated) -> None:
-    """Run it under many seeds: python -m pytest --zactor-seeds 100."""
+    """Run it under many seeds with --zactor-seeds 100."""
     simulated.add_topology(TOPOLOGY)
     simulated.settle()
 
     simulated.trouble(10.0, "kill", "partition")
     for _ in range(5):
         simulated.tell("front", AddToAll())
-        simulated.run(1.0)
+        simulated.run(2.0)
     simulated.heal()
     simulated.run(10.0)
 
     for name in ("counter/0", "counter/1"):
-        assert 10 <= simulated.actor(name).count <= 15
+        assert 10 <= simulated.actor(name).total <= 15
 ''',
     "pyproject.toml": """\
 [build-system]
@@ -210,14 +229,15 @@ files = ["."]
 
 A front and two counters, to begin with: `NAME.py` has the messages and the actors, `topology.yaml` wires them.
 
-    python -m pytest                       # in virtual time, in one process
-    python -m pytest --zactor-seeds 100    # under faults that 100 seeds draw
-    python -m mypy
-    zactor up                              # in processes of their own; then, in a second terminal:
-    zactor ask front AddToAll amount=5
+    INSTALL pytest mypy
+    PYTHON -m pytest                       # in virtual time, in one process
+    PYTHON -m pytest --zactor-seeds 100    # under faults that 100 seeds draw
+    PYTHON -m mypy
+    ZACTOR up                              # in processes of their own; then, in a second terminal:
+    ZACTOR ask front AddToAll amount=5
 
-`pip install -e .` makes the kinds known by name: `zactor kinds NAME.counter`.
+`INSTALL -e .` makes the kinds known by name: `ZACTOR kinds NAME.counter`.
 """,
     ".gitignore": ".zactor/\n__pycache__/\n",
 }
-"""The files of a new project, with `NAME` for its name."""
+"""The files of a new project, with `NAME` for its name, and `PYTHON`, `ZACTOR` and `INSTALL` for commands."""
