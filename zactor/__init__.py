@@ -45,6 +45,7 @@ if TYPE_CHECKING:
     from zactor.replication.client import SessionClient
     from zactor.statemachine import Entry, StateMachine
     from zactor.supervision import Supervision
+    from zactor.topics import Topic
     from zactor.topology.build import Node, Topology
     from zactor.units import ByteSize, Duration
     from zactor.workload import Workload
@@ -56,6 +57,7 @@ else:
         " Failure Forbidden NeverAnswered Overloaded Refused TooLarge Unhandled UserError",
         "message": "Bulk Envelope Message Opaque Ref Refs field",
         "supervision": "Supervision",
+        "topics": "Topic",
         "units": "ByteSize Duration",
         "statemachine": "Entry StateMachine",
         "workload": "Workload",
@@ -118,6 +120,7 @@ __all__ = [
     "StateMachine",
     "Supervision",
     "TooLarge",
+    "Topic",
     "Topology",
     "Unhandled",
     "Up",

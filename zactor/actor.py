@@ -23,6 +23,7 @@ from zactor.door import Disk, Later, Log, Port, Time, Udp
 from zactor.hlc import WALL_MASK
 from zactor.message import Message, Ref, bulk_fields, check_immutable, decoder
 from zactor.supervision import Supervision
+from zactor.topics import Topic
 from zactor.world import Call, InThread
 
 A = TypeVar("A")
@@ -32,6 +33,20 @@ P = ParamSpec("P")
 
 SYNC, ASYNC, INTERLEAVED = 0, 1, 2
 WITH_ENVELOPE = 4
+
+COMMON_NAMES = ("count", "observe", "publish")
+"""Methods of `Actor` whose names a kind may use for settings, attributes and handlers of its own."""
+
+if typing.TYPE_CHECKING:
+    # A checker compares calls with these signatures. As they derive from Any, it accepts every other use of the name.
+    class _Count(Any):  # type: ignore[misc]
+        def __call__(self, name: str, by: float = 1) -> None: ...
+
+    class _Observe(Any):  # type: ignore[misc]
+        def __call__(self, name: str, value: float) -> None: ...
+
+    class _Publish(Any):  # type: ignore[misc]
+        def __call__(self, topic: Topic[M], message: M) -> None: ...
 
 
 class Down(Message[None]):
@@ -92,6 +107,8 @@ class Description(msgspec.Struct, frozen=True):
     settings: dict[str, Setting]
     links: dict[str, Link]
     messages: dict[str, type[Message[Any]]]
+    topics: dict[str, tuple[type[Message[Any]], ...]] = {}
+    """The messages of each topic; none for a topic that takes any."""
 
 
 class Placed(msgspec.Struct):
@@ -202,13 +219,25 @@ def _read_link(name: str, annotation: Any, default: Any) -> Link | None:
     ref = typing.get_args(parts[0])[0] if many else parts[0]
     if ref is not Ref and typing.get_origin(ref) is not Ref:
         return None
-    takes = typing.get_args(ref)[0] if typing.get_args(ref) else Message
-    if typing.get_origin(takes) in (typing.Union, types.UnionType):
-        messages = typing.get_args(takes)
-    else:
-        messages = (takes,) if isinstance(takes, type) and takes is not Message else ()
     said = default if isinstance(default, _LinkOptions) else _LinkOptions(drop=False, own=False)
-    return Link(name, messages, many, optional, said.drop, said.own)
+    return Link(name, _messages_of(ref), many, optional, said.drop, said.own)
+
+
+def _messages_of(annotation: Any) -> tuple[Any, ...]:
+    """The classes in the brackets of a `Ref` or a `Topic`."""
+    takes = typing.get_args(annotation)[0] if typing.get_args(annotation) else Message
+    if typing.get_origin(takes) in (typing.Union, types.UnionType):
+        return typing.get_args(takes)
+    return (takes,) if isinstance(takes, type) and takes is not Message else ()
+
+
+def _read_topic(where: str, annotation: Any) -> tuple[type[Message[Any]], ...]:
+    messages = tuple(each for each in _messages_of(annotation) if each is not Any)
+    for message in messages:
+        if not issubclass(message, Message):
+            raise TypeError(f"{where} is a topic of {_name(message)}, which is no Message")
+        check_immutable(message)
+    return messages
 
 
 def describe(kind: type[Actor]) -> Description:
@@ -218,17 +247,23 @@ def describe(kind: type[Actor]) -> Description:
         return found
     settings: dict[str, Setting] = {}
     links: dict[str, Link] = {}
+    topics: dict[str, tuple[type[Message[Any]], ...]] = {}
     for name, annotation in typing.get_type_hints(kind, include_extras=True).items():
         if name.startswith("_") or typing.get_origin(annotation) is ClassVar or annotation is ClassVar:
             continue
+        if (typing.get_origin(annotation) or annotation) is Topic:
+            topics[name] = _read_topic(f"{kind.__name__}.{name}", annotation)
+            continue
         default = getattr(kind, name, msgspec.UNSET)
+        if name in COMMON_NAMES and default is vars(Actor)[name]:
+            default = msgspec.UNSET
         found_link = _read_link(name, annotation, default)
         if found_link is not None:
             links[name] = found_link
         else:
             settings[name] = Setting(name, annotation, default)
     messages = {handler.message.__name__: handler.message for handler in kind._handlers.values()}
-    kind._description = about = Description(settings, links, messages)
+    kind._description = about = Description(settings, links, messages, topics)
     return about
 
 
@@ -284,6 +319,10 @@ class Actor:
 
     def __init_subclass__(cls, **options: Any) -> None:
         super().__init_subclass__(**options)
+        for name in COMMON_NAMES:  # a mixin behind Actor keeps its own
+            for base in cls.__mro__[cls.__mro__.index(Actor) + 1 :]:
+                if name in vars(base) and getattr(cls, name) is vars(Actor)[name]:
+                    setattr(cls, name, vars(base)[name])
         handlers: dict[type, Handler] = {}
         for base in reversed(cls.__mro__[1:]):
             handlers |= vars(base).get("_own_handlers", {})
@@ -343,6 +382,14 @@ class Actor:
         """
         return ""
 
+    def early_warnings(self, down: frozenset[str]) -> dict[str, str]:  # noqa: ARG002
+        """Return what somebody should mend before it is too late: a text for each name, such as `quorum_at_risk`.
+
+        A live process asks its nodes each second, under the same rules as for `status`.
+        `down` are the actors that it watches and that are down.
+        """
+        return {}
+
     def on_given_up(self, message_id: int) -> None:
         """The asker no longer waits for the answer to that message, which was to be given `Later`.
 
@@ -397,20 +444,46 @@ class Actor:
                 kernel.arm()
 
     def ask(
-        self, target: Ref[Any], message: Message[A], timeout_s: float = 5.0, *, later: Later[Any] | None = None
+        self,
+        target: Ref[Any],
+        message: Message[A],
+        timeout_s: float = 5.0,
+        *,
+        later: Later[Any] | None = None,
+        retry: bool = False,
     ) -> Awaitable[A]:
         """Send and wait for the answer: at most `timeout_s`, or what the ask being handled has left.
 
         `later`: it is done for who waits for that, rather than for who sent the message being handled.
+        `retry`: ask again within that time while the target restarts or moves; only for an `idempotent` message.
         Raises (at the await) `AskTimeout`, `AskCycle`, `ActorFailed`, `ActorStopped`, `ConnectionLost`, `Unhandled`,
         `Overloaded`, or what the handler refused with.
         """
         cell = self._cell
-        if later is not None:
-            done_for: Awaitable[A] = cell.kernel.ask_for(cell, later, target, message, int(timeout_s * 1e9))
+        if retry or later is not None:
+            ask = cell.kernel.ask_again if retry else cell.kernel.ask_for
+            done_for: Awaitable[A] = ask(cell, later, target, message, int(timeout_s * 1e9))
             return done_for
-        wait: Awaitable[A] = cell.kernel.ask(cell, target, message, int(timeout_s * 1e9))
-        return wait
+        return cell.kernel.ask(cell, target, message, int(timeout_s * 1e9))  # type: ignore[no-any-return]
+
+    if typing.TYPE_CHECKING:
+        publish: _Publish | Any
+        count: _Count | Any
+        observe: _Observe | Any
+    else:
+
+        def publish(self, topic: Topic[M], message: M) -> None:
+            """Send a message to all subscribers of a topic, and go on. One without room loses it. Raises `TooLarge`."""
+            cell = self._cell
+            cell.kernel.publishing.publish(cell, topic, message)
+
+        def count(self, name: str, by: float = 1) -> None:
+            """Add to a counter of this node, for `top` and `/metrics`."""
+            self._cell.measured().count(name, by)
+
+        def observe(self, name: str, value: float) -> None:
+            """Add a value to a histogram of this node, for `top` and `/metrics`."""
+            self._cell.measured().observe(name, value)
 
     def then(self, answer: Awaitable[A], function: Callable[[A | None, Exception | None], None]) -> None:
         """Have `function(value, error)` called when that is there, rather than a handler that awaits it.
@@ -564,7 +637,7 @@ def _blank(kind: type[Actor]) -> dict[str, Any]:
     }
     for name, role in about.links.items():
         blank[name] = () if role.many else None if role.optional else msgspec.UNSET
-    return blank
+    return blank | {name: Topic(name) for name in about.topics}
 
 
 def assemble(kind: type[Actor], cell: Any, given: dict[str, Any]) -> Actor:

@@ -18,9 +18,10 @@ from pathlib import Path
 from typing import Any, Self, TypeVar
 
 from zactor.actor import Down, Up
-from zactor.errors import ActorStopped, ConnectionLost, Forbidden, UserError
+from zactor.errors import ActorStopped, ConnectionLost, Failure, Forbidden, UserError
 from zactor.joined import Answer, Joined, Shared
 from zactor.kernel.cell import Wait
+from zactor.kernel.retries import check_repeatable, is_passing, pauses_ns
 from zactor.kernel.rights import Right
 from zactor.kernel.wire import Inspect, Layouts, Taken
 from zactor.launchers.books import BOOK, BookFile, Books
@@ -28,6 +29,7 @@ from zactor.launchers.folders import FILE_SUFFIXES, KEY_SUFFIX, Home, NotRunning
 from zactor.live.world import Book
 from zactor.message import Message, Ref
 from zactor.registry import did_you_mean
+from zactor.subscriptions import AsyncSubscription
 
 A = TypeVar("A")
 M = TypeVar("M", bound=Message[Any])
@@ -77,6 +79,7 @@ class AsyncClient:
         self._retiring: set[asyncio.Task[None]] = set()
         self._unsettled: set[Answer | Shared] = set()
         self._watches: dict[str, list[weakref.ref[AsyncWatch]]] = {}
+        self._subscriptions: weakref.WeakSet[AsyncSubscription[Any]] = weakref.WeakSet()
 
     async def __aenter__(self) -> Self:
         if self._loop is not None:
@@ -111,6 +114,8 @@ class AsyncClient:
         for name in list(self._watches):
             for watch in self._listening(name):
                 watch._end()
+        for subscription in self._subscriptions:
+            subscription.close()
         for answer in list(self._unsettled):
             if not answer.done():
                 answer.fail(ActorStopped("the client was closed before the answer came"))
@@ -119,16 +124,40 @@ class AsyncClient:
         await asyncio.gather(self._joined.close(), *self._retiring)
 
     # --- what a program does
-    def ask(self, node: str | Ref[Any], message: Message[A], timeout_s: float = 5.0) -> Awaitable[A]:
+    def ask(
+        self, node: str | Ref[Any], message: Message[A], timeout_s: float = 5.0, *, retry: bool = False
+    ) -> Awaitable[A]:
         """Ask a node, as `Actor.ask` does; the ask is under way when this returns, and ends when it is cancelled.
 
         Raises UserError for a name that the topology does not have, TypeError for what is no message, and `Forbidden`
         for what its key file does not let this client do; and at the await `AskTimeout`, `ActorFailed`, `ActorStopped`,
         `ConnectionLost`, `Unhandled`, `Overloaded`, or what the node refused with. After `ConnectionLost` and
         `AskTimeout` the message may have been handled all the same.
+
+        `retry`: ask again within that time while the node restarts or moves; only for an `idempotent` message.
         """
         joined, target = self._aim(node, message, "ask")
+        if retry:
+            check_repeatable(message)
+            first = asyncio.ensure_future(self.ask(target, message, timeout_s))
+            task = asyncio.create_task(self._ask_again(first, target, message, self.now_ns() + _ns(timeout_s)))
+            task.add_done_callback(lambda done: first.cancel() if done.cancelled() else done.exception())
+            return task
         return self._answer(joined, joined.kernel.ask(joined.cell, target, message, _ns(timeout_s)))
+
+    async def _ask_again(self, attempt: Awaitable[A], target: Ref[Any], message: Message[A], deadline_ns: int) -> A:
+        pauses = pauses_ns()
+        while True:
+            try:
+                return await attempt
+            except Failure as failure:
+                pause_ns = next(pauses)
+                if not is_passing(failure) or self.now_ns() + pause_ns >= deadline_ns:
+                    raise
+                await asyncio.sleep(pause_ns / 1e9)
+                if self._closed:
+                    raise
+            attempt = self.ask(target, message, (deadline_ns - self.now_ns()) / 1e9)
 
     def ask_soon(self, make: Callable[[], tuple[Ref[Any], Message[A]] | None], timeout_s: float = 5.0) -> Awaitable[A]:
         """Ask once all tasks have run that can: then `make` says whom and what, or None, as for `Actor.ask_soon`.
@@ -167,6 +196,21 @@ class AsyncClient:
         self._watches.setdefault(name, []).append(weakref.ref(watch, lambda _watch: self._let_go(name)))
         joined.watch(name, is_down=False)
         return watch
+
+    def subscribe(self, node: str, kind: type[M], key: str = "*") -> AsyncSubscription[M]:
+        """Get what a node, or all its replicas, publish: `async for reading in client.subscribe("sensor", Reading)`.
+
+        `key` is a pattern such as `room.*`. It goes on when the node or the topology is restarted. Raises `Forbidden`
+        without the right `watch`, and `UserError`: for a node that does not publish these messages, in the loop.
+        """
+        joined = self._here_and_now()
+        names = [name for name in joined.book.nodes if _is_of(name, node)] or [self._name(node)]
+        for name in names:
+            joined.check("watch", name)
+        subscription = AsyncSubscription(names, kind, key)
+        subscription._join(joined.kernel)
+        self._subscriptions.add(subscription)
+        return subscription
 
     def sleep(self, seconds: float) -> Awaitable[None]:
         """Wait, as `Actor.sleep` does: what is written over a door needs no event loop."""
@@ -290,6 +334,8 @@ class AsyncClient:
         for name in list(self._watches):
             if self._listening(name):
                 self._joined.watch(name, is_down=True)
+        for subscription in self._subscriptions:
+            subscription._join(self._joined.kernel)
 
     # --- watching
     def _hear(self, notice: Down | Up) -> None:

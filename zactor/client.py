@@ -15,6 +15,7 @@ import asyncio
 import contextlib
 import os
 import threading
+from collections import deque
 from collections.abc import Callable, Coroutine, Iterator
 from typing import Any, Generic, Self, TypeVar
 
@@ -28,9 +29,16 @@ from zactor.joined import CLOSE_S
 from zactor.launchers.folders import Home
 from zactor.live.world import Book
 from zactor.message import Message, Ref
+from zactor.subscriptions import AsyncSubscription as AsyncSubscription
 
 A = TypeVar("A")
 M = TypeVar("M", bound=Message[Any])
+
+SUBSCRIBE_S = 5.0
+"""Seconds that `subscribe` waits for its publishers. One that is away for longer hears of it when it is back."""
+
+BATCH_MAX = 128
+"""Published messages that pass from the client's thread to the program's at a time."""
 
 
 class Client:
@@ -89,11 +97,11 @@ class Client:
         if waiting:  # they hear of it in their next step
             await asyncio.wait(waiting, timeout=CLOSE_S)
 
-    def ask(self, node: str | Ref[Any], message: Message[A], timeout_s: float = 5.0) -> A:
+    def ask(self, node: str | Ref[Any], message: Message[A], timeout_s: float = 5.0, *, retry: bool = False) -> A:
         """Ask a node and wait for its answer. Raises what `AsyncClient.ask` raises."""
 
         async def ask() -> A:
-            return await self._client.ask(node, message, timeout_s)
+            return await self._client.ask(node, message, timeout_s, retry=retry)
 
         return self._wait(ask)
 
@@ -123,6 +131,21 @@ class Client:
             return self._client.watch(node)
 
         return Watch(self._wait, self._wait(watch), timeout_s)
+
+    def subscribe(self, node: str, kind: type[M], key: str = "*", timeout_s: float | None = None) -> Subscription[M]:
+        """Get what a node publishes: `for reading in client.subscribe("sensor", Reading)`.
+
+        It is as `AsyncClient.subscribe`; a loop over it ends when nothing came for `timeout_s`, and another goes on.
+        """
+
+        async def subscribe() -> AsyncSubscription[M]:
+            subscription = self._client.subscribe(node, kind, key)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(SUBSCRIBE_S):
+                    await subscription.ready()
+            return subscription
+
+        return Subscription(self._wait, self._wait(subscribe), timeout_s)
 
     def names(self, nodes: str | None = None) -> list[str]:
         """The nodes: all of them, the replicas of one (`store`), or those like a pattern (`store/*`)."""
@@ -223,6 +246,53 @@ class Watch:
                 return await anext(self._watch, None)
         except TimeoutError:
             return None
+
+
+class Subscription(Generic[M]):
+    """Published messages, to be looped over: see `Client.subscribe`."""
+
+    def __init__(
+        self,
+        wait: Callable[[Callable[[], Coroutine[Any, Any, Any]]], Any],
+        inner: AsyncSubscription[M],
+        timeout_s: float | None,
+    ) -> None:
+        self._wait = wait
+        self._inner = inner
+        self._timeout_s = timeout_s
+        self._taken: deque[M] = deque()
+
+    @property
+    def missed(self) -> int:
+        """The number of messages that came and were dropped, since too many were unread."""
+        return self._inner.missed
+
+    def close(self) -> None:
+        """Get no more messages."""
+
+        async def close() -> None:
+            self._inner.close()
+
+        with contextlib.suppress(ClientClosed):
+            self._wait(close)
+        self._taken.clear()
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> M:
+        if not self._taken:
+            with contextlib.suppress(ClientClosed):
+                self._wait(self._take)
+        try:
+            return self._taken.popleft()
+        except IndexError:
+            raise StopIteration from None
+
+    async def _take(self) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(self._timeout_s):
+                self._taken += await self._inner.several(BATCH_MAX)
 
 
 def _check_may_wait(may_block: bool, own: asyncio.AbstractEventLoop | None) -> None:

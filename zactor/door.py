@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Sequence
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, Generic, Literal, NamedTuple, TypeVar
 
 import msgspec
 
@@ -16,6 +16,7 @@ from zactor.world import (
     Hear,
     List,
     Listen,
+    ListenAs,
     Read,
     Remove,
     Rename,
@@ -164,9 +165,16 @@ class Port:
     def __init__(self, cell: Any) -> None:
         self._cell = cell
 
-    def listen(self, address: str) -> Awaitable[str]:
-        """Open it at `tcp://127.0.0.1:PORT` or `ipc://PATH`; the answer is the address. Raises `Refused`."""
-        return self.open(address)
+    def listen(self, address: str, socket: Literal["ROUTER", "PUB", "SUB"] = "ROUTER") -> Awaitable[str]:
+        """Open it at `tcp://127.0.0.1:PORT` or `ipc://PATH`; the answer is the address. Raises `Refused`.
+
+        The messages of a `PUB` or `SUB` socket have no name of a connection.
+        """
+        if socket == "ROUTER":
+            return self.open(address)
+        operation = ListenAs(self._cell.folder, address, socket=socket)
+        wait: Awaitable[str] = self._cell.kernel.waits.operate(self._cell, operation, None)
+        return wait
 
     def open(self, address: str, *, has_stamps: bool = True) -> Awaitable[str]:
         """Open it at any address; the answer is the address."""

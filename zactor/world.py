@@ -128,6 +128,12 @@ class Listen(msgspec.Struct, frozen=True):
     has_stamps: bool = True
 
 
+class ListenAs(Listen, frozen=True):
+    """Open the port as a `PUB` or a `SUB` socket. Its messages are frames alone, without the name of a connection."""
+
+    socket: str = "SUB"
+
+
 class Hear(msgspec.Struct, frozen=True):
     """Wait until something has come by the port. Completes with all of it: the name of a connection, and the frames
     that it said. A name alone: that connection has ended. At `udp://…` each is an address, a datagram and its stamp."""

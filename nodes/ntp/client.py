@@ -177,6 +177,12 @@ class Client(Actor):
         first = f"{held} with {self._system.source}, to {bound_us:.1f} us then; {steering.frequency_ppb / 1e3:.3f} ppm"
         return "\n".join([first, *(f"{each.name}: {each.tally}" for each in self._sources.values())])
 
+    def early_warnings(self, down: frozenset[str]) -> dict[str, str]:  # noqa: ARG002
+        """Warn while no server tells a time that can be believed."""
+        if self._system.steering is not None and not self._system.is_held:
+            return {}
+        return {"clock_without_source": f"no usable time from {', '.join(self._sources)}"}
+
     # --- asking
     def _ask(self, name: str) -> None:
         """Begin a poll of a server, and set the timer of the next one."""

@@ -124,6 +124,10 @@ class Clock(Actor):
         """The state of its port, and its grandmaster."""
         return f"{self._core.state}, grandmaster {self._core.grandmaster:016x}"
 
+    def early_warnings(self, down: frozenset[str]) -> dict[str, str]:  # noqa: ARG002
+        """Warn while it has no master, and is none itself."""
+        return {"clock_without_source": "no master is heard"} if self._core.state == "LISTENING" else {}
+
     @on
     def report(self, message: Status) -> ClockStatus:  # noqa: ARG002 - it has no fields
         """The state of its port, its grandmaster and by whom it hears of it, and what its time can be wrong by."""

@@ -39,7 +39,7 @@ def samples(text: str) -> Samples:
     found: Samples = {}
     for family in text_string_to_metric_families(text):
         assert family.documentation.endswith("."), family.name
-        assert family.type in ("counter", "gauge")
+        assert family.type in ("counter", "gauge", "histogram")
         for sample in family.samples:
             assert re.fullmatch(r"zactor_[a-z_]+", sample.name)
             assert sample.name.endswith("_total") == (family.type == "counter"), sample.name

@@ -57,6 +57,10 @@ KEYS: dict[str, dict[str, Key]] = {
             "settings: {salutation: Hi}", "[Settings](actors.md#settings) of the class.", "those of the class"
         ),
         "links": Key("links: {greeter: greeter}", "[Links](#links) to other nodes."),
+        "subscribe": Key("subscribe: x.news", "The [topics](topics.md#subscribe) whose messages it gets.", "-"),
+        "keep": Key(
+            "keep: {news: 100}", "The messages that its topics [keep](topics.md#subscribe) for late subscribers.", "-"
+        ),
         "mailbox": Key("mailbox: 100", "How many messages may wait.", "`10000`, or what the class says"),
         "overflow": Key(
             "overflow: drop",
@@ -151,13 +155,14 @@ FRAME: dict[str, Any] = {
 FILES = {
     "base.yaml": "peer_timeout: 1s\n",
     "x.py": """\
-from zactor import Actor, Ref
+from zactor import Actor, Ref, Topic
 from nodes.hello.messages import Greet
 
 
 class X(Actor):
     salutation: str = "Hello"
     greeter: Ref[Greet] | None
+    news: Topic
 """,
 }
 """The files that the frame and the examples name."""

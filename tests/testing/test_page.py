@@ -44,7 +44,8 @@ def abridged(lines: list[str]) -> str:
     """The failure without what differs from run to run, and with the end of the story alone."""
     first = next(index for index, line in enumerate(lines) if line.startswith("=== FAILURES") or "FAILURES" in line)
     story = next(index for index, line in enumerate(lines) if "what happened" in line)
-    end = next(index for index, line in enumerate(lines) if "zactor: seed" in line)
-    kept = [*lines[first : story + 1], "...", *lines[max(story + 1, end - STORY_SHOWN) : end + 2], lines[-1]]
+    end = next(index for index, line in enumerate(lines) if "the whole story" in line)
+    kept = [*lines[first : story + 1], "...", *lines[max(story + 1, end - STORY_SHOWN) : end + 6], lines[-1]]
     text = "\n".join(line for line in kept if " at 0x" not in line)
+    text = re.sub(r"\S+(?=/zactor\d+/story.txt)", "/tmp/pytest-of-you/pytest-0", text)
     return re.sub(r" in \d+\.\d+s", "", text) + "\n"

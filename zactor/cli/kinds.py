@@ -74,6 +74,7 @@ def _readme(name: str, kind: type[Actor]) -> tuple[str, str] | None:
 
 def _about(name: str, kind: type[Actor]) -> dict[str, object]:
     about = describe(kind)
+    topics = [{"name": topic, "messages": [each.__name__ for each in kinds]} for topic, kinds in about.topics.items()]
     return {
         "kind": name,
         "about": _document(kind),
@@ -92,7 +93,7 @@ def _about(name: str, kind: type[Actor]) -> dict[str, object]:
             {"name": each.__name__, "fields": describe_fields(each), "answer": type_name(each.answer)}
             for each in about.messages.values()
         ],
-    }
+    } | ({"topics": topics} if topics else {})
 
 
 def _show(name: str, kind: type[Actor]) -> None:
@@ -116,9 +117,13 @@ def _show(name: str, kind: type[Actor]) -> None:
         (each.__name__, describe_fields(each), "-" if each.answer is None else type_name(each.answer))
         for each in about.messages.values()
     ]
+    topics = [
+        (topic, " | ".join(each.__name__ for each in kinds) or "anything") for topic, kinds in about.topics.items()
+    ]
     for head, rows in (
         (("SETTING", "TYPE", "DEFAULT"), settings),
         (("LINK", "SENDS", "TAKES"), links),
+        (("TOPIC", "PUBLISHES"), topics),
         (("MESSAGE", "FIELDS", "ANSWER"), messages),
     ):
         if rows:

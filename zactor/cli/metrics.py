@@ -8,6 +8,7 @@ kept and nothing is counted twice; what a process counted begins at 0 again when
 from __future__ import annotations
 
 import hmac
+import itertools
 import socket
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from http import HTTPStatus
@@ -18,6 +19,7 @@ from zactor.cli.ps import states
 from zactor.errors import UserError, ZactorError
 from zactor.launchers.folders import Home
 from zactor.live import status
+from zactor.measures import BOUNDS
 
 LOOPBACK = "127.0.0.1"
 PATH = status.METRICS
@@ -35,10 +37,11 @@ class Metric(NamedTuple):
 
 def exposition(topology: str, rows: Iterable[Mapping[str, Any]], answers: Iterable[Mapping[str, Any]]) -> str:
     """All metrics, from what `zactor.cli.ps.states` found."""
-    lines = []
-    for metric in _metrics(list(rows), list(answers)):
-        lines.append(f"# HELP {metric.name} {metric.help}")
-        lines.append(f"# TYPE {metric.name} {metric.type}")
+    lines, answers = [], list(answers)
+    for metric in (*_metrics(list(rows), answers), *_own(answers)):
+        if metric.type:  # else these are further series of the histogram before
+            lines.append(f"# HELP {metric.name} {metric.help}")
+            lines.append(f"# TYPE {metric.name} {metric.type}")
         lines += [f"{metric.name}{_labels({'topology': topology, **own})} {value}" for own, value in metric.samples]
     return "\n".join(lines) + "\n"
 
@@ -108,6 +111,26 @@ def _metrics(rows: list[Mapping[str, Any]], answers: list[Mapping[str, Any]]) ->
         for reason, count in sorted(about["dead_letters"].items())
     ]
     yield Metric("zactor_dead_letters_total", "counter", "Messages that nobody handled, by reason.", dead)
+
+
+def _own(answers: Iterable[Mapping[str, Any]]) -> Iterator[Metric]:
+    """Yield the warnings, counters and histograms of nodes."""
+    warnings, counts, observed = [], [], []
+    for about in answers:
+        for actor in about.get("actors", ()):
+            labels, measures = {"node": actor["name"], "process": about["process"]}, actor.get("measures", {})
+            warnings += [(labels | {"warning": name}, 1) for name in actor.get("warnings", ())]
+            counts += [(labels | {"name": name}, total) for name, total in measures.get("counts", {}).items()]
+            observed += [(labels | {"name": name}, each) for name, each in measures.get("observed", {}).items()]
+    yield Metric("zactor_warning", "gauge", "An early warning of a node: 1 while it lasts.", warnings)
+    yield Metric("zactor_counted_total", "counter", "A node's own counters.", counts)
+    yield Metric("zactor_observed", "histogram", "A node's own histograms.", [])
+    bounds = [*map(str, BOUNDS[:-1]), "+Inf"]
+    for labels, each in observed:
+        below = zip(bounds, itertools.accumulate(each["buckets"]), strict=True)
+        yield Metric("zactor_observed_bucket", "", "", [(labels | {"le": bound}, count) for bound, count in below])
+        yield Metric("zactor_observed_sum", "", "", [(labels, each["sum"])])
+        yield Metric("zactor_observed_count", "", "", [(labels, sum(each["buckets"]))])
 
 
 def _labels(labels: Mapping[str, str]) -> str:

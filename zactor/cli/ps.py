@@ -7,7 +7,7 @@ import fnmatch
 import os
 import sys
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 import typer
@@ -75,11 +75,12 @@ async def _ps(client: TopologyClient, pattern: str | None, as_json: bool) -> Non
     shown = [["-" if row[column] is None else _cell(row[column]) for column in columns] for row in rows]
     print_table([column.upper().replace("_", " ") for column in columns], shown)
     books = [about["books"] for about in answers if "books" in about]
-    dead = [about["dead_letters"] for about in answers if "dead_letters" in about]
+    dead = [about["dead_letters"] for about in answers if "dead_letters" in about] + [client.book.dead_letters]
     if client.book.rights is None:  # else nobody tells how much the others do
         sys.stdout.write(_books_line(books, dead) + "\n")
-    for process, count in sorted(_lost(answers).items()):
+    for process, count in sorted(_lost([*answers, {"lost": client.book.lost}]).items()):
         sys.stdout.write(lost_line(process, count) + "\n")
+    sys.stdout.writelines(f"{line}\n" for line in _outboxes(answers))
     if len(versions := _versions(every_row)) > 1:
         sys.stdout.write(f"several versions of zactor: {'; '.join(versions)}\n")
 
@@ -138,7 +139,7 @@ def _row(client: TopologyClient, node: str, process: str, about: dict[str, Any])
         "handled": actor.get("handled"),
         "restarts": actor.get("restarts"),
         "waits_for": actor.get("waits_for"),
-        "last_error": actor.get("last_error") or stopped or about.get("because"),
+        "last_error": actor.get("last_error") or stopped or about.get("because") or client.book.errors.get(node),
         "process_restarts": entry.incarnation - 1,
         "late_ms": about.get("late_ms"),
         "silent_ms": about["silent_ms"],
@@ -182,6 +183,15 @@ def _books_line(books: list[dict[str, int]], dead: list[dict[str, int]]) -> str:
     lost = ", ".join(f"{count} {reason}" for reason, count in sorted(reasons.items())) or "none"
     waiting = total["queued"] + total["outbox"]
     return f"messages: {total['sent']} sent, {total['handled']} handled, {waiting} waiting; dead letters: {lost}"
+
+
+def _outboxes(answers: list[dict[str, Any]]) -> Iterator[str]:
+    """Yield a line for each outbox that waits for a process which cannot be reached."""
+    for about in answers:
+        for peer in about.get("peers", ()):
+            count = sum(lane["outbox"] for lane in peer.get("lanes", {}).values())
+            if count and peer["state"] != "open":
+                yield f"{count} waiting in the outbox of {about['process']} for {peer['process']}"
 
 
 def _lost(answers: list[dict[str, Any]]) -> Mapping[str, int]:

@@ -27,6 +27,7 @@ from zactor.cli.common import (
 )
 from zactor.cli.logs import show_event
 from zactor.cli.runs import recordings_of, run_folder
+from zactor.debug.firstfailure import is_first, mark_seen
 from zactor.debug.recording import NothingRecorded, Recording, read
 from zactor.debug.replay import OnLog, Outcome, Replay
 from zactor.debug.runlog import Log
@@ -80,14 +81,21 @@ def replay(
             for text in (*_damage(recording), str(problem)):
                 say(text)
             continue
+        except UserError as problem:
+            if not is_first(Path(recording.name)):
+                raise
+            say(str(problem))  # it stays for long, and must not hide the later ones
+            continue
         fed += trial.fed()
         outcome = trial.run()
         sys.settrace(None)
+        mark_seen(where / recording.name)
         if not as_json:
             outcome = _with_logged_event(outcome, where)
         stopped = stopped or bool(outcome.stopped_at)
-        code = max(code or OK, _show(recording, outcome, as_json))
-        if code or stopped:
+        result = _show(recording, outcome, as_json)
+        code = max(code or OK, result)
+        if stopped or (result and not is_first(Path(recording.name))):
             break
     if stop and not stopped and not debugger and not code:
         last = f"the last of its {len(fed)} are {', '.join(fed[-FED_SHOWN:])}" if fed else "it was fed none"

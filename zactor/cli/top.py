@@ -37,6 +37,7 @@ from zactor.cli.common import (
 from zactor.cli.ps import states
 from zactor.errors import UserError
 from zactor.kernel.mailroom import TAKEN_BACK
+from zactor.measures import quantile
 from zactor.text import harmless
 
 app = typer.Typer()
@@ -119,6 +120,11 @@ class Row(msgspec.Struct, frozen=True):
     restarts: int
     """Restarts of the actor and of its process."""
     status: str
+    warnings: dict[str, str] = {}
+    counts: dict[str, dict[str, float]] = {}
+    """The node's own counters: `total`, and `per_s` if that is known."""
+    observed: dict[str, dict[str, float]] = {}
+    """The node's own histograms since its process began: `count`, `mean`, and upper bounds of `p50` and `p99`."""
 
 
 class Picture(msgspec.Struct, frozen=True):
@@ -159,7 +165,28 @@ def _row(before: Look, after: Look, row: Mapping[str, Any]) -> Row:
         busy=busy,
         restarts=(row["restarts"] or 0) + row["process_restarts"],
         status=now.get("status") or ("" if row["state"] == "ready" else row["last_error"] or ""),
+        warnings=now.get("warnings", {}),
+        counts=_counts(was.get("measures", {}).get("counts", {}), now.get("measures", {}).get("counts", {}), span_ns),
+        observed={name: _summary(each) for name, each in now.get("measures", {}).get("observed", {}).items()},
     )
+
+
+def _counts(was: Mapping[str, float], now: Mapping[str, float], span_ns: int) -> dict[str, dict[str, float]]:
+    return {
+        name: {"total": total} | ({"per_s": round((total - was.get(name, 0)) * 1e9 / span_ns, 1)} if span_ns else {})
+        for name, total in now.items()
+    }
+
+
+def _summary(histogram: Mapping[str, Any]) -> dict[str, float]:
+    buckets = histogram["buckets"]
+    count = sum(buckets)
+    return {
+        "count": count,
+        "mean": histogram["sum"] / count,
+        "p50": quantile(buckets, 0.5),
+        "p99": quantile(buckets, 0.99),
+    }
 
 
 def _span_ns(before: Look, after: Look, process: str) -> int:
@@ -195,12 +222,23 @@ def _sums(before: Look, after: Look) -> str:
 def _cells(rows: Iterable[Row]) -> Iterator[tuple[str, ...]]:
     """A line for each; what else a node says of itself stands below it."""
     for row in sorted(rows, key=lambda row: screen.urgency(row.state)):
-        yield _first(row)
-        for line in row.status.splitlines()[1:]:
+        first, *others = [*_lines(row)] or ["-"]
+        yield _first(row, first)
+        for line in others:
             yield (*[""] * (len(COLUMNS) - 1), line)
 
 
-def _first(row: Row) -> tuple[str, ...]:
+def _lines(row: Row) -> Iterator[str]:
+    """Yield the lines of the column STATUS."""
+    yield from row.status.splitlines()
+    yield from (f"WARNING {name}: {text}" for name, text in row.warnings.items())
+    for name, each in row.counts.items():
+        yield f"{name}: {each['total']:,.15g}" + (f", {each['per_s']:,.15g}/s" if "per_s" in each else "")
+    for name, each in row.observed.items():
+        yield f"{name}: mean {each['mean']:.3g}, p50 <= {each['p50']:g}, p99 <= {each['p99']:g}"
+
+
+def _first(row: Row, status: str) -> tuple[str, ...]:
     return (
         row.node,
         row.state,
@@ -208,7 +246,7 @@ def _first(row: Row) -> tuple[str, ...]:
         "-" if row.mailbox is None else str(row.mailbox),
         "-" if row.busy is None else f"{row.busy:.1%}",
         str(row.restarts),
-        row.status.partition("\n")[0] or "-",
+        status or "-",
     )
 
 

@@ -25,6 +25,7 @@ from zactor.cli.common import (
     table,
 )
 from zactor.cli.runs import nodes_of, recordings_of, run_folder
+from zactor.debug.folding import rows_of
 from zactor.debug.trace import MESSAGES_MAX, Hop, Traces
 from zactor.errors import UserError
 from zactor.message import Message, decoder, format_id, parse_id
@@ -96,12 +97,13 @@ def _number(traces: Traces, message: str) -> int:
 def _line_to(hops: dict[int, Hop], number: int) -> Hop:
     """The tree with, of what came before a message, only its causes."""
     below = hops[number]
+    effects = sorted((below, *below.copies.values()), key=lambda each: each.target)
     while below.cause in hops and below.cause != below.id:
-        cause = hops[below.cause]
-        cause.effects = [below]
-        below = cause
+        cause = hops[below.cause].to(below.sender)
+        cause.effects = effects
+        below, effects = cause, [cause]
     if below.id != below.root and below.root in hops:  # a cause that is not known
-        hops[below.root].effects = [below]
+        hops[below.root].effects = effects
         below = hops[below.root]
     return below
 
@@ -136,10 +138,12 @@ def _row(hop: Hop, depth: int) -> dict[str, Any]:
 def _show(top: Hop, number: int, classes: dict[str, type[Message[Any]]]) -> None:
     began_ns = next((time_ns for _, hop in _walk(top) if (time_ns := hop.sent_ns or hop.handled_ns)), None)
     rows: list[tuple[str, ...]] = []
-    for depth, hop in _walk(top):
-        if len(rows) == SHOWN_MAX:
-            break
+    folded = rows_of(top, number)
+    for depth, hop, times, skipped in folded[:SHOWN_MAX]:
+        if skipped:
+            rows.append((f"{'  ' * depth}... {skipped:,} more causes", "", "-", "-", "-", "", ""))
         head = f"{'  ' * depth}{'> ' if hop.id == number and depth else ''}{_text(hop, classes)}"
+        head += f" x {times:,}" if times > 1 else ""
         way = f"{hop.sender or 'nobody'} -> {hop.target}" if not hop.is_timer else f"{hop.target}, a timer"
         sent_ns = hop.sent_ns or hop.handled_ns
         rows.append(
@@ -160,7 +164,7 @@ def _show(top: Hop, number: int, classes: dict[str, type[Message[Any]]]) -> None
         sys.stdout.writelines(f"{line}\n" for row in rows for line in _stacked(row, columns))
     else:
         print_table(COLUMNS, rows)
-    left = sum(1 for _ in _walk(top)) - len(rows)
+    left = len(folded[SHOWN_MAX:])
     if left:
         sys.stdout.write(f"and {left} more, which --json has\n")
 
@@ -217,4 +221,5 @@ def _classes(traces: Traces) -> dict[str, type[Message[Any]]]:
         except UserError:
             continue
         found |= {message.wire: message for message in describe(kind).messages.values()}
+        found |= {message.wire: message for messages in describe(kind).topics.values() for message in messages}
     return found

@@ -1,8 +1,7 @@
 """Finds dead letters in the log of a run: messages that nobody handled, each with its reason, and their numbers.
 
-A process logs the first of each reason, and of a flood ever fewer with their number (`zactor.kernel`); when it ends
-it logs the sum. So fewer may be listed than counted, and for a process that was killed the last number in its log
-counts.
+A process logs the first ones of each reason singly, and the others as sums (`zactor.kernel.ledger`). Each event has the
+number so far. For a process that was killed, the last number in its log counts.
 """
 
 from __future__ import annotations
@@ -15,6 +14,7 @@ from typing import Any
 import msgspec
 
 from zactor.debug.runlog import Event, time_ns
+from zactor.kernel.mailroom import TAKEN_BACK
 
 
 class Loss(msgspec.Struct, frozen=True):
@@ -27,6 +27,8 @@ class Loss(msgspec.Struct, frozen=True):
     sender: str
     target: str
     process: str
+    count: int = 1
+    """The number of such messages. `id` and `at_ns` are those of the last one."""
 
 
 class Losses:
@@ -49,14 +51,16 @@ class Losses:
 
     def _take(self, event: Event) -> Loss | None:
         name, process = event.get("event"), str(event.get("process", ""))
-        if name == "dead_letter":
+        if name in ("dead_letter", "dead_letters"):
             fields: dict[str, Any] = {key: str(event[key]) for key in ("reason", "message", "id", "sender", "target")}
-            self._count(process, fields["reason"], event["count"], is_new=1)
+            fields["count"] = event["more"] if name == "dead_letters" else 1
+            self._count(process, fields["reason"], event["count"], is_new=fields["count"])
             return Loss(at_ns=time_ns(event), process=process, **fields)
         if name == "books":
             for reason, count in event["dead_letters"].items():
                 self._count(process, reason, count, is_new=0)
                 del self._counts[process, reason]  # what this process says next, another life of it says
+            del self.reasons[TAKEN_BACK]  # the normal work of a balancer: nothing is lost
         elif name == "peer_lost":
             self.with_process[str(event["peer"])] += event["lost_at_most"]
         return None

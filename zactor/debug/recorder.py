@@ -347,9 +347,9 @@ class Recorder:
         """SENT, process, pieces of bulk, 0, frame."""
         self._keep_frame(SENT, process, 0, frame, blobs)
 
-    def dropped(self, number: int) -> None:
-        """DROPPED, id: a message in a frame that nobody was fed."""
-        self._pending.append((DROPPED, number))
+    def dropped(self, number: int, target: str, count: int) -> None:
+        """DROPPED, first id, name, count: messages in a frame that this actor was not fed."""
+        self._pending.append((DROPPED, number, target, count))
 
     def flush(self) -> None:
         """Write what waits at the end of a pass; nobody is within a turn now."""

@@ -140,6 +140,10 @@ class Mapped:
         self.segment_bytes = segment_bytes or (FULL_SEGMENT_BYTES if self.full else RING_SEGMENT_BYTES)
         self.payload_max = self.segment_bytes // 2
         self.on_segment: Callable[[], None] = lambda: None
+        self.put_aside: Callable[[], bool] = lambda: False
+        """Called before a segment is overwritten. True: the file was renamed, and the ring goes on in a new one."""
+        self._path = path
+        self._first = 0  # the ordinal of the first segment in this file
         self._count_max = max(2, budget_bytes // self.segment_bytes)
         self._ordinal = -1
         self._maps: list[mmap.mmap] = []
@@ -147,7 +151,7 @@ class Mapped:
         self._tape = new_tape(encode, self.payload_max)
         self.keep = self._tape.keep
         self._ready = 0  # bytes of the segment whose pages can be written without a fault
-        self._handle = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
+        self._handle = _create(path)
         self._in_place = _file_system(self._handle) in _IN_PLACE
 
     def append(self, payload: bytes, frame: bytes = b"") -> None:
@@ -180,10 +184,18 @@ class Mapped:
 
     def _begin_segment(self) -> None:
         ordinal = self._ordinal + 1
-        if not self.full and ordinal >= self._count_max:
-            place = self._maps[ordinal % self._count_max]
+        if not self.full and ordinal - self._first >= self._count_max and self.put_aside():
+            try:
+                kept, self._handle = self._handle, _create(self._path)
+            except OSError as error:
+                raise DiskFull(f"{error.strerror}") from error
+            os.close(kept)
+            self._first, self._maps = ordinal, []
+        index = ordinal - self._first
+        if not self.full and index >= self._count_max:
+            place = self._maps[index % self._count_max]
         else:
-            place = self._grow(ordinal * self.segment_bytes)
+            place = self._grow(index * self.segment_bytes)
         _populate(place, 0, mmap.PAGESIZE)
         place[: len(MAGIC)] = bytes(len(MAGIC))  # it is no segment until its start says so
         self._map, self._ordinal, self._ready = place, ordinal, 0
@@ -210,11 +222,16 @@ class Mapped:
 
     def close(self) -> None:
         """Give back the room that was not used."""
-        if self._ordinal >= 0 and (self.full or self._ordinal < self._count_max):
-            os.ftruncate(self._handle, self._ordinal * self.segment_bytes + self._tape.at)
+        index = self._ordinal - self._first
+        if index >= 0 and (self.full or index < self._count_max):
+            os.ftruncate(self._handle, index * self.segment_bytes + self._tape.at)
         os.close(self._handle)
         self._map = None
         self._tape.close()
+
+
+def _create(path: Path) -> int:
+    return os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
 
 
 def _file_system(handle: int) -> int:

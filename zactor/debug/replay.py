@@ -199,6 +199,8 @@ class Replay:
         kind = kind or self._recorded_kind()
         kernel.life.add(name, kind, policy=policy)
         self._cell = cell = kernel.cells[name]
+        self._nodes = [each["name"] for each in about.get("instances", ())] if isinstance(about, dict) else []
+        _place_below(cell, self._nodes)
         self._shut_the_doors(kernel)
         self._watch_handlers(cell)
 
@@ -240,6 +242,7 @@ class Replay:
                 setattr(part, name, lambda *_values: None)
         kernel.tap = self
         kernel.mailroom.deliver = self._deliver
+        kernel.publishing.spread = self._publish
         kernel.mailroom.answer = self._answer
         kernel.mailroom.take_back = lambda cell, wait: self._output(cell, "take_back", wait.id)
         kernel.output = self._output
@@ -403,6 +406,7 @@ class Replay:
             before = self._cell
             self._cell = cell = self._create(before.name, before.kind, {})
             cell.policy = before.policy
+            _place_below(cell, self._nodes)
             self._watch_handlers(cell)
         self._cell.given = self._given(given)
         self._kernel.life._begin(self._cell)
@@ -562,6 +566,11 @@ class Replay:
             return problem
         return None
 
+    def _publish(self, _fan: Any, mail: Mail, *_encoded: Any) -> None:
+        """Compare a published message. Its receivers are not the actor's choice."""
+        known = self._story.sent.get(mail.id)
+        self._compare_message(Ref("its subscribers" if known is None else known.to), mail)
+
     def _compare_message(self, target: Ref[Any], mail: Mail) -> None:
         message = mail.message
         known = self._story.sent.get(mail.id)
@@ -702,6 +711,14 @@ class Replay:
             return msgspec.structs.replace(handler, function=before)
 
         cell.handlers = {kind: watched(handler) for kind, handler in cell.handlers.items()}
+
+
+def _place_below(cell: Cell, nodes: list[str]) -> None:
+    """Give a child, which has no parent here, the folder that it had below its node: operations name it."""
+    for node in nodes:
+        if cell.name.startswith(f"{node}/") and cell.name not in nodes:
+            folder = node + cell.name.removeprefix(node).replace("/", "/@")
+            cell.__class__ = type("Child", (Cell,), {"__slots__": (), "folder": folder})
 
 
 def _break(debugger: pdb.Pdb, function: Any) -> None:

@@ -27,7 +27,7 @@ from zactor.debug.recording import (
 )
 from zactor.debug.values import Lost, thaw
 from zactor.errors import ActorFailed, Refused
-from zactor.kernel.wire import Frame, Letter, decode_frame, unfolded
+from zactor.kernel.wire import FRAME_LETTERS, Frame, Letter, decode_frame, targets_of, unfolded
 from zactor.layouts import MARK
 from zactor.message import Opaque
 from zactor.values.codec import encoded, exactly
@@ -183,7 +183,9 @@ class Story:
         elif kind == OUTPUTS:
             self.outputs += [(what, digest) for name, what, digest in record[1] if name == self.name]
         elif kind == DROPPED:
-            self._dropped.add(record[1])
+            name, count = record[2:] or (self.name, 1)
+            if name == self.name:
+                self._dropped.update(range(record[1], record[1] + min(count, FRAME_LETTERS)))
         elif kind == CHECKPOINT and record[1] == self.name:
             self._checkpoint(*record[2:])
         elif kind not in (HEAD, TAKEN, CHECKPOINT):
@@ -328,7 +330,9 @@ class Story:
             kind = frame.names[letter.kind]
             if kind[:6] == "$reply":
                 self.replies[letter.id] = (letter, kind[6:], pieces)
-            elif frame.names[letter.target] == self.name and kind[:1] != "$":
+            elif self.name in targets_of(frame.names[letter.target]) and kind[:1] != "$":
+                self._dropped.discard(letter.id)  # a kept message comes again for a subscriber that starts anew
+                self._frames.pop(letter.id, None)
                 self._frames[letter.id] = _fed_by(frame, letter, heard_ns, pieces)
 
     def _sent(self, blobs: list[bytes], _when_ns: int, data: bytes | None) -> None:

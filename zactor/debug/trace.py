@@ -28,7 +28,7 @@ from zactor.debug.recording import (
 from zactor.debug.story import each_row
 from zactor.errors import UserError
 from zactor.hlc import WALL_MASK
-from zactor.kernel.wire import Frame, Letter, decode_frame, unfolded
+from zactor.kernel.wire import Frame, Letter, decode_frame, targets_of, unfolded
 from zactor.layouts import MARK
 from zactor.message import SEQUENCE_BITS, UNDECODABLE, encode, format_id, parse_id
 
@@ -70,6 +70,14 @@ class Hop(msgspec.Struct):
     failure: str = ""
     lost: str = ""
     effects: list[Hop] = []
+    copies: dict[str, Hop] = {}
+    """The same message to further subscribers, by their names."""
+    earlier: int = 0
+    """The number of ticks of the same timer that led to this one, and are left out of the tree."""
+
+    def to(self, target: str) -> Hop:
+        """Return the copy for a subscriber, or else this one."""
+        return self.copies.get(target, self)
 
 
 class Traces:
@@ -127,9 +135,12 @@ class Traces:
         """
         hops, self.left_out = self._gathered(root, None), 0
         if len(hops) > MESSAGES_MAX:
-            hops = self._gathered(root, self._around(root, number or root))
+            wanted, oldest, earlier = self._around(root, number or root)
+            hops = self._gathered(root, wanted)
+            if oldest in hops:
+                hops[oldest].earlier = earlier
         self._lost(hops, root)
-        _attach(hops, root)
+        _attach(hops, root, number or root)
         return hops
 
     def _gathered(self, root: int, wanted: Container[int] | None) -> dict[int, Hop]:
@@ -146,27 +157,35 @@ class Traces:
             self._settle(file, hops)
         return hops
 
-    def _around(self, root: int, number: int) -> set[int]:
-        """The ids of a message, of the last that led to it, and of the first that came of it, with their root."""
+    def _around(self, root: int, number: int) -> tuple[set[int], int, int]:
+        """The ids of a message, of the last that led to it, and of the first that came of it, with their root.
+
+        Also the oldest of those causes, and its `Hop.earlier`.
+        """
+        timers: dict[int, tuple[str, str]] = {}
         causes: dict[int, int] = {}
         for file in self._files():
             for _, entry in file.find(_needle(root)):
                 hops: dict[int, Hop] = {}
                 _gather(hops, entry, root, file.head[2])
                 causes |= {hop.id: hop.cause for hop in hops.values() if hop.wire}
+                timers |= {hop.id: (hop.wire, hop.target) for hop in hops.values() if hop.is_timer}
         effects: dict[int, list[int]] = {}
         for effect in sorted(causes):
             effects.setdefault(causes[effect], []).append(effect)
         found, cause = {root, number}, number
         while len(found) < CAUSES_MAX and (cause := causes.get(cause, 0)) and cause not in found:
             found.add(cause)
+        oldest, earlier = cause, 0
+        while oldest in timers and (cause := causes[cause]) != root and timers.get(cause) == timers[oldest]:
+            earlier += 1
         waiting = deque([number])
         while waiting and len(found) < MESSAGES_MAX:
             below = effects.get(waiting.popleft(), [])
             waiting += below
             found.update(below[: MESSAGES_MAX - len(found)])
         self.left_out = len(causes.keys() - found)
-        return found
+        return found, oldest, earlier
 
     def _lost(self, hops: dict[int, Hop], root: int) -> None:
         """Mark messages that were lost or whose handlers failed, by the logs, or that left and did not arrive."""
@@ -182,9 +201,10 @@ class Traces:
             for event in _events(content, b'"event":"handler_failed"'):
                 failed = hops.get(parse_id(event["message_id"])) if event.get("message_id") else None
                 if failed is not None:
+                    failed = failed.to(event.get("node", ""))
                     failed.failure = failed.failure or str(event["error"])
         recorded = {instance["name"] for instance in self.instances()}
-        for hop in hops.values():
+        for hop in _with_copies(hops):
             is_recorded = any(hop.target == name or hop.target.startswith(f"{name}/") for name in recorded)
             if hop.wire and not hop.came and is_recorded:
                 hop.lost = hop.lost or "it was not seen to arrive"
@@ -265,11 +285,11 @@ def _take_letter(hops: dict[int, Hop], frame: Frame, letter: Letter, process: st
         if wire == "$error":
             hop.failure = str(msgspec.msgpack.decode(letter.body)[1])
     elif wire[:1] != "$":
-        target, sender = frame.names[letter.target], frame.names[letter.sender]
-        hop = _hop(hops, letter.id, letter.cause, letter.root, wire, sender, target)
-        hop.body, hop.is_ask, hop.sent_ns = letter.body, letter.ask is not None, _time(letter.hlc)
-        if process:
-            hop.came, hop.process = True, process
+        for target in targets_of(frame.names[letter.target]):
+            hop = _hop(hops, letter.id, letter.cause, letter.root, wire, frame.names[letter.sender], target)
+            hop.body, hop.is_ask, hop.sent_ns = letter.body, letter.ask is not None, _time(letter.hlc)
+            if process:
+                hop.came, hop.process = True, process
 
 
 def _events(content: bytes, needle: bytes) -> Iterator[dict[str, Any]]:
@@ -292,7 +312,13 @@ def _hop(hops: dict[int, Hop], number: int, cause: int, root: int, wire: str, se
         hop = hops[number] = Hop(number, cause, root, wire, sender, target)
     elif not hop.wire:
         hop.cause, hop.wire, hop.sender, hop.target = cause, wire, sender, target
+    elif hop.target != target:
+        hop = hop.copies.setdefault(target, Hop(number, cause, root, wire, sender, target))
     return hop
+
+
+def _with_copies(hops: dict[int, Hop]) -> list[Hop]:
+    return [each for hop in hops.values() for each in (hop, *hop.copies.values())]
 
 
 def _letters(entry: list[Any]) -> Iterator[tuple[Frame, Letter]]:
@@ -319,14 +345,13 @@ def _follow(file: Search, places: list[tuple[int, int]], hops: dict[int, Hop]) -
             kind = entry[0]
             if kind == RECEIVED:
                 for frame, letter in _letters(entry):
-                    if frame.names[letter.kind][:1] != "$":
-                        target = frame.names[letter.target]
+                    for target in targets_of(frame.names[letter.target]) if frame.names[letter.kind][:1] != "$" else ():
                         feed = feeds.get(target)
                         if feed is None:
                             feed = feeds[target] = _Feed()
-                        feed.came(letter.id, hops.get(letter.id))
-            elif kind == DROPPED and entry[1] in hops:
-                hops[entry[1]].lost = "nobody was there to handle it"
+                        feed.came(letter.id, hops[letter.id].to(target) if letter.id in hops else None)
+            elif kind == DROPPED:
+                _drop(hops, feeds, *entry[1:])
             elif kind in (MAIL, SETTLED, INPUT) and entry[1] in feeds:
                 feeds[entry[1]].turn(entry)
             following = places[number + 1] if number + 1 < len(places) else None
@@ -336,6 +361,15 @@ def _follow(file: Search, places: list[tuple[int, int]], hops: dict[int, Hop]) -
     for feed in feeds.values():
         for _, hop in feed.waiting:
             hop.lost = hop.lost or "it was still waiting when the recording ended"
+
+
+def _drop(hops: dict[int, Hop], feeds: dict[str, _Feed], first: int, target: str = "", count: int = 1) -> None:
+    """Note messages that came and were fed to nobody."""
+    for number in range(first, first + count):
+        if number in hops:
+            hops[number].to(target).lost = "it came, and was dropped"
+    if target in feeds:
+        feeds[target].dropped(first, count)
 
 
 class _Feed:
@@ -355,6 +389,14 @@ class _Feed:
             self._order[number] = len(self._order)
             if hop is not None and hop.handled_ns is None and not hop.lost:
                 self.waiting.append((self._order[number], hop))
+
+    def dropped(self, first: int, count: int) -> None:
+        """Take back the last messages that came, if they are these."""
+        for number in reversed(range(first, first + count)):
+            if self._order.get(number) == len(self._order) - 1:
+                del self._order[number]
+        while self.waiting and self.waiting[-1][1].lost:
+            self.waiting.pop()
 
     def turn(self, entry: list[Any]) -> None:
         """The actor was fed."""
@@ -386,13 +428,14 @@ def _text_of(row: list[Any]) -> str:
     return str(row[2][-1]) if isinstance(row[2], list) and row[2] else "it failed"
 
 
-def _attach(hops: dict[int, Hop], root: int) -> None:
+def _attach(hops: dict[int, Hop], root: int, asked: int) -> None:
     """Make a tree of them. What has a cause that is not known stands below the root."""
     for number in [number for number, hop in hops.items() if not hop.wire and number != root]:
         del hops[number]  # answers whose asks are in no recording
     top = hops.setdefault(root, Hop(root, 0, root, "", "", ""))
-    for hop in hops.values():
+    hops.setdefault(asked, Hop(asked, 0, root, "", "", ""))  # it may be known only as the cause of others
+    for hop in _with_copies(hops):
         if hop is not top:
-            hops.get(hop.cause, top).effects.append(hop)
-    for hop in hops.values():
-        hop.effects.sort(key=lambda each: each.id)
+            (hops[hop.cause].to(hop.sender) if hop.cause in hops else top).effects.append(hop)
+    for hop in _with_copies(hops):
+        hop.effects.sort(key=lambda each: (each.id, each.target))

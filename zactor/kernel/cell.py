@@ -16,6 +16,7 @@ import msgspec
 
 from zactor.actor import Actor, Handler
 from zactor.kernel.wire import Chain
+from zactor.measures import Measures
 from zactor.message import Load, Message, Ref
 from zactor.supervision import Restarts, Supervision
 
@@ -263,6 +264,13 @@ class Cell:
         if self.reference is None:
             self.reference = Ref(self.name, self)
         return self.reference
+
+    def measured(self) -> Measures:
+        """Return the counters and histograms of its node, which children share."""
+        if self.parent is not None:
+            return self.parent.measured()
+        known: dict[str, Measures] = self.kernel.measures
+        return known.get(self.name) or known.setdefault(self.name, Measures())
 
     def empty(self) -> None:
         """Drop all queues, tasks and promises of its actor."""

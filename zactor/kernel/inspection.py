@@ -33,6 +33,7 @@ INSPECTED_MAX = 1000
 
 def inspect(kernel: Kernel) -> dict[str, Any]:
     """Return message counts, dead letters, refused frames, other processes, and actors with what they wait for."""
+    kernel.ledger.flush()
     cells = [cell for cell in kernel.cells.values() if not cell.name.startswith("@")]
     cells.sort(key=lambda cell: cell.name.count("/") if cell.parent is not None else 0)
     return {
@@ -91,6 +92,8 @@ def _about(cell: Cell) -> dict[str, Any]:
         "awaits": None if busy is None else _awaited(busy.wait),
         "last_error": None if cell.last_error is None else cell.last_error[:ERROR_LENGTH_MAX],
         "status": status(cell),
+        **({"measures": cell.measured().about()} if cell.name in cell.kernel.measures else {}),
+        **({"warnings": cell.kernel.warnings[cell.name]} if cell.name in cell.kernel.warnings else {}),
     }
 
 
@@ -123,6 +126,23 @@ def status(cell: Cell) -> str:
         actor._cell = cell
     text = readable(text)
     return "\n".join(map(_short, text[: 2 * STATUS_LENGTH_MAX * STATUS_LINES_MAX].splitlines()[:STATUS_LINES_MAX]))
+
+
+def early_warnings(cell: Cell) -> dict[str, str]:
+    """Return the `early_warnings` of an actor. An error in that method is a warning itself."""
+    actor = cell.actor
+    if actor is None or cell.state != "ready" or cell.kind.early_warnings is Actor.early_warnings:
+        return {}
+    actor._cell = _SHUT
+    try:
+        found = [
+            (str(name), str(text)) for name, text in actor.early_warnings(cell.kernel.watching.down_for(cell)).items()
+        ]
+    except Exception as problem:
+        found = [("early_warnings_failed", f"{type(problem).__name__}: {problem}")]
+    finally:
+        actor._cell = cell
+    return {_short(readable(name)): _short(readable(text)) for name, text in found[:STATUS_LINES_MAX]}
 
 
 def _short(text: str) -> str:

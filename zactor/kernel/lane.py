@@ -8,7 +8,7 @@ are under way unacknowledged. So the messages of a fast sender wait in its own p
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from msgspec import Raw
@@ -352,6 +352,16 @@ class Lane:
                     load=letter.load,
                 )
         return expired
+
+    def abandon(self) -> Iterator[tuple[str, str, str, Letter]]:
+        """Yield the letters of messages that will never be sent, with their kind, target and sender."""
+        if self.batch.letters:
+            self.close()
+        for rest, *_ in self.frames:
+            whole = decode_frame(frame(0, 0, (0, 0, 0), rest))
+            for letter in whole.letters:
+                if letter.ask is not None or whole.names[letter.kind][:1] != "$":
+                    yield whole.names[letter.kind], whole.names[letter.target], whole.names[letter.sender], letter
 
     def acknowledge(self, sequence: int) -> None:
         """Note that the other side has received all frames up to `sequence`."""

@@ -21,6 +21,7 @@ from zactor.kernel.cell import NOTHING, Cell, Mail, Task, sender_name
 from zactor.message import NAME_LENGTH_MAX, Ref
 from zactor.supervision import Restarts, Supervision
 from zactor.text import readable
+from zactor.topics import Interests, Keep
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -36,6 +37,7 @@ class Life:
 
     def __init__(self, kernel: Kernel) -> None:
         self._kernel = kernel
+        self.has_failed = False  # whether a handler has; the owner of the recording resets it
         self.told: Callable[[str], str] = str
         """Returns the detail for an asker, from the traceback of a handler that failed."""
 
@@ -68,6 +70,21 @@ class Life:
             linked |= dict.fromkeys(several)
         cell.linked = tuple(linked)
         return cell.ref()
+
+    def add_topics(
+        self,
+        name: str,
+        subscriptions: Mapping[str, Interests],
+        subscribers: Mapping[str, Interests],
+        keep: Mapping[str, Keep],
+    ) -> None:
+        """Give a node that was added its subscriptions, the subscribers to expect, and what its topics keep."""
+        kernel = self._kernel
+        if describe(kernel.cells[name].kind).topics:
+            kernel.publishing.set_up(name, keep, subscribers)
+            kernel.subscribing.renew()
+        for publisher, interests in subscriptions.items():
+            kernel.subscribing.subscribe(kernel.cells[name], publisher, interests)
 
     def start(self) -> None:
         """Start the nodes that were added."""
@@ -202,6 +219,8 @@ class Life:
         if cell.paused:
             self._kernel.mailroom.resume(cell)
         cell.state = "stopped"
+        if cell.linked is not None:
+            self._kernel.subscribing.stopped(cell)
         self._kernel.cells.pop(cell.name, None)
         if cell.parent is not None and cell.parent.children is not None:
             cell.parent.children.pop(cell.name.rpartition("/")[2], None)
@@ -272,7 +291,7 @@ class Life:
             return
         text = readable(f"{cell.name}: {type(error).__name__}: {error}")
         rendered = readable("".join(traceback.format_exception(error)))
-        cell.last_error = text
+        cell.last_error, self.has_failed = text, True
         self._kernel.log(
             "error",
             cell,

@@ -209,6 +209,11 @@ class Link:
         return self.theirs == LEAVING
 
     @property
+    def has_said_bye(self) -> bool:
+        """Whether this side has said BYE."""
+        return self.ours == PARTING
+
+    @property
     def name(self) -> str:
         """The name of the process and its incarnation, for the log."""
         return f"{self.process}#{self.incarnation}"

@@ -32,6 +32,7 @@ from zactor.kernel.link import Link
 from zactor.kernel.rights import Rights
 from zactor.kernel.versions import arranged, decoder_of_several, find_handler, layouts_of, read_answer
 from zactor.kernel.wire import (
+    AND,
     CHAIN_LENGTH_MAX,
     FRAME_LETTERS,
     Asked,
@@ -102,6 +103,8 @@ class Mailroom:
             "$layouts": self._on_layouts,
             "$beat": kernel.peers.on_beat,
             "$bye": kernel.peers.on_bye,
+            "$subscribed": kernel.subscribing.on_subscribed,
+            **kernel.publishing.controls(),
             **kernel.watching.controls(),
         }
 
@@ -356,6 +359,8 @@ class Mailroom:
             kernel.peers.stranger(key, "forbidden", because)
             if kind == "$watch":
                 self.post_control(link, "$down", sender, target, (because, True))
+            elif kind == "$subscribe":
+                self.post_control(link, "$subscribed", sender, target, because)
             return
         try:
             letters = list(unfolded([letter]))
@@ -446,6 +451,10 @@ class Mailroom:
         mail = Mail(None, letter.id, letter.cause, letter.root, letter.hlc, sender, ask, size)
         cell = kernel.cells.get(target)
         if cell is None:
+            if target[-1:] == AND and ask is None and not link.is_client:
+                kernel.subscribing.take(link, names, letter, size or 1, bulk)
+                letter.count = 0  # its further messages were taken, too
+                return False
             kernel.dead_letter("unknown", mail, target, ActorStopped(f"there is no actor {target}"))
             return False
         handler = cell.wires.get(kind) or find_handler(cell, kind, link.layouts.get(kind))

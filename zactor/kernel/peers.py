@@ -57,6 +57,9 @@ GREETING_SIZE_MAX = 4096
 LOUD_STRANGERS = 10
 """Refused frames of one kind that are logged one by one; after that, each time their number doubles."""
 
+PROGRAM = "a program"
+"""The name under which the losses with all clients are summed: there is no end to their own names."""
+
 BEATS = 5
 """The number of heartbeats in the time after which silence counts as loss."""
 
@@ -122,6 +125,8 @@ class Peers:
             elif entry.incarnation > self.us.incarnation:
                 because = f"incarnation {entry.incarnation} of {process} runs; this is {self.us.incarnation}"
                 self._kernel.life.end(None, because)
+        self._kernel.publishing.on_book()
+        self._kernel.subscribing.renew()
         early, self._early = self._early, {}
         for source, hello in early.values():
             self._on_hello(source, hello, is_late=True)
@@ -423,6 +428,7 @@ class Peers:
             link.acknowledge(kernel.world.send, MAIL)
             link.acknowledge(kernel.world.send, BULK)
         kernel.watching.opened(link)
+        kernel.subscribing.renew()
         self.touch(link)
 
     def _further_lane(self, source: str) -> tuple[Link, Lane] | None:
@@ -463,12 +469,15 @@ class Peers:
         kernel, process, because = self._kernel, link.process, lost.because
         asks = self._asks_of(link)
         if not lost.stays:
-            self._forget(link, lost, "peer lost", ConnectionLost(because, "not sent"))
-            if lost.under_way:
-                self.lost_messages[process] += lost.under_way
-            if not link.is_client:  # clients come and go
-                fields = {"peer": process, "because": because, "outbox": lost.waiting, "lost_at_most": lost.under_way}
-                kernel.world.log("warning", "", "peer_lost", fields)
+            unsure = self._forget(link, lost, "peer lost", ConnectionLost(because, "not sent"))
+            at_most = lost.under_way + sum(unsure.values())
+            peer = PROGRAM if link.is_client else process
+            if at_most:
+                self.lost_messages[peer] += at_most
+            if not link.is_client or (at_most and kernel.ledger.is_on):  # clients come and go
+                fields = {"peer": peer, "because": because, "outbox": lost.waiting, "lost_at_most": at_most}
+                kernel.world.log("warning", "", "peer_lost", fields | ({"subscribers": unsure} if unsure else {}))
+                kernel.ledger.flush()
         for wait in asks:
             assert wait.target is not None
             sent = "sent" if wait.id <= lost.lanes[lane_of(wait.message)].asked else "not sent"
@@ -482,8 +491,11 @@ class Peers:
         if again:
             self.greet(process)
 
-    def _forget(self, link: Link, lost: Lost, reason: str, error: ActorStopped | ConnectionLost) -> None:
-        """Drop the content of a session: messages become dead letters, and senders that wait for room fail."""
+    def _forget(self, link: Link, lost: Lost, reason: str, error: ActorStopped | ConnectionLost) -> dict[str, int]:
+        """Drop the content of a session: messages become dead letters, and senders that wait for room fail.
+
+        Returns how many published messages each subscriber there may not have handled.
+        """
         if link.is_client:
             self.links.pop(link.process, None)
         for source in lost.sources:
@@ -491,7 +503,9 @@ class Peers:
         self._kernel.watching.forget(link.process)
         self._turn_away(lost.waiters, reason, error)
         if lost.waiting:
-            self._kernel.dead[reason] += lost.waiting
+            self._kernel.ledger.add_outbox(reason, lost.lanes, lost.waiting)
+        self._kernel.subscribing.forget(link.process)
+        return self._kernel.publishing.forget(link.process)
 
     def _turn_away(self, waiters: Iterable[Any], reason: str, error: ActorStopped | ConnectionLost) -> None:
         """Fail the senders that wait for room: there will be none."""

@@ -19,7 +19,7 @@ Right = Literal["ask", "tell", "watch"]
 RIGHTS: tuple[Right, ...] = ("ask", "tell", "watch")
 
 _OWN = ("$beat", "$bye", "$layout", "$pause", "$resume", "$cancel", "$take_back", "$unwatch", "$reply", "$error")
-CONTROLS = frozenset((*_OWN, "$taken", "$layouts", "$inspect"))
+CONTROLS = frozenset((*_OWN, "$taken", "$layouts", "$inspect", "$progress"))
 """Letters between kernels that any program may send: each concerns only its own asks and its own connection, or gets an
 answer that its rights allow. The others are for processes, which trust each other."""
 
@@ -55,7 +55,7 @@ class Rights(msgspec.Struct, frozen=True):
     def objection(self, process: str, kind: str, target: str, sender: str, letter: Letter) -> str:
         """Return why a letter of this program is refused, or "". `process` is the program's name in this run."""
         if kind[:1] == "$":
-            if kind == "$watch":
+            if kind in ("$watch", "$subscribe"):
                 return "" if self.allow("watch", target) else self.refusal("watch", target)
             return "" if kind.partition("#")[0] in CONTROLS else f"{kind} is for processes"
         if sender.partition("/")[0] != process or letter.id >> _ORIGIN_BITS != CLIENT_NUMBER:

@@ -26,15 +26,18 @@ from zactor.actor import SYNC, Actor
 from zactor.clock import Clock
 from zactor.door import Later
 from zactor.errors import ActorStopped, AskTimeout, Overloaded, Unhandled
-from zactor.kernel import asks
+from zactor.kernel import asks, retries
 from zactor.kernel.cell import NOTHING, Cell, Mail, RemoteAsk, Task, Wait, sender_name, without_ask
 from zactor.kernel.cycles import Cycles
 from zactor.kernel.inspection import SLOW_NS, Slow, inspect, inspect_for
+from zactor.kernel.ledger import Ledger
 from zactor.kernel.life import Life
 from zactor.kernel.link import Us
 from zactor.kernel.mailroom import PROCESS_BYTES, TAKEN_BACK, Mailroom
 from zactor.kernel.peers import Peers
+from zactor.kernel.publishing import Publishing
 from zactor.kernel.rights import Rights
+from zactor.kernel.subscribing import Subscribing
 from zactor.kernel.tap import Tap, digest_of
 from zactor.kernel.tasks import ask_now, begin, call, cancel, go_on, resume, synced
 from zactor.kernel.versions import read_message
@@ -42,6 +45,7 @@ from zactor.kernel.waits import Waits
 from zactor.kernel.watching import Watching
 from zactor.kernel.wire import split
 from zactor.layouts import layout_of
+from zactor.measures import Measures
 from zactor.message import Message, Opaque, Ref, first_id, format_id
 from zactor.values.codec import encoded
 from zactor.world import World
@@ -82,15 +86,18 @@ class Kernel:
         "held_bytes",
         "hlc",
         "incarnation",
+        "ledger",
         "life",
         "log_debug",
         "mail",
         "mailroom",
+        "measures",
         "now_ns",
         "observer",
         "peers",
         "pending",
         "process",
+        "publishing",
         "queue",
         "receive",
         "received",
@@ -98,10 +105,12 @@ class Kernel:
         "serving",
         "shipped",
         "slow",
+        "subscribing",
         "tap",
         "turning",
         "unsent",
         "waits",
+        "warnings",
         "watching",
         "world",
         "writable",
@@ -134,7 +143,7 @@ class Kernel:
         self.hlc = hlc.from_wall(world.wall_ns())
         self.clock = Clock(world.raw_ns, world.clocks)
         self.sequence = self._first_sequence = first_id(number, incarnation) + first_sequence
-        self.unsent = 0  # ids given to messages that could not be encoded
+        self.unsent = 0  # ids given to messages that could not be encoded, less the copies of published ones
         self.current: Mail = NOTHING
         self._last: Mail = NOTHING  # the turn's last message: the cause of those of `on_turn_end`
         self.pending: dict[int, Wait] = {}
@@ -145,6 +154,11 @@ class Kernel:
         self.held_bytes = 0  # of messages from other processes, in all mailboxes
         self.dead: Counter[str] = Counter()
         self.fatal: str | None = None
+        self.measures: dict[str, Measures] = {}  # by node
+        self.warnings: dict[str, dict[str, str]] = {}  # by node; a live process fills them in
+        self.ledger = Ledger(self)
+        self.publishing = Publishing(self)
+        self.subscribing = Subscribing(self)
         self.life = Life(self)
         self.waits = Waits(self)
         self.cycles = Cycles(self)
@@ -180,6 +194,7 @@ class Kernel:
     ask, ask_for, ask_soon, then = asks.ask, asks.ask_for, asks.ask_soon, asks.then
     answer, later, answer_later, dropped = asks.answer, asks.later, asks.answer_later, asks.dropped
     settle, cancel_ask, given_up = asks.settle, asks.cancel_ask, asks.given_up
+    ask_again = retries.ask_again
 
     # --- sending
     def next_id(self) -> int:
@@ -524,23 +539,29 @@ class Kernel:
     # --- reports
     def dead_letter(self, reason: str, mail: Mail, target: str, error: BaseException | None = None) -> None:
         """Count a message that nobody will handle, fail its ask, and log it unless there are too many."""
-        self.dead[reason] += 1
         if mail.size and self.tap is not None:
-            self.tap.dropped(mail.id)
-        count = self.dead[reason]
-        if reason != TAKEN_BACK and (count <= LOUD_DEAD_LETTERS or count & (count - 1) == 0):
-            message = mail.message
+            self.tap.dropped(mail.id, target, 1)
+        count, message = self.dead[reason] + 1, mail.message
+        name = message.name.rpartition(".")[2] if isinstance(message, Opaque) else type(message).__name__
+        if reason == TAKEN_BACK:
+            self.dead[reason] = count
+        elif count > LOUD_DEAD_LETTERS and count & (count - 1):
+            self.ledger.add(reason, name, sender_name(mail) or "", target, mail.id)
+        else:
+            self.ledger.flush()  # the numbers in the log only grow
+            self.dead[reason] += 1
             fields = {
                 "reason": reason,
-                "message": message.name.rpartition(".")[2] if isinstance(message, Opaque) else type(message).__name__,
+                "message": name,
                 "id": format_id(mail.id),
                 "cause": format_id(mail.cause) if mail.cause else None,
                 "root": format_id(mail.root or mail.id),
                 "sender": sender_name(mail),
                 "target": target,
-                "count": count,
+                "count": self.dead[reason],
             }
             self.world.log("warning", target, "dead_letter", fields)
+            self.ledger.logged()
         ask = mail.ask
         if ask is not None:
             failure = error or ActorStopped(f"{target}: {reason}")

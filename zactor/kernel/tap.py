@@ -49,8 +49,8 @@ class Tap(Protocol):
     def sent(self, process: str, frame: bytes, blobs: Sequence[bytes]) -> None:
         """Note a sent frame with letters."""
 
-    def dropped(self, number: int) -> None:
-        """Note that a message from another process became a dead letter."""
+    def dropped(self, number: int, target: str, count: int) -> None:
+        """Note that `count` messages from another process, from this id on, became dead letters for an actor."""
 
     def flush(self) -> None:
         """Note the end of a pass."""

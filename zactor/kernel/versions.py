@@ -40,6 +40,7 @@ def layouts_of(kind: type[Actor]) -> dict[str, Layout]:
     """Return the layouts of all messages that a kind handles, or sends by its links, by their wire names."""
     about = describe(kind)
     messages = {*about.messages.values(), *(message for link in about.links.values() for message in link.messages)}
+    messages.update(*about.topics.values())
     return {message.wire: layout_of(message) for message in messages if message is not Opaque}
 
 

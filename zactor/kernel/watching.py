@@ -68,6 +68,10 @@ class Watching:
                 del self._far[name]
                 self._kernel.mailroom.control(name, "$unwatch", "", None)
 
+    def down_for(self, cell: Cell) -> frozenset[str]:
+        """Return the actors that an actor here watches, and that are down."""
+        return frozenset(name for name in cell.watching or () if (cell.name, name) in self._downs)
+
     def looks_at(self, process: str) -> bool:
         """Return whether an actor here watches one of that process."""
         return any(self._kernel.peers.process_of(name) == process for name in self._far)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import copy
 import typing
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
 
 import msgspec
@@ -157,6 +157,25 @@ def unsplit(value: Any, blobs: tuple[bytes, ...]) -> Any:
 
 
 # --- letters and frames
+AND = ","
+"""Ends each name in the target of a published letter, which is for all of them. No actor has it in its name."""
+
+
+def audiences(names: Iterable[str]) -> list[str]:
+    """Return the target of a letter for these subscribers; several if their names do not fit into one."""
+    found = [""]
+    for name in names:
+        if len(found[-1]) + len(name) >= NAME_LENGTH_MAX:
+            found.append("")
+        found[-1] += name + AND
+    return found
+
+
+def targets_of(target: str) -> list[str]:
+    """Return the actors that the target of a letter means."""
+    return target[:-1].split(AND) if target[-1:] == AND else [target]
+
+
 _Index = typing.Annotated[int, msgspec.Meta(ge=0, lt=1 << 16)]
 _Id = typing.Annotated[int, msgspec.Meta(ge=0)]
 _Name = typing.Annotated[str, msgspec.Meta(max_length=NAME_LENGTH_MAX)]

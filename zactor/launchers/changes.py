@@ -149,6 +149,10 @@ def _of_instance(before: Instance, after: Instance) -> Iterator[str]:
         targets = [", ".join(each.links.get(role, ())) or "nobody" for each in (before, after)]
         if targets[0] != targets[1]:
             yield f"links.{role} {_difference(*targets)}"
+    if before.topics.subscriptions != after.topics.subscriptions:
+        yield f"subscribe {_difference(_subscriptions(before), _subscriptions(after))}"
+    if before.topics.keep != after.topics.keep:
+        yield f"keep {_difference(str(before.topics.keep or 'nothing'), str(after.topics.keep or 'nothing'))}"
     if before.restart != after.restart:
         yield f"restart {_policy(before.restart)} -> {_policy(after.restart)}"
     if before.record != after.record:
@@ -159,6 +163,11 @@ def _of_instance(before: Instance, after: Instance) -> Iterator[str]:
         ends = [each.overflow.get(target, "default") for each in (before, after)]
         if ends[0] != ends[1]:
             yield f"overflow of {target} {' -> '.join(ends)}"
+
+
+def _subscriptions(instance: Instance) -> str:
+    wanted = [(name, each) for name, interests in instance.topics.subscriptions.items() for each in interests]
+    return ", ".join(f"{name}{each.topic and '.'}{each.topic} [{each.key}]" for name, each in wanted) or "nothing"
 
 
 def _setting(instance: Instance, name: str) -> str:

@@ -12,6 +12,7 @@ import msgspec
 
 from zactor.launchers.local import Handle
 from zactor.live.faults import ProcessFault
+from zactor.live.host import Report
 from zactor.live.world import BookEntry
 from zactor.supervision import Restarts, Supervision
 from zactor.topology.model import Instance, Process
@@ -48,6 +49,9 @@ class NodeState(msgspec.Struct):
     because: str = ""
     wanted: bool = True
     keeps: bool = True
+    error: str = ""
+    """The last error of its actor; if that had none, the last failure of its process."""
+    is_own_error: bool = False
 
     @property
     def runs(self) -> bool:
@@ -75,6 +79,9 @@ class LaunchedProcess:
         self.launching: asyncio.Task[None] | None = None
         self.faults: dict[int, ProcessFault] = {}  # its faults by their numbers
         self.told = self.did = 0  # numbers of the last faults that it was sent, and that it has
+        self.failed: tuple[int, ...] = ()  # the last two incarnations with a failure
+        self.has_crashed = False  # the last incarnation ended without a command
+        self.losses = Report("losses")  # of the present incarnation
 
     def policy(self) -> Supervision:
         """The restart policy of the process, which restarts as a whole: the first one that its nodes have."""
@@ -153,6 +160,9 @@ class LaunchedProcess:
         """Note the state that a node reported."""
         node = self.nodes[name]
         node.state = state
+        if state in ("restarting", "failed"):
+            node.error, node.is_own_error = f"{name}: {because}" if state == "restarting" else because, True
+            self._note_failure()
         if state in ("restarting", "stopped"):
             self.because = because
             if node.wanted:  # else the reason is known
@@ -161,8 +171,20 @@ class LaunchedProcess:
             self.because = None
             self.proven = self.proven or all(each.state == "ready" for each in self.nodes.values() if each.wanted)
 
+    def crash(self, because: str) -> None:
+        """Note that the current incarnation has ended by a failure."""
+        self._note_failure()
+        for node in self.nodes.values():
+            if node.wanted and not node.is_own_error:
+                node.error = because
+
+    def _note_failure(self) -> None:
+        if self.incarnation not in self.failed:
+            self.failed = (*self.failed[-1:], self.incarnation)
+
     def end(self, because: str) -> None:
         """Note that the current incarnation has ended."""
+        self.has_crashed = self.ending is None
         self.handle = self.found = self.endpoint = self.ending = self.because = None
         self.faults = {fault.number: fault for fault in self.inside()}
         self.did = self.told  # the next incarnation starts with them

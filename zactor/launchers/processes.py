@@ -13,9 +13,10 @@ import contextlib
 import random
 import secrets
 import time
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable
 from pathlib import Path
-from typing import Protocol
+from typing import Any, Protocol
 
 from zactor import hlc
 from zactor.errors import UserError, ZactorError
@@ -43,6 +44,9 @@ HEARD_S = 2.0
 
 ROOM_S = 1.0
 """Seconds between two checks of a full disk, for processes that failed too often because of it."""
+
+ERROR_LENGTH_MAX = 200
+"""Most characters of a node's last error in the book, which all processes get."""
 
 LAUNCHER = "@launcher"
 LOG = f"{LAUNCHER}.jsonl"
@@ -84,6 +88,8 @@ class Processes:
         """The programs that may join from other computers."""
         self._away: dict[str, str] = {}
         self._ready = False
+        self._dead_letters: Counter[str] = Counter()  # of incarnations that have ended
+        self._lost: Counter[str] = Counter()
         self._stopping = False
         self._changed = asyncio.Event()
         self._turn = asyncio.Lock()
@@ -129,6 +135,9 @@ class Processes:
         Hosts that do not answer are not waited for. Their processes keep their entries: others may still reach them.
         """
         self._key, self._ready = book.key, True
+        self._dead_letters, self._lost = Counter(book.dead_letters), Counter(book.lost)
+        for name, state in self.nodes.items():
+            state.error = book.errors.get(name, "")
         for name, member in self._members.items():
             entry = book.processes.get(name)
             if entry is not None:
@@ -328,6 +337,7 @@ class Processes:
             key=self._key,
             curve=self.curve,
             faults=member.inside(),
+            failed=member.failed,
             image=self.images.number,
             programs=dict(self.programs),
         )
@@ -355,6 +365,8 @@ class Processes:
             member.because = report.because
         elif report.event == "faults":
             member.did = report.number
+        elif report.event == "losses":
+            member.losses = report
         elif report.event == "image":
             self.images.hear(member, report)
         elif report.node in member.nodes:
@@ -372,10 +384,16 @@ class Processes:
         if (before, report.state) != ("created", "ready"):
             # Not logged here: the process has logged more about it itself.
             self._tell("node", report.node, report.state, report.because)
+        elif member.has_crashed:
+            self._tell("node", report.node, "ready", "it is back")
         if report.state == "stopped" and member.at_rest():
             self._publish()  # its process goes on without it
 
     def _on_exit(self, member: LaunchedProcess, incarnation: int, code: int) -> None:
+        if incarnation == member.incarnation:
+            self._dead_letters.update(member.losses.dead_letters)
+            self._lost.update(member.losses.lost)
+            member.losses = Report("losses")
         if incarnation != member.incarnation or member.handle is None:
             pass  # the start was given up
         elif code == HOST_LOST:
@@ -405,6 +423,8 @@ class Processes:
         if self._stopping:
             return
         if ending is None:
+            if not clean:
+                member.crash(because)
             self._decide(member, because, clean=clean)
         else:
             member.gone = None if member.returns else ending
@@ -453,7 +473,9 @@ class Processes:
         version = self.first_version + self._version
         programs, kinds = dict(self.programs), kinds_of(self._topology) if self.programs else {}
         keys = (self._key, timeout_ns, self.curve)
-        book = Book(version, self.id, nodes, entries, stopped, *keys, self._away, programs, kinds)
+        errors = {name: node.error[:ERROR_LENGTH_MAX] for name, node in self.nodes.items() if node.error}
+        past: dict[str, Any] = {"errors": errors, "dead_letters": dict(self._dead_letters), "lost": dict(self._lost)}
+        book = Book(version, self.id, nodes, entries, stopped, *keys, self._away, programs, kinds, **past)
         for member in self._members.values():
             if member.handle is not None:
                 member.handle.push(book)

@@ -14,16 +14,19 @@ from typing import Any
 import msgspec
 
 from zactor import registry
+from zactor.debug.firstfailure import put_aside, sibling
 from zactor.debug.recorder import Recorder
 from zactor.debug.recording import RING_BYTES, Mapped
 from zactor.durable import make_folders
 from zactor.errors import UserError
+from zactor.kernel.mailroom import TAKEN_BACK
 from zactor.kernel.rights import Rights
 from zactor.kernel.versions import layouts_of
 from zactor.layouts import Layout
 from zactor.live import addresses
 from zactor.live.faults import ProcessFault
 from zactor.live.image import ImageStep
+from zactor.live.lookout import LOOK_S, Lookout
 from zactor.live.statenote import check_note, inherit, prepare_folder
 from zactor.live.world import Book, LiveWorld, own_generators
 from zactor.message import MESSAGE_SIZE_MAX
@@ -75,6 +78,8 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True):
     """The programs with keys of their own, as in the book. Some may connect before the book comes."""
     listeners: str = ""
     """The address of the `Listeners` that keep its listening sockets."""
+    failed: tuple[int, ...] = ()
+    """The last incarnations in which the process, or one of its nodes, has failed."""
 
 
 class Command(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -108,6 +113,9 @@ class Report(msgspec.Struct, frozen=True, omit_defaults=True):
     because: str = ""
     number: int = 0
     keeps: bool = False
+    dead_letters: dict[str, int] = {}
+    """For `losses`: the dead letters so far by reason. `lost` has what may be lost with each other process."""
+    lost: dict[str, int] = {}
 
     def line(self) -> bytes:
         """Return one line of JSON, short enough for readers with a limit."""
@@ -155,6 +163,24 @@ class NodeProcess:
         for instance in assignment.instances:
             self._add(instance)
         self._record()
+        self._losses = Report("losses")
+        self.world.kernel.ledger.is_on, self.world.kernel.ledger.logged = True, self._report_losses
+        self._lookout = Lookout(self.world.kernel, Path(assignment.state))
+        self._looking = self._loop.call_later(LOOK_S, self._look)
+
+    def _look(self) -> None:
+        self._looking = self._loop.call_later(LOOK_S, self._look)
+        self.world.kernel.ledger.flush()
+        self._lookout.look(self._instances, self._keeping)
+
+    def _report_losses(self) -> None:
+        """Tell the launcher what the log has, so that `ps` still counts it when this process has ended."""
+        kernel = self.world.kernel
+        dead = {reason: count for reason, count in kernel.dead.items() if reason != TAKEN_BACK}
+        losses = Report("losses", dead_letters=dead, lost=dict(kernel.peers.lost_messages))
+        if losses != self._losses:
+            self._losses = losses
+            self._report(losses)
 
     def _add(self, instance: Instance) -> None:
         add_instance(self.world.kernel.life, instance)
@@ -170,14 +196,24 @@ class NodeProcess:
         wanted = {instance.record for instance in self._assignment.instances}
         path = Path(self._assignment.recording)
         if wanted - {"off"}:
-            self._recorder = Recorder(
-                self.world.kernel, Mapped(path, 0 if "full" in wanted else RING_BYTES), self._about
-            )
+            sink = Mapped(path, 0 if "full" in wanted else RING_BYTES)
+            sink.put_aside = self._keep_failure
+            self._recorder = Recorder(self.world.kernel, sink, self._about)
         if "full" not in wanted:
-            # A process that fails again and again keeps the recording before its last failure, and no older one.
-            stem, _, number = path.stem.rpartition(".")
+            # A process that fails again and again keeps the recordings of its first and of its last failure.
+            older = self._assignment.incarnation - 2
+            if older in self._assignment.failed:
+                put_aside(sibling(path, older))
             with contextlib.suppress(OSError):
-                path.with_name(f"{stem}.{int(number) - 2}{path.suffix}").unlink()
+                sibling(path, older).unlink()
+
+    def _keep_failure(self) -> bool:
+        """Put the recording aside if its ring is about to overwrite the first failure. Return whether it was."""
+        life, path, before = self.world.kernel.life, Path(self._assignment.recording), self._assignment.incarnation - 1
+        has_failed, life.has_failed = life.has_failed, False
+        if has_failed and before in self._assignment.failed:
+            put_aside(sibling(path, before))
+        return has_failed and put_aside(path)
 
     def _about(self) -> dict[str, Any]:
         """Return facts for the head of a recording, which a replay needs: run, nodes, layouts of their messages."""
@@ -288,11 +324,13 @@ class NodeProcess:
             for name in list(kernel.cells):
                 kernel.life.stop(name, self.because)
         await self.world.leave(STOP_S)
+        kernel.ledger.flush()
         kernel.world.log("info", "", "books", kernel.books() | {"dead_letters": dict(kernel.dead)})
         await self.close()
 
     async def close(self) -> None:
         """Free everything, without goodbyes: for others this is a crash, unless `stop` came before."""
+        self._looking.cancel()
         await self.world.close()
         if self._recorder is not None:
             self._recorder.close()

@@ -1,4 +1,4 @@
-"""Ports of actors: a ROUTER socket for programs that speak plain ZeroMQ, or a socket for datagrams.
+"""Ports of actors: a ROUTER, PUB or SUB socket for programs that speak plain ZeroMQ, or one for datagrams.
 
 Programs connect from this machine only, and none of their messages is trusted. The first message of a connection has
 its descriptor, which the socket's monitor also reports at its end. So the end of a program is known within a
@@ -26,7 +26,7 @@ from zactor.live.openfiles import PLENTY, Door, is_full, listen, raise_limit
 from zactor.live.sockets import BORROWED_BYTES, MORE, NOBLOCK, SNDMORE, Socket
 from zactor.message import MESSAGE_SIZE_MAX
 from zactor.units import parse_address
-from zactor.world import Hear, Listen, PortOperation, Say
+from zactor.world import Hear, Listen, ListenAs, PortOperation, Say
 
 MESSAGES_MAX = 512
 """Messages that are read from a port at once. More would gain nothing, and delay other actors."""
@@ -96,6 +96,9 @@ class Ports:
         if operation.address.startswith("udp://"):
             return UdpPort(operation.address, self._complete, has_stamps=operation.has_stamps)
         self._context = self._context or zmq.Context(1)
+        if isinstance(operation, ListenAs):
+            kind = zmq.PUB if operation.socket == "PUB" else zmq.SUB
+            return _TopicPort(self._context, parse_address(operation.address), self._complete, kind)
         return _Port(self._context, parse_address(operation.address), self._complete)
 
     def cancel(self, token: int) -> None:
@@ -121,7 +124,7 @@ class Ports:
 class _Port:
     """The ZeroMQ port of an actor. `hearing`: the token of the operation that waits for messages; 0: there is none."""
 
-    def __init__(self, context: zmq.Context[Socket], address: str, complete: Complete) -> None:
+    def __init__(self, context: zmq.Context[Socket], address: str, complete: Complete, kind: int = zmq.ROUTER) -> None:
         self._complete = complete
         self._loop = asyncio.get_running_loop()
         self.hearing = 0
@@ -129,9 +132,12 @@ class _Port:
         self._names: dict[int, bytes] = {}  # connections by their descriptors
         self._known: set[bytes] = set()
         self._place = _Place(address.removeprefix("ipc://")) if address.startswith("ipc://") else None
-        self._socket = router = context.socket(zmq.ROUTER)
-        router.set(zmq.ROUTER_MANDATORY, 1)
-        router.set(zmq.ROUTER_HANDOVER, 1)
+        self._socket = router = context.socket(kind)
+        if kind == zmq.ROUTER:
+            router.set(zmq.ROUTER_MANDATORY, 1)
+            router.set(zmq.ROUTER_HANDOVER, 1)
+        elif kind == zmq.SUB:
+            router.set(zmq.SUBSCRIBE, b"")
         router.set(zmq.SNDHWM, HIGH_WATER)
         router.set(zmq.RCVHWM, HIGH_WATER)
         router.set(zmq.MAXMSGSIZE, 2 * MESSAGE_SIZE_MAX)
@@ -231,6 +237,17 @@ class _Port:
         self._socket.close()
         if self._place is not None:
             self._place.leave()
+
+
+class _TopicPort(_Port):
+    """A PUB or SUB socket, whose connections have no names."""
+
+    def _take(self, heard: list[list[bytes]]) -> bool:
+        for _ in range(MESSAGES_MAX):
+            if not Bare.get(self._socket, EVENTS) & POLLIN:
+                return True
+            heard.append(self._socket.recv_multipart(NOBLOCK)[:PARTS_MAX])
+        return False
 
 
 class _Place:

@@ -76,6 +76,12 @@ class Book(msgspec.Struct, frozen=True):
     """In the book for such a program: its own rights."""
     server: str = ""
     """In the book for such a program: the public key of the processes, since `curve` is the program's secret key."""
+    errors: dict[str, str] = {}
+    """The last error of each node that has had one, which outlives its process."""
+    dead_letters: dict[str, int] = {}
+    """The dead letters of processes that have ended, by reason."""
+    lost: dict[str, int] = {}
+    """The messages that those processes may have lost with others, by the other process."""
 
 
 def own_generators() -> None:

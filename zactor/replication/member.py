@@ -136,6 +136,7 @@ class Member(Actor, Generic[C]):
 
     _core: C | None
     _refs: dict[str, Ref[Any]]
+    _own_name: str
     _full: dict[str, int]
     _service: Service
     _saving: Saving
@@ -151,6 +152,7 @@ class Member(Actor, Generic[C]):
         """Begin with these parts. Raises `UserError`."""
         self._check_settings()
         self._refs = {other.name: other for other in others}
+        self._own_name = self.ref.name
         self._full = {}  # whose disks are full, and until when that is taken to be so
         self._core = self._served = None
         self._timer = self._timer_ns = self._reads_ns = 0
@@ -248,6 +250,18 @@ class Member(Actor, Generic[C]):
     @on
     def up(self, message: Up) -> None:
         """Note that a peer is back. Its further messages bring the rest."""
+
+    def early_warnings(self, down: frozenset[str]) -> dict[str, str]:
+        """Warn when members are down, and the others are no quorum, or would be none after one more failure."""
+        away = down.intersection(self._refs)
+        if not away or self._core is None:
+            return {}
+        without = f"without {', '.join(sorted(away))}"
+        if not self.can_commit_without(away):
+            return {"quorum_lost": f"{without} there is no quorum"}
+        if all(self.can_commit_without({*away, name}) for name in (self._own_name, *self._refs)):
+            return {}
+        return {"quorum_at_risk": f"{without}, one more failure ends the quorum"}
 
     @on(interleave=True)
     async def seek(self, message: Seek) -> None:  # noqa: ARG002

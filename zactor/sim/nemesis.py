@@ -39,6 +39,8 @@ class Nemesis:
         self.faults: Counter[str] = Counter()
         self.spared: Counter[str] = Counter()
         self.did: Callable[[Fault, str], None] = lambda _fault, _what: None
+        self.struck: Callable[[Fault], None] = lambda _fault: None
+        """Called when a fault that has waited for a write ends its processes."""
 
     def schedule(self, faults: Sequence[Fault]) -> None:
         """Plan faults at their times, counted from now."""
@@ -60,6 +62,12 @@ class Nemesis:
         for process, fault in list(self._stopped.items()):
             if fault.for_ns:
                 self._start(process)
+
+    def disarm(self) -> None:
+        """Take back the faults that wait for a write, also those whose write has begun."""
+        self._sim.forget(lambda event, _values: isinstance(event, partial) and event.func == self._strike)
+        for world in self._sim.processes.values():
+            world.strike = None
 
     def bring_back(self) -> None:
         """Start the processes that were stopped until now."""
@@ -217,6 +225,8 @@ class Nemesis:
         worlds = [world for world in worlds if world.up]
         if not worlds or not all(self._may_end(world.process, 1) for world in worlds):
             return
+        if fault.writing:
+            self.struck(fault)
         for world in worlds:
             self._launcher.kill(world, f"nemesis: {fault.do}")
         self._sim.acted[fault.do] += 1

@@ -6,6 +6,7 @@ The kernel is loaded when the first test asks for one of them, so that other tes
 
 from __future__ import annotations
 
+import contextlib
 import importlib
 import os
 import shlex
@@ -13,6 +14,8 @@ from collections.abc import Generator, Iterator
 from typing import TYPE_CHECKING, Any
 
 import pytest
+
+from zactor.testing.tally import NO_FAULT, PROPERTY, Tally
 
 if TYPE_CHECKING:
     from zactor.testing.probe import Answer, Probe
@@ -33,6 +36,7 @@ SEED = 1
 """The seed of a test in the simulated world, unless the command line names another."""
 
 _STAGE: pytest.StashKey[Stage] = pytest.StashKey()
+_FOLDERS: pytest.StashKey[pytest.TempPathFactory] = pytest.StashKey()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -48,7 +52,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Refuse what cannot be meant."""
+    """Refuse what cannot be meant, and begin the tally of faults."""
     count, seed = config.getoption("--zactor-seeds"), config.getoption("--zactor-seed")
     if count is not None and seed is not None:
         raise pytest.UsageError("--zactor-seeds and --zactor-seed exclude each other: leave one of them out")
@@ -56,6 +60,7 @@ def pytest_configure(config: pytest.Config) -> None:
         raise pytest.UsageError(f"--zactor-seeds {count}: expected how many seeds, 1 or more")
     if seed is not None and seed < 0:
         raise pytest.UsageError(f"--zactor-seed {seed}: expected a number that is not negative")
+    config.pluginmanager.register(Tally())
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
@@ -77,8 +82,7 @@ def virtual(request: pytest.FixtureRequest) -> Iterator[Stage]:
     """A world of virtual time without faults: `add` actors and probes, `ask`, `settle`."""
     from zactor.testing.stage import in_virtual_time
 
-    with in_virtual_time() as stage:
-        request.node.stash[_STAGE] = stage
+    with in_virtual_time() as stage, _known(request, stage):
         yield stage
 
 
@@ -87,9 +91,18 @@ def simulated(request: pytest.FixtureRequest, zactor_seed: int) -> Iterator[Simu
     """A world of virtual time where everything can go wrong: `kill`, `pause`, `partition`, `do`, `trouble`, `heal`."""
     from zactor.testing.stage import Simulated
 
-    with Simulated(zactor_seed) as stage:
-        request.node.stash[_STAGE] = stage
+    with Simulated(zactor_seed) as stage, _known(request, stage):
         yield stage
+
+
+@contextlib.contextmanager
+def _known(request: pytest.FixtureRequest, stage: Stage) -> Iterator[None]:
+    """Let the test's report find its stage. Afterwards the stage is freed, with its whole story."""
+    stash = request.node.stash
+    stash[_STAGE], stash[_FOLDERS] = stage, request.getfixturevalue("tmp_path_factory")
+    yield
+    if _STAGE in stash:
+        del stash[_STAGE]
 
 
 @pytest.fixture
@@ -114,8 +127,18 @@ def pytest_runtest_makereport(
     """Put the end of the story beside a failure, and how to run it again."""
     report = yield
     stage = item.stash.get(_STAGE, None)
-    if stage is not None and call.when == "call" and report.failed:
+    if stage is None or call.when != "call":
+        return report
+    tally = stage.tally()
+    if tally is not None and not report.skipped:
+        setattr(report, PROPERTY, tally)
+        if report.passed and not tally[0] and (item.config.getoption("--zactor-seeds") or 1) == 1:
+            report.outcome, report.longrepr = "failed", NO_FAULT
+    if report.failed:
         report.sections.append(("zactor: what happened", stage.story()))
+        file = item.stash[_FOLDERS].mktemp("zactor") / "story.txt"
+        file.write_text(f"{item.nodeid}\n{stage.story(whole=True)}\n", errors="backslashreplace")
+        report.sections.append(("zactor: the whole story", str(file)))
         if stage.seed is not None:
             again = _again(item, stage.seed)
             report.sections.append((f"zactor: seed {stage.seed}", f"run it again with: {again}"))

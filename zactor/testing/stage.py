@@ -32,6 +32,7 @@ from zactor.sim.world import Knobs, Simulation
 from zactor.testing.probe import Answer, Listener, Probe, name_of
 from zactor.testing.story import StageStory
 from zactor.testing.worlds import Ground, SimulatedGround, VirtualGround
+from zactor.topics import Interest, Interests
 from zactor.topology.model import PEER_TIMEOUT_NS, Instance, Process
 from zactor.topology.read import load
 from zactor.topology.trials import FAULTS, Fault
@@ -65,6 +66,7 @@ class Stage:
         self._kinds: dict[str, tuple[type[Actor], dict[str, Any], dict[str, Any]]] = {}
         self._waiting: dict[str, list[Instance]] = {}
         self._processes: list[Process] = []
+        self._subscriptions: dict[str, dict[str, Interests]] = {}
         self._is_running = False
         self._escapes: list[str] = []
         self._ground = ground(self, self._story)
@@ -116,6 +118,15 @@ class Stage:
         kernel.life.spawn(Listener, name)
         return Probe(self, name, lambda: kernel.cells[name])
 
+    def subscribe(self, subscriber: Any, source: Any, key: str = "*") -> None:
+        """Subscribe an actor or a probe to `NODE` or `NODE.TOPIC`, as `subscribe` in a topology does."""
+        name, (publisher, _, topic) = name_of(subscriber), name_of(source).partition(".")
+        wanted = self._subscriptions.setdefault(name, {})
+        wanted[publisher] = (*wanted.get(publisher, ()), Interest(topic, key))
+        for kernel in self._ground.kernels().values():
+            if name in kernel.cells:
+                kernel.subscribing.subscribe(kernel.cells[name], publisher, wanted[publisher])
+
     def _place(self, instance: Instance, process: str) -> None:
         placed = [each.name for every in self._processes for each in every.instances]
         placed += [each.name for every in self._waiting.values() for each in every]
@@ -150,6 +161,9 @@ class Stage:
                 kernel.life.add(instance.name, *self._kinds[instance.name])
             else:
                 fill(kernel, msgspec.structs.replace(process, instances=(instance,)))
+            name = instance.name
+            subscribers = {each: wanted[name] for each, wanted in self._subscriptions.items() if name in wanted}
+            kernel.life.add_topics(name, self._subscriptions.get(name, {}), subscribers, instance.topics.keep)
 
     # --- what the test does from outside
     def ask(self, target: Any, message: Message[A], timeout_s: float = 5.0) -> A:
@@ -272,9 +286,13 @@ class Stage:
         name = None if node is None else name_of(node)
         return [fields for _, _, who, what, fields in self._story.logs if what == event and name in (None, who)]
 
-    def story(self) -> str:
-        """The last of what happened, a line an event."""
-        return self._story.text()
+    def tally(self) -> tuple[int, int] | None:
+        """Return None: no faults are drawn here."""
+        return None
+
+    def story(self, *, whole: bool = False) -> str:
+        """A line for each of the last events, and for all faults and restarts; or for all events."""
+        return self._story.text(whole=whole)
 
     def _cell(self, name: str) -> Cell:
         cells = {name: cell for kernel in self._ground.kernels().values() for name, cell in kernel.cells.items()}
@@ -329,6 +347,9 @@ class Simulated(Stage):
             lambda stage, story: SimulatedGround(Simulation(seed, knobs, timeout_ns), stage.fill, story.heard)
         )
         self._ground.nemesis.did = self._did
+        self._ground.nemesis.struck = self._struck
+        self._drawn: list[Fault] | None = None
+        self._happened: list[Fault] = []
         self._rng = self._ground.heap.stream("test")
 
     @property
@@ -348,8 +369,15 @@ class Simulated(Stage):
 
     @property
     def faults(self) -> Counter[str]:
-        """How often each kind of fault was done so far."""
-        return self._ground.nemesis.faults
+        """How often each kind of fault has happened so far. One that waits for a write has not."""
+        return Counter(fault.do for fault in self._happened)
+
+    def tally(self) -> tuple[int, int] | None:
+        """Return how many faults of `trouble` have happened, and how many have not. None if it was never called."""
+        if self._drawn is None:
+            return None
+        happened = len({*map(id, self._drawn)} & {*map(id, self._happened)})
+        return happened, len(self._drawn) - happened
 
     @property
     def trace(self) -> str:
@@ -420,11 +448,14 @@ class Simulated(Stage):
         chosen = list(kinds) or [kind for kind in FAULTS if kind not in ("refuse", "rot", "misdirect", "stop")]
         nodes = [each.name for process in self._processes for each in process.instances]
         stream = self.sim.stream(f"trouble/{self.now_ns}")
-        self._ground.nemesis.schedule(swarm.draw_faults(stream, nodes, [OUTSIDE], int(seconds * SECOND_NS), chosen))
+        drawn = swarm.draw_faults(stream, nodes, [OUTSIDE], int(seconds * SECOND_NS), chosen)
+        self._drawn = [*(self._drawn or ()), *drawn]
+        self._ground.nemesis.schedule(drawn)
 
     def heal(self) -> None:
-        """Take all faults back; what was killed comes again by itself."""
+        """Take all faults back, also those that wait for their moment; what was killed comes again by itself."""
         with self._running():
+            self._ground.nemesis.disarm()
             self._ground.nemesis.heal()
             self._ground.nemesis.bring_back()
 
@@ -464,8 +495,12 @@ class Simulated(Stage):
         return homes[name]
 
     def _did(self, fault: Fault, what: str) -> None:
-        if what == "done":
-            self._story.add(self.now_ns, "nemesis", str(fault).partition(" s ")[2])
+        if what == "done" and not fault.writing:
+            self._struck(fault)
+
+    def _struck(self, fault: Fault) -> None:
+        self._happened.append(fault)
+        self._story.mark(self.now_ns, "nemesis", str(fault).partition(" s ")[2])
 
 
 def _known(kind: str) -> Any:

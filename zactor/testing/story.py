@@ -1,4 +1,4 @@
-"""The last events on a stage, for the reader of a failure.
+"""The events on a stage, for the reader of a failure.
 
 A story listens as a kernel's tap and as a world's log: it has what actors were given, what they said, and what was done
 to them.
@@ -6,6 +6,7 @@ to them.
 
 from __future__ import annotations
 
+import itertools
 from collections import deque
 from itertools import islice
 from typing import Any
@@ -15,12 +16,18 @@ import msgspec
 from zactor.actor import Down, Up
 from zactor.kernel.cell import Cell, Mail, sender_name
 from zactor.kernel.wire import unsplit
-from zactor.message import Message, Opaque, decoder
+from zactor.message import Message, Opaque, bulk_fields, decoder
 from zactor.sim.world import Log
 from zactor.values.codec import read
 
 EVENTS_MAX = 40
 """Lines of a story: a screen."""
+
+WHOLE_MAX = 200_000
+"""Events that are kept for the whole story; and as many faults and restarts."""
+
+HELD_BYTES = 2048
+"""A larger message is shown by its name alone when it is not among the last events, so that its memory is freed."""
 
 LINE_LENGTH_MAX = 160
 
@@ -35,6 +42,7 @@ class _Event(msgspec.Struct):
     node: str
     what: str
     mail: Mail | None
+    number: int
 
 
 class StageStory:
@@ -42,16 +50,24 @@ class StageStory:
 
     def __init__(self) -> None:
         self.logs: deque[Log] = deque(maxlen=LOGS_MAX)
-        self._events: deque[_Event] = deque(maxlen=EVENTS_MAX)
+        self._events: deque[_Event] = deque(maxlen=WHOLE_MAX)
+        self._marked: deque[_Event] = deque(maxlen=WHOLE_MAX)
+        self._numbers = itertools.count()
         self._offered: list[_Event] = []
         self._count = 0
 
     def add(self, at_ns: int, node: str, what: str, mail: Mail | None = None) -> _Event:
         """Add an event. A message is made text only when somebody reads it."""
         self._count += 1
-        event = _Event(at_ns, node, what, mail)
+        event = _Event(at_ns, node, what, mail, next(self._numbers))
         self._events.append(event)
+        if len(self._events) > EVENTS_MAX:
+            _lighten(self._events[-EVENTS_MAX - 1])
         return event
+
+    def mark(self, at_ns: int, node: str, what: str) -> None:
+        """Add a fault or a restart, which is shown however long ago it was."""
+        self._marked.append(self.add(at_ns, node, what))
 
     def heard(self, log: Log) -> None:
         """Add a log event."""
@@ -90,8 +106,10 @@ class StageStory:
         match kind, values:
             case "timer", (mail,):
                 self.add(now_ns, cell.name, kind, mail)
+            case "boot", () if cell.generation or (cell.linked is not None and cell.kernel.incarnation > 1):
+                self.mark(now_ns, cell.name, "starts again")
             case "boot", ():
-                self.add(now_ns, cell.name, "starts again" if cell.generation else "starts")
+                self.add(now_ns, cell.name, "starts")
             case "stop", (because,):
                 self.add(now_ns, cell.name, f"stops: {because}")
 
@@ -104,9 +122,11 @@ class StageStory:
 
     operation = received = sent = dropped = flush = output
 
-    def text(self) -> str:
-        """All events that are remembered, a line each."""
-        events = [event for event in self._events if event.what]
+    def text(self, *, whole: bool = False) -> str:
+        """Earlier faults and restarts, then the last events or all that are remembered: a line each."""
+        last = list(self._events)[0 if whole else -EVENTS_MAX :]
+        marked = [event for event in self._marked if event.number < last[0].number]
+        events = [*marked, *(event for event in last if event.what)]
         if not events:
             return "nothing has happened"
         width = max(len(event.node) for event in events)
@@ -114,7 +134,20 @@ class StageStory:
             f"{event.at_ns / 1e9:11.6f}  {event.node:<{width}}  {_line(event.what, event.mail)}" for event in events
         ]
         forgotten = self._count - len(lines)
-        return "\n".join([f"... {forgotten} earlier events", *lines] if forgotten else lines)
+        if forgotten:
+            lines.insert(len(marked), f"... {forgotten} earlier events")
+        return "\n".join(lines)
+
+
+def _lighten(event: _Event) -> None:
+    """Let go of a large message, and of the sender's kernel."""
+    mail = event.mail
+    if mail is None or not event.what:
+        return
+    if mail.size > HELD_BYTES or bulk_fields(mail.message.__class__):
+        event.what, event.mail = f"<- {type(mail.message).__name__}(...) from {sender_name(mail)}", None
+    else:
+        event.mail = Mail(mail.message, 0, 0, 0, 0, sender_name(mail))
 
 
 def _line(what: str, mail: Mail | None) -> str:

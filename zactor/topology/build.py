@@ -40,6 +40,8 @@ class Node(msgspec.Struct, frozen=True, omit_defaults=True):
     host: str | None = None
     hosts: Sequence[str] = ()
     resources: Mapping[str, str | float] = {}
+    subscribe: str | Sequence[str] | Mapping[str, str | Sequence[str]] = ()
+    keep: Mapping[str, int | str] = {}
 
 
 class Topology(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, rename={"try_": "try"}):

@@ -15,6 +15,7 @@ from zactor.topology.links import Links, expand
 from zactor.topology.model import Node
 from zactor.topology.settings import convert_settings
 from zactor.topology.source import Tree
+from zactor.topology.subscriptions import check_topics
 from zactor.values.words import digits_kept
 
 
@@ -47,6 +48,7 @@ def check_nodes(nodes: dict[str, Node], counted: dict[str, Node], tree: Tree, fo
     for name, kind in kinds.items():
         check_settings(kind, nodes[name].settings, tree, (name, "settings"), "nodes", report)
         links.check(nodes[name])
+        check_topics(nodes[name], counted, kinds, tree, report)
     if report.count == before:
         _check_placed({name: nodes[name] for name in kinds if name in counted}, kinds, tree, report)
 

@@ -26,6 +26,8 @@ class Edge(NamedTuple):
     target: str
     role: str
     detail: str
+    is_topic: bool = False
+    """A subscription: from the publisher, by its topic. `detail` also has the patterns of keys."""
 
 
 def edges(topology: Topology) -> list[Edge]:
@@ -38,6 +40,11 @@ def edges(topology: Topology) -> list[Edge]:
                 name, slash, index = target.partition("/")
                 by_node.setdefault(name, []).extend([index] * bool(slash))
             found += [Edge(node.name, name, role, ", ".join(indexes)) for name, indexes in by_node.items()]
+        for source, patterns in node.subscribe.items():
+            publisher, _, topic = source.partition(".")
+            name, _, index = publisher.partition("/")
+            details = [f"from {index}"] * bool(index) + [each for each in patterns if each != "*"]
+            found.append(Edge(name, node.name, topic or "all topics", ", ".join(details), is_topic=True))
     return found
 
 
@@ -48,7 +55,9 @@ def as_text(topology: Topology) -> str:
     for node in topology.nodes.values():
         lines.append(f"{_label(node):{width}}  {_kind(node, topology)}")
         lines += [
-            f"  {each.role} -> {each.target}{_bracketed(each)}" for each in edges(topology) if each.source == node.name
+            f"  {each.role} {'=>' if each.is_topic else '->'} {each.target}{_bracketed(each)}"
+            for each in edges(topology)
+            if each.source == node.name
         ]
     return "\n".join(lines) + "\n"
 
@@ -62,7 +71,8 @@ def as_mermaid(topology: Topology) -> str:
         lines.append(f'  {numbers[node.name]}["{text}"]')
     for each in edges(topology):
         label = escape(each.role + _bracketed(each))
-        lines.append(f'  {numbers[each.source]} -- "{label}" --> {numbers[each.target]}')
+        arrow = f'-. "{label}" .->' if each.is_topic else f'-- "{label}" -->'
+        lines.append(f"  {numbers[each.source]} {arrow} {numbers[each.target]}")
     return "\n".join(lines) + "\n"
 
 
@@ -191,8 +201,9 @@ def _line(source: Box, target: Box, edge: Edge) -> str:
         path = f"M{x} {source.y}C{x} {over} {to_x} {over} {to_x} {target.y}"
         label_x, label_y = (x + to_x) // 2, over + 4
     label = escape(edge.role + _bracketed(edge))
+    dashes = ' stroke-dasharray="5 3"' if edge.is_topic else ""
     return (
-        f'<path class="edge" d="{path}" marker-end="url(#arrow)"/>'
+        f'<path class="edge" d="{path}"{dashes} marker-end="url(#arrow)"/>'
         f'<text class="role" x="{label_x}" y="{label_y}" text-anchor="middle">{label}</text>'
     )
 

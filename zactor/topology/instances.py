@@ -24,3 +24,4 @@ def add_instance(life: Life, instance: Instance) -> None:
         mailbox_size=instance.mailbox,
         drops={target: said == "drop" for target, said in instance.overflow.items()},
     )
+    life.add_topics(instance.name, instance.topics.subscriptions, instance.topics.subscribers, instance.topics.keep)

@@ -81,6 +81,8 @@ class Links:
                 hint = did_you_mean(role, about.links) or f" It has: {', '.join(about.links) or 'none'}."
                 if role in about.settings:
                     hint = " It is a setting: write it under settings."
+                elif role in about.topics:
+                    hint = f" It is a topic: give each receiver `subscribe: {node.name}.{role}`."
                 self._complain(node, role, f"{node.kind} has no link {word(role)}.", hint, of_key=True)
             elif self._check_targets(node, link):
                 self._check_count(node, link)

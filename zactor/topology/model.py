@@ -11,6 +11,7 @@ from typing import Any, Literal
 import msgspec
 
 from zactor.supervision import SECOND_NS, Supervision
+from zactor.topics import Interests, Keep
 from zactor.topology.trials import Fault, Trial
 
 PROCESS_COUNT_MAX = 1_000
@@ -90,12 +91,24 @@ class Node(msgspec.Struct, frozen=True):
     overflow: Overflow | None = None
     hosts: tuple[str, ...] = ()
     resources: Resources = Resources()
+    subscribe: dict[str, tuple[str, ...]] = {}
+    """Patterns of keys, by `NODE` or `NODE.TOPIC`."""
+    keep: dict[str, Keep] = {}
 
     def instances(self) -> list[str]:
         """Return the names of its instances: `store/0`, `store/1`, or only `greeter`."""
         if self.replicas is None:
             return [self.name]
         return [f"{self.name}/{index}" for index in range(self.replicas)]
+
+
+class Topics(msgspec.Struct, frozen=True):
+    """The part of an instance in publishing and subscribing."""
+
+    subscriptions: dict[str, Interests] = {}
+    subscribers: dict[str, Interests] = {}
+    """The subscribers to expect at its start. Later ones announce themselves, so a change here restarts nothing."""
+    keep: dict[str, Keep] = {}
 
 
 class Instance(msgspec.Struct, frozen=True):
@@ -114,6 +127,13 @@ class Instance(msgspec.Struct, frozen=True):
     record: Record = RECORDS[0]
     mailbox: int | None = None
     overflow: dict[str, Overflow] = {}
+    pubsub: Topics | msgspec.UnsetType = msgspec.UNSET
+    """Unset without topics, and then not written: a pod is replaced when the written form of its instance changes."""
+
+    @property
+    def topics(self) -> Topics:
+        """The subscriptions, subscribers and kept messages of this instance."""
+        return Topics() if self.pubsub is msgspec.UNSET else self.pubsub
 
 
 class Host(msgspec.Struct, frozen=True):

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
+from zactor.topics import Interests
 from zactor.topology.diagnostics import Report, join, word
 from zactor.topology.hosts import on_hosts
 from zactor.topology.links import complaint, expand
@@ -18,10 +19,12 @@ from zactor.topology.model import (
     Instance,
     Node,
     Process,
+    Topics,
     Topology,
     Transport,
 )
 from zactor.topology.source import Tree
+from zactor.topology.subscriptions import subscriptions_of
 
 INLINE = "inline"
 """The name of the single process that runs all actors, for a debugger."""
@@ -163,6 +166,11 @@ def _members(member: str, nodes: dict[str, Node]) -> list[str]:
 
 
 def _instances(nodes: dict[str, Node], folder: str) -> Iterator[Instance]:
+    wanted = {name: subscriptions_of(node, name, nodes) for node in nodes.values() for name in node.instances()}
+    subscribers: dict[str, dict[str, Interests]] = {name: {} for name in wanted}
+    for name, subscriptions in wanted.items():
+        for publisher, interests in subscriptions.items():
+            subscribers.setdefault(publisher, {})[name] = interests
     for node in nodes.values():
         for name in node.instances():
             links = {role: expand(targets, node, name, nodes) for role, targets in node.links.items()}
@@ -173,4 +181,6 @@ def _instances(nodes: dict[str, Node], folder: str) -> Iterator[Instance]:
                 if (said := nodes[target.partition("/")[0]].overflow)
             }
             place = (name, node.name, node.kind, folder)
-            yield Instance(*place, node.settings, links, node.restart, node.record, node.mailbox, overflow)
+            topics = Topics(wanted[name], subscribers[name], node.keep)
+            pubsub = msgspec.UNSET if topics == Topics() else topics
+            yield Instance(*place, node.settings, links, node.restart, node.record, node.mailbox, overflow, pubsub)

@@ -43,6 +43,7 @@ from zactor.topology.model import (
 from zactor.topology.placement import Group
 from zactor.topology.resources import read_resources
 from zactor.topology.source import Tree
+from zactor.topology.subscriptions import read_keep, read_subscribe
 from zactor.topology.trial_reader import TrialReader
 from zactor.topology.values import NAME_FORM, Values, is_name
 from zactor.units import DURATION_FORMS, format_duration, parse_duration
@@ -57,6 +58,7 @@ more."""
 KEYS = ("include", "vars", "name", "hosts", "nodes", "processes", "clock", "peer_timeout", "sim", "nemesis", "try")
 NODE_KEYS = (
     "kind", "replicas", "links", "settings", "mailbox", "overflow", "restart", "record", "host", "hosts", "resources",
+    "subscribe", "keep",
 )  # fmt: skip
 
 _LIMIT = re.compile(r"([0-9]{1,9}) in (\S+)")
@@ -272,9 +274,15 @@ class _Reader:
         resources = Resources()
         if "resources" in entries:
             resources = read_resources(entries["resources"], join(path, "resources"), self._report)
+        subscribe = {}
+        if "subscribe" in entries:
+            subscribe = read_subscribe(entries["subscribe"], join(path, "subscribe"), self._report)
+        keep = read_keep(entries["keep"], join(path, "keep"), self._report) if "keep" in entries else {}
         if kind is None:
             return None
-        return Node(name, kind, replicas, settings, links, restart, record, mailbox, overflow, hosts, resources)
+        return Node(
+            name, kind, replicas, settings, links, restart, record, mailbox, overflow, hosts, resources, subscribe, keep
+        )
 
     def _links(self, tree: Tree, path: str) -> dict[str, tuple[str, ...]]:
         links: dict[str, tuple[str, ...]] = {}

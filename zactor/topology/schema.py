@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 
 from zactor.actor import Actor, Setting, describe
+from zactor.topics import EACH_KEY, KEPT_MAX
 from zactor.topology.hosts import ADDRESS_FORMS
 from zactor.topology.model import (
     MAILBOX_MAX,
@@ -85,6 +86,11 @@ def _node(kinds: Mapping[str, type[Actor]], types_: dict[Any, Schema]) -> Schema
         "replicas": _count(REPLICA_COUNT_MAX, "The number of replicas, which are numbered from 0."),
         "settings": {"type": "object"},
         "links": {"type": "object", "additionalProperties": _LINK},
+        "subscribe": {"anyOf": [_TEXT, _TEXTS, {"type": "object", "additionalProperties": _LINK}]},
+        "keep": {
+            "type": "object",
+            "additionalProperties": {"anyOf": [{"const": EACH_KEY}, _count(KEPT_MAX, "The last so many messages.")]},
+        },
         "mailbox": _count(MAILBOX_MAX, "The most messages that it holds."),
         "overflow": {"enum": list(OVERFLOWS), "description": "The reaction to a tell when the mailbox is full."},
         "restart": _object({"when": {"enum": list(WHENS)}, "backoff": _TEXT, "limit": _TEXT}),

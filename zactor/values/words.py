@@ -281,7 +281,9 @@ def plain(value: Any, *, by_name: bool = True) -> Any:
         return fields
     config = value.__struct_config__
     tag = {} if config.tag_field is None else {config.tag_field: config.tag}  # by which a reader knows its type
-    return list((tag | fields).values()) if config.array_like and not by_name else tag | fields
+    if config.array_like and not by_name:
+        return list((tag | fields).values())
+    return tag | {name: item for name, item in fields.items() if item is not msgspec.UNSET}  # as msgspec writes it
 
 
 def _key(key: Any) -> Any:

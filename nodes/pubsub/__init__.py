@@ -1,0 +1,9 @@
+"""A door by which plain ZeroMQ programs publish and subscribe."""
+
+from __future__ import annotations
+
+from zactor.actor import Actor
+
+from .actor import Door
+
+KINDS: dict[str, type[Actor]] = {"pubsub.door": Door}

@@ -1,0 +1,45 @@
+"""A message as plain ZeroMQ programs see it: a frame with its key, and one with its fields as a JSON object."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Sequence
+from typing import Any
+
+import msgspec
+
+from zactor.layouts import layout_of, reading
+from zactor.message import Message, Opaque, decoder
+from zactor.topics import key_of
+from zactor.values import words
+from zactor.values.codec import encoded, read
+
+
+def frames_of(message: Opaque, kind: type[Message[Any]]) -> list[bytes]:
+    """Return the frames of a message, which any version of its class may have written. Raises if it does not fit."""
+    if message.name.rpartition(".")[2] != kind.wire.rpartition(".")[2]:
+        raise ValueError(f"expected {kind.__name__}, found {message.name}")
+    body = bytes(message.body)
+    if message.layout is not None and message.layout.mark != layout_of(kind).mark:
+        mapped = reading(kind, message.layout.text).map
+        body = body if mapped is None else encoded(mapped(msgspec.msgpack.decode(body)))
+    value = read(decoder(kind), kind, body)
+    return [key_of(value).encode(), words.encode(words.plain(value))]
+
+
+def message_of(frames: Sequence[bytes], kind: Any) -> Any:
+    """Return the message in a program's frames. Raises if they do not fit."""
+    if len(frames) != 2:
+        raise ValueError(f"expected 2 frames, a key and a JSON object, found {len(frames)}")
+    fields = msgspec.json.decode(frames[1], type=dict[str, Any])
+    types = _types_of(kind)
+    if "key" in types:
+        fields.setdefault("key", frames[0].decode())
+    if unknown := fields.keys() - types.keys():
+        raise ValueError(f"{kind.__name__} has no field {min(unknown)!r}")
+    return kind(**{name: words.typed(value, types[name], is_code=True) for name, value in fields.items()})
+
+
+@functools.cache
+def _types_of(kind: Any) -> dict[str, Any]:
+    return {field.name: field.type for field in msgspec.structs.fields(kind)}

@@ -1,0 +1,115 @@
+"""`ask(..., retry=True)`."""
+
+from __future__ import annotations
+
+import pytest
+
+from zactor import Actor, ActorFailed, AskTimeout, Failure, Message, Ref, Refused, on
+from zactor.debug.recorder import Recorder
+from zactor.debug.recording import Memory
+from zactor.debug.replay import Replay
+from zactor.sim.virtual import Virtual
+from zactor.testing import Simulated, Stage
+
+
+class Get(Message[str], idempotent=True):
+    what: str = ""
+
+
+class Change(Message[None]):
+    pass
+
+
+class Go(Message[str]):
+    what: str = ""
+    retry: bool = True
+
+
+class Store(Actor):
+    @on(interleave=True)
+    async def get(self, message: Get) -> str:
+        self.log.info("asked")
+        if message.what:
+            raise Refused("no") if message.what == "refuse" else RuntimeError("poison")
+        await self.sleep(0.5)
+        return "value"
+
+
+class Asker(Actor):
+    store: Ref[Get]
+
+    @on
+    async def go(self, message: Go) -> str:
+        try:
+            return await self.ask(self.store, Get(what=message.what), 4.0, retry=message.retry)
+        except Failure as failure:
+            return type(failure).__name__
+
+    @on
+    async def change(self, message: Change) -> None:
+        await self.ask(self.store, message, retry=True)
+
+
+@pytest.mark.parametrize(("retry", "result"), [(True, "value"), (False, "ConnectionLost")])
+def test_it_outlasts_the_process_of_its_target(simulated: Simulated, retry: bool, result: str) -> None:
+    simulated.add("asker", Asker, store=simulated.add("store", Store))
+    answer = simulated.start_ask("asker", Go(retry=retry))
+    simulated.until(lambda: bool(simulated.logged("asked")))
+
+    simulated.kill("store")
+
+    assert answer.result() == result
+
+
+def test_it_outlasts_a_failure_by_another_message_and_is_replayed() -> None:
+    virtual, tape = Virtual(), Memory()
+    Recorder(virtual.add("p"), tape)
+    virtual.processes["p"].kernel.life.add("asker", Asker, links={"store": "store"})
+    virtual.add("q").life.add("store", Store)
+    virtual.start()
+    outside = virtual.outside("q")
+    answer = outside.ask(outside.to("asker"), Go())
+    virtual.run(seconds=0.1)
+
+    outside.ask(outside.to("store"), Get(what="fail"))
+
+    assert virtual.result(answer) == "value"
+    outcome = Replay(tape.read(), "asker").run()
+    assert (outcome.difference, outcome.outputs) == (None, 3)
+
+
+@pytest.mark.parametrize(("what", "result"), [("refuse", "Refused"), ("fail", "ActorFailed")])
+def test_what_its_own_handler_raised_is_final(virtual: Stage, what: str, result: str) -> None:
+    virtual.add("asker", Asker, store=virtual.add("store", Store))
+
+    assert virtual.ask("asker", Go(what=what)) == result
+    assert len(virtual.logged("asked")) == 1
+
+
+def test_it_ends_with_the_last_error_within_the_deadline_that_it_inherits(virtual: Stage) -> None:
+    virtual.add("asker", Asker, store="nobody")
+
+    assert virtual.ask("asker", Go(), timeout_s=1.0) == "ActorStopped"
+    virtual.run(10)
+    assert virtual.kernel("asker").dead["unknown"] == 8  # after 10, 20, 40, 80, 160, 250 and 250 ms
+
+
+def test_it_ends_when_its_handler_is_cancelled(virtual: Stage) -> None:
+    virtual.add("asker", Asker, store="nobody")
+    answer = virtual.start_ask("asker", Go())
+    virtual.run(0.1)
+    attempts = virtual.kernel("asker").dead["unknown"]
+
+    virtual.kernel("@test").cancel_ask(answer._wait)
+
+    with pytest.raises(AskTimeout):
+        answer.result()
+    assert virtual.kernel("asker").dead["unknown"] == attempts
+
+
+def test_it_is_only_for_idempotent_messages(virtual: Stage) -> None:
+    store = virtual.probe("store")
+
+    with pytest.raises(ActorFailed, match=r"Change may be handled twice.*idempotent=True"):
+        virtual.ask(virtual.add("asker", Asker, store=store), Change())
+    store.expect_nothing()

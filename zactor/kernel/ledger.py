@@ -1,0 +1,70 @@
+"""The ledger names the dead letters that are too many to be logged one by one: floods, outboxes, publications.
+
+It sums them by reason, message, sender and target, and logs each sum as a `dead_letters` event. Invariant: after
+`flush`, the log has as many dead letters as the kernel has counted. So `lost` and `ps` agree.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING
+
+from zactor.kernel.lane import Lane
+from zactor.kernel.wire import targets_of
+from zactor.layouts import MARK
+from zactor.message import format_id
+
+if TYPE_CHECKING:
+    from zactor.kernel.scheduler import Kernel
+
+SUMS_MAX = 100
+"""Most sums between two flushes. Further dead letters are summed by their reason alone."""
+
+OTHERS = "(others)"
+
+
+class Ledger:
+    """The dead letters of one kernel that are counted, and not logged yet."""
+
+    def __init__(self, kernel: Kernel) -> None:
+        self._kernel = kernel
+        self.is_on = False  # whether somebody calls `flush` in time: a live process does, and so do topics
+        self.logged: Callable[[], None] = lambda: None  # called when the log has all losses so far
+        self._sums: dict[tuple[str, str, str, str], tuple[int, int]] = {}  # how many, and the last id
+
+    def add(self, reason: str, kind: str, sender: str, target: str, number: int, count: int = 1) -> None:
+        """Count dead letters. `number` is the id of the last one."""
+        self._kernel.dead[reason] += count
+        if self.is_on:
+            key = reason, kind, sender, target
+            if key not in self._sums and len(self._sums) >= SUMS_MAX:
+                key = reason, OTHERS, OTHERS, OTHERS
+            self._sums[key] = self._sums.get(key, (0, 0))[0] + count, number
+
+    def add_outbox(self, reason: str, lanes: Iterable[Lane], count: int) -> None:
+        """Count the `count` messages that waited in the lanes of a session that is over."""
+        if not self.is_on:
+            self._kernel.dead[reason] += count
+            return
+        self._kernel.unsent += count
+        for lane in lanes:
+            for kind, target, sender, letter in lane.abandon():
+                for name in targets_of(target):
+                    self._kernel.unsent -= 1 + letter.count
+                    self.add(reason, kind, sender, name, letter.id + letter.count, 1 + letter.count)
+        self.flush()
+
+    def flush(self) -> None:
+        """Log the sums."""
+        kernel = self._kernel
+        kernel.publishing.settle()
+        sums, self._sums = self._sums, {}
+        totals = kernel.dead.copy()
+        for (reason, *_), (count, _) in sums.items():
+            totals[reason] -= count
+        for (reason, kind, sender, target), (count, number) in sums.items():
+            totals[reason] += count
+            names = {"message": kind.partition(MARK)[0].rpartition(".")[2], "sender": sender, "target": target}
+            numbers = {"id": format_id(number), "more": count, "count": totals[reason]}
+            kernel.world.log("warning", target, "dead_letters", {"reason": reason, **names, **numbers})
+        self.logged()

@@ -1,0 +1,91 @@
+"""Asks that are repeated while their target restarts or moves: `ask(..., retry=True)`.
+
+Each attempt is an ordinary ask, and each pause an ordinary sleep. So a recording has all of them, and a replay does
+the same.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any
+
+from zactor.door import Later
+from zactor.errors import ActorFailed, ActorStopped, ConnectionLost
+from zactor.kernel.cell import Cell, Mail, Wait
+from zactor.kernel.tasks import resume
+from zactor.message import Message, Ref, is_idempotent
+
+if TYPE_CHECKING:
+    from zactor.kernel.scheduler import Kernel
+
+PAUSE_NS_MIN, PAUSE_NS_MAX = 10_000_000, 250_000_000
+"""The first and the longest pause between two attempts. A process is back after some 100 ms."""
+
+
+def check_repeatable(message: Message[Any]) -> None:
+    """Raise TypeError for a message that must not be handled twice."""
+    if not is_idempotent(message):
+        name = type(message).__name__
+        mend = f"if that does no harm, write: class {name}(Message[...], idempotent=True)"
+        raise TypeError(f"with retry=True {name} may be handled twice; {mend}")
+
+
+def is_passing(error: BaseException | None) -> bool:
+    """Return whether an ask failed because its target was away.
+
+    An `ActorFailed` with a traceback comes from the handler of this very message, which would fail again.
+    """
+    return isinstance(error, ConnectionLost | ActorStopped) or (isinstance(error, ActorFailed) and not error.detail)
+
+
+def pauses_ns() -> Iterator[int]:
+    """Yield the pauses between attempts."""
+    pause_ns = PAUSE_NS_MIN
+    while True:
+        yield pause_ns
+        pause_ns = min(2 * pause_ns, PAUSE_NS_MAX)
+
+
+def ask_again(
+    kernel: Kernel, cell: Cell, later: Later[Any] | None, target: Ref[Any], message: Message[Any], timeout_ns: int
+) -> Wait:
+    """`Actor.ask` with `retry`."""
+    check_repeatable(message)
+    before = kernel.current
+    mail = kernel.current = before if later is None else later.mail
+    deadline_ns = kernel.now_ns + timeout_ns
+    if mail.ask is not None:
+        deadline_ns = min(deadline_ns, mail.ask.deadline_ns)
+    result = Wait(cell, 0, deadline_ns, target, mail.ask, message=message, mail=mail)
+    try:
+        _Attempts(kernel, result, mail).ask()
+    finally:
+        kernel.current = before
+    return result
+
+
+class _Attempts:
+    """The attempts of one ask. `result` has the id of the latest one, by which it is cancelled or found in a ring."""
+
+    def __init__(self, kernel: Kernel, result: Wait, mail: Mail) -> None:
+        self._kernel, self._result, self._mail = kernel, result, mail
+        self._pauses_ns = pauses_ns()
+
+    def ask(self, _pause: Wait | None = None) -> None:
+        kernel, result = self._kernel, self._result
+        if result.awaited and not result.is_awaited:
+            return  # its handler was cancelled
+        assert result.target is not None
+        assert result.message is not None
+        attempt = kernel.ask(result.cell, result.target, result.message, result.deadline_ns - kernel.now_ns)
+        attempt.notify, attempt.mail = self._ended, self._mail
+        result.id, result.depth, result.chain = attempt.id, attempt.depth, None
+
+    def _ended(self, attempt: Wait) -> None:
+        kernel, result, pause_ns = self._kernel, self._result, next(self._pauses_ns)
+        if is_passing(attempt.error) and kernel.now_ns + pause_ns < result.deadline_ns:
+            pause = kernel.waits.sleep(result.cell, pause_ns)
+            pause.notify, pause.mail = self.ask, self._mail
+            return
+        result.done, result.value, result.error = True, attempt.value, attempt.error
+        resume(kernel, result.cell, result)

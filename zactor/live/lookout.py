@@ -1,0 +1,59 @@
+"""The lookout of a live process asks its nodes and its disk for early warnings, and logs when one begins and ends.
+
+It runs beside the kernel, and gives no actor an input. So recordings and simulations are the same without it.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection
+from pathlib import Path
+
+from zactor.kernel import Kernel
+from zactor.kernel.inspection import early_warnings
+
+LOOK_S = 1.0
+
+LOOKS_MIN = 3
+"""Looks in a row that must find a warning. A start or a quick restart is then no reason for one."""
+
+FREE_SHARE_MIN, FREE_BYTES_MIN = 0.1, 5 << 30
+"""A disk is nearly full when it has less than both."""
+
+
+class Lookout:
+    """Fills in `Kernel.warnings`. `state` is the folder of the nodes' files."""
+
+    def __init__(self, kernel: Kernel, state: Path) -> None:
+        self._kernel, self._state = kernel, state
+        self._looks: dict[tuple[str, str], int] = {}
+
+    def look(self, nodes: Collection[str], keeping: Collection[str]) -> None:
+        """Look once. The disk concerns the nodes that are `keeping` files."""
+        kernel, disk = self._kernel, self._disk() if keeping else {}
+        found = {
+            (node, name): text
+            for node in nodes
+            if node in kernel.cells
+            for name, text in ((disk if node in keeping else {}) | early_warnings(kernel.cells[node])).items()
+        }
+        for (node, name), looks in self._looks.items():
+            if looks >= LOOKS_MIN and (node, name) not in found:
+                kernel.world.log("info", node, "warning_ended", {"warning": name})
+        self._looks = {each: self._looks.get(each, 0) + 1 for each in found}
+        kernel.warnings = {}
+        for (node, name), looks in self._looks.items():
+            if looks == LOOKS_MIN:
+                kernel.world.log("warning", node, "warning_begun", {"warning": name, "because": found[node, name]})
+            if looks >= LOOKS_MIN:
+                kernel.warnings.setdefault(node, {})[name] = found[node, name]
+
+    def _disk(self) -> dict[str, str]:
+        try:
+            disk = os.statvfs(self._state)
+        except OSError as problem:
+            return {"disk_unreadable": f"{self._state}: {problem.strerror}"}
+        free, size = disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize
+        if free >= min(FREE_SHARE_MIN * size, FREE_BYTES_MIN):
+            return {}
+        return {"disk_nearly_full": f"{free >> 20:,} of {size >> 20:,} MiB are free"}

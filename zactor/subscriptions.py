@@ -1,0 +1,132 @@
+"""`AsyncSubscription` gives a program the messages that nodes publish.
+
+Its queue is the mailbox of an actor that never starts, in the client's kernel. So it has the limits of a mailbox, and
+its losses are counted as those of any subscriber.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import itertools
+import weakref
+from collections import deque
+from typing import Any, Generic, Self, TypeVar
+
+from zactor.actor import SYNC, Actor, Handler
+from zactor.errors import UserError
+from zactor.kernel import Kernel
+from zactor.kernel.cell import Cell
+from zactor.kernel.subscribing import Feed
+from zactor.message import Message, bulk_fields, decoder
+from zactor.topics import PATTERN_LENGTH_MAX, Interest
+
+M = TypeVar("M", bound=Message[Any])
+
+_numbers = itertools.count(1)
+
+
+class AsyncSubscription(Generic[M]):
+    """Published messages as an async iterator. It ends with `close` or with its client, and when it is let go of."""
+
+    def __init__(self, publishers: list[str], kind: type[M], key: str) -> None:
+        given: object = kind
+        if not (isinstance(given, type) and issubclass(given, Message)):
+            raise TypeError(f"{kind!r} is no class of messages; name one, as in subscribe('sensor', Reading)")
+        if len(key) > PATTERN_LENGTH_MAX:
+            raise UserError(f"a pattern of keys has at most {PATTERN_LENGTH_MAX} characters, not {len(key)}")
+        if key != "*" and not hasattr(kind, "key"):
+            raise UserError(f"{kind.__name__} has no field `key`, so nothing is like {key!r}")
+        self._publishers, self._holder = publishers, _holder_of(given)
+        self._interests = (Interest(key=key, message=kind.__name__),)
+        self._feeds: list[Feed] = []
+        self._earlier: deque[M] = deque()  # unread messages of the run before
+        self._missed_earlier = 0
+        self._news = asyncio.Event()
+        self._has_ended = False
+
+    @property
+    def missed(self) -> int:
+        """The number of messages that came and were dropped, since too many were unread."""
+        return self._missed_earlier + sum(feed.dropped for feed in self._feeds)
+
+    async def ready(self) -> None:
+        """Wait until all publishers know of it. Raises `UserError` if one does not publish these messages."""
+        while not self._has_ended and any(feed.refusal is None for feed in self._feeds):
+            await self._wait()
+        self._check()
+
+    def close(self) -> None:
+        """Get no more messages."""
+        self._has_ended = True
+        self._news.set()
+        self._leave()
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> M:
+        for message in await self.several(1):
+            return message
+        raise StopAsyncIteration
+
+    async def several(self, count_max: int) -> list[M]:
+        """Wait for a message, and return all that have come, at most so many. Returns none at the end."""
+        while not self._has_ended:
+            if messages := self._take(count_max):
+                return messages
+            await self._wait()
+        return []
+
+    def _take(self, count_max: int) -> list[M]:
+        if self._earlier:
+            return [self._earlier.popleft() for _ in range(min(count_max, len(self._earlier)))]
+        cell = self._feeds[0].cell
+        mail = [cell.mailbox.popleft() for _ in range(min(count_max, len(cell.mailbox)))]
+        cell.kernel.free(cell, sum(each.size for each in mail))
+        cell.kernel.handled += len(mail)
+        return [each.message for each in mail]
+
+    async def _wait(self) -> None:
+        self._check()
+        self._news.clear()
+        await self._news.wait()
+
+    def _check(self) -> None:
+        for feed in self._feeds:
+            if feed.refusal:
+                raise UserError(feed.refusal)
+
+    def _join(self, kernel: Kernel) -> None:
+        """Subscribe in the kernel of a run: the first one, or the next."""
+        if self._has_ended:
+            return
+        if self._feeds:
+            self._missed_earlier = self.missed + len(self._earlier)
+            self._earlier = deque(mail.message for mail in self._feeds[0].cell.mailbox)
+            self._leave.detach()
+        cell = kernel.life.add(f"{kernel.process}/{next(_numbers)}", self._holder).cell
+        self._feeds = [kernel.subscribing.subscribe(cell, name, self._interests) for name in self._publishers]
+        for feed in self._feeds:
+            feed.news = self._news.set
+        self._leave: Any = weakref.finalize(self, _leave, asyncio.get_running_loop(), cell)
+
+
+def _leave(loop: asyncio.AbstractEventLoop, cell: Cell) -> None:
+    """End a subscription, from any thread."""
+    with contextlib.suppress(RuntimeError):  # the loop is closed, and so is the client
+        loop.call_soon_threadsafe(cell.kernel.life.stop, cell.name)
+
+
+@functools.lru_cache(maxsize=1024)
+def _holder_of(kind: type[Message[Any]]) -> type[Actor]:
+    """Return a class whose mailbox takes these messages."""
+
+    class Holder(Actor):
+        pass
+
+    handler = Handler(lambda _actor, _message: None, SYNC, kind, decoder(kind), bool(bulk_fields(kind)))
+    Holder._handlers = {kind: handler}
+    Holder._wires = {kind.wire.rpartition(".")[2]: handler}
+    return Holder

@@ -1,0 +1,102 @@
+"""The keys `subscribe` and `keep` of a node: how they are read, checked against the kinds, and given to instances.
+
+A source is `sensor` (all its topics) or `sensor.readings`. As in links, `sensor` means all replicas, `sensor/1` one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from zactor.actor import Actor, describe
+from zactor.message import Opaque
+from zactor.registry import did_you_mean
+from zactor.topics import EACH_KEY, INTERESTS_MAX, KEPT_MAX, PATTERN_LENGTH_MAX, Interest, Interests, Keep
+from zactor.topology.diagnostics import Report, join, word
+from zactor.topology.links import complaint, expand
+from zactor.topology.model import Node
+from zactor.topology.source import Tree
+from zactor.topology.values import Values
+
+
+def read_subscribe(tree: Tree, path: str, report: Report) -> dict[str, tuple[str, ...]]:
+    """Return the patterns of keys for each source: from a source, a list of them, or a mapping to patterns."""
+    values = Values(report)
+
+    def texts(of: Tree, where: str, form: str) -> tuple[str, ...]:
+        if isinstance(of.value, list):
+            return values.strings(of, where)
+        text = values.string(of, where, form)
+        return () if text is None else (text,)
+
+    found: dict[str, tuple[str, ...]]
+    if isinstance(tree.value, dict):
+        entries = values.mapping(tree, path).items()
+        found = {
+            source: texts(keys, join(path, source), "a pattern of keys such as room.*") for source, keys in entries
+        }
+    else:
+        found = dict.fromkeys(texts(tree, path, "NODE, NODE.TOPIC, a list of them, or a mapping to keys"), ("*",))
+    patterns = [pattern for each in found.values() for pattern in each]
+    if len(patterns) > INTERESTS_MAX or any(len(pattern) > PATTERN_LENGTH_MAX for pattern in patterns):
+        report.add(tree.at, path, f"expected at most {INTERESTS_MAX} patterns of {PATTERN_LENGTH_MAX} characters")
+    return found
+
+
+def read_keep(tree: Tree, path: str, report: Report) -> dict[str, Keep]:
+    """Return what each topic keeps for late subscribers."""
+    found: dict[str, Keep] = {}
+    for topic, entry in Values(report).mapping(tree, path).items():
+        value = entry.plain()
+        if value == EACH_KEY or (type(value) is int and 1 <= value <= KEPT_MAX):
+            found[topic] = value
+        else:
+            text = f"expected '{EACH_KEY}' or a number from 1 to {KEPT_MAX}, found {word(value)}"
+            report.add(entry.at, join(path, topic), text)
+    return found
+
+
+def check_topics(node: Node, nodes: dict[str, Node], kinds: dict[str, type[Actor]], tree: Tree, report: Report) -> None:
+    """Report topics that do not exist, keys that messages do not have, and messages that a subscriber cannot handle."""
+
+    def complain(section: str, name: str, text: str, hint: str) -> None:
+        report.add(tree.place(node.name, section, name, of_key=True), join("nodes", node.name, section), text, hint)
+
+    for topic, keep in node.keep.items():
+        for mistake in _mistakes(node, kinds[node.name], topic, None, needs_key=keep == EACH_KEY):
+            complain("keep", topic, *mistake)
+    for source, patterns in node.subscribe.items():
+        publisher, _, topic = source.partition(".")
+        name = publisher.partition("/")[0]
+        wrong = complaint(publisher, nodes, tree.value if isinstance(tree.value, dict) else {})
+        if wrong is not None:
+            complain("subscribe", source, *wrong)
+        elif name in kinds and name in nodes:
+            for mistake in _mistakes(nodes[name], kinds[name], topic, kinds[node.name], needs_key="*" not in patterns):
+                complain("subscribe", source, *mistake)
+
+
+def _mistakes(
+    publisher: Node, kind: type[Actor], topic: str, subscriber: type[Actor] | None, *, needs_key: bool
+) -> Iterator[tuple[str, str]]:
+    topics = describe(kind).topics
+    if not topics:
+        yield f"{publisher.kind} publishes nothing", "; a topic is an attribute such as `readings: Topic[Reading]`"
+    elif topic and topic not in topics:
+        hint = did_you_mean(topic, topics) or f" It has: {', '.join(topics)}."
+        yield f"{publisher.kind} has no topic {word(topic)}.", hint
+    for name, messages in topics.items():
+        for message in messages if topic in ("", name) else ():
+            if needs_key and not hasattr(message, "key"):
+                yield f"{message.__name__} has no key", "; give it a field or a property `key`"
+            if subscriber is not None and subscriber._handlers.keys().isdisjoint((message, Opaque)):
+                yield f"{subscriber.__name__} does not handle {message.__name__} of {publisher.name}.{name}", ""
+
+
+def subscriptions_of(node: Node, instance: str, nodes: dict[str, Node]) -> dict[str, Interests]:
+    """Return the interests of one instance of a correct node, by the instances that publish."""
+    found: dict[str, Interests] = {}
+    for source, patterns in node.subscribe.items():
+        publisher, _, topic = source.partition(".")
+        for name in expand((publisher,), node, instance, nodes):
+            found[name] = (*found.get(name, ()), *(Interest(topic, pattern) for pattern in patterns))
+    return found
