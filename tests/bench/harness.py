@@ -13,7 +13,7 @@ import sys
 import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Literal, Self
 
 Measure = Callable[[], Awaitable[float]]
@@ -114,6 +114,8 @@ class Scale:
 
     quick: bool = False
     size_bytes: int | None = None
+    only: str = ""
+    """A part of the names of the cases that are measured. Others need no warming up."""
 
 
 @dataclass(frozen=True)
@@ -136,7 +138,7 @@ async def run(
     each round what else the computer does.
     """
     started_s = time.monotonic()
-    async with bench.open(scale) as opened:
+    async with bench.open(replace(scale, only=only)) as opened:
         rows = [row for row in opened if only in row.case]
         for row in rows:
             if row.peer is not None and row.peer.missing:

@@ -219,6 +219,19 @@ def _blocks(client: AsyncClient, transport: str, asks: int, blocks: int) -> list
     ]
 
 
+def _publishes(client: AsyncClient, count: int) -> list[Row]:
+    case = "publish to 10 subscribers in 2 processes"
+    plain, actor, process = (_asked(client, f"publisher/{index}", Flood(count=count)) for index in range(3))
+    bare = _peer("pyzmq PUB/SUB", "fanout", count // 4)
+    osbrain = _peer("osBrain PUB/SUB", "peers", "osbrain_publish", count // 16, needs="osbrain")
+    return [
+        Row(case, "1/s", plain, bare, Bar(ratio=1)),
+        Row(case, "1/s", plain, osbrain, Bar(ratio=5)),
+        Row("publish, and one more hangs in its handler", "1/s", actor, Peer("none hangs", plain), Bar(ratio=0.95)),
+        Row("publish, and one more hangs with its process", "1/s", process, Peer("none hangs", plain), Bar(ratio=0.95)),
+    ]
+
+
 async def _first_answer() -> float:
     """Seconds from `zactor up` until it says `ready`, which it does when the caller has been greeted."""
     with tempfile.TemporaryDirectory() as temporary:
@@ -274,8 +287,12 @@ async def _open(wanted: Scale) -> AsyncIterator[list[Row]]:
     scale = 4 if wanted.quick else 10
     if not dora.installed():
         await _say_import_times()
-    async with topology(HERE / "kernel.yaml", "bench-kernel") as client:
+    async with (
+        topology(HERE / "kernel.yaml", "bench-kernel") as client,
+        topology(HERE / "topics.yaml", "bench-topics") as topics,
+    ):
         rows = [*_local(client, scale), *_across(client, "ipc", scale), *_across(client, "tcp", scale), *_up()]
+        rows = [row for row in (*rows, *_publishes(topics, 320 * RING * scale)) if wanted.only in row.case]
         for row in rows:
             if row.peer is None or row.peer.name != "dora":
                 await row.measure()  # once unmeasured: connections open, and code is warm

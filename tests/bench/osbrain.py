@@ -9,8 +9,11 @@ import time
 from typing import Any
 
 import osbrain
+import Pyro4
 
 from tests.bench.bench import RING, WORK
+
+Pyro4.config.NS_BCHOST = "127.0.0.1"  # else the name server answers broadcasts on all interfaces
 
 UNMEASURED = 20 * RING
 """Until the connection is open and the code is warm, as ours are."""
@@ -76,3 +79,51 @@ def _flood(teller: Any, sink: Any, count: int) -> int:
     if wrong := sink.get_attr("wrong"):
         raise RuntimeError(f"{wrong} of {count} were out of place")
     return int(finished_ns - started_ns)
+
+
+class Subscribers(osbrain.Agent):  # type: ignore[misc]
+    """Several subscribers behind one SUB socket: an agent has one socket for an address."""
+
+    def expect(self, subscribers: int, count: int) -> None:
+        """Begin to count."""
+        self.left = [count] * subscribers
+        self.wrong = self.finished_ns = 0
+
+    def work(self, message: Any) -> None:
+        """Handle a message for each of them."""
+        for subscriber, left in enumerate(self.left):
+            self.wrong += message.index != -left % RING
+            self.left[subscriber] = left - 1
+        if not self.left[-1]:
+            self.finished_ns = time.perf_counter_ns()
+
+
+class Publisher(Teller):
+    """Floods by a PUB socket that drops nothing."""
+
+    def on_init(self) -> None:
+        """Lift the limit of its queue."""
+        self._context.sndhwm = 0
+
+
+def publish(processes: int, each: int, count: int) -> float:
+    """Messages a second that reach all subscribers."""
+    nameserver = osbrain.run_nameserver()
+    try:
+        publisher = osbrain.run_agent("publisher", base=Publisher)
+        address = publisher.bind("PUB", alias="out", transport="ipc")
+        sinks = [osbrain.run_agent(f"sink{index}", base=Subscribers) for index in range(processes)]
+        for sink in sinks:
+            sink.connect(address, handler="work")
+            sink.expect(each, count)
+        time.sleep(0.5)  # a PUB socket does not say when its subscribers are there
+        started_ns, give_up_s = publisher.flood(count), time.monotonic() + PATIENCE_S
+        while not all(finished_ns := [sink.get_attr("finished_ns") for sink in sinks]):
+            if time.monotonic() > give_up_s:
+                raise RuntimeError("not all messages came")
+            time.sleep(LOOK_S)
+        if any(sink.get_attr("wrong") for sink in sinks):
+            raise RuntimeError("messages were out of place")
+        return float(count * 1e9 / (max(finished_ns) - started_ns))
+    finally:
+        nameserver.shutdown()

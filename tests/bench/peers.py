@@ -94,8 +94,8 @@ def pykka_ask(count: int) -> float:
     return count * 1e9 / elapsed_ns
 
 
-def osbrain_tell(transport: str, count: int) -> float:
-    """Messages a second that an agent in a process of its own handles."""
+def of_osbrain(case: str, *values: object) -> float:
+    """Messages a second that agents in processes of their own handle, by `tell` or `publish`."""
     multiprocessing.set_start_method("fork")  # what its processes print is no figure, and goes where ours goes
     with (
         tempfile.TemporaryDirectory() as folder,
@@ -105,7 +105,7 @@ def osbrain_tell(transport: str, count: int) -> float:
         os.environ["XDG_RUNTIME_DIR"] = folder  # where its sockets are; else they stay in the home folder
         from tests.bench import osbrain
 
-        return osbrain.tell(transport, count)
+        return float(getattr(osbrain, case)(*values))
 
 
 def xoscar_ask(width: int, count: int) -> float:
@@ -127,7 +127,9 @@ def main() -> None:
         case "pykka_ask":
             figure = pykka_ask(count)
         case "osbrain_tell":
-            figure = osbrain_tell(words[0], count)
+            figure = of_osbrain("tell", words[0], count)
+        case "osbrain_publish":
+            figure = of_osbrain("publish", 2, 5, count)
         case "xoscar_ask":
             figure = xoscar_ask(int(words[0]), count)
         case _:
