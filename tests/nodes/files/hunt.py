@@ -46,6 +46,7 @@ UNITS = (
     "tests/replication",
     "tests/test_journal.py",
     "--ignore=tests/nodes/files/test_trials.py",
+    "--ignore=tests/nodes/files/s3",
     "-m=not live",  # real processes would run the code that is installed, not the copy
     *(f"--ignore={path}" for path in CRASHES),
 )

@@ -331,10 +331,11 @@ MUTANTS = (
         3,
     ),
     Mutant(
-        "a drop that failed stays under way for the whole reign",
+        "a replica's drop that failed stays under way for its whole reign",
         REIGN,
         "                return keeper.on_dropped(deed, now_ns)",
-        "                return [] if isinstance(answer, Failure) else keeper.on_dropped(deed, now_ns)",
+        "                is_lost = self._actor.peers and isinstance(answer, Failure)\n"
+        "                return [] if is_lost else keeper.on_dropped(deed, now_ns)",
         2,
     ),
     Mutant(
@@ -373,6 +374,15 @@ MUTANTS = (
         "if self._reign is not None and message.ref.name in",
         "if message.ref.name in",
         1,
+    ),
+    Mutant(
+        "a deposed leader ends its surveys for good",
+        METADATA,
+        "        self.after(self.survey_every / 1e9, message)\n",
+        "        if self._reign is not None or not vars(self).get('_has_led'):\n"
+        "            self._has_led = self._reign is not None\n"
+        "            self.after(self.survey_every / 1e9, message)\n",
+        3,
     ),
     # --- what a client does
     Mutant(
