@@ -530,7 +530,7 @@ class Namespace:
             self.tables.folders[ROOT] = head.root
             self._derive()
         except (*UNDECODABLE, LookupError) as error:
-            raise Corrupt(f"what a snapshot says of files and servers does not fit together: {error!r}") from error
+            raise Corrupt(f"the files and servers of a snapshot do not fit together: {error!r}") from error
         should_be = head.entry_count, head.put_count, head.pin_count, head.orphan_count
         if self._counts() != should_be:
             raise Corrupt(f"a snapshot has {self._counts()} entries, puts, pins and orphans; it says {should_be}")

@@ -149,7 +149,9 @@ class Lab:
     def enter(self, name: str) -> list[str]:
         """What begins a command that runs on a host."""
         holder = self._holders[name].pid
-        inner = Path(f"/proc/{holder}/task/{holder}/children").read_text().split()[0]
+        while not (inner := Path(f"/proc/{holder}/task/{holder}/children").read_text().strip()):
+            assert self._holders[name].poll() is None, "unshare has ended"
+            time.sleep(0.001)  # it has not forked yet
         home = str(self.home(name))
         clean = ["env", "-i", f"PATH={os.environ['PATH']}", f"HOME={home}", f"TMPDIR={home}/tmp", "LANG=C.UTF-8"]
         return ["nsenter", "--target", inner, "--all", f"--wdns={home}", *clean]

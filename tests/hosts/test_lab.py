@@ -157,6 +157,19 @@ def test_of_two_launchers_on_the_sides_of_a_cut_the_later_one_has_all_when_it_is
         assert len(nodes) == len(set(nodes)), nodes
 
 
+def test_a_launcher_that_cannot_reach_a_host_leaves_its_processes_to_those_who_can(three: Lab) -> None:
+    three.cut("d", "c")
+    three.zactor("d", "up", "--take", "-d", "three.yaml")
+
+    (file,) = sorted(three.home("d").glob(".zactor/*/runs/*/book.json"))[-1:]
+    entry = json.loads(file.read_text())["processes"]["kv/2"]
+    three.heal("d")
+    eventually(all_are_ready(three, "d"), PATIENCE_S)
+
+    assert entry["endpoint"] is not None
+    assert entry == json.loads(file.read_text())["processes"]["kv/2"]
+
+
 def test_down_names_a_host_that_is_away_and_nothing_runs_there_soon_after_it_is_back(hosts: Lab) -> None:
     hosts.zactor("a", "up", "-d", "three.yaml")
     hosts.cut("c")
@@ -270,16 +283,3 @@ def test_the_sessions_of_the_page_say_what_they_say(hosts: Lab) -> None:
         assert said == expected or not expected, call
 
     hosts.zactor("a", "down")
-
-
-def test_a_launcher_that_cannot_reach_a_host_leaves_its_processes_to_those_who_can(three: Lab) -> None:
-    three.cut("d", "c")
-    three.zactor("d", "up", "--take", "-d", "three.yaml")
-
-    (file,) = sorted(three.home("d").glob(".zactor/*/runs/*/book.json"))[-1:]
-    entry = json.loads(file.read_text())["processes"]["kv/2"]
-    three.heal("d")
-    eventually(all_are_ready(three, "d"), PATIENCE_S)
-
-    assert entry["endpoint"] is not None
-    assert entry == json.loads(file.read_text())["processes"]["kv/2"]
