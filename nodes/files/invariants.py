@@ -32,22 +32,30 @@ class IsSound:
         self._metadata: Metadata | None = None
         self._index = 0
         self._held: _Held = {}
+        self._actors: Actors = {}
+        self._replicas: list[Metadata] = []
+        self._servers: dict[str, FileServer] = {}
+        self._chunks: list[Chunk] = []
 
     def __call__(self, actors: Actors) -> str | None:
         """Say what does not hold."""
-        metadata = _metadata(actors)
-        if metadata is None or metadata.applied < self._index:
+        if actors != self._actors:
+            self._actors, self._servers = dict(actors), _servers(actors)
+            self._replicas = [actor for actor in actors.values() if isinstance(actor, Metadata)]
+        applied = [replica.applied for replica in self._replicas]
+        if (index := max(applied, default=-1)) < self._index:
             return None
-        servers = _servers(actors)
+        metadata, servers = self._replicas[applied.index(index)], self._servers
         held = {name: (server, server.digests(), server.damaged()) for name, server in servers.items()}
-        is_changed = metadata is not self._metadata or metadata.applied != self._index
+        is_changed = metadata is not self._metadata or index != self._index
         problem = None
         if is_changed:
+            self._chunks = list(chunks_of(metadata.namespace))
             problem = room_adds_up(metadata.namespace) or what_is_read_stays(metadata.namespace)
         if is_changed or held != self._held:
-            problem = problem or chunks_are_sealed(metadata.namespace, servers)
+            problem = problem or chunks_are_sealed(self._chunks, servers)
             problem = problem or ids_are_given_once(metadata.namespace, self._new_chunks(held))
-        self._metadata, self._index, self._held = metadata, metadata.applied, held
+        self._metadata, self._index, self._held = metadata, index, held
         return problem
 
     def _new_chunks(self, held: _Held) -> list[tuple[str, int]]:
@@ -62,9 +70,9 @@ class IsSound:
 
 
 # --- at every moment
-def chunks_are_sealed(namespace: Namespace, servers: Mapping[str, FileServer]) -> str | None:
+def chunks_are_sealed(chunks: Iterable[Chunk], servers: Mapping[str, FileServer]) -> str | None:
     """Every chunk of every file is sealed on all servers that should have it, are there, and do not call it damaged."""
-    for chunk in chunks_of(namespace):
+    for chunk in chunks:
         problem = _misplaced(chunk, servers)
         if problem is not None:
             return problem

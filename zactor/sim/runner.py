@@ -239,6 +239,8 @@ class _Run:
         self._local = {name: each for name, each in self._invariants.items() if getattr(each, "is_local", False)}
         self._global = {name: each for name, each in self._invariants.items() if name not in self._local}
         self._settles = invariants_of(topology, self._trial.settles)
+        self._states: dict[str, object] = {}
+        self._ready: dict[str, Actor] = {}
         if self._invariants:
             sim.after = self._look
         self._wrong: _Over | None = None
@@ -350,9 +352,14 @@ class _Run:
         if world.process[:1] == "@" or self._wrong is not None:
             return
         damaged = self._nemesis.damaged
-        found = broken(self._local, self._actors((world,), without=damaged)) if self._local else None
+        own = self._actors((world,), without=damaged)
+        found = broken(self._local, own) if self._local else None
         if found is None and self._global:
-            found = broken(self._global, self._actors(without=damaged))
+            # Actors come and go only in their own pass, or with their process.
+            state = (own, self._sim.deaths, *damaged)
+            if self._states.get(world.process) != state:
+                self._states[world.process], self._ready = state, self._actors(without=damaged)
+            found = broken(self._global, self._ready)
         if found is not None:
             self._accuse(found[1], found[0])
 

@@ -76,6 +76,7 @@ class Simulation(Heap):
         self.after: Callable[[ProcessWorld], None] | None = None
         self.observe: Callable[[ProcessWorld, str, str, str], None] = lambda _world, _node, _state, _because: None
         self.stand_ins: StandIns = {}
+        self.deaths = 0
         self.inputs_before = 0  # inputs of incarnations that have ended
         self._kernels: list[Kernel] = []
 
@@ -122,6 +123,7 @@ class Simulation(Heap):
         """End a process between two events. Its disk keeps what was written."""
         world.up = False
         world.missed = None
+        self.deaths += 1
         self.inputs_before += world.inputs()
         self.network.died(world)
 
