@@ -154,7 +154,7 @@ def _culprit(frame: FrameType | None) -> str | None:
         file = frame.f_code.co_filename
         if _is_foreign(file):
             return f"{file}:{frame.f_lineno}"
-        if file.startswith(_OWN):
+        if file.startswith((_OWN, "<frozen importlib")):  # an import opens files, under pytest by `open`
             return None
         frame = frame.f_back
     return None
