@@ -111,7 +111,7 @@ def add(
 
     async def work(operator: Operator, client: AsyncClient) -> int:
         client.ref(peer)
-        members = await operator.add(peer)
+        members = await operator.add_in_turn(peer)
         typer.echo(f"voters: {', '.join(members.voters)}; learners: {', '.join(members.learners) or '-'}")
         return OK
 
@@ -171,7 +171,7 @@ def recover(
         typer.echo("changes that were answered after that may be missing")
         for name, status in await operator.status():
             if isinstance(status, Failure) and name != peer:
-                members = await operator.add(name)
+                members = await operator.add_in_turn(name)
                 typer.echo(
                     f"{name} is taken in when it starts with an empty folder; voters: {', '.join(members.voters)}"
                 )

@@ -16,7 +16,7 @@ from zactor.replication.messages import NotLeader
 
 from .core import HardState, Raft
 from .forming import first_members, with_newcomer, without_node
-from .members import Members
+from .members import NOT_NOW, Members
 from .messages import Hello, Join, Joined, NotInvited
 from .progress import State
 from .storage import Recovered, Storage
@@ -119,7 +119,7 @@ class Joining(Founding["Peer", Recovered]):
     def _change(raft: Raft, voters: tuple[str, ...], learners: tuple[str, ...]) -> None:
         outcome = raft.change_members(voters, learners)
         if isinstance(outcome, str):
-            raise Refused(f"the members cannot be changed now: {outcome}")
+            raise Refused(f"{NOT_NOW}: {outcome}")
 
     def look(self, raft: Raft) -> None:
         """At the end of a turn, answer requests that are done, and make a learner that has caught up a voter."""

@@ -10,6 +10,9 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
+NOT_NOW = "the members cannot be changed now"
+"""The beginning of a refusal that may pass by itself."""
+
 
 class Members(msgspec.Struct, frozen=True, array_like=True):
     """The members from one index of the log on, names of nodes in order. `outgoing`: the voters before, while joint."""

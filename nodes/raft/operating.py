@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Awaitable, Sequence
 from typing import Any
 
-from zactor.errors import Failure
+from zactor.errors import Failure, Refused
 from zactor.message import Ref
-from zactor.replication.client import Door, SessionClient
+from zactor.replication.client import Door, Patience, SessionClient
 
-from .members import Members
+from .members import NOT_NOW, Members
 from .messages import AddPeer, PeerStatus, RemovePeer, StandAlone, Status, Survived, TakeSnapshotNow, Transfer
 
 STATUS_S = 1.0
@@ -51,6 +51,17 @@ class Operator:
     async def add(self, node: str) -> Members:
         """Add a node, first as a learner. Raises `Refused`, and the errors that a client gets when nobody leads."""
         return await self._client.ask(AddPeer(node=node), attempt_s=CHANGE_S)
+
+    async def add_in_turn(self, node: str) -> Members:
+        """Add a node after the change that is under way: the node before it may be joining, or becoming a voter."""
+        patience = Patience(self._door)
+        while True:
+            try:
+                return await self.add(node)
+            except Refused as refusal:
+                if NOT_NOW not in str(refusal):
+                    raise
+                await patience.pause(refusal)
 
     async def remove(self, node: str) -> Members:
         """Remove a node. Raises `Refused`, and the errors that a client gets when nobody leads."""
