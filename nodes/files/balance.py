@@ -30,6 +30,7 @@ class Balance:
         self._rests_until_ns: dict[str, int] = {}
         self._layout: list[tuple[str, bool, bool]] = []
         self._taking: set[tuple[str, int]] = set()  # servers, and the sizes of chunks that they take
+        self._together_count = namespace.servers.together_count
         self._unequal_ns: int | None = None  # since when servers are; in the future: try no sooner
 
     def look(self, up: Collection[str], coming: Mapping[str, int], now_ns: int) -> None:
@@ -64,6 +65,11 @@ class Balance:
         elif self._taking <= took:
             return False
         return len({zone for zone, _, _ in self._layout}) > 1 or any(is_leaving for _, _, is_leaving in self._layout)
+
+    def has_new_together(self) -> bool:
+        """Whether copies were put into one zone since the last call: a client may have failed to reach another."""
+        before, self._together_count = self._together_count, self._namespace.servers.together_count
+        return before != self._together_count
 
     def is_unfinished(self) -> bool:
         """Whether copies will be in the wrong place that no file has yet, or a server that is leaving has any."""

@@ -431,6 +431,8 @@ class Keeper:
             sweep.is_due |= 0 < sweep.retry_ns <= now_ns
         self._look(now_ns)
         self._misplaced.is_due |= self._balance.is_changed()
+        if self._balance.has_new_together():
+            self._misplaced.again(now_ns)
         if self._balance.is_unequal(self._settings.repair_after_ns, now_ns) and self._settings.balance_rate:
             self._unequal.is_due = self._unequal.cursor is None
         while self._later and next(iter(self._later.values())) <= now_ns:

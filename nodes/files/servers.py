@@ -50,6 +50,8 @@ class Servers:
 
     def __init__(self, table: Iterable[Server] = ()) -> None:
         self.table = list(table)
+        self.together_count = 0
+        """Chunks that were committed with two copies in one zone and none in another. No snapshot has it."""
         self.loads = [Load(0, 0, [0] * BUCKETS) for _ in self.table]
         self.numbers = {server.name: number for number, server in enumerate(self.table)}
 
@@ -168,6 +170,9 @@ class Servers:
     def committed(self, chunks: Iterable[Stored]) -> None:
         """So much less room than was reported."""
         for stored in chunks:
+            zones = {self.table[number].zone for number in stored.servers}
+            if len(zones) < len(stored.servers) and any(server.zone not in zones for server in self.table):
+                self.together_count += 1
             for number in stored.servers:
                 self.table[number].fresh += footprint(stored.size)
 
