@@ -107,8 +107,11 @@ class SegmentStore:
 
     async def _salvage(self, name: SegmentName, segment: Segment) -> list[SegmentRecord]:
         """All that can be read of a segment without an index; it will be given one."""
-        content = await read_surely(self._disk, str(name))
-        found = scan_segment(content)
+        for _ in range(READINGS):
+            content = await read_surely(self._disk, str(name))
+            found = scan_segment(content)
+            if found.entries or not content:  # else two readings may have come from the same wrong place
+                break
         if found.lost_bytes:
             self._actor.log.warning("segment_torn", file=str(name), lost_bytes=found.lost_bytes)
         for start in range(0, len(content), READ_SIZE):
