@@ -49,7 +49,7 @@ def inherit(state: Path, node: str, kind: str, cluster: str) -> None:
         return
     make_folders(moving)
     # The note shows that there is something to move, so it goes last. Folders of other replicas stay.
-    entries = [each for each in former.iterdir() if each != moving and not (each / STATE_NOTE).exists()]
+    entries = [each for each in former.iterdir() if each != moving and not _is_of_a_replica(each)]
     for entry in sorted(entries, key=lambda entry: entry.name == STATE_NOTE):
         entry.rename(moving / entry.name)
     sync(moving)
@@ -58,6 +58,11 @@ def inherit(state: Path, node: str, kind: str, cluster: str) -> None:
     sync(moving)
     moving.rename(folder)
     sync(former)
+
+
+def _is_of_a_replica(path: Path) -> bool:
+    """Return whether this is the folder of another replica. One that starts just now has no note yet."""
+    return (path.name.isdecimal() and path.is_dir()) or (path / STATE_NOTE).exists()
 
 
 def prepare_folder(folder: Path, node: str, kind: str, cluster: str) -> None:

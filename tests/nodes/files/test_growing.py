@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.live.running import Launched, eventually, private_runtime, zactor
+from zactor.live.statenote import inherit, prepare_folder
 
 pytestmark = pytest.mark.live
 
@@ -63,3 +64,12 @@ def test_names_survive_that_their_server_gets_replicas_and_that_two_of_three_dis
         put("after")
         assert "no problem" in run("fs", "fsck", "--verify")
         eventually(lambda: run("raft", "status").count("voter") == 3)
+
+
+def test_the_folder_of_a_replica_that_has_no_note_yet_is_not_moved(tmp_path: Path) -> None:
+    prepare_folder(tmp_path / "metadata", "metadata", "files.metadata", "cluster")
+    (tmp_path / "metadata" / "1").mkdir()
+
+    inherit(tmp_path, "metadata/0", "files.metadata", "cluster")
+
+    assert sorted(each.name for each in (tmp_path / "metadata").iterdir()) == ["0", "1"]
