@@ -101,6 +101,30 @@ def test_a_prepared_process_that_is_killed_takes_nothing_with_it_and_another_one
     with_a_process(tmp_path, work)
 
 
+@pytest.mark.parametrize("turns", range(1, 5))
+def test_a_start_that_is_cancelled_leaves_no_process(
+    tmp_path: Path, turns: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("zactor.launchers.prepared.LATE_ANSWER_S", 60.0)
+
+    def children() -> set[str]:
+        return set(subprocess.run(["pgrep", "-P", str(os.getpid())], capture_output=True, text=True).stdout.split())
+
+    async def work(engine: Local, _child: Child, _heard: Heard) -> None:
+        before = children()
+        starting = asyncio.create_task(engine.start(assignment(tmp_path), tmp_path / "two", print, print))
+        await asyncio.sleep(0)
+        eventually(lambda: children() - before)
+        for _ in range(turns - 1):
+            await asyncio.sleep(0)
+        starting.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await starting
+        assert children() <= before
+
+    with_a_process(tmp_path, work)
+
+
 def test_a_process_inherits_what_its_launcher_has_when_it_is_started(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

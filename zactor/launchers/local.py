@@ -17,7 +17,7 @@ from typing import NamedTuple, Protocol
 import msgspec
 
 from zactor.launchers.output import Output
-from zactor.launchers.prepared import Gone, Prepared, spawn
+from zactor.launchers.prepared import Gone, Prepared, end_child, spawn
 from zactor.live.faults import ProcessFault
 from zactor.live.host import Assignment, Command, Report, encode_line
 from zactor.live.image import ImageStep
@@ -179,12 +179,16 @@ class Local(Engine):
         mark = next(self._marks)
         written = Output(output, assignment.process)
         (stdin, commands), (reports, stdout) = _pipe(), _pipe()
+        pid = 0
         try:
             with stdin, stdout:
                 async with self._turn:
                     streams = [each.fileno() for each in (stdin, stdout, written)]
                     pid = await self._start(assignment.process, mark, streams)
-        except BaseException:  # perhaps it is no longer wanted: it ends when its standard input does
+            writer, _ = await asyncio.get_running_loop().connect_write_pipe(asyncio.BaseProtocol, commands)
+        except BaseException:  # perhaps it is no longer wanted
+            if pid:
+                end_child(pid)
             commands.close()
             reports.close()
             written.close()
@@ -192,7 +196,6 @@ class Local(Engine):
         self._outputs.append(written)
         if len(self._outputs) == 1:
             self._look()
-        writer, _ = await asyncio.get_running_loop().connect_write_pipe(asyncio.BaseProtocol, commands)
         self._listeners = self._listeners or Listeners()
         writer.write(encode_line(msgspec.structs.replace(assignment, listeners=self._listeners.address)))
         return Child(pid, writer, reports, written, on_report, on_exit, partial(self._sweep, pid, mark))

@@ -23,6 +23,10 @@ _SET_CHILD_SUBREAPER, _GET_CHILD_SUBREAPER = 36, 37  # prctl(2)
 _LIMITS = tuple(sorted({value for name, value in vars(resource).items() if name.startswith("RLIMIT_")}))
 
 
+LATE_ANSWER_S = 2.0
+"""How long a start that was cancelled waits for its process, in order to end it."""
+
+
 class Gone(Exception):
     """The prepared process does not answer: it was killed, or this system cannot have one."""
 
@@ -75,7 +79,7 @@ class Prepared:
             _adopt(+1)
             try:
                 socket.send_fds(self._channel, [f"{process} {mark}".encode()], list(streams))
-                answer = await asyncio.get_running_loop().sock_recv(self._channel, prepared.ANSWER_BYTES_MAX)
+                answer = await self._answer()
             finally:
                 _adopt(-1)
         except OSError as problem:
@@ -85,6 +89,24 @@ class Prepared:
         if (pid := int(answer)) < 0:
             raise OSError(-pid, os.strerror(-pid))
         return pid
+
+    async def _answer(self) -> bytes:
+        """Wait for the id of the new process. If the wait is cancelled, end that process: nobody else knows it."""
+        loop, answered = asyncio.get_running_loop(), asyncio.Event()
+        channel = self._channel.dup()  # it stays open if the engine is closed meanwhile
+        loop.add_reader(channel.fileno(), answered.set)
+        try:
+            await answered.wait()
+            return channel.recv(prepared.ANSWER_BYTES_MAX)
+        except asyncio.CancelledError:
+            channel.settimeout(LATE_ANSWER_S)
+            with suppress(OSError, ValueError):
+                if (pid := int(channel.recv(prepared.ANSWER_BYTES_MAX))) > 0:
+                    end_child(pid)
+            raise
+        finally:
+            loop.remove_reader(channel.fileno())
+            channel.close()
 
 
 def spawn(module: str, words: Sequence[str], streams: Sequence[int], environment: Mapping[str, str]) -> int:
@@ -105,9 +127,14 @@ def spawn(module: str, words: Sequence[str], streams: Sequence[int], environment
 def _end(channel: socket.socket, pid: int, owner: int) -> None:
     channel.close()
     if os.getpid() == owner:  # in this process, and not in a fork of it
-        with suppress(ProcessLookupError, ChildProcessError):  # the program waits for all its children
-            os.kill(pid, signal.SIGKILL)
-            os.waitpid(pid, 0)
+        end_child(pid)
+
+
+def end_child(pid: int) -> None:
+    """Kill a child of this process, and wait for its end."""
+    with suppress(ProcessLookupError, ChildProcessError):  # the program waits for all its children
+        os.kill(pid, signal.SIGKILL)
+        os.waitpid(pid, 0)
 
 
 def _inheritance() -> object:
