@@ -292,6 +292,19 @@ class ChunkFiles:
             self._keep_footer(name.chunk, kept)
         return kept
 
+    async def holds(self, file: str, name: SealedName) -> bool:
+        """Return whether a file of another name has this chunk, whole."""
+        try:
+            footer = read_footer(await self._disk.read(file, name.size, footer_size(name.size) + 1), name)
+        except Corrupt:
+            return False
+        for offset in range(0, name.size, READ_SIZE):
+            size = min(READ_SIZE, name.size - offset)
+            checksums = unpack_checksums(footer, offset // BLOCK_SIZE, block_count(size))
+            if bad_block(await self._disk.read(file, offset, size), checksums) is not None:
+                return False
+        return True
+
     def _keep_footer(self, chunk: int, packed: bytes) -> None:
         self._forget_footer(chunk)
         self._footers[chunk] = packed

@@ -36,6 +36,15 @@ ANSWER_TIMEOUT_S = 30.0
 async def fetch(actor: Actor, store: Store, wanted: CopyChunk) -> None:
     """Make a chunk durable here. Raises `MissingChunk` or `Corrupt` when no source has it, and `DiskFull`."""
     name = SealedName(wanted.chunk, wanted.size, wanted.crc)
+    try:
+        await _from_sources(actor, store, wanted, name)
+    except (Corrupt, MissingChunk):
+        if not await store.bring_back(name):
+            raise
+        actor.log.warning("chunk_whole_after_all", chunk=f"{wanted.chunk:016x}")
+
+
+async def _from_sources(actor: Actor, store: Store, wanted: CopyChunk, name: SealedName) -> None:
     if wanted.size <= SMALL_SIZE_MAX:
         piece = await _from_any(actor, wanted, _Range(0, wanted.size), None)
         await store.segments.store(wanted.chunk, piece.content, wanted.crc)

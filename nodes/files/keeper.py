@@ -149,6 +149,7 @@ class _Server(msgspec.Struct):
     because: str = ""
     refused: str = ""
     is_gone: bool = False  # for so long that its chunks are copied elsewhere
+    damaged: frozenset[int] = frozenset()
     digests: tuple[int, ...] = ()
     comparison: _Comparison | None = None
     differences: dict[int, tuple[int, int]] = msgspec.field(default_factory=dict)  # bucket -> of digests, since when
@@ -227,6 +228,7 @@ class Keeper:
             actions.append(Note("warning", "store_replaced", {"server": name, "store": f"{inventory.store:#x}"}))
         if server.lost_ns is not None:
             actions += self._found(server, inventory)
+        server.damaged = frozenset(inventory.damaged)
         for chunk in inventory.damaged:
             self._damaged(name, chunk, actions)
         garbage = [
@@ -478,7 +480,8 @@ class Keeper:
         key = (name, chunk.chunk)
         lacking = {name, instead} if self._is_wanted(instead, chunk.chunk) else {name}
         sources = tuple([each for each in chunk.servers if each not in lacking and self._is_up(each)])
-        if sources and key not in self._dropping and key not in self._copying:
+        is_possible = sources or self._is_last(name, chunk)
+        if is_possible and key not in self._dropping and key not in self._copying:
             because = because or ("it_should_be_there" if name in chunk.servers else "too_few_copies")
             copy = self._copying[key] = Copy(name, chunk, sources, instead, because)
             self._heals.pop(key, None)
@@ -489,6 +492,11 @@ class Keeper:
         if name in chunk.servers:
             self._heal_later(name, chunk.chunk, now_ns)
         return []
+
+    def _is_last(self, name: str, chunk: Chunk) -> bool:
+        """Return whether the last copy of a chunk is damaged on this server, which may have misread it."""
+        left = [each for each in chunk.servers if each in self._servers and not self._servers[each].is_gone]
+        return left == [name] and chunk.chunk in self._servers[name].damaged
 
     def _is_up(self, name: str) -> bool:
         server = self._servers.get(name)

@@ -269,8 +269,8 @@ class ReadChecksums(Message[bytes]):
 class CopyChunk(Message[None]):
     """Fetch a sealed chunk from one of `sources`, trying each. Answered when it is durable here and as said.
 
-    One that is damaged here is replaced; one that is right is left. Raises `MissingChunk` and `Corrupt` when no
-    source has it so, `NoRoom`, `WrongVolume`.
+    One that is damaged here is replaced, or read again if no source has it; one that is right is left. Raises
+    `MissingChunk` and `Corrupt` when nobody has it so, `NoRoom`, `WrongVolume`.
     """
 
     chunk: ChunkId

@@ -107,11 +107,15 @@ class SegmentStore:
 
     async def _salvage(self, name: SegmentName, segment: Segment) -> list[SegmentRecord]:
         """All that can be read of a segment without an index; it will be given one."""
-        for _ in range(READINGS):
-            content = await read_surely(self._disk, str(name))
-            found = scan_segment(content)
-            if found.entries or not content:  # else two readings may have come from the same wrong place
+        content = await read_surely(self._disk, str(name))
+        found = scan_segment(content)
+        for _ in range(READINGS - 1):
+            if not found.lost_bytes:
                 break
+            # It is torn, or two readings came from the same wrong place. The reading that loses least counts.
+            again = await read_surely(self._disk, str(name))
+            if again != content and (other := scan_segment(again)).lost_bytes < found.lost_bytes:
+                content, found = again, other
         if found.lost_bytes:
             self._actor.log.warning("segment_torn", file=str(name), lost_bytes=found.lost_bytes)
         for start in range(0, len(content), READ_SIZE):

@@ -282,7 +282,7 @@ class FileServer(Actor):
             return
         self._check_room(len(content))
         await self._written(self._store.segments.store(chunk, content, crc))
-        self._store.damaged.pop(chunk, None)
+        self._store.mended(chunk)
         self._tend()
 
     # --- reading
@@ -320,7 +320,7 @@ class FileServer(Actor):
             await self._written(fetch(self, self._store, message))
         finally:
             del self._copying[chunk]
-        self._store.damaged.pop(chunk, None)
+        self._store.mended(chunk)
         self.log.info("chunk_copied", chunk=f"{chunk:016x}", bytes=size)
         self._tend()
 

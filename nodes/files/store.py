@@ -2,10 +2,12 @@
 
 What is not as it was written is never deleted: its file is renamed into the folder `aside`, or, in a segment, its
 record is not counted any more and the segment stays. One bad reading proves nothing; only what is wrong however often
-it is read is set aside.
+it is read is set aside. Even that is read again when no other server has the chunk.
 """
 
 from __future__ import annotations
+
+from contextlib import suppress
 
 from zactor.actor import Actor
 from zactor.errors import Corrupt
@@ -29,6 +31,7 @@ class Store:
         self.files = ChunkFiles(actor, self.holdings)
         self.segments = SegmentStore(actor, self.holdings, segment_size)
         self.damaged: dict[int, None] = {}
+        self._records: dict[int, SealedChunk] = {}  # where the damaged small chunks are
         self._aside = 0
 
     async def open(self) -> None:
@@ -92,6 +95,8 @@ class Store:
             self._actor.log.warning("misread", chunk=f"{chunk:016x}", error=str(error))
         elif self.holdings.get(chunk) == place:
             self._actor.log.error("block_corrupt", chunk=f"{chunk:016x}", error=str(error))
+            if place.segment:
+                self._records[chunk] = place
             await self._damage(chunk, place)
             raise Corrupt(f"{self.name(chunk)}: {error}") from error
 
@@ -104,6 +109,30 @@ class Store:
         assert file is not None
         await self._keep_aside(file)
 
+    async def bring_back(self, name: SealedName) -> bool:
+        """Read a damaged chunk again, and count it if it is whole after all. Return whether it is.
+
+        Raises `DiskFull`.
+        """
+        if name.chunk not in self.damaged:
+            return False
+        place = self._records.get(name.chunk)
+        if place is not None and (place.size, place.crc) == (name.size, name.crc):
+            with suppress(Corrupt):
+                piece = await self.segments.piece(name.chunk, place)
+                await self.segments.store(name.chunk, piece.content, name.crc)
+                return True
+        for file in await self._disk.list(ASIDE):
+            if file.partition(".")[2] == str(name) and await self.files.holds(f"{ASIDE}/{file}", name):
+                await self.files.adopt(f"{ASIDE}/{file}", name)
+                return True
+        return False
+
+    def mended(self, chunk: int) -> None:
+        """Note that a chunk is not damaged any more."""
+        self.damaged.pop(chunk, None)
+        self._records.pop(chunk, None)
+
     async def durable(self) -> None:
         """Wait until all that is sealed is durable, and its names are."""
         synced, named = self._disk.synced(), self._disk.sync_folder()
@@ -114,7 +143,8 @@ class Store:
     async def drop(self, chunk: int) -> None:
         """Remove a chunk in whatever state it is."""
         place = self.holdings.get(chunk)
-        is_damaged = self.damaged.pop(chunk, self) is None
+        is_damaged = chunk in self.damaged
+        self.mended(chunk)
         while (file := self.files.take_out(chunk)) is not None:
             await self._disk.remove(file)
         if is_damaged or (place is not None and place.segment):

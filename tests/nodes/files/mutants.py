@@ -109,8 +109,8 @@ MUTANTS = (
         "a chunk that is being healed is not called damaged any more",
         SERVER,
         "        try:\n            await self._written(fetch(self, self._store, message))\n"
-        "        finally:\n            del self._copying[chunk]\n        self._store.damaged.pop(chunk, None)\n",
-        "        self._store.damaged.pop(chunk, None)\n"
+        "        finally:\n            del self._copying[chunk]\n        self._store.mended(chunk)\n",
+        "        self._store.mended(chunk)\n"
         "        try:\n            await self._written(fetch(self, self._store, message))\n"
         "        finally:\n            del self._copying[chunk]\n",
         21,
@@ -251,8 +251,8 @@ MUTANTS = (
     Mutant(
         "a chunk is copied to where it is being dropped",
         KEEPER,
-        "        if sources and key not in self._dropping and key not in self._copying:\n",
-        "        if sources and key not in self._copying:\n",
+        "        if is_possible and key not in self._dropping and key not in self._copying:\n",
+        "        if is_possible and key not in self._copying:\n",
     ),
     Mutant(
         "only the chain of a put under way may have its chunks",

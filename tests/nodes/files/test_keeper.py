@@ -484,6 +484,19 @@ def test_a_damaged_chunk_is_copied_again(yard: Yard) -> None:
     yard.check_whole()
 
 
+@pytest.mark.parametrize("is_damaged", [True, False])
+def test_the_only_copy_is_read_again_if_it_is_damaged_and_not_if_it_is_gone(is_damaged: bool) -> None:
+    yard = Yard(copies=1)
+    chunk = yard.put()
+    (name,) = chunk.servers
+    yard.stores[name].held.clear()
+    yard.stores[name].damaged = dict.fromkeys([chunk.chunk] * is_damaged)
+
+    yard.survey(name)
+
+    assert [(each.server, each.sources) for each in yard.todo if isinstance(each, Copy)] == [(name, ())] * is_damaged
+
+
 def test_a_damaged_chunk_on_a_full_server_moves_to_another(yard: Yard) -> None:
     chunk = yard.put()
     store = yard.stores[chunk.servers[1]]

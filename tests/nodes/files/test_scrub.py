@@ -297,6 +297,59 @@ def test_a_scrub_writes_again_whose_the_chunks_are() -> None:
     assert bytes(file) == good
 
 
+@pytest.mark.parametrize(("chunk", "content"), [(CHUNK, CONTENT), (SMALL, b"small one")], ids=["large", "small"])
+def test_a_last_copy_that_was_misread_for_a_while_comes_back(stage: Stage, chunk: int, content: bytes) -> None:
+    stage.store(b"small one", (A,), SMALL)
+    perform = stage.disk.perform
+
+    def misread(operation: Operation) -> object:
+        return bytes(len(perform(operation))) if isinstance(operation, Read) else perform(operation)
+
+    stage.disk.perform = misread  # type: ignore[method-assign]
+    again = CopyChunk(chunk=chunk, size=len(content), crc=content_crc(content), sources=())
+    with pytest.raises(Corrupt):
+        stage.read(A, len(content), chunk)
+    with pytest.raises(MissingChunk):
+        stage.ask(A, again)
+    stage.disk.perform = perform  # type: ignore[method-assign]
+
+    stage.ask(A, again)
+
+    assert stage.survey(A).damaged == ()
+    stage.kill(A)
+    stage.restart(A)
+    assert stage.read(A, len(content), chunk) == content
+
+
+def test_a_last_copy_with_a_flipped_bit_stays_damaged(stage: Stage) -> None:
+    flip(stage, len(CONTENT) - 1)
+    with pytest.raises(Corrupt):
+        stage.read_all(A, len(CONTENT))
+
+    with pytest.raises(MissingChunk):
+        stage.ask(A, CopyChunk(chunk=CHUNK, size=len(CONTENT), crc=content_crc(CONTENT), sources=()))
+
+    assert stage.survey(A).damaged == (CHUNK,)
+
+
+@pytest.mark.parametrize("right", [0, 40], ids=["no record", "one record"])
+def test_a_segment_that_is_misread_twice_alike_is_not_overwritten(stage: Stage, right: int) -> None:
+    stage.store(b"small one", (A,), SMALL)
+    stage.store(b"another one", (A,), SMALL + 1)
+    perform, readings = stage.disk.perform, iter((1, 2))
+
+    def misread(operation: Operation) -> object:
+        found = perform(operation)
+        is_wrong = isinstance(operation, Read) and operation.file.endswith(".open") and next(readings, 0)
+        return found[:right].ljust(len(found), b"\0") if is_wrong else found
+
+    stage.disk.perform = misread  # type: ignore[method-assign]
+    stage.kill(A)
+    stage.restart(A)
+
+    assert stage.read(A, 11, SMALL + 1) == b"another one"
+
+
 def test_without_a_scrub_nothing_is_looked_at(stage: Stage) -> None:
     flip(stage, 5)
 

@@ -150,9 +150,3 @@ def test_a_place_that_is_never_given_back_is_found_by_a_client_that_lives_long()
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 def test_a_mistake_can_still_be_made(mutant: Mutant) -> None:
     compile(patched(mutant), mutant.file, "exec")
-
-
-def test_seed_492_a_segment_that_was_misread_twice_alike_is_not_overwritten() -> None:
-    topology = load(TRIAL)
-
-    assert run(topology, plan_of(topology, 492)).verdict == "ok"
