@@ -58,7 +58,7 @@ def test_damage_beyond_what_copies_can_mend_is_reported_as_loss() -> None:
     topology = load(TRIAL)
     assert topology.sim is not None
     unbounded = msgspec.structs.replace(topology, sim=msgspec.structs.replace(topology.sim, damage=None))
-    plan = plan_of(unbounded, 2)
+    plan = plan_of(unbounded, 3)
     stores = tuple(f"store/{index}" for index in range(plan.replicas["store"]))
     rot = tuple(Fault(at_ns=at * SECOND_NS, do="rot", nodes=stores, times=40) for at in range(4, 12))
 
@@ -71,7 +71,7 @@ def test_damage_beyond_what_copies_can_mend_is_reported_as_loss() -> None:
     )
 
 
-@pytest.mark.parametrize("seed", [2, 35, 63])
+@pytest.mark.parametrize("seed", [2, 4, 35, 63])
 def test_a_file_outlives_the_disk_of_a_host_since_its_copies_lie_apart(seed: int) -> None:
     """35: the only server of the other zone rested after a failed copy. 63: a client had avoided it."""
     assert on_hosts(seed) == ("ok", "")
@@ -98,13 +98,13 @@ def test_a_file_outlives_the_disk_of_a_host_since_its_copies_lie_apart(seed: int
 )
 def test_copies_that_lie_together_are_found(owner: Any, function: str, before: str, after: str, says: str) -> None:
     with mistaken(owner, function, before, after):
-        verdict, because = on_hosts()
+        verdict, because = on_hosts(4 if owner is hosts else 2)
 
     assert verdict == "violation"
     assert re.search(says, because)
 
 
-def on_hosts(seed: int = 2) -> tuple[str, str]:
+def on_hosts(seed: int) -> tuple[str, str]:
     """The verdict of a seed in which the disk of three file servers is ruined."""
     topology = load(ON_HOSTS)
     result = run(topology, plan_of(topology, seed))
