@@ -198,9 +198,11 @@ def _asks(client: AsyncClient, transport: str, count: int) -> list[Row]:
     case, node, ping = f"ask across processes, {transport}", f"{transport}-asker", Ping(count=count)
     bare, bare_p99 = (_peer("pyzmq by FD", "sockets", name, transport, count) for name in ("ask-median", "ask-p99"))
     xoscar = _peer("xoscar", "peers", "xoscar_ask", CROWD, count, needs="xoscar")
-    crowd = Crowd(width=CROWD, count=10 * count)
+    others = [_peer(name, "peers", f"{name.lower()}_ask", count, needs=name.lower()) for name in ("osBrain", "rpyc")]
+    crowd, median = Crowd(width=CROWD, count=10 * count), _pinged(client, node, ping, median_us)
     return [
-        Row(f"{case}, median", "us", _pinged(client, node, ping, median_us), bare, Bar(ratio=1 / 1.4)),
+        Row(f"{case}, median", "us", median, bare, Bar(ratio=1 if transport == "ipc" else 1 / 1.4)),
+        *(Row(f"{case}, median", "us", median, peer, Bar(ratio=1)) for peer in others if transport == "ipc"),
         Row(f"{case}, p99", "us", _pinged(client, node, ping, p99_us), bare_p99, Bar(ratio=1 / 2)),
         Row(f"{case}, {CROWD} at a time", "1/s", _asked(client, node, crowd), xoscar, Bar(ratio=20)),
     ]

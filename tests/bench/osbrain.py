@@ -12,6 +12,7 @@ import osbrain
 import Pyro4
 
 from tests.bench.bench import RING, WORK
+from tests.bench.peers import median_ask_us
 
 Pyro4.config.NS_BCHOST = "127.0.0.1"  # else the name server answers broadcasts on all interfaces
 
@@ -79,6 +80,25 @@ def _flood(teller: Any, sink: Any, count: int) -> int:
     if wrong := sink.get_attr("wrong"):
         raise RuntimeError(f"{wrong} of {count} were out of place")
     return int(finished_ns - started_ns)
+
+
+class Asker(osbrain.Agent):  # type: ignore[misc]
+    """Asks by a REQ socket."""
+
+    def measure(self, count: int) -> float:
+        """Microseconds of the median ask."""
+        return median_ask_us(lambda work: self.send_recv("out", work), count)
+
+
+def ask(count: int) -> float:
+    """Microseconds of the median ask between two agents, by ipc."""
+    nameserver = osbrain.run_nameserver()
+    try:
+        echo, asker = osbrain.run_agent("echo"), osbrain.run_agent("asker", base=Asker)
+        asker.connect(echo.bind("REP", transport="ipc", handler=lambda _agent, work: work.index), alias="out")
+        return float(asker.measure(count))
+    finally:
+        nameserver.shutdown()
 
 
 class Subscribers(osbrain.Agent):  # type: ignore[misc]

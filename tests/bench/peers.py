@@ -1,8 +1,8 @@
 """Peers that are no sockets. Run as `python -m tests.bench.peers NAME [WORDS] COUNT`.
 
-Within one process: a bounded `asyncio.Queue`, and pykka; across processes: osBrain and xoscar. A peer does the work
-of our own case: the same messages, and a receiver that checks count and order before the clock stops. It prints one
-number.
+Within one process: a bounded `asyncio.Queue`, and pykka; across processes: osBrain, rpyc and xoscar. A peer does the
+work of our own case: the same messages, and a receiver that checks count and order before the clock stops. It prints
+one number.
 """
 
 from __future__ import annotations
@@ -11,11 +11,16 @@ import asyncio
 import contextlib
 import multiprocessing
 import os
+import socket
+import statistics
 import sys
 import tempfile
 import threading
 import time
+from collections.abc import Callable
 from typing import Any
+
+import msgspec
 
 from tests.bench.bench import RING, WORK
 
@@ -95,7 +100,7 @@ def pykka_ask(count: int) -> float:
 
 
 def of_osbrain(case: str, *values: object) -> float:
-    """Messages a second that agents in processes of their own handle, by `tell` or `publish`."""
+    """The figure of agents in processes of their own, for `tell`, `publish` or `ask`."""
     multiprocessing.set_start_method("fork")  # what its processes print is no figure, and goes where ours goes
     with (
         tempfile.TemporaryDirectory() as folder,
@@ -106,6 +111,37 @@ def of_osbrain(case: str, *values: object) -> float:
         from tests.bench import osbrain
 
         return float(getattr(osbrain, case)(*values))
+
+
+def median_ask_us(ask: Callable[[Any], int], count: int) -> float:
+    """Microseconds of the median ask, one after the other."""
+    spans_ns = []
+    for index in range(count):
+        started_ns = time.perf_counter_ns()
+        if ask(WORK[index % RING]) != index % RING:
+            raise RuntimeError("a wrong answer")
+        spans_ns.append(time.perf_counter_ns() - started_ns)
+    return statistics.median(spans_ns) / 1e3
+
+
+def rpyc_ask(count: int) -> float:
+    """Microseconds of a call to another process by a Unix socket. The fields go as values, which is its fastest way."""
+    import rpyc
+
+    names = [field.name for field in msgspec.structs.fields(type(WORK[0]))]  # type: ignore[arg-type]
+
+    class Echo(rpyc.Service):  # type: ignore[misc]  # it has no types
+        def exposed_work(self, *fields: Any) -> int:
+            return type(WORK[0])(**dict(zip(names, fields, strict=True))).index
+
+    near, far = socket.socketpair()
+    server = multiprocessing.get_context("fork").Process(
+        target=lambda: rpyc.connect_stream(rpyc.SocketStream(far), Echo).serve_all(), daemon=True
+    )
+    server.start()
+    with rpyc.connect_stream(rpyc.SocketStream(near)) as connection:
+        work = connection.root.work
+        return median_ask_us(lambda message: work(*msgspec.structs.astuple(message)), count)
 
 
 def xoscar_ask(width: int, count: int) -> float:
@@ -130,6 +166,10 @@ def main() -> None:
             figure = of_osbrain("tell", words[0], count)
         case "osbrain_publish":
             figure = of_osbrain("publish", 2, 5, count)
+        case "osbrain_ask":
+            figure = of_osbrain("ask", count)
+        case "rpyc_ask":
+            figure = rpyc_ask(count)
         case "xoscar_ask":
             figure = xoscar_ask(int(words[0]), count)
         case _:

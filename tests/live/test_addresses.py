@@ -15,7 +15,7 @@ from tests.live.test_host import assignment
 from tests.live.test_sockets import Bare
 from tests.live.test_strangers import is_shut, shake_hands
 from zactor.errors import UserError
-from zactor.live import addresses, doorkeeper
+from zactor.live import addresses, transport
 from zactor.live.addresses import to_listen
 from zactor.live.host import NodeProcess
 from zactor.live.keys import KeyPair, new_secret
@@ -107,7 +107,7 @@ def test_an_address_that_this_computer_does_not_have_is_named() -> None:
 
 @pytest.mark.parametrize("address", ["127.0.0.1", "::1"])
 def test_a_stranger_is_shut_out_by_ipv4_and_ipv6(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(doorkeeper, "INTRODUCED_S", 0.0)
+    monkeypatch.setattr(transport, "INTRODUCED_S", 0.0)
 
     async def main() -> None:
         sockets = Bare("a")

@@ -78,7 +78,7 @@ def test_a_program_s_key_is_let_in_while_it_has_rights_and_named_on_both_sides_o
 
             b.admit({program: Rights("report", ())})
             assert b.shut[-1] == "revoked key"
-            assert not b._identities
+            assert not b._callers
             a.shut.clear()
             await eventually_in_loop(lambda: "unknown key" in a.shut)
             assert len(b.heard) == 1
@@ -100,7 +100,7 @@ def test_who_is_refused_stops_to_dial_and_is_let_in_when_the_right_one_is_there(
             b.close()
             right = Bare("b", curve=OURS)
             with monkeypatch.context() as patch:
-                patch.setattr(sockets, "_beside", lambda _address: "tcp://127.0.0.1:*")
+                patch.setattr(addresses, "beside", lambda _address: "tcp://127.0.0.1:*")
                 right.bind(where)
             a._barred.clear()  # as it is after a while
             a.send("b", CONTROL, b"HELLO", [])

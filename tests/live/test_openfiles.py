@@ -132,7 +132,8 @@ def test_whoever_comes_while_a_handler_is_busy_cannot_use_up_all_files(runtime: 
         assert busy.stdout is not None
         assert busy.stdout.readline() == "bound\n"
         strangers: list[socket.socket] = []
-        while os.path.exists(path):
+        # A port hides its file. An inbox leaves them in the system's queue.
+        while os.path.exists(path) and (what == "port" or len(strangers) < 600):
             strangers.append(socket.socket(socket.AF_UNIX))
             strangers[-1].connect_ex(path)
         for stranger in strangers:

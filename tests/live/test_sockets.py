@@ -16,9 +16,10 @@ import pytest
 import zmq
 
 from tests.live.running import eventually_in_loop
+from tests.live.test_strangers import connect
 from zactor.actor import Actor, on
 from zactor.kernel.wire import CONTROL, MAIL
-from zactor.live import addresses, doorkeeper, sockets
+from zactor.live import addresses, doorkeeper, sockets, tcp, zmtp
 from zactor.live.keys import new_secret
 from zactor.live.sockets import Sockets
 from zactor.live.world import Book, BookEntry, LiveWorld
@@ -131,7 +132,7 @@ def test_an_ipc_socket_is_removed_when_its_world_is_closed(runtime: Path) -> Non
     async def main() -> None:
         world = LiveWorld("a", number=1, incarnation=1, run="r")
         world.bind(f"ipc://{folder / 'gone'}")
-        assert sorted(os.listdir(folder)) == ["gone", "goneb"]  # the second is for bulk
+        assert sorted(os.listdir(folder)) == ["gone"]
         await world.close()
 
     asyncio.run(main())
@@ -142,8 +143,7 @@ def test_an_ipc_socket_is_removed_when_its_world_is_closed(runtime: Path) -> Non
 def test_a_socket_file_of_a_process_that_was_killed_is_replaced(runtime: Path) -> None:
     folder = runtime / "killed"
     folder.mkdir()
-    for name in ("stale", "staleb"):
-        (folder / name).write_text("")
+    (folder / "stale").write_text("")
 
     async def main() -> None:
         world = LiveWorld("a", number=1, incarnation=1, run="r")
@@ -178,15 +178,21 @@ class Bare(Sockets):
         super().__init__(process, 1, receive, ignore, shut, ignore, take_in, silence_ms, curve, server)
 
 
-def test_a_refusal_that_came_just_before_something_was_sent_is_heard(runtime: Path) -> None:
+def dealer_of(bare: Bare, lane: int) -> tcp.Socket:
+    outlet = bare._dealers["b", lane]
+    assert isinstance(outlet, tcp._Outlet)
+    return outlet.socket
+
+
+def test_a_refusal_that_came_just_before_something_was_sent_is_heard() -> None:
     async def main() -> None:
         a, b = Bare("a"), Bare("b")
-        a.bind(f"ipc://{runtime / 'a'}")
-        a.connect("b", 1, b.bind(f"ipc://{runtime / 'b'}"))
+        a.bind("tcp://127.0.0.1:*")
+        a.connect("b", 1, b.bind("tcp://127.0.0.1:*"))
         a.send("b", CONTROL, b"HELLO", [])
         await eventually_in_loop(lambda: b.heard)
         await asyncio.sleep(0)  # the first look at the new socket is over
-        descriptor = int(a._dealers["b", CONTROL].get(zmq.FD))
+        descriptor = int(dealer_of(a, CONTROL).get(zmq.FD))
         b.send(b.heard[0][0], CONTROL, b"GOAWAY", [])
         select.select([descriptor], [], [])  # a handler is busy until it has come, and for some sends
         while select.select([descriptor], [], [], 0)[0]:
@@ -199,15 +205,14 @@ def test_a_refusal_that_came_just_before_something_was_sent_is_heard(runtime: Pa
     asyncio.run(main())
 
 
-def test_whoever_came_and_went_while_nobody_looked_does_not_keep_the_sockets_open(runtime: Path) -> None:
+def test_whoever_came_and_went_while_nobody_looked_does_not_keep_the_sockets_open() -> None:
     async def main() -> None:
         sockets = Bare("a")
-        sockets.bind(f"ipc://{runtime / 'a'}")
+        host, port = addresses.split(sockets.bind("tcp://127.0.0.1:*").partition("|")[0])
 
         def visit() -> None:
             for _ in range(3000):
-                with socket.socket(socket.AF_UNIX) as stranger:
-                    stranger.connect(str(runtime / "a"))
+                socket.create_connection((host, int(port))).close()
 
         visits = threading.Thread(target=visit, daemon=True)
         visits.start()
@@ -217,22 +222,23 @@ def test_whoever_came_and_went_while_nobody_looked_does_not_keep_the_sockets_ope
     asyncio.run(main())
 
 
+@pytest.mark.parametrize("way", ["ipc", "tcp"])
 def test_those_who_came_at_once_are_heard_before_anybody_is_shut_out_for_his_silence(
-    runtime: Path, monkeypatch: pytest.MonkeyPatch
+    runtime: Path, way: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(doorkeeper, "STRANGERS_MAX", 10)
+    monkeypatch.setattr("zactor.live.transport.STRANGERS_MAX", 10)
     count = 100
 
     async def main() -> None:
         sockets = Bare("a")
-        sockets.bind(f"ipc://{runtime / 'a'}")
-        with zmq.Context() as context, contextlib.ExitStack() as clients:
+        where = sockets.bind(endpoint(runtime, way, "a")).partition("|")[0]
+        with contextlib.ExitStack() as clients:
             for number in range(count):  # a handler is busy meanwhile
-                client = clients.enter_context(context.socket(zmq.DEALER))
-                client.linger = 0
-                client.routing_id = f"@{number}#1#control#t".encode()
-                client.connect(f"ipc://{runtime / 'a'}")
-                client.send(b"HELLO")
+                client = clients.enter_context(connect(where))
+                client.sendall(zmtp.opening(zmtp.DEALER, f"@{number}#1#control#t".encode()))
+                while way == "tcp" and b"READY" not in client.recv(4096):
+                    pass
+                client.sendall(b"\0\x05HELLO")
             await eventually_in_loop(lambda: len(sockets.heard) == count)
             assert not sockets.shut
         sockets.close()
@@ -241,14 +247,12 @@ def test_those_who_came_at_once_are_heard_before_anybody_is_shut_out_for_his_sil
 
 
 @pytest.mark.parametrize(("silence_ms", "said_ms"), [(5_000, 5_000), (65_500, 65_500), (66_000, 0), (3_600_000, 0)])
-def test_a_ping_says_no_time_that_libzmq_would_read_as_a_shorter_one(
-    runtime: Path, silence_ms: int, said_ms: int
-) -> None:
+def test_a_ping_says_no_time_that_libzmq_would_read_as_a_shorter_one(silence_ms: int, said_ms: int) -> None:
     async def main() -> None:
         sockets = Bare("a", silence_ms)
-        sockets.connect("b", 1, f"ipc://{runtime / 'b'}|ipc://{runtime / 'bb'}")
+        sockets.connect("b", 1, sockets.bind("tcp://127.0.0.1:*"))
         sockets.send("b", CONTROL, b"HELLO", [])
-        assert sockets._dealers["b", CONTROL].get(zmq.HEARTBEAT_TTL) == said_ms
+        assert dealer_of(sockets, CONTROL).get(zmq.HEARTBEAT_TTL) == said_ms
         sockets.close()
 
     asyncio.run(main())
@@ -256,7 +260,7 @@ def test_a_ping_says_no_time_that_libzmq_would_read_as_a_shorter_one(
 
 def test_a_connection_that_nobody_answers_is_begun_anew(monkeypatch: pytest.MonkeyPatch) -> None:
     """The system alone would wait for two minutes, also when the way is there again."""
-    monkeypatch.setattr(sockets, "CONNECT_MS", 20)
+    monkeypatch.setattr(tcp, "CONNECT_MS", 20)
 
     async def main() -> None:
         with socket.create_server(("127.0.0.1", 0), backlog=0) as deaf, socket.socket() as first:
@@ -266,7 +270,7 @@ def test_a_connection_that_nobody_answers_is_begun_anew(monkeypatch: pytest.Monk
             a.connect("b", 1, f"{where}|{where}")
             a.send("b", MAIL, b"mail", [])
             monitor = doorkeeper.Monitor(
-                a._dealers["b", MAIL], zmq.EVENT_CONNECT_RETRIED, lambda *event: again.append(event)
+                dealer_of(a, MAIL), zmq.EVENT_CONNECT_RETRIED, lambda *event: again.append(event)
             )
             await eventually_in_loop(lambda: len(again) >= 3)
             monitor.close()
@@ -275,12 +279,13 @@ def test_a_connection_that_nobody_answers_is_begun_anew(monkeypatch: pytest.Monk
     asyncio.run(main())
 
 
-def test_two_strangers_whose_names_read_alike_come_and_go() -> None:
+@pytest.mark.parametrize("way", ["ipc", "tcp"])
+def test_two_strangers_whose_names_read_alike_come_and_go(runtime: Path, way: str) -> None:
     async def main() -> None:
         wrong: list[object] = []
         asyncio.get_running_loop().set_exception_handler(lambda _loop, about: wrong.append(about))
         here = Bare("here")
-        address = here.bind("tcp://127.0.0.1:*").split(sockets.BESIDE)[0]
+        address = here.bind(endpoint(runtime, way, "here")).split(sockets.BESIDE)[0]
         with zmq.Context() as context, contextlib.ExitStack() as stack:
             for name in (b"@x#1#control#", b"@x#1#control#?"):  # an empty token is shown as ?
                 dealer = stack.enter_context(context.socket(zmq.DEALER))
@@ -289,7 +294,7 @@ def test_two_strangers_whose_names_read_alike_come_and_go() -> None:
                 dealer.send(b"hello")
             await eventually_in_loop(lambda: len(here.heard) == 2)
             assert len({source for source, _ in here.heard}) == 2
-        await eventually_in_loop(lambda: not here._sources)
+        await eventually_in_loop(lambda: not here._callers)
         here.close()
         assert not wrong
 

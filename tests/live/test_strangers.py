@@ -25,8 +25,9 @@ from tests.live.running import PATIENCE_S, Launched, eventually, kind, resident_
 from zactor.kernel.lane import Batch, frame
 from zactor.kernel.wire import FRAME_SIZE_MAX, PROTOCOL_VERSION, PROTOCOLS, SOCKET_SIZE_MAX, decode_frame
 from zactor.live import addresses
-from zactor.live.doorkeeper import REFUSED_MAX
-from zactor.live.sockets import BESIDE, PARTS_MAX
+from zactor.live.sockets import BESIDE
+from zactor.live.transport import PARTS_MAX, REFUSED_MAX
+from zactor.live.unixpath import reachable
 from zactor.message import encode
 
 pytestmark = pytest.mark.live
@@ -79,10 +80,10 @@ asyncio.run(main())
 """
 
 
-@pytest.fixture(scope="module")
-def target(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Launched]:
+@pytest.fixture(scope="module", params=["ipc", "tcp"])
+def target(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Launched]:
     folder: Path = tmp_path_factory.mktemp("target")
-    with Launched(folder, TOPOLOGY) as launched:
+    with Launched(folder, TOPOLOGY.replace("transport: tcp", f"transport: {request.param}")) as launched:
         yield launched.ready()
 
 
@@ -414,6 +415,10 @@ def unharmed(launched: Launched, growth_bytes_max: int = GROWTH_BYTES_MAX) -> It
 
 
 def connect(endpoint: str) -> socket.socket:
+    if endpoint.startswith("ipc://"):
+        made = socket.socket(socket.AF_UNIX)
+        made.connect(reachable(endpoint.removeprefix("ipc://")))
+        return made
     host, port = addresses.split(endpoint)
     return socket.create_connection((host, int(port)))
 
@@ -436,6 +441,8 @@ def shake_hands(endpoint: str) -> socket.socket:
 
 
 def address(connection: socket.socket) -> str:
+    if connection.family == socket.AF_UNIX:
+        return f"pid {os.getpid()}"
     host, port = connection.getsockname()
     return f"tcp://{host}:{port}"
 
@@ -479,7 +486,7 @@ def test_a_flood_of_hellos_is_shut_out_again_and_again(target: Launched) -> None
 
             eventually(poured)
         assert refusals(target, "shut out") > shut
-    assert any(source.startswith("tcp://127.0.0.1:") for source in sources(target, "shut out"))
+    assert any(source.startswith(("tcp://127.0.0.1:", "pid ")) for source in sources(target, "shut out"))
     assert (target.run_folder() / "target.jsonl").stat().st_size < 1 << 20
 
 
@@ -494,7 +501,7 @@ def test_a_flood_of_hellos_at_full_speed_from_another_process_is_endured(target:
             finally:
                 flood.kill()
     assert target.pid("target") == pid
-    assert refusals(target, "poured on") > 0
+    assert refusals(target, "poured on") > 0 or endpoint(target).startswith("ipc")  # only libzmq reads ahead
 
 
 def test_what_a_flood_leaves_behind_is_not_held_against_who_has_the_number_of_its_connection(target: Launched) -> None:
@@ -554,5 +561,5 @@ def test_ten_thousand_connections_are_shut_out_and_leave_nothing(target: Launche
                 for _ in range(wave):
                     stack.enter_context(connect(endpoint(target)))
                 inspect(target)
-    assert refusals(target, "too many strangers") > before
-    assert any(source.startswith("tcp://127.0.0.1:") for source in sources(target, "too many strangers"))
+                eventually(lambda: refusals(target, "too many strangers") > before)
+    assert any(source.startswith(("tcp://127.0.0.1:", "pid ")) for source in sources(target, "too many strangers"))

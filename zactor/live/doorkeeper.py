@@ -1,4 +1,4 @@
-"""The doorkeeper watches the connections that the inbox has accepted, and closes those of strangers.
+"""The doorkeeper watches the connections that a tcp inbox has accepted, and closes those of strangers.
 
 A socket monitor reports when a connection begins and ends, with its file descriptor; the first message of the
 connection has the same descriptor. So the end of a process is noticed within a millisecond. And a connection that is
@@ -19,34 +19,16 @@ from typing import Any
 import zmq
 from zmq.backend import Socket as _Bare
 
-from zactor.kernel.wire import SOCKET_SIZE_MAX
-from zactor.live import addresses
+from zactor.live import addresses, transport
 from zactor.live.handshakes import FAILED, explain
-
-INTRODUCED_S = 5.0
-"""Seconds for a new connection to send a message that is not refused."""
+from zactor.live.transport import LOOK_S, REFUSED_MAX, UNKNOWN_BYTES_MAX
 
 BEHIND_S = 30.0
 """Replaces `INTRODUCED_S` while the inbox has unread messages: one of them may introduce the connection."""
 
-STRANGERS_MAX = 500
-"""Most connections that are not introduced. A topology that starts has fewer: of 1,000 processes with 3 lanes each, not
-all connect at once."""
-
-UNKNOWN_BYTES_MAX = SOCKET_SIZE_MAX
-"""Bytes that a connection may send before it is introduced, which takes a few hundred. libzmq collects all parts of a
-message, of which there may be endlessly many, before it delivers the first."""
-
-LOOK_S = 0.1
-"""Seconds between two checks of the connections that are not introduced."""
-
 LEFT_BEHIND_S = 0.1
 """Seconds after the end of a connection in which its last messages may arrive. They are dropped, or counted as its
 own."""
-
-REFUSED_MAX = 10
-"""The number of refused frames after which a connection is closed. A member whose connection was lost may send a
-few."""
 
 DISCARDED_BYTES = 1 << 20
 DISCARDS_MAX = 16
@@ -59,7 +41,6 @@ EVENTS, POLLIN = int(zmq.EVENTS), int(zmq.POLLIN)
 
 _event = struct.Struct("=hi")
 _tcp_info = struct.Struct("128xQ")  # linux/tcp.h: tcpi_bytes_received
-_peer_credentials = struct.Struct("3i")
 
 
 class Monitor:
@@ -111,9 +92,9 @@ class Doorkeeper:
         self._stranger = stranger
         self._loop = asyncio.get_running_loop()
         self._addresses = endpoints
-        self._family = _family(endpoints[0])
+        self._family = socket.AF_INET6 if addresses.is_ipv6(endpoints[0]) else socket.AF_INET
         # The system counts bytes received by tcp. With keys, libzmq collects nothing from strangers.
-        self._is_counted = self._family != socket.AF_UNIX and not has_keys
+        self._is_counted = not has_keys
         self._waiting: dict[int, tuple[float, str]] = {}  # by descriptor of those not introduced: start and name
         self._has_keys = has_keys
         # Failed handshakes by local address, each of which has a thread: the end of that connection comes next.
@@ -146,12 +127,16 @@ class Doorkeeper:
         """Close connections that were silent for too long, or that send data which never arrives here."""
         self._monitor.drain()
         now_s, is_behind = self._loop.time(), self._is_behind()
-        patience_s = BEHIND_S if is_behind else INTRODUCED_S
-        surplus = 0 if is_behind else len(self._waiting) - STRANGERS_MAX
+        patience_s = BEHIND_S if is_behind else transport.INTRODUCED_S
+        surplus = 0 if is_behind else len(self._waiting) - transport.STRANGERS_MAX
         for index, (descriptor, (since_s, _name)) in enumerate(list(self._waiting.items())):
             if index < surplus:  # a new member says HELLO in time; the oldest strangers did not
                 del self._waiting[descriptor]
-                self._shut(descriptor, "too many strangers", f"{STRANGERS_MAX} others came, and it said nothing of use")
+                self._shut(
+                    descriptor,
+                    "too many strangers",
+                    f"{transport.STRANGERS_MAX} others came, and it said nothing of use",
+                )
             elif now_s - since_s >= patience_s:
                 del self._waiting[descriptor]
                 self._shut(descriptor, "not introduced in time", f"it said nothing of use in {patience_s:g} s")
@@ -233,7 +218,7 @@ class Doorkeeper:
     def _name(self, descriptor: int) -> str:
         """Return the name of the other end of a connection, if it still exists."""
         with contextlib.suppress(OSError), self._ours(descriptor) as connection:
-            return _name(connection)
+            return _address(connection.getpeername())
         return "a connection that is gone"
 
     def _ours(self, descriptor: int) -> socket.socket:
@@ -263,21 +248,5 @@ class Doorkeeper:
         self._monitor.close()
 
 
-def _family(endpoint: str) -> socket.AddressFamily:
-    if not endpoint.startswith(addresses.SCHEME):
-        return socket.AF_UNIX
-    return socket.AF_INET6 if addresses.is_ipv6(endpoint) else socket.AF_INET
-
-
 def _address(name: object) -> str:
-    return addresses.join(name[0], name[1]) if isinstance(name, tuple) else f"ipc://{name}"
-
-
-def _name(connection: socket.socket) -> str:
-    """Return the address or the process at the other end of a connection, as far as the system knows it."""
-    if connection.family != socket.AF_UNIX:
-        return _address(connection.getpeername())
-    if not hasattr(socket, "SO_PEERCRED"):
-        return "a process of this user"
-    pid, _, _ = _peer_credentials.unpack(connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
-    return f"pid {pid}"
+    return addresses.join(name[0], name[1]) if isinstance(name, tuple) else ""

@@ -1,8 +1,8 @@
 """The limit of open files: this keeps a process below it, since each connection is an open file.
 
-libzmq's I/O thread accepts every connection, and ends the process when the system has no file left for one. So new
-clients are refused some way below the limit, by an error that names it. And since a handler may be busy while many
-connect at once, a thread takes the addresses away for a moment. Clients that find none retry by themselves.
+New clients are refused some way below the limit, by an error that names it. The socket files of gateways need more:
+libzmq's I/O thread accepts every connection, also while a handler is busy, and ends the process when the system has no
+file left for one. So a thread takes their addresses away for a moment. Clients that find none retry by themselves.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ PER_CLIENT = 3
 """Open files for each client: a connection for each lane."""
 
 AT_ONCE, CROWDED, FULL = 1 / 16, 2 / 3, 5 / 6
-"""Shares of the limit. The address is taken away while more connections than `AT_ONCE` are not introduced yet, or more
+"""Shares of the limit. Nobody is accepted while more connections than `AT_ONCE` are not introduced yet, or more
 files than `FULL` are open. Beyond `CROWDED`, new clients are refused."""
 
 CLOSED_S = 0.02

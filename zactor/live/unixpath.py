@@ -25,7 +25,7 @@ def reachable(path: str | Path) -> str:
     known = _open_folders.get(folder)
     if known is not None and _is_same(known, handle):
         os.close(handle)
-    else:  # it stays open, since libzmq reconnects by the same path
+    else:  # it stays open, since the caller uses the path later
         known = _open_folders[folder] = handle
     return f"/proc/self/fd/{known}/{name}"
 
@@ -35,12 +35,6 @@ def _is_same(known: int, handle: int) -> bool:
         return os.path.samestat(os.fstat(known), os.fstat(handle))
     except OSError:  # other code has closed it
         return False
-
-
-def address_of(endpoint: str) -> str:
-    """Return a ZeroMQ address with a path that is short enough, as from `reachable`. Only ipc addresses change."""
-    scheme, _, path = endpoint.partition("://")
-    return f"ipc://{reachable(path)}" if scheme == "ipc" else endpoint
 
 
 def trouble_with_sockets(folder: Path) -> str:

@@ -1,0 +1,182 @@
+"""Socket files: libzmq at the other end, in both directions; full queues; and connections that end."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import socket
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from pathlib import Path
+from random import Random
+
+import pytest
+import zmq
+
+from tests.live.running import eventually_in_loop
+from tests.live.test_sockets import Bare
+from zactor.kernel.wire import CONTROL, MAIL
+from zactor.live import zmtp
+from zactor.live.transport import HIGH_WATER_FRAMES, PARTS_MAX
+
+pytestmark = pytest.mark.live
+
+PARTS = [Random(size).randbytes(size) for size in (0, 1, 255, 256, 16_384, 16_385, 65_537, 5 << 20)]
+MESSAGES = [*([part] for part in PARTS), PARTS, PARTS[::-1], [b"x"] * (PARTS_MAX + 1)]
+
+
+class Side(Bare):
+    """Keeps whole messages, and `["ended"]` for the end of a connection."""
+
+    def __init__(self, process: str) -> None:
+        super().__init__(process)
+        self.got: list[list[bytes]] = []
+
+        def receive(_source: str, frame: bytes, blobs: Sequence[bytes]) -> bool:
+            self.got.append([frame, *blobs])
+            return True
+
+        self.receive, self.disconnected = receive, lambda _source, _because: self.got.append([b"ended"])
+
+
+@pytest.fixture
+def address(runtime: Path) -> Iterator[str]:
+    yield f"ipc://{runtime / 'inbox'}"
+    (runtime / "inbox").unlink(missing_ok=True)
+
+
+def run(address: str, story: Callable[[Side, Side], Awaitable[None]]) -> None:
+    """Tell a story of a client and of the process `b`, which is not bound yet."""
+
+    async def main() -> None:
+        a, b = Side("@a"), Side("b")
+        a.connect("b", 1, f"{address}|{address}")
+        try:
+            await story(a, b)
+        finally:
+            a.close()
+            b.close()
+
+    asyncio.run(main())
+
+
+async def received(theirs: zmq.Socket[bytes]) -> list[bytes]:
+    await eventually_in_loop(lambda: theirs.poll(0))
+    return theirs.recv_multipart()
+
+
+def test_a_dealer_of_libzmq_reaches_the_inbox_and_is_answered(address: str) -> None:
+    async def story(_a: Side, b: Side) -> None:
+        b.bind(address)
+        with zmq.Context() as context, context.socket(zmq.DEALER) as dealer:
+            dealer.routing_id, dealer.linger = b"@x#1#mail#t", 0
+            dealer.heartbeat_ivl, dealer.heartbeat_timeout = 1, 60_000  # pings between the messages
+            dealer.connect(address)
+            for each in MESSAGES:
+                dealer.send_multipart(each)
+            await eventually_in_loop(lambda: len(b.got) == len(MESSAGES))
+            assert all(b.send("@x", MAIL, frame, blobs) for frame, *blobs in b.got)
+            assert [await received(dealer) for _ in MESSAGES] == MESSAGES
+
+    run(address, story)
+
+
+def test_a_router_of_libzmq_that_binds_late_is_reached_and_answers(address: str) -> None:
+    async def story(a: Side, _b: Side) -> None:
+        assert all(a.send("b", MAIL, frame, blobs) for frame, *blobs in MESSAGES)
+        with zmq.Context() as context, context.socket(zmq.ROUTER) as router:
+            router.linger = 0
+            router.bind(address)
+            for _ in MESSAGES:
+                message = await received(router)
+                assert message[0].startswith(b"@a#1#mail#")
+                router.send_multipart(message)
+            await eventually_in_loop(lambda: len(a.got) == len(MESSAGES))
+        assert a.got == MESSAGES
+
+    run(address, story)
+
+
+def test_a_ping_is_answered(address: str) -> None:
+    async def story(_a: Side, b: Side) -> None:
+        b.bind(address)
+        reader, writer = await asyncio.open_unix_connection(address.removeprefix("ipc://"))
+        writer.write(zmtp.opening(zmtp.DEALER) + b"\x04\x09\x04PING\0\x32hi")
+        expected = zmtp.opening(zmtp.ROUTER) + b"\x04\x07\x04PONGhi"
+        assert await reader.readexactly(len(expected)) == expected
+        writer.close()
+
+    run(address, story)
+
+
+def test_a_full_queue_refuses_and_loses_nothing(address: str) -> None:
+    async def story(a: Side, b: Side) -> None:
+        b.bind(address)
+        a.send("b", MAIL, b"first", [])
+        await eventually_in_loop(lambda: b.got)
+        sent = [[b"first"]]
+        while a.send("b", MAIL, frame := len(sent).to_bytes(10_000), []):
+            sent.append([frame])
+        assert len(sent) > HIGH_WATER_FRAMES
+        await eventually_in_loop(lambda: len(b.got) == len(sent))
+        assert b.got == sent
+
+    run(address, story)
+
+
+def test_the_last_frames_of_each_lane_come_before_the_end_of_any(address: str) -> None:
+    async def story(a: Side, b: Side) -> None:
+        b.bind(address)
+        for lane in (CONTROL, MAIL):
+            a.send("b", lane, b"first", [])
+        await eventually_in_loop(lambda: len(b.got) == 2)
+        a.send("b", CONTROL, b"last", [])
+        for _ in range(10):
+            a.send("b", MAIL, bytes(10_000), [])
+        a.close()
+        await eventually_in_loop(lambda: len(b.got) == 15)
+        assert b.got[13:] == [[b"ended"]] * 2
+
+    run(address, story)
+
+
+def test_a_client_hears_of_an_end_and_sends_no_half_message_to_who_comes_next(address: str) -> None:
+    async def story(a: Side, b: Side) -> None:
+        b.bind(address)
+        a.send("b", CONTROL, b"first", [])
+        await eventually_in_loop(lambda: b.got)
+        a.send("b", CONTROL, PARTS[-1], [])
+        b.close()
+        await eventually_in_loop(lambda: a.got == [[b"ended"]])
+        b.bind(address)
+        a.send("b", CONTROL, b"again", [])
+        await eventually_in_loop(lambda: b.got == [[b"first"], [b"again"]])
+
+    run(address, story)
+
+
+def test_who_finds_no_open_file_left_is_accepted_later(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail_once(_socket: socket.socket) -> None:
+        patch.undo()
+        raise OSError(errno.EMFILE, "Too many open files")
+
+    async def story(a: Side, b: Side) -> None:
+        b.bind(address)
+        patch.setattr(socket.socket, "accept", fail_once)
+        a.send("b", CONTROL, b"first", [])
+        await eventually_in_loop(lambda: b.got == [[b"first"]])
+
+    with monkeypatch.context() as patch:
+        run(address, story)
+
+
+def test_a_first_frame_outlives_a_connection_that_was_closed_while_its_sender_was_busy(address: str) -> None:
+    async def story(a: Side, b: Side) -> None:
+        with socket.create_server(address.removeprefix("ipc://"), family=socket.AF_UNIX) as impatient:
+            a.send("b", CONTROL, b"first", [])
+            with impatient.accept()[0] as accepted:
+                accepted.sendall(zmtp.opening(zmtp.ROUTER))
+        b.bind(address)
+        await eventually_in_loop(lambda: b.got == [[b"first"]])
+        assert not a.got
+
+    run(address, story)

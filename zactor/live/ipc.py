@@ -1,0 +1,393 @@
+"""The transport between processes of one computer: Unix sockets that speak ZMTP, and that the event loop reads itself.
+
+To others the inbox is a ROUTER and each lane a DEALER, as by tcp. No thread is in between, so a message costs four
+system calls instead of thirty. All connections are in one epoll, which the loop watches. So the kernel runs once for
+all frames that came together, and one sync of a journal serves many clients.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import select
+import socket
+import struct
+import time
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+from zactor.kernel.wire import CONTROL, SOCKET_SIZE_MAX, Route
+from zactor.live import addresses, transport, zmtp
+from zactor.live.openfiles import AT_ONCE, CLOSED_S, PLENTY, is_full, raise_limit
+from zactor.live.transport import HIGH_WATER_FRAMES, LINGER_MS, PARTS_MAX, Owner
+from zactor.live.unixpath import reachable
+
+SCHEME = "ipc://"
+
+READ_BYTES = 64 << 10
+"""Bytes that are read from one connection before the kernel has a pass again, beside the rest of a large part."""
+
+JOINED_BYTES = 16 << 10
+"""The size below which a frame is copied behind its header, which costs less than sending two pieces."""
+
+BUFFER_BYTES = 1 << 20
+"""Bytes that the system is asked to hold for each connection. It grants at most `net.core.wmem_max`."""
+
+PIECES_MAX = 1024
+"""Pieces that the system takes in one call (IOV_MAX)."""
+
+ACCEPTS_MAX = 64
+"""Connections that are accepted before the others are read again."""
+
+IN, OUT, HUP = select.EPOLLIN, select.EPOLLOUT, select.EPOLLHUP
+QUIET = int(socket.MSG_NOSIGNAL)
+
+
+class Connection:
+    """One Unix socket, with the messages that the system has not taken yet. `source` is its name for the kernel."""
+
+    def __init__(self, ipc: Ipc, source: str) -> None:
+        self._ipc = ipc
+        self.source = source
+        self._socket: socket.socket | None = None
+        self._unsent: deque[list[bytes | memoryview]] = deque()
+        self._is_ready = False  # the handshake is over
+        self._is_stuck = False  # it waits for room
+        self._has_sent = False  # a byte of a message
+        self._is_closed = False
+        self._timer: asyncio.TimerHandle | None = None
+
+    def _begin(self, connected: socket.socket, kind: bytes, identity: bytes = b"") -> None:
+        connected.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, BUFFER_BYTES)
+        self._socket, self._decoder = connected, zmtp.Decoder(kind, SOCKET_SIZE_MAX, PARTS_MAX + 2)
+        self._ipc.watch(connected, self._on_events)
+        with contextlib.suppress(OSError):  # reading shows its end
+            connected.send(zmtp.opening(kind, identity), QUIET)
+
+    # --- out
+    def send(self, frame: bytes, blobs: list[bytes]) -> bool:
+        """Send a message, or keep it until that is possible. Return False if too many are kept."""
+        if self._socket is None or blobs or self._unsent or len(frame) > JOINED_BYTES or not self._is_ready:
+            return self._keep([*zmtp.message([frame, *blobs])])
+        data = zmtp.header(len(frame)) + frame
+        try:
+            sent = self._socket.send(data, QUIET)
+        except OSError:
+            sent = 0
+        return sent == len(data) or self._keep([data[sent:]])
+
+    def _keep(self, pieces: list[bytes | memoryview]) -> bool:
+        if len(self._unsent) >= HIGH_WATER_FRAMES:
+            return False
+        self._unsent.append(pieces)
+        if self._is_ready and not self._is_stuck:
+            self._write()
+        return True
+
+    def _write(self) -> None:
+        """Send what was kept, as far as the system takes it."""
+        assert self._socket is not None
+        unsent = self._unsent
+        try:
+            while unsent:
+                pieces, whole = unsent[0], 0
+                sent = self._socket.sendmsg(pieces[:PIECES_MAX], (), QUIET)
+                self._has_sent = True
+                while whole < len(pieces) and len(pieces[whole]) <= sent:
+                    sent -= len(pieces[whole])
+                    whole += 1
+                if whole == len(pieces):
+                    unsent.popleft()
+                else:
+                    pieces[: whole + 1] = [memoryview(pieces[whole])[sent:]]
+        except BlockingIOError:
+            pass
+        except OSError:  # what the other side has sent is still read, and then the end
+            with contextlib.suppress(OSError):
+                self._socket.shutdown(socket.SHUT_RDWR)
+        if self._is_stuck != bool(unsent):
+            self._is_stuck = bool(unsent)
+            self._ipc.epoll.modify(self._socket, IN | OUT if unsent else IN)
+        if self._is_closed and not unsent:
+            self.close(0)
+
+    # --- in
+    def _on_events(self, events: int) -> None:
+        """Write if there is room. Read one piece, the rest of a large part, or all if the other side has gone."""
+        if events & OUT and self._is_ready:
+            self._write()
+        decoder = self._decoder
+        while self._socket is not None:
+            missing = decoder.missing
+            try:
+                data = self._socket.recv(min(missing, BUFFER_BYTES) if missing > READ_BYTES else READ_BYTES)
+                messages = decoder.feed(data)
+            except BlockingIOError:
+                return
+            except OSError:
+                data = b""
+            except zmtp.Broken as broken:
+                self.shut(*broken.args)
+                return
+            if not data:
+                self._end()
+                return
+            if not self._is_ready or decoder.pong:
+                self._answer()
+            self._take(messages, len(data))
+            if not events & HUP and (missing or decoder.missing <= READ_BYTES):
+                return
+
+    def _answer(self) -> None:
+        """Go on after a command: READY lets the messages leave, and PING gets its PONG."""
+        pong, self._decoder.pong = self._decoder.pong, b""
+        if self._decoder.identity is not None:
+            self._is_ready = True
+            self._write()
+        if pong and self._is_ready:
+            self._keep([pong])
+
+    def _take(self, messages: list[list[bytes]], size: int) -> None:
+        raise NotImplementedError
+
+    # --- the end
+    def _end(self) -> None:
+        raise NotImplementedError
+
+    def shut(self, reason: str, detail: str) -> None:
+        """End the connection of a stranger, and count it."""
+        if self._socket is not None:
+            pid, _, _ = struct.unpack("3i", self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
+            self._ipc.owner.stranger(f"pid {pid}", reason, detail)
+            self._end()
+
+    def _hang_up(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        if self._socket is not None:
+            self._ipc.release(self._socket)
+        self._socket = self._timer = None
+        self._is_ready = self._is_stuck = self._has_sent = False
+
+    def close(self, linger_ms: int) -> None:
+        """Close it once all is sent, or after this time. Nothing more is handed on."""
+        self._is_closed = True
+        if linger_ms and self._unsent and self._socket is not None:
+            self._timer = self._timer or self._ipc.loop.call_later(linger_ms / 1000, self.close, 0)
+        else:
+            self._hang_up()
+            self._ipc.connections.discard(self)
+
+
+class Dialled(Connection):
+    """A lane to another process. It connects whenever it has something to send, until that succeeds."""
+
+    def __init__(self, ipc: Ipc, path: str, identity: bytes, to: Route) -> None:
+        super().__init__(ipc, str(to))
+        self._path, self._identity, self._to = path, identity, to
+        self._pause_ms = transport.RECONNECT_MS
+
+    def _keep(self, pieces: list[bytes | memoryview]) -> bool:
+        if self._socket is None and self._timer is None:
+            self._dial()
+        return super()._keep(pieces)
+
+    def _dial(self) -> None:
+        self._timer = made = None
+        try:
+            made = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+            made.connect(reachable(self._path))
+        except OSError:  # nobody listens, too many wait, or no file is left here
+            if made is not None:
+                made.close()
+            self._dial_later()
+        else:
+            self._begin(made, zmtp.DEALER, self._identity)
+
+    def _dial_later(self) -> None:
+        self._timer = self._ipc.loop.call_later(self._pause_ms / 1000, self._dial)
+        self._pause_ms = min(2 * self._pause_ms, transport.RECONNECT_MS_MAX)
+
+    def _take(self, messages: list[list[bytes]], size: int) -> None:
+        del size
+        for frame, *blobs in messages:
+            if not self._is_closed:
+                self._ipc.owner.receive(self.source, frame, blobs)
+
+    def _end(self) -> None:
+        has_sent, was_ready = self._has_sent, self._is_ready
+        self._hang_up()
+        if self._is_closed:
+            self.close(0)
+            return
+        if has_sent:
+            self._pause_ms = transport.RECONNECT_MS
+            self._unsent.clear()  # the link notices the gap
+        else:  # perhaps a handler here was busy for so long that it counted as a stranger
+            self._dial_later()
+        if self._to.lane == CONTROL and (has_sent or not was_ready):
+            self._ipc.endings.append(partial(self._ipc.owner.hung_up, self._to))
+
+
+class Accepted(Connection):
+    """A connection to the inbox. It is a stranger's until the kernel has accepted its first message."""
+
+    def __init__(self, ipc: Ipc, accepted: socket.socket) -> None:
+        super().__init__(ipc, "")
+        accepted.setblocking(False)
+        self._refused = self._received = 0
+        self._begin(accepted, zmtp.ROUTER)
+
+    def _take(self, messages: list[list[bytes]], size: int) -> None:
+        ipc = self._ipc
+        for frame, *blobs in messages:
+            if self._is_closed:
+                return
+            if not (ipc.owner.take(self.source, frame, blobs) if self.source else self._take_first(frame, blobs)):
+                self._refused += 1
+                if self._refused >= transport.REFUSED_MAX:
+                    self.shut("shut out", f"{self._refused} frames of {self.source[:100]} were refused")
+        if self in ipc.strangers:
+            self._received += size
+            if self._received > transport.UNKNOWN_BYTES_MAX:
+                self.shut("too much", f"{transport.UNKNOWN_BYTES_MAX:,} bytes and nothing of use in them")
+
+    def _take_first(self, frame: bytes, blobs: list[bytes]) -> bool:
+        self._ipc.report_endings()  # it may come back under the name of a connection that has just ended
+        self.source = self._ipc.owner.meet(self._decoder.identity or b"?", self)
+        is_welcome = self._ipc.owner.take_first(self.source, frame, blobs)
+        if is_welcome:
+            del self._ipc.strangers[self]
+        return is_welcome
+
+    def _end(self) -> None:
+        self._ipc.strangers.pop(self, None)
+        if self.source and not self._is_closed:
+            self._ipc.endings.append(partial(self._ipc.owner.ended, self.source))
+        self.close(0)
+
+
+class Ipc:
+    """All Unix sockets of a process: see `Transport`."""
+
+    def __init__(self, owner: Owner) -> None:
+        self.owner = owner
+        self.loop = asyncio.get_running_loop()
+        self.epoll = select.epoll()
+        self.connections: set[Connection] = set()
+        self.strangers: dict[Accepted, int] = {}  # those not introduced, oldest first: `_looks` when each one came
+        self.endings: deque[Callable[[], None]] = deque()  # they wait for the last frames of other lanes
+        self._handlers: dict[int, Callable[[int], None]] = {}
+        self._listeners: dict[socket.socket, Path] = {}
+        self._looks = 0
+        self._timers: dict[Callable[[], None], asyncio.TimerHandle] = {}
+        self._files_max, self._pid = raise_limit(), os.getpid()
+        self.loop.add_reader(self.epoll.fileno(), owner.take_in, self._drain)
+
+    def _drain(self, wait_s: float = 0) -> None:
+        for descriptor, events in self.epoll.poll(wait_s):
+            handler = self._handlers.get(descriptor)
+            if handler is not None:
+                handler(events)
+        if self.endings:
+            self.report_endings()
+
+    def report_endings(self) -> None:
+        """Tell the owner about the connections that have ended."""
+        while self.endings:
+            self.endings.popleft()()
+
+    def watch(self, watched: socket.socket, handler: Callable[[int], None]) -> None:
+        """Call a function with the events of a socket, until `release`."""
+        self._handlers[watched.fileno()] = handler
+        self.epoll.register(watched, IN)
+
+    def release(self, watched: socket.socket) -> None:
+        """Stop watching a socket, and close it."""
+        del self._handlers[watched.fileno()]
+        if os.getpid() == self._pid:  # a fork shares the epoll with its parent
+            self.epoll.unregister(watched)
+        watched.close()
+
+    def dial(self, address: str, identity: bytes, to: Route) -> Dialled:
+        """Return a lane to the inbox at an address."""
+        dialled = Dialled(self, address.removeprefix(SCHEME), identity, to)
+        self.connections.add(dialled)
+        return dialled
+
+    def bind(self, address: str) -> tuple[str, str]:
+        """Listen at an address. Return it for small messages and for bulk. Raises OSError."""
+        path = Path(address.removeprefix(SCHEME))
+        listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+        try:
+            path.unlink(missing_ok=True)  # left by a process that was killed
+            listener.bind(reachable(path))
+            listener.listen(transport.BACKLOG)
+        except OSError as problem:
+            listener.close()
+            raise OSError(addresses.trouble(address, problem.errno or 0)) from None
+        self._listeners[listener] = path
+        self.watch(listener, partial(self._accept, listener))
+        return address, address
+
+    def _accept(self, listener: socket.socket, _events: int) -> None:
+        """Accept those who wait. Where files are scarce they wait on, in the system's queue."""
+        for _ in range(ACCEPTS_MAX):
+            try:
+                if self._files_max < PLENTY and (len(self.strangers) > AT_ONCE * self._files_max or is_full()):
+                    break
+                accepted = Accepted(self, listener.accept()[0])
+            except BlockingIOError:
+                return
+            except OSError:
+                break
+            self.connections.add(accepted)
+            self.strangers[accepted] = self._looks
+            self._later(transport.LOOK_S, self._look)
+        else:
+            return
+        self.epoll.modify(listener, 0)
+        self._later(CLOSED_S, self._accept_again)
+
+    def _accept_again(self) -> None:
+        del self._timers[self._accept_again]
+        for listener in self._listeners:
+            self.epoll.modify(listener, IN)
+
+    def _look(self) -> None:
+        """Close connections that were silent for too long. Looks are counted, so a busy handler here blames nobody."""
+        del self._timers[self._look]
+        self._looks += 1
+        most, patience_s = transport.STRANGERS_MAX, transport.INTRODUCED_S
+        for stranger, since in list(self.strangers.items()):
+            if len(self.strangers) > most and self._looks - since > 1:
+                stranger.shut("too many strangers", f"{most} others came, and it said nothing of use")
+            elif (self._looks - since) * transport.LOOK_S > patience_s:
+                stranger.shut("not introduced in time", f"it said nothing of use in {patience_s:g} s")
+        self.report_endings()
+        if self.strangers:
+            self._later(transport.LOOK_S, self._look)
+
+    def _later(self, delay_s: float, deed: Callable[[], None]) -> None:
+        if deed not in self._timers:
+            self._timers[deed] = self.loop.call_later(delay_s, deed)
+
+    def close(self) -> None:
+        """Let the last messages be sent, for at most `LINGER_MS`, and free everything."""
+        self.loop.remove_reader(self.epoll.fileno())
+        for timer in self._timers.values():
+            timer.cancel()
+        for listener, path in self._listeners.items():
+            self.release(listener)
+            path.unlink(missing_ok=True)
+        for connection in list(self.connections):
+            connection.close(LINGER_MS)
+        until_s = time.monotonic() + LINGER_MS / 1000
+        while self.connections and (left_s := until_s - time.monotonic()) > 0:
+            self._drain(left_s)
+        for connection in list(self.connections):
+            connection.close(0)
+        self.epoll.close()

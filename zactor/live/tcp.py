@@ -1,0 +1,434 @@
+"""The transport by tcp, with or without keys: sockets of libzmq.
+
+Bulk has its own I/O thread of libzmq on both sides, so that small messages never wait behind a large block. The DEALERs
+for bulk belong to this thread, and the ROUTER is bound twice, to an address for each thread.
+
+The event loop reads the sockets through their file descriptors, since `zmq.asyncio` has a 13th of the throughput. Such
+a descriptor is edge-triggered, and asking for EVENTS resets the edge. So a socket that says it is empty needs no second
+check. Sending by the same socket also resets the edge, so a socket that is read is checked after each frame that it
+sends.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import threading
+from collections.abc import Callable, Mapping
+
+import zmq
+
+from zactor.kernel.rights import Rights
+from zactor.kernel.wire import BULK, CONTROL, SOCKET_SIZE_MAX, Route
+from zactor.live import addresses
+from zactor.live.doorkeeper import EVENTS, POLLIN, Bare, Doorkeeper, Monitor
+from zactor.live.handshakes import FAILED, Refusals
+from zactor.live.keys import RUN, Admission, KeyPair, secure
+from zactor.live.transport import (
+    BACKLOG,
+    HIGH_WATER_FRAMES,
+    LINGER_MS,
+    PARTS_MAX,
+    RECONNECT_MS,
+    RECONNECT_MS_MAX,
+    Owner,
+    OwnOutlet,
+)
+
+DRAIN_FRAMES = 16
+"""Frames that are read before the kernel has a pass again, so that neither delays the other for long."""
+
+BORROWED_BYTES = 1 << 20
+"""The size from which libzmq sends bytes without a copy. A thread of pyzmq is then told when they were sent, and needs
+the interpreter: that costs as much as copying some hundred KiB, and more where small messages are sent, too."""
+
+SHUT_OUT = ""
+"""The source of messages from a connection that was closed."""
+
+NOWHERE = -1
+"""The descriptor of a connection that has none."""
+
+OUTCASTS_MAX = 1000
+"""Most senders that are remembered after their connections were closed, the last ones. Their late messages are
+dropped."""
+
+UNKNOWN = Rights("unknown", may=())
+"""The rights of a key that is not remembered any more."""
+
+SMALL, LARGE = 1, 2
+"""The I/O threads for small and large messages, as bits of ZMQ_AFFINITY."""
+
+TTL_MS_MAX = 65_535
+"""The longest time for which a ping can be valid: libzmq has 16 bits for its milliseconds, and a longer time would wrap
+to 0."""
+
+SOCKETS_MAX = 16_384
+HANDSHAKE_MS = 5000
+
+CONNECT_MS = 2000
+"""Milliseconds without an answer after which a connection attempt is renewed. The system itself would retry more and
+more seldom, and find a repaired route a minute too late."""
+
+NOBLOCK = int(zmq.NOBLOCK)
+SNDMORE, MORE = int(zmq.SNDMORE), int(zmq.RCVMORE)
+"""Flags as plain numbers, since pyzmq's enumerations cost more than the calls."""
+
+
+Socket = zmq.Socket[bytes]
+
+
+class _Contexts:
+    """The libzmq contexts of this process: one for each world, but a single one for all clients.
+
+    Else the clients' small frames would wake as many threads as there are clients, which costs more than handling them.
+    """
+
+    def __init__(self) -> None:
+        self.forget()
+
+    def forget(self) -> None:
+        """Reset the state after a fork: the threads are in the parent, and one of them may have held the lock."""
+        self._lock = threading.Lock()
+        self._shared: zmq.Context[Socket] | None = None
+        self._clients = 0
+
+    def take(self, *, is_client: bool) -> zmq.Context[Socket]:
+        """Return a context with the I/O threads that `Tcp` needs, to use until `give_back`."""
+        if not is_client:
+            return self._make()
+        with self._lock:
+            if self._shared is None:
+                self._shared = self._make()
+            self._clients += 1
+            return self._shared
+
+    def give_back(self, context: zmq.Context[Socket]) -> None:
+        """Release a context. Its last user waits until all messages were sent."""
+        with self._lock:
+            if context is self._shared:
+                self._clients -= 1
+                if self._clients:
+                    return
+                self._shared = None
+        context.term()
+
+    @staticmethod
+    def _make() -> zmq.Context[Socket]:
+        context: zmq.Context[Socket] = zmq.Context(2)  # I/O threads
+        context.max_sockets = SOCKETS_MAX
+        return context
+
+
+_CONTEXTS = _Contexts()
+os.register_at_fork(after_in_child=_CONTEXTS.forget)
+
+
+class _Outlet:
+    """A DEALER, or one connection of the inbox, whose identity is then the `prefix` of each message."""
+
+    def __init__(self, tcp: Tcp, socket: Socket, *prefix: bytes) -> None:
+        self._tcp, self.socket, self._prefix = tcp, socket, prefix
+
+    def send(self, frame: bytes, blobs: list[bytes]) -> bool:
+        socket = self.socket
+        parts = [*self._prefix, frame, *blobs]
+        last = parts.pop()
+        try:
+            for part in parts:
+                Bare.send(socket, part, NOBLOCK | SNDMORE, len(part) < BORROWED_BYTES)
+            Bare.send(socket, last, NOBLOCK, len(last) < BORROWED_BYTES)
+        except zmq.ZMQError:  # the queue is full, or a client has just gone
+            return False
+        self._tcp.look_again(socket)
+        return True
+
+    def close(self, linger_ms: int) -> None:
+        self._tcp.release(self.socket, linger_ms)
+
+
+class Tcp:
+    """All tcp sockets of a process: see `Transport`, and `Sockets` for the arguments."""
+
+    def __init__(self, owner: Owner, silence_ms: int, keys: KeyPair | None, server: str, *, is_client: bool) -> None:
+        self._owner = owner
+        self._stranger, self._take_in = owner.stranger, owner.take_in
+        self._silence_ms, self._keys, self._server = silence_ms, keys, server
+        self._programs: dict[str, str] = {}  # public keys of programs with their own key, by source
+        self._admission: Admission | None = None
+        self._loop = asyncio.get_running_loop()
+        self._context = _CONTEXTS.take(is_client=is_client)
+        self._inbox: Socket | None = None
+        self._doorkeeper: Doorkeeper | None = None
+        self._drains: dict[Socket, Callable[[], None]] = {}  # functions that read a socket
+        self._looking: set[Socket] = set()  # those that will be checked again
+        self._is_behind = False  # the inbox has more frames than were read at once
+        self._sources: dict[bytes, str] = {}  # by identity of the sender: its name for the kernel
+        self._identities: dict[str, bytes] = {}
+        self._outcasts: dict[bytes, int] = {}  # with the descriptors of their closed connections
+        self._monitors: dict[Socket, Monitor] = {}
+
+    def bind(self, address: str) -> tuple[str, str]:
+        """Bind the inbox to an address, and to a second one for bulk. Return both. Raises OSError, `UserError`."""
+        address = addresses.to_listen(address, has_keys=self._keys is not None)
+        if self._keys is not None:
+            self._admission = Admission(self._context, self._keys, self._not_admitted)
+        inbox = self._socket(zmq.ROUTER, address)
+        inbox.set(zmq.ROUTER_MANDATORY, 1)
+        inbox.set(zmq.ROUTER_HANDOVER, 1)
+        bound = []
+        for thread, wanted in ((SMALL, address), (LARGE, addresses.beside(address))):
+            inbox.set(zmq.AFFINITY, thread)
+            try:
+                inbox.bind(wanted)
+            except zmq.ZMQError as problem:  # it is no OSError
+                inbox.close(0)
+                raise OSError(addresses.trouble(wanted, problem.errno or 0)) from None
+            bound.append(bytes(inbox.getsockopt(zmq.LAST_ENDPOINT)).rstrip(b"\0").decode())
+        self._doorkeeper = Doorkeeper(
+            inbox, bound, self._ended, self._stranger, lambda: self._is_behind, has_keys=self._keys is not None
+        )
+        self._inbox = inbox
+        self._read(inbox, self._drain_inbox)
+        return bound[0], bound[1]
+
+    def _not_admitted(self, address: str, key: str) -> None:
+        assert self._admission is not None
+        revoked = self._admission.programs.get(key)
+        if revoked is None:
+            self._stranger(address, "unknown key", f"the public key {key} is not that of this run")
+        else:
+            self._stranger(address, "revoked key", f"key {revoked.name} was revoked")
+
+    def admit(self, programs: Mapping[str, Rights]) -> None:
+        """Admit programs with these public keys, and close the connections of those whose rights were revoked."""
+        if self._admission is not None:
+            self._admission.admit(programs)
+            self._cast_out_revoked()
+
+    def _is_revoked(self, source: str) -> bool:
+        rights = self.rights_of(source)
+        return rights is not None and not rights.may
+
+    def _cast_out_revoked(self) -> None:
+        """Close the connections of programs whose keys were revoked."""
+        assert self._doorkeeper is not None
+        for source in list(self._programs):
+            rights, identity = self.rights_of(source), self._identities.get(source)
+            if identity is not None and rights is not None and not rights.may:
+                self._doorkeeper.shut(identity, "revoked key", f"key {rights.name} was revoked")
+                if identity in self._sources:  # else it has just ended by itself
+                    self._cast_out(identity, NOWHERE)
+
+    def rights_of(self, source: str) -> Rights | None:
+        """Return the rights of the sender of a connection, if it is a program with its own key."""
+        key = self._programs.get(source)
+        if key is None or self._admission is None:
+            return None
+        return self._admission.programs.get(key, UNKNOWN)
+
+    def dial(self, address: str, identity: bytes, to: Route) -> OwnOutlet:
+        """Return a lane to the inbox at an address."""
+        dealer, source = self._socket(zmq.DEALER, address), str(to)
+        dealer.routing_id = identity
+        if not self._owner.is_bound or to.lane == CONTROL:  # from a process, only GOAWAY comes back by it
+            self._read(dealer, lambda: self._drain_dealer(source, dealer))
+        if to.lane == CONTROL:
+            self._monitors[dealer] = self._watch(dealer, to, address)
+        dealer.set(zmq.AFFINITY, LARGE if to.lane == BULK else SMALL)
+        dealer.connect(address)
+        return _Outlet(self, dealer)
+
+    def _watch(self, dealer: Socket, to: Route, address: str) -> Monitor:
+        """Notice the end of a connection that this process has opened, and refusals."""
+        refusals = Refusals(has_keys=self._keys is not None)
+
+        def on_event(event: int, code: int, _endpoint: bytes) -> None:
+            if event == zmq.EVENT_DISCONNECTED:
+                self._owner.hung_up(to)
+                return
+            refusal = refusals.hear(event, code)
+            if refusal is not None:
+                reason, detail = refusal
+                self._stranger(f"{to.process} at {address}", reason, detail)
+                self._owner.barred(to.process, f"{to.process} does not let us in at {address}: {detail}")
+
+        return Monitor(dealer, zmq.EVENT_DISCONNECTED | zmq.EVENT_HANDSHAKE_SUCCEEDED | FAILED, on_event)
+
+    def _socket(self, kind: int, address: str) -> Socket:
+        socket: Socket = self._context.socket(kind)
+        socket.set(zmq.IPV6, addresses.is_ipv6(address))
+        if self._keys is not None:
+            secure(socket, self._keys, is_bound=kind == zmq.ROUTER, server=self._server)
+        socket.set(zmq.SNDHWM, HIGH_WATER_FRAMES)
+        socket.set(zmq.RCVHWM, HIGH_WATER_FRAMES)
+        socket.set(zmq.MAXMSGSIZE, SOCKET_SIZE_MAX)
+        socket.set(zmq.HANDSHAKE_IVL, HANDSHAKE_MS)
+        socket.set(zmq.CONNECT_TIMEOUT, CONNECT_MS)
+        socket.set(zmq.BACKLOG, BACKLOG)
+        if self._silence_ms and kind == zmq.DEALER:
+            # The accepting side must not ping: libzmq aborts when it does so on a connection whose queue was full when
+            # it was reset. The pings that it gets tell it after how long to close the connection.
+            socket.set(zmq.HEARTBEAT_IVL, max(1, self._silence_ms // 5))
+            socket.set(zmq.HEARTBEAT_TIMEOUT, self._silence_ms)
+            # If a ping cannot carry the time, the kernels' own heartbeats notice a silence.
+            socket.set(zmq.HEARTBEAT_TTL, self._silence_ms if self._silence_ms <= TTL_MS_MAX else 0)
+        socket.set(zmq.RECONNECT_IVL, RECONNECT_MS)
+        socket.set(zmq.RECONNECT_IVL_MAX, RECONNECT_MS_MAX)
+        return socket
+
+    def _read(self, socket: Socket, drain: Callable[[], None]) -> None:
+        self._drains[socket] = drain
+        self._loop.add_reader(int(socket.get(zmq.FD)), self._take_in, drain)
+        self._loop.call_soon(self._take_in, drain)  # the first edge comes only after a first look
+
+    def look_again(self, socket: Socket) -> None:
+        """Read a socket soon if a frame came while this process sent one, since that may not be announced."""
+        if socket in self._drains and socket not in self._looking and Bare.get(socket, EVENTS) & POLLIN:
+            self._looking.add(socket)
+            self._loop.call_soon(self._look, socket)
+
+    def _look(self, socket: Socket) -> None:
+        self._looking.discard(socket)
+        drain = self._drains.get(socket)
+        if drain is not None:
+            self._take_in(drain)
+
+    # --- in
+    def _drain_inbox(self) -> None:
+        inbox = self._inbox
+        if inbox is None:
+            return
+        taken = 0
+        self._is_behind = False
+        try:
+            while True:
+                identity = Bare.recv(inbox, NOBLOCK)
+                source = self._sources.get(identity)
+                if source == SHUT_OUT:
+                    self._drop(inbox, identity)
+                    continue  # its end will be reported soon
+                if source is None:
+                    self._take_first(inbox, identity)
+                else:
+                    self._take(inbox, identity, source)
+                taken += 1
+                # Asking first costs less than an `Again` error. Whatever comes afterwards triggers a new edge.
+                if not Bare.get(inbox, EVENTS) & POLLIN:
+                    break
+                if taken == DRAIN_FRAMES:
+                    self._is_behind = True
+                    self._loop.call_soon(self._take_in, self._drain_inbox)
+                    break
+        except zmq.Again:
+            pass
+
+    def _take(self, inbox: Socket, identity: bytes, source: str) -> None:
+        """Read the rest of a message, after its identity."""
+        frame = Bare.recv(inbox)
+        blobs = _blobs(inbox)
+        if not self._owner.take(source, frame, blobs):
+            self._refused(identity, source)
+
+    def _drop(self, inbox: Socket, identity: bytes) -> None:
+        """Count a message of a sender whose connection was closed, and skip it."""
+        while Bare.get(inbox, MORE):
+            Bare.recv(inbox)
+        self._stranger(identity.decode("ascii", "backslashreplace"), "poured on", "it was shut out")
+
+    def _refused(self, identity: bytes, source: str) -> None:
+        """Count a refused message. If its connection was closed for that, drop its further messages."""
+        descriptor = None if self._doorkeeper is None else self._doorkeeper.refused(identity, source)
+        if descriptor is not None:
+            self._cast_out(identity, descriptor)
+
+    def _cast_out(self, identity: bytes, descriptor: int) -> None:
+        """Drop all that still arrives from a connection that was closed."""
+        self._ended(identity)
+        self._sources[identity] = SHUT_OUT
+        self._outcasts[identity] = descriptor
+        if len(self._outcasts) > OUTCASTS_MAX:
+            del self._outcasts[next(iter(self._outcasts))]
+
+    def _take_first(self, inbox: Socket, identity: bytes) -> None:
+        """Read the first message of an identity, and note the sender and its connection."""
+        part = inbox.recv(copy=False)
+        assert self._doorkeeper is not None
+        descriptor = int(part.get(zmq.SRCFD))
+        if self._outcasts.get(identity) == descriptor and self._doorkeeper.is_new(descriptor):
+            self._drop(inbox, identity)  # perhaps left behind by it, and the descriptor is a member's by now
+            return
+        is_here = self._doorkeeper.met(identity, descriptor)
+        if not is_here and identity in self._outcasts:
+            self._drop(inbox, identity)
+            return
+        frame = part.bytes
+        blobs = _blobs(inbox) if part.more else ()
+        source = self._owner.meet(identity, _Outlet(self, inbox, identity) if is_here else None)
+        if self._admission is not None and (user := str(part.get("User-Id"))) != RUN:
+            self._programs[source] = user
+        if not is_here:  # a late message: no event would tell when to forget the sender
+            self._owner.take(source, frame, blobs)
+            self._programs.pop(source, None)
+            return
+        self._sources[identity] = source
+        self._identities[source] = identity
+        if self._is_revoked(source):  # since it was admitted
+            self._cast_out_revoked()
+            return
+        if self._owner.take_first(source, frame, blobs):
+            self._doorkeeper.accepted(identity)
+        else:
+            self._refused(identity, source)
+
+    def _ended(self, identity: bytes) -> None:
+        """Handle the end of an identity's connection."""
+        source = self._sources.pop(identity)
+        if source == SHUT_OUT:
+            return
+        del self._identities[source]
+        self._programs.pop(source, None)
+        self._owner.ended(source)
+
+    def _drain_dealer(self, source: str, dealer: Socket) -> None:
+        try:
+            for _ in range(DRAIN_FRAMES):
+                if dealer.closed:
+                    break
+                frame = Bare.recv(dealer, NOBLOCK)
+                self._owner.receive(source, frame, _blobs(dealer))
+                if dealer.closed or not Bare.get(dealer, EVENTS) & POLLIN:  # as in `_drain_inbox`
+                    break
+            else:
+                self._loop.call_soon(self._take_in, self._drain_dealer, source, dealer)
+        except zmq.Again:
+            pass
+
+    def release(self, socket: Socket, linger_ms: int = LINGER_MS) -> None:
+        """Stop reading a socket, and close it."""
+        monitor = self._monitors.pop(socket, None)
+        if monitor is not None:
+            monitor.close()
+        self._drains.pop(socket, None)
+        self._loop.remove_reader(int(socket.get(zmq.FD)))
+        socket.close(linger_ms)
+
+    def close(self) -> None:
+        """Let the last frames be sent, for at most `LINGER_MS`, and free everything."""
+        if self._inbox is not None and self._doorkeeper is not None:
+            self._doorkeeper.close()
+            self.release(self._inbox)
+            self._inbox = None
+        if self._admission is not None:
+            self._admission.close()
+            self._admission = None
+        _CONTEXTS.give_back(self._context)
+
+
+def _blobs(socket: Socket) -> list[bytes]:
+    """Return the further parts of a message. Of too many, only some are kept."""
+    blobs: list[bytes] = []
+    while Bare.get(socket, MORE):
+        blob = Bare.recv(socket)
+        if len(blobs) <= PARTS_MAX:
+            blobs.append(blob)
+    return blobs

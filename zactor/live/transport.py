@@ -1,0 +1,89 @@
+"""The interface between `sockets.py` and its two transports, `ipc.py` and `tcp.py`, and the limits that both keep."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Protocol
+
+from zactor.kernel.window import WINDOW_FRAMES
+from zactor.kernel.wire import FRAME_LETTERS, SOCKET_SIZE_MAX, Route
+
+PARTS_MAX = 4 * FRAME_LETTERS
+"""Most parts of a message. No process of zactor sends more."""
+
+HIGH_WATER_FRAMES = 2 * WINDOW_FRAMES
+"""The length of the queue for one connection. A peer's window is much smaller, so only strangers ever fill it."""
+
+BACKLOG = 1024
+"""Connections that the system accepts while the inbox is busy. Others are retried after a second, and a
+member may be among them when a thousand strangers connect."""
+
+LINGER_MS = 100
+"""Milliseconds for the last acknowledgements to be sent. A goodbye has already emptied the connections to all that
+still listen."""
+
+INTRODUCED_S = 5.0
+"""Seconds for a new connection to send a message that is not refused."""
+
+STRANGERS_MAX = 500
+"""Most connections that are not introduced. A topology that starts has fewer: of 1,000 processes with 3 lanes each, not
+all connect at once."""
+
+UNKNOWN_BYTES_MAX = SOCKET_SIZE_MAX
+"""Bytes that a connection may send before it is introduced, which takes a few hundred. All parts of a message, of
+which there may be endlessly many, are collected before it is delivered."""
+
+LOOK_S = 0.1
+"""Seconds between two checks of the connections that are not introduced."""
+
+REFUSED_MAX = 10
+"""The number of refused frames after which a connection is closed. A member whose connection was lost may send a
+few."""
+
+RECONNECT_MS, RECONNECT_MS_MAX = 10, 1000
+"""The first and the longest pause between two attempts to connect."""
+
+Receive = Callable[[str, bytes, Sequence[bytes]], bool]
+
+
+class Outlet(Protocol):
+    """A connection by which frames leave."""
+
+    def send(self, frame: bytes, blobs: list[bytes]) -> bool:
+        """Send a frame. Return False if there is no room."""
+
+
+class OwnOutlet(Outlet, Protocol):
+    """A connection that this process has opened."""
+
+    def close(self, linger_ms: int) -> None:
+        """Close it once all is sent, or after this time."""
+
+
+class Transport(Protocol):
+    """Carries frames between a DEALER for each lane and the ROUTER of another process, its inbox."""
+
+    def bind(self, address: str) -> tuple[str, str]:
+        """Bind the inbox. Return its addresses for small messages and for bulk. Raises OSError."""
+
+    def dial(self, address: str, identity: bytes, to: Route) -> OwnOutlet:
+        """Return a lane to the inbox at an address. Frames that come back by it have the source `to`."""
+
+    def close(self) -> None:
+        """Let the last frames be sent, for at most `LINGER_MS`, and free everything."""
+
+
+class Owner(Protocol):
+    """The part of `Sockets` to which a transport reports. Its methods are described there."""
+
+    receive: Receive
+    stranger: Callable[[str, str, str], None]
+    take_in: Callable[..., None]
+    is_bound: bool
+
+    def meet(self, identity: bytes, outlet: Outlet | None) -> str: ...
+    def take_first(self, source: str, frame: bytes, blobs: Sequence[bytes]) -> bool: ...
+    def take(self, source: str, frame: bytes, blobs: Sequence[bytes]) -> bool: ...
+    def ended(self, source: str) -> None: ...
+    def hung_up(self, to: Route) -> None: ...
+    def barred(self, process: str, because: str) -> None: ...

@@ -1,0 +1,166 @@
+"""The wire format of ZeroMQ, ZMTP 3.1 (RFC 37), for DEALER and ROUTER without encryption. It knows no socket.
+
+Each side sends a greeting of 64 bytes, and then the command READY with its socket type and identity. Messages follow.
+Each of their parts is a frame: a byte of flags, a size of one or eight bytes, and the content.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Sequence
+
+MORE, LONG, COMMAND = 1, 2, 4
+"""The flags of a frame."""
+
+GREETING = (b"\xff" + bytes(7) + b"\x01\x7f\x03\x01NULL").ljust(64, b"\0")
+MECHANISM = slice(12, 32)
+
+DEALER, ROUTER = b"DEALER", b"ROUTER"
+PARTNERS = {DEALER: (b"REP", DEALER, ROUTER), ROUTER: (b"REQ", DEALER, ROUTER)}
+"""The socket types that may talk to each of ours."""
+
+COMMAND_SIZE_MAX = 1 << 16
+IDENTITY_SIZE_MAX = 255
+CONTEXT_SIZE_MAX = 16
+
+_short, _long = struct.Struct("BB"), struct.Struct(">BQ")
+
+
+class Broken(Exception):
+    """The other side does not keep to the protocol. The arguments are a reason to count it by, and a description."""
+
+
+def header(size: int, flags: int = 0) -> bytes:
+    """Return the bytes before the content of a frame."""
+    return _short.pack(flags, size) if size < 256 else _long.pack(flags | LONG, size)
+
+
+def message(parts: Sequence[bytes]) -> list[bytes]:
+    """Return the pieces to send for a message. Its parts are not copied."""
+    pieces = [piece for part in parts[:-1] for piece in (header(len(part), MORE), part)]
+    return [*pieces, header(len(parts[-1])), parts[-1]]
+
+
+def command(name: bytes, content: bytes) -> bytes:
+    """Return the bytes of a command."""
+    body = bytes([len(name)]) + name + content
+    return header(len(body), COMMAND) + body
+
+
+def opening(kind: bytes, identity: bytes = b"") -> bytes:
+    """Return what a socket of this type sends first: its greeting and its READY."""
+    properties = {b"Socket-Type": kind, b"Identity": identity}
+    packed = (bytes([len(name)]) + name + len(value).to_bytes(4) + value for name, value in properties.items())
+    return GREETING + command(b"READY", b"".join(packed))
+
+
+class Decoder:
+    """Turns the bytes that a socket of type `kind` receives into messages.
+
+    A part has at most `size_max` bytes, at least 255. Of a message, only the first `parts_max` parts are kept.
+    """
+
+    def __init__(self, kind: bytes, size_max: int, parts_max: int) -> None:
+        self._kind, self._size_max, self._parts_max = kind, size_max, parts_max
+        self.identity: bytes | None = None  # of the other side, from its READY on
+        self.pong = b""  # the answer to its last PING, which the caller sends and clears
+        self.missing = 0  # bytes of the frame that has begun
+        self._is_greeted = False
+        self._is_between = False  # two messages
+        self._rest = b""  # the start of the greeting, or of a header
+        self._flags = 0
+        self._pieces: list[bytes] = []
+        self._parts: list[bytes] = []
+
+    def feed(self, data: bytes) -> list[list[bytes]]:
+        """Take the next bytes, and return the messages that they complete. Raises `Broken`."""
+        if self._is_between and len(data) > 1 and not data[0] and data[1] == len(data) - 2:
+            return [[data[2:]]]  # one short message, as most asks and answers are
+        self._is_between = False
+        messages: list[list[bytes]] = []
+        at = 0
+        if self.missing:
+            at = min(self.missing, len(data))
+            self.missing -= at
+            self._pieces.append(data[:at])
+            if self.missing:
+                return messages
+            self._frame(self._flags, b"".join(self._pieces), messages)
+            self._pieces = []
+        elif self._rest:
+            data = self._rest + data
+        if not self._is_greeted:
+            at = self._greeting(data)
+        end = len(data)
+        while end - at > 1 and self._is_greeted:
+            form = _long if data[at] & LONG else _short
+            start = at + form.size
+            if start > end:
+                break
+            flags, size = form.unpack_from(data, at)
+            if flags & COMMAND or size > self._size_max or self.identity is None:
+                self._check(flags, size)
+            at = start + size
+            if at > end:
+                self._flags, self._pieces, self.missing = flags, [data[start:]], at - end
+            elif flags & (MORE | COMMAND) or self._parts:
+                self._frame(flags, data[start:at], messages)
+            else:
+                messages.append([data[start:at]])
+        self._rest = data[at:]
+        self._is_between = at == end and not self._parts and self.identity is not None
+        return messages
+
+    def _greeting(self, data: bytes) -> int:
+        """Check as much of the greeting as there is. Return its size once it is whole, else 0."""
+        if data[:1] not in b"\xff" or data[9:10] not in b"\x7f" or (len(data) > 10 and data[10] < 3):
+            raise Broken("no handshake", "it does not speak ZMTP 3, as ZeroMQ does since version 4")
+        if len(data) < len(GREETING):
+            return 0
+        if data[MECHANISM] != GREETING[MECHANISM]:
+            raise Broken("needless key", "it has a key or a password, and socket files take none")
+        self._is_greeted = True
+        return len(GREETING)
+
+    def _check(self, flags: int, size: int) -> None:
+        if self.identity is None and not flags & COMMAND:
+            raise Broken("no handshake", "it sent a message before its READY")
+        if size > (most := COMMAND_SIZE_MAX if flags & COMMAND else self._size_max):
+            raise Broken("too large", f"it announced {size:,} bytes; the limit is {most:,}")
+
+    def _frame(self, flags: int, content: bytes, messages: list[list[bytes]]) -> None:
+        if flags & COMMAND:
+            self._command(content)
+            return
+        if len(self._parts) < self._parts_max:
+            self._parts.append(content)
+        if not flags & MORE:
+            messages.append(self._parts)
+            self._parts = []
+
+    def _command(self, body: bytes) -> None:
+        name, at = _field(body, 0, 1)
+        if self.identity is not None:
+            if name == b"PING":  # two bytes of a time come first
+                self.pong = command(b"PONG", body[at + 2 : at + 2 + CONTEXT_SIZE_MAX])
+            return
+        if name != b"READY":
+            raise Broken("no handshake", f"it sent {name[:20]!r} instead of READY")
+        properties = {}
+        while at < len(body):
+            key, at = _field(body, at, 1)
+            properties[key.lower()], at = _field(body, at, 4)
+        kind, identity = properties.get(b"socket-type", b""), properties.get(b"identity", b"")
+        if kind not in PARTNERS[self._kind]:
+            raise Broken("no handshake", f"its socket type {kind[:20]!r} cannot talk to a {self._kind.decode()}")
+        if len(identity) > IDENTITY_SIZE_MAX:
+            raise Broken("no handshake", f"its identity has more than {IDENTITY_SIZE_MAX} bytes")
+        self.identity = identity
+
+
+def _field(body: bytes, at: int, width: int) -> tuple[bytes, int]:
+    """Return the field of a command that follows its size of `width` bytes, and where it ends."""
+    end = at + width + int.from_bytes(body[at : at + width])
+    if end > len(body):
+        raise Broken("no handshake", "one of its commands is cut off")
+    return body[at + width : end], end
