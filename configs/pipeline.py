@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import collections
+
 from zactor import Actor, Failure, Message, Ref, Topic, on
 
 PLACES = ("room.kitchen", "room.hall", "garden", "cellar")
@@ -18,7 +20,9 @@ class Parse(Message[Reading], idempotent=True):
 
 
 class Total(Message[int], idempotent=True):
-    """Answered by the number of readings so far."""
+    """Answered by the number of readings so far: of one place, or of all."""
+
+    place: str = ""
 
 
 class Tick(Message[None]):
@@ -53,29 +57,37 @@ class Reader(Actor):
         self.publish(self.readings, reading)
 
 
-class Parser(Actor):
-    """Makes a reading of a line."""
+class Parser(Actor, durable=True):
+    """Makes a reading of a line, and counts the lines."""
+
+    def on_start(self) -> None:
+        self.lines = collections.Counter[str]()
 
     @on
     def parse(self, message: Parse) -> Reading:
         number, place, celsius = message.line.split()
+        self.lines[place] += 1
         return Reading(key=place, number=int(number), celsius=float(celsius))
 
+    @on
+    def total(self, message: Total) -> int:
+        return self.lines[message.place] if message.place else self.lines.total()
 
-class Counter(Actor):
+
+class Counter(Actor, durable=True):
     """Counts readings."""
 
     def on_start(self) -> None:
-        self.readings = 0
+        self.readings = collections.Counter[str]()
 
     @on
     def reading(self, message: Reading) -> None:
-        self.readings += 1
+        self.readings[message.key] += 1
         self.observe("celsius", message.celsius)
 
     @on
-    def total(self, _message: Total) -> int:
-        return self.readings
+    def total(self, message: Total) -> int:
+        return self.readings[message.place] if message.place else self.readings.total()
 
 
 class Alarm(Actor):

@@ -1,6 +1,7 @@
 # A reader has its lines parsed behind a balancer, and publishes the readings: to a counter, to an alarm that is too
 # slow, and to any program (run pipeline.py with the Python that has zactor).
 # Watch for: `lost` names what the alarm misses, and the reader never restarts, whichever other node you kill.
+# Parsers and counter are durable: kill them while feed.py runs, and its counts are exact.
 name: pipeline
 nodes:
   reader:
@@ -22,5 +23,6 @@ try:
   - zactor top
   - zactor ask counter Total
   - zactor kill counter
+  - zactor state get counter
   - zactor lost
   - zactor trace Reading

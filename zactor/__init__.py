@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from zactor.actor import Actor, Down, Up, Zone, link, on
     from zactor.client import AsyncClient, Client, ClientClosed
     from zactor.door import Disk, Later
+    from zactor.durability.session import Session
     from zactor.errors import (
         ActorFailed,
         ActorStopped,
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
         Failure,
         Forbidden,
         NeverAnswered,
+        OutcomeUnknown,
         Overloaded,
         Refused,
         TooLarge,
@@ -45,6 +47,7 @@ if TYPE_CHECKING:
     from zactor.replication.client import SessionClient
     from zactor.statemachine import Entry, StateMachine
     from zactor.supervision import Supervision
+    from zactor.table import Table
     from zactor.topics import Topic
     from zactor.topology.build import Node, Topology
     from zactor.units import ByteSize, Duration
@@ -54,9 +57,11 @@ else:
         "actor": "Actor Down Up Zone link on",
         "door": "Disk Later",
         "errors": "ActorFailed ActorStopped AskCycle AskTimeout Cancelled ConnectionLost Corrupt DiskFailed DiskFull"
-        " Failure Forbidden NeverAnswered Overloaded Refused TooLarge Unhandled UserError",
+        " Failure Forbidden NeverAnswered OutcomeUnknown Overloaded Refused TooLarge Unhandled UserError",
         "message": "Bulk Envelope Message Opaque Ref Refs field",
         "supervision": "Supervision",
+        "table": "Table",
+        "durability.session": "Session",
         "topics": "Topic",
         "units": "ByteSize Duration",
         "statemachine": "Entry StateMachine",
@@ -109,16 +114,19 @@ __all__ = [
     "Node",
     "NotRunning",
     "Opaque",
+    "OutcomeUnknown",
     "Overloaded",
     "Policy",
     "Ref",
     "Refs",
     "Refused",
     "Replicated",
+    "Session",
     "SessionClient",
     "StartFailed",
     "StateMachine",
     "Supervision",
+    "Table",
     "TooLarge",
     "Topic",
     "Topology",

@@ -21,8 +21,9 @@ import msgspec
 
 from zactor.door import Disk, Later, Log, Port, Time, Udp
 from zactor.hlc import WALL_MASK
-from zactor.message import Message, Ref, bulk_fields, check_immutable, decoder
+from zactor.message import BUILT_IN, Message, Ref, bulk_fields, check_immutable, decoder
 from zactor.supervision import Supervision
+from zactor.table import Table
 from zactor.topics import Topic
 from zactor.world import Call, InThread
 
@@ -251,6 +252,8 @@ def describe(kind: type[Actor]) -> Description:
     for name, annotation in typing.get_type_hints(kind, include_extras=True).items():
         if name.startswith("_") or typing.get_origin(annotation) is ClassVar or annotation is ClassVar:
             continue
+        if (typing.get_origin(annotation) or annotation) is Table:
+            continue
         if (typing.get_origin(annotation) or annotation) is Topic:
             topics[name] = _read_topic(f"{kind.__name__}.{name}", annotation)
             continue
@@ -262,7 +265,8 @@ def describe(kind: type[Actor]) -> Description:
             links[name] = found_link
         else:
             settings[name] = Setting(name, annotation, default)
-    messages = {handler.message.__name__: handler.message for handler in kind._handlers.values()}
+    handled = [handler.message for handler in kind._handlers.values()]
+    messages = {message.__name__: message for message in handled if not message.wire.startswith(BUILT_IN)}
     kind._description = about = Description(settings, links, messages, topics)
     return about
 
@@ -296,7 +300,10 @@ def _tell_far(sender: Any, target: Ref[Any], message: Message[Any]) -> bool:
 
 
 class Actor:
-    """Subclass it: annotate settings and links, mark handlers with `@on`. State begins with `_`."""
+    """Subclass it: annotate settings and links, mark handlers with `@on`. State begins with `_`.
+
+    With `class Counter(Actor, durable=True)` its attributes outlive crashes: see `zactor help durable`.
+    """
 
     mailbox_size: ClassVar[int] = 10_000
     """Messages that wait; beyond it a sender's link fails or drops."""
@@ -315,9 +322,14 @@ class Actor:
     _description: ClassVar[Any] = None
     _blank: ClassVar[dict[str, Any] | None] = None
     _has_turn_end: ClassVar[bool] = False
+    _durability: ClassVar[Any] = None  # a `zactor.durability.kinds.Durable`
     _cell: Any
 
-    def __init_subclass__(cls, **options: Any) -> None:
+    def __init_subclass__(cls, *, durable: bool | None = None, **options: Any) -> None:
+        if cls._durability is not None and durable is False:
+            raise TypeError(f"{cls.__name__} has durable=False and a durable base; give both a plain base instead")
+        durable = durable or cls._durability is not None
+        chosen = {name: options.pop(name) for name in options.keys() & {"version", "snapshot_bytes"} if durable}
         super().__init_subclass__(**options)
         for name in COMMON_NAMES:  # a mixin behind Actor keeps its own
             for base in cls.__mro__[cls.__mro__.index(Actor) + 1 :]:
@@ -345,6 +357,10 @@ class Actor:
             raise TypeError(f"{cls.__name__} handles two messages of one wire name: {sorted(cls._wires)}")
         cls._has_turn_end = cls.on_turn_end is not Actor.on_turn_end
         cls._description = cls._blank = None
+        if durable:
+            from zactor.durability.kinds import make_durable  # a process without durable actors never loads it
+
+            make_durable(cls, chosen)
 
     # --- what a kind may define
     @classmethod
@@ -659,5 +675,8 @@ def assemble(kind: type[Actor], cell: Any, given: dict[str, Any]) -> Actor:
             setattr(actor, name, copy.copy(value))
     for name, value in given.items():
         setattr(actor, name, value)
-    actor.__init__()  # type: ignore[misc]
+    if kind._durability is None:
+        actor.__init__()  # type: ignore[misc]
+    else:
+        cell.durable = kind._durability.shell(cell, actor)  # it calls `__init__` when the state is there
     return actor

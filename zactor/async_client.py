@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import fnmatch
 import os
+import secrets
 import threading
 import time
 import weakref
@@ -18,8 +19,9 @@ from pathlib import Path
 from typing import Any, Self, TypeVar
 
 from zactor.actor import Down, Up
+from zactor.durability.session import Calls
 from zactor.errors import ActorStopped, ConnectionLost, Failure, Forbidden, UserError
-from zactor.joined import Answer, Joined, Shared
+from zactor.joined import Answer, Joined, Repeated, Shared
 from zactor.kernel.cell import Wait
 from zactor.kernel.retries import check_repeatable, is_passing, pauses_ns
 from zactor.kernel.rights import Right
@@ -27,7 +29,7 @@ from zactor.kernel.wire import Inspect, Layouts, Taken
 from zactor.launchers.books import BOOK, BookFile, Books
 from zactor.launchers.folders import FILE_SUFFIXES, KEY_SUFFIX, Home, NotRunning, find_running
 from zactor.live.world import Book
-from zactor.message import Message, Ref
+from zactor.message import BUILT_IN, Message, Ref
 from zactor.registry import did_you_mean
 from zactor.subscriptions import AsyncSubscription
 
@@ -78,6 +80,7 @@ class AsyncClient:
         self._follower: asyncio.Task[None] | None = None
         self._retiring: set[asyncio.Task[None]] = set()
         self._unsettled: set[Answer | Shared] = set()
+        self._sessions: dict[str, Calls] = {}  # by durable node
         self._watches: dict[str, list[weakref.ref[AsyncWatch]]] = {}
         self._subscriptions: weakref.WeakSet[AsyncSubscription[Any]] = weakref.WeakSet()
 
@@ -134,9 +137,15 @@ class AsyncClient:
         `ConnectionLost`, `Unhandled`, `Overloaded`, or what the node refused with. After `ConnectionLost` and
         `AskTimeout` the message may have been handled all the same.
 
-        `retry`: ask again within that time while the node restarts or moves; only for an `idempotent` message.
+        `retry`: ask again within that time while the node restarts or moves; only for an `idempotent` message. A
+        durable node is always asked again, and does it at most once; no answer in time is `OutcomeUnknown`.
         """
         joined, target = self._aim(node, message, "ask")
+        if target.name in joined.durable and not message.wire.startswith(BUILT_IN):
+            calls = self._sessions.get(target.name)
+            if calls is None:
+                calls = self._sessions[target.name] = Calls(target.name, time.time_ns(), secrets.randbits(64))
+            return Repeated(loop=self._loop).ask(self._here_and_now, calls, message, _ns(timeout_s), self._unsettled)
         if retry:
             check_repeatable(message)
             first = asyncio.ensure_future(self.ask(target, message, timeout_s))

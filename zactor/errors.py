@@ -117,6 +117,14 @@ class ConnectionLost(Failure):
         self.sent = detail == "sent"
 
 
+class OutcomeUnknown(Failure):
+    """A change may have been made or not: it was sent, and no answer will come."""
+
+
+OutcomeUnknown.wire = "replication.OutcomeUnknown"  # the name that older processes know
+Failure.by_wire[OutcomeUnknown.wire] = OutcomeUnknown
+
+
 class Unhandled(Failure):
     """The target has no handler for this message, or could not decode it."""
 

@@ -7,17 +7,20 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+import time
 from collections.abc import Callable, Generator
 from typing import Any, Self
 
 import msgspec
 
 from zactor.actor import Actor, Down, Up, on
+from zactor.durability.session import Call, Calls
 from zactor.errors import Forbidden
 from zactor.kernel.cell import Cell, Wait
+from zactor.kernel.numbered import ask_numbered
 from zactor.kernel.rights import Right
 from zactor.live.world import Book, LiveWorld
-from zactor.message import CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS, Ref
+from zactor.message import CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS, Message, Ref
 
 CLOSE_S = 1.0
 """Seconds for sent messages to leave. A process that is away for longer does not get them."""
@@ -89,6 +92,62 @@ class Answer(asyncio.Future[Any]):
         return True
 
 
+class Repeated(Answer):
+    """The future of an ask to a durable actor. It is repeated in its session, in whatever run `present` returns."""
+
+    __slots__ = ("_call", "_message", "_name", "_present")
+
+    def ask(
+        self,
+        present: Callable[[], Joined],
+        calls: Calls,
+        message: Message[Any],
+        timeout_ns: int,
+        unsettled: set[Answer | Shared],
+    ) -> Self:
+        """Make the first attempt. Raises `TooLarge`, and TypeError for a message that cannot be sent."""
+        self._present, self._name, self._message, self._unsettled = present, calls.target, message, unsettled
+        self._call = Call(calls, time.monotonic_ns() + timeout_ns)
+        try:
+            self._attempt(timeout_ns)
+        except BaseException:
+            self._call.end()
+            raise
+        return self
+
+    def _attempt(self, timeout_ns: int) -> None:
+        joined = self._present()
+        wait = ask_numbered(joined.cell, joined.ref(self._name), self._message, self._call.numbers(), timeout_ns)
+        self.begin(joined, wait, self._unsettled)
+
+    def _again(self) -> None:
+        if self.done():
+            return
+        try:
+            self._attempt(self._call.deadline_ns - time.monotonic_ns())
+        except Exception as error:  # it cannot be sent, which did not show while its process was away
+            self._unsettled.discard(self)
+            self._call.end()
+            self.fail(error)
+
+    def _take(self, done: Wait) -> None:
+        if done.error is None:
+            self.set_result(done.value)
+        elif isinstance(verdict := self._call.failed(done.error, time.monotonic_ns()), int):
+            self._unsettled.add(self)
+            self.get_loop().call_later(verdict / 1e9, self._again)
+            return
+        else:
+            self.fail(verdict)
+        self._call.end()
+
+    def cancel(self, msg: Any | None = None) -> bool:
+        """Make no more attempts."""
+        if not self.done():
+            self._call.end()
+        return super().cancel(msg)
+
+
 class Shared:
     """An answer that several tasks await: each has a future of its own, as each may be cancelled."""
 
@@ -141,7 +200,7 @@ class Joined:
 
     def __init__(self, book: Book, heard: Callable[[Down | Up], None]) -> None:
         name = f"@{secrets.token_hex(6)}"
-        self.book = book
+        self.book, self.durable = book, frozenset(book.durable)
         self.is_over = False
         self._world = LiveWorld(
             name,
@@ -178,7 +237,7 @@ class Joined:
 
     def use(self, book: Book) -> None:
         """Take a newer book of the same run."""
-        self.book = book
+        self.book, self.durable = book, frozenset(book.durable)
         self._world.use_book(book)
 
     def end(self, because: str) -> None:

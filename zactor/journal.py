@@ -212,6 +212,13 @@ class Journal:
         self._room = self.size
         return records
 
+    def records_in(self, content: bytes, *, is_closed: bool) -> list[bytes]:
+        """Return the records of a journal that is only read. A closed one has no torn end. Raises `Corrupt`."""
+        found = scan(content, self._origin)
+        if found.size < len(content) and (is_closed or holds_record(content[found.size :])):
+            raise Corrupt(f"{self.file}: the record at offset {found.size} is damaged or misplaced, and no torn end")
+        return [self._without_writer(each) for each in found.records]
+
     async def salvage(self) -> list[bytes | Hole]:
         """As `recover`, but goes on behind damage: there is a `Hole` in its place, between the records.
 
@@ -309,6 +316,11 @@ class Journal:
             added, self._room = added + bytes(zeros), self.size + zeros
         # Whole records behind one that had no room would look like damage, if a crash came before `cut`.
         return self._disk.write(self.file, begin, added, follows=True)
+
+    def in_room(self, payload: bytes) -> bytes | None:
+        """Return the next record, if it fits into the zeros ahead. Whoever writes it at `size` adds its length."""
+        fits = self._unsigned < self.size <= self._room - HEADER.size - len(payload)
+        return record(payload, self._origin + self.size) if fits and not payload.startswith(SIGNED) else None
 
     def cut(self, size: int) -> Awaitable[None]:
         """Take away whatever stands behind `size` bytes, the end of a whole record, at once."""

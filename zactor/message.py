@@ -31,6 +31,9 @@ A_co = TypeVar("A_co", covariant=True)
 MESSAGE_SIZE_MAX = 8 << 20
 """Bytes of one encoded message with its envelope. Larger things are sent in pieces."""
 
+BUILT_IN = "zactor.durable."
+"""The beginning of the wire names of those messages that each durable actor takes besides its own."""
+
 
 # --- ids: 10 bits of process number, 12 bits of incarnation, 42 bits of sequence
 SEQUENCE_BITS = 42

@@ -22,6 +22,14 @@ STATE_FORMAT = 1
 
 STATE_NOTE = "@node.json"
 
+DURABLE = "@durable"
+"""The state folder with the journals of durable actors. Each process has a folder in it."""
+
+
+def durable_folder(process: str) -> str:
+    """Return the state folder for the durable actors of a process."""
+    return f"{DURABLE}/{process.replace('/', '.')}"
+
 
 class StateNote(msgspec.Struct, frozen=True):
     """The owner of a state folder: a node, its kind, and its topology as `cluster`; and the zactor that opened it."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Coroutine, Sequence
-from typing import Any, Protocol
+from typing import Any, Protocol, runtime_checkable
 
 import msgspec
 
@@ -102,6 +102,14 @@ class Sync(msgspec.Struct, frozen=True):
     files: tuple[str, ...]
 
 
+class Map(msgspec.Struct, frozen=True):
+    """Completes with a file of `size` bytes as memory. Changes of it outlive the process, but no power failure."""
+
+    folder: str
+    file: str
+    size: int
+
+
 class Call(msgspec.Struct, frozen=True):
     """Run a coroutine function of an asyncio library. Completes with its result."""
 
@@ -152,7 +160,7 @@ class Say(msgspec.Struct, frozen=True):
 
 
 DiskOperation = (
-    Append | Write | Read | Truncate | Size | Rename | Remove | List | SyncFolder | FreeBytes | Sync
+    Append | Write | Read | Truncate | Size | Rename | Remove | List | SyncFolder | FreeBytes | Sync | Map
 )  # fmt: skip
 PortOperation = Listen | Hear | Say
 Operation = DiskOperation | PortOperation | Call | InThread
@@ -215,6 +223,14 @@ class World(Protocol):
 
     def log(self, level: str, node: str, event: str, fields: dict[str, Any]) -> None:
         """Keep a log event. Fields carry the HLC stamp, the id of the message being handled, and its cause."""
+
+
+@runtime_checkable
+class QuickDisk(Protocol):
+    """An optional part of a world: a short way for one small write that somebody waits for."""
+
+    def write_synced(self, write: Write) -> bool:
+        """Overwrite bytes of a synced file, and sync them, before returning. False: use `begin` for both instead."""
 
 
 class Driven(Protocol):

@@ -46,6 +46,13 @@ def test_a_host_sends_what_its_own_nodes_keep(tmp_path: Path) -> None:
     assert found == {path: content for path, content in NEW.items() if path[0] == "b"}
 
 
+def test_a_host_sends_the_journals_of_its_own_durable_actors(tmp_path: Path) -> None:
+    home = home_with(tmp_path, {"@durable/here/journal.1": b"new", "@durable/there/journal.1": b"old"})
+
+    with there(home, Task(without=("@durable/there",))) as state:
+        assert contents(state) == {"@durable/here/journal.1": b"new"}
+
+
 def test_what_an_image_left_on_a_host_is_removed_when_it_is_not_needed(tmp_path: Path) -> None:
     home = home_with(tmp_path, NEW)
     left, next_one = (home.state / "b" / IMAGES / number for number in "78")

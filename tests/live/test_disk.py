@@ -18,7 +18,7 @@ import pytest
 
 from tests.live.running import eventually_in_loop
 from zactor.errors import DiskFailed, DiskFull
-from zactor.live.disk import INLINE_BYTES, OPEN_FILES, UNSYNCED_FILES, Disk
+from zactor.live.disk import INLINE_BYTES, OPEN_FILES, UNSYNCED_FILES, Disk, Folder
 from zactor.sim.disk import MemoryDisk
 from zactor.world import (
     Append,
@@ -237,6 +237,19 @@ class HeldSync:
     def _sync(self, handle: int) -> None:
         assert self.release.wait(20)
         self.synced.append(os.fstat(handle).st_size)
+
+
+def test_a_sync_that_fails_on_the_short_way_fails_the_next_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    folder, write = Folder(tmp_path, lambda: None), Write("n", "file", 0, b"x")
+    assert folder.write_synced(write)
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "fdatasync", lambda _handle: os.close(-1))
+        assert not folder.write_synced(write)
+
+    assert not folder.write_synced(write)
+    with pytest.raises(OSError):
+        folder.perform(Sync("n", ("file",)))
+    folder.close()
 
 
 def test_nothing_waits_for_a_sync(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 
 from zactor.cli.common import DEADLINE, FAILED, OK, say
-from zactor.cli.versions import warn
+from zactor.cli.versions import check_states, warn
 from zactor.launchers.changes import Change, new
 from zactor.launchers.control import Apply, Fault, Heal, Nodes, Plan, ask_launcher
 from zactor.launchers.folders import Home, Lock, Unreachable, command_name
@@ -28,6 +28,7 @@ def change_running(topology: Topology, home: Home, lock: Lock, timeout_s: float)
     ask_launcher_of(home, lock, Apply(topology, True, timeout_s), lambda plan: wanted.extend(plan.changes))
     if wanted:
         warn(home, topology, {change.node for change in wanted if change.sign != "-"})
+        check_states(home, topology, {change.node for change in wanted if change.sign == "~"}, timeout_s)
 
     def on_plan(plan: Plan) -> None:
         planned.extend(plan.changes)
@@ -54,6 +55,7 @@ def show_changes(topology: Topology, home: Home, lock: Lock | None, timeout_s: f
     else:
         ask_launcher_of(home, lock, Apply(topology, True, timeout_s), lambda plan: changes.extend(plan.changes))
     _show(changes)
+    check_states(home, topology, {change.node for change in changes if change.sign == "~"}, timeout_s)
     if changes:
         _say(f"nothing was done: {_counted(changes, {'+': '{} to start', '-': '{} to stop', '~': '{} to restart'})}")
     elif lock is not None:

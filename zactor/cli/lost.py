@@ -5,12 +5,17 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import fnmatch
+import itertools
 import sys
 import time
+from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
+from typing import Annotated
 
 import msgspec
 import typer
 
+from zactor.cli import client
 from zactor.cli.client import TopologyClient
 from zactor.cli.common import (
     DirOption,
@@ -18,19 +23,25 @@ from zactor.cli.common import (
     NodeOption,
     RunOption,
     SinceOption,
+    TimeoutOption,
     TopologyOption,
     UntilOption,
     clock_of,
     lost_line,
     print_json,
     print_table,
+    seconds,
 )
 from zactor.cli.logs import span_of
 from zactor.cli.ps import ANSWER_S, states
 from zactor.cli.runs import home_and_run
+from zactor.cli.state import check_durable
 from zactor.debug.losses import Loss, Losses
-from zactor.debug.runlog import Log
-from zactor.launchers.folders import Home, NotRunning
+from zactor.debug.runlog import Event, Log
+from zactor.durability.aside import SetAside
+from zactor.durability.messages import GiveBack, ListAside
+from zactor.errors import ActorFailed, ConnectionLost, Failure, Overloaded, Refused, Unhandled, UserError
+from zactor.launchers.folders import Home, NotRunning, command_name
 from zactor.units import format_duration
 
 app = typer.Typer()
@@ -41,8 +52,14 @@ SINGLE_MAX = 10
 """Most losses of one reason, message, sender and target that have a row each."""
 
 
-@app.command()
+SET_ASIDE = "set aside"
+
+IdArgument = Annotated[str, typer.Argument(metavar="ID", help="As `lost` shows it, such as counter:1.")]
+
+
+@app.callback(invoke_without_command=True)
 def lost(
+    context: typer.Context,
     topology: TopologyOption = None,
     run: RunOption = "latest",
     node: NodeOption = None,
@@ -52,19 +69,29 @@ def lost(
     folder: DirOption = None,
 ) -> None:
     """Show dead letters: messages that nobody handled, each with the reason. `-n` selects their receivers."""
+    if context.invoked_subcommand is not None:
+        return
+    kept: dict[str, Sequence[SetAside]] = {}
     home, where = home_and_run(topology, folder, run, only_logs=True)
     lock = None if home is None else home.running()
     if home is not None and lock is not None and where == home.run_folder(lock.run):
-        asyncio.run(_have_all_logged(home))
+        asyncio.run(_look_at(home, kept))
+    logged: dict[str, SetAside] = {}
     with Log(where) as log:
         first_ns, last_ns = span_of(since, until)
-        losses = Losses(log.read())
+        losses = Losses(_noting_aside(log.read(), logged))
         found = [
             loss
             for loss in losses
             if first_ns <= loss.at_ns <= last_ns and (node is None or fnmatch.fnmatch(loss.target, node))
         ]
+    # A node that runs knows best, also of earlier runs.
+    aside = [each for each in logged.values() if each.id.rpartition(":")[0] not in kept]
+    aside += itertools.chain(*kept.values())
+    aside = [each for each in aside if first_ns <= each.at_ns <= last_ns and fnmatch.fnmatch(each.target, node or "*")]
     if as_json:
+        for one in aside:
+            print_json(msgspec.structs.asdict(one) | {"reason": SET_ASIDE, "process": "", "count": 1})
         for loss in found:
             print_json(loss)
         return
@@ -90,13 +117,63 @@ def lost(
     for process, count in sorted(losses.with_process.items()):
         if count:
             sys.stdout.write(lost_line(process, count) + "\n")
+    if aside:
+        sys.stdout.write(f"{len(aside)} {SET_ASIDE}; give one back with: {command_name()} lost retry ID\n")
+        lines = [(each.id, each.message, each.sender, each.target, each.because) for each in aside]
+        print_table(("ID", "MESSAGE", "FROM", "TO", "REASON"), lines)
 
 
-async def _have_all_logged(home: Home) -> None:
+@app.command()
+def retry(
+    name: IdArgument, timeout: TimeoutOption = "30s", topology: TopologyOption = None, folder: DirOption = None
+) -> None:
+    """Give a message that was set aside back to its durable node. If it fails again, it stays aside."""
+    client.run(partial(_give_back, name, seconds(timeout), False), topology, folder)
+
+
+@app.command()
+def drop(
+    name: IdArgument, timeout: TimeoutOption = "30s", topology: TopologyOption = None, folder: DirOption = None
+) -> None:
+    """Remove a message that was set aside."""
+    client.run(partial(_give_back, name, seconds(timeout), True), topology, folder)
+
+
+async def _give_back(name: str, timeout_s: float, drops: bool, client: TopologyClient) -> None:
+    node, _, number = name.rpartition(":")
+    if not (node and number.isdecimal() and len(number) < 19):
+        raise UserError(
+            f"{name!r} is no message that is set aside, such as counter:1; other lost messages are not kept"
+        )
+    check_durable(client, node)
+    try:
+        await client.ask(node, GiveBack(number=int(number), drop=drops), timeout_s)
+    except (ActorFailed, Unhandled, Overloaded) as problem:
+        raise Refused(f"{name} stays aside: {problem}") from None
+    except ConnectionLost as problem:
+        raise Refused(f"{node} ended meanwhile; {name} stays aside unless it was handled: {problem}") from None
+    typer.echo(f"{name}: {'dropped' if drops else 'given back'}")
+
+
+def _noting_aside(events: Iterable[Event], aside: dict[str, SetAside]) -> Iterator[Event]:
+    """Pass events on, and note which messages are set aside after them."""
+    for event in events:
+        if event.get("event") == "message_set_aside":
+            with contextlib.suppress(KeyError, msgspec.ValidationError):  # an actor's own event of that name
+                found = msgspec.convert([event[name] for name in SetAside.__struct_fields__], SetAside)
+                aside[found.id] = found
+        elif event.get("event") in ("message_given_back", "message_dropped"):
+            aside.pop(str(event.get("id")), None)
+        yield event
+
+
+async def _look_at(home: Home, aside: dict[str, Sequence[SetAside]]) -> None:
     """Inspect the processes: each logs its sums then. One that does not answer in time has its log as it is."""
-    with contextlib.suppress(NotRunning, TimeoutError):
+    with contextlib.suppress(NotRunning, TimeoutError, Failure):
         async with asyncio.timeout(2 * ANSWER_S), TopologyClient(home) as client:
-            await states(client)
+            for row in (await states(client))[0]:
+                if row["state"] == "ready":
+                    aside[row["node"]] = await client.ask(row["node"], ListAside()) if row.get("set_aside") else ()
 
 
 def _summed(losses: list[Loss]) -> list[Loss]:

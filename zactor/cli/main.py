@@ -38,6 +38,7 @@ _VERBS = {
     "kill": "operate",
     "ask": "nodes",
     "send": "nodes",
+    "state": "state",
     "help": "help",
     "kinds": "kinds",
     "schema": "kinds",
@@ -59,7 +60,7 @@ _VERBS = {
 
 _GROUPS = {
     "Run a topology": "up down ls check graph save restore key",
-    "Work with nodes": "ps top start stop restart kill ask send",
+    "Work with nodes": "ps top start stop restart kill ask send state",
     "Learn and set up": "help kinds schema new doctor completion",
     "Find out what happened": "logs runs lost trace why replay",
     "Test with faults": "sim chaos fault judge",

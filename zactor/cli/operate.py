@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 from typing import Annotated
@@ -17,7 +18,7 @@ from zactor.cli.common import (
     say,
     seconds,
 )
-from zactor.cli.versions import warn
+from zactor.cli.versions import check_states, warn
 from zactor.errors import UserError
 from zactor.launchers.control import Nodes, Verb, chosen
 
@@ -78,8 +79,11 @@ def _operate(verb: Verb, nodes: list[str], timeout: str, topology: str | None, f
     if verb == "restart":
         running = home.read_run(lock.run)
         names = [instance.name for process in running.processes for instance in process.instances]
+        meant: Collection[str] = ()
         with suppress(UserError):  # the launcher says it
-            warn(home, running, chosen(nodes, names))
+            meant = chosen(nodes, names)
+            warn(home, running, meant)
+        check_states(home, running, meant, timeout_s)
     outcome = ask_launcher_of(home, lock, Nodes(verb, tuple(nodes), timeout_s))
     for node, word in outcome.done.items():
         typer.echo(f"{node}: {word}")

@@ -17,6 +17,8 @@ from zactor.cli.client import TopologyClient, connect
 from zactor.cli.common import DirOption, JsonOption, NodeOption, TopologyOption, lost_line, print_json, print_table
 from zactor.errors import AskTimeout, Failure, UserError
 from zactor.kernel.mailroom import TAKEN_BACK
+from zactor.launchers.folders import command_name
+from zactor.text import harmless
 
 app = typer.Typer()
 
@@ -81,6 +83,7 @@ async def _ps(client: TopologyClient, pattern: str | None, as_json: bool) -> Non
     for process, count in sorted(_lost([*answers, {"lost": client.book.lost}]).items()):
         sys.stdout.write(lost_line(process, count) + "\n")
     sys.stdout.writelines(f"{line}\n" for line in _outboxes(answers))
+    sys.stdout.writelines(f"{harmless(line)}\n" for line in _of_durable_nodes(rows))
     if len(versions := _versions(every_row)) > 1:
         sys.stdout.write(f"several versions of zactor: {'; '.join(versions)}\n")
 
@@ -146,7 +149,16 @@ def _row(client: TopologyClient, node: str, process: str, about: dict[str, Any])
         "version": about.get("version"),
         "awaits": actor.get("awaits"),
         "restarts_in_all": (actor.get("restarts") or 0) + entry.incarnation - 1,
+        **actor.get("durable", {}),
     }
+
+
+def _of_durable_nodes(rows: list[dict[str, Any]]) -> Iterator[str]:
+    """Yield lines about messages that are set aside, and about what holds durable nodes up."""
+    for row in rows:
+        if count := row.get("set_aside"):
+            yield f"{row['node']}: {count} set aside; see: {command_name()} lost"
+        yield from (f"{row['node']}: {trouble}" for trouble in row.get("troubles", ()))
 
 
 def _for_people(row: dict[str, Any]) -> None:

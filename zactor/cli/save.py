@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import deque
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
@@ -21,6 +22,7 @@ from zactor.launchers.folders import CLUSTER, AlreadyRunning, Home, NotRunning, 
 from zactor.launchers.hosts import check_free, survey
 from zactor.launchers.places import places_of, sources, targets
 from zactor.launchers.saves import SaveHead, Writer, content_of, has_state, head_of, kinds_of, new_save, read_save
+from zactor.statefolder import DURABLE
 from zactor.topology.model import Topology
 from zactor.units import format_size
 
@@ -68,12 +70,17 @@ def _copy(
     topology: Topology, home: Home, head: SaveHead, writer: Writer, opened: ExitStack, image: int, is_there: IsThere
 ) -> None:
     """Copy the state from all its places, as long as the image is there: else its launcher says why."""
+    owners: dict[str, object] = {}
     try:
         for place in [opened.enter_context(each) for each in sources(topology, home, image)]:
             for path, pieces in place.files():
                 if not is_there(0.0):
                     return
-                writer.add(path, pieces)
+                # After a restore each host has the journals of a process that the topology no longer has.
+                if path.startswith(DURABLE) and owners.setdefault(path.rpartition("/")[0], place) is not place:
+                    deque(pieces, 0)
+                else:
+                    writer.add(path, pieces)
     except (FileNotFoundError, UserError):
         if is_there(LOST_S):
             raise

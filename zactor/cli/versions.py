@@ -25,6 +25,17 @@ def warn(home: Home, topology: Topology, nodes: Collection[str]) -> None:
         return  # it is about to be said by whoever is asked to do it
 
 
+def check_states(home: Home, topology: Topology, nodes: Collection[str], timeout_s: float) -> None:
+    """Raise `Refused` if the source of a durable one of these nodes cannot take its state."""
+    found = [
+        each for process in topology.processes for each in process.instances if each.durable and each.name in nodes
+    ]
+    if found:
+        from zactor.cli.upgrades import try_upgrades  # it brings the simulator along
+
+        try_upgrades(home, found, timeout_s)
+
+
 async def _misfits(home: Home, topology: Topology, nodes: Collection[str]) -> list[str]:
     new: dict[str, tuple[str, Layout]] = {}
     going = set()

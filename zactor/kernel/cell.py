@@ -168,6 +168,7 @@ class Cell:
         "children",
         "disk",
         "due",
+        "durable",
         "generation",
         "given",
         "handled",
@@ -252,6 +253,7 @@ class Cell:
         self.disk: DiskState | None = None
         self.stream: random.Random | None = None
         self.reference: Ref[Any] | None = None
+        self.durable: Any = None  # the shell of a durable actor: see `zactor.durability`
         self.time: Any = None  # the clock of its actor
 
     @property

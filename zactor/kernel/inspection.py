@@ -92,6 +92,7 @@ def _about(cell: Cell) -> dict[str, Any]:
         "awaits": None if busy is None else _awaited(busy.wait),
         "last_error": None if cell.last_error is None else cell.last_error[:ERROR_LENGTH_MAX],
         "status": status(cell),
+        **({} if cell.durable is None else {"durable": cell.durable.about()}),
         **({"measures": cell.measured().about()} if cell.name in cell.kernel.measures else {}),
         **({"warnings": cell.kernel.warnings[cell.name]} if cell.name in cell.kernel.warnings else {}),
     }
@@ -105,6 +106,8 @@ def _awaited(wait: Wait) -> str | None:
         names: dict[type, str] = {InThread: "a thread", Call: "a library", Listen: "its port", Hear: "its port"}
         return names.get(type(wait.operation), "its disk")
     waits, disk = wait.cell.kernel.waits, wait.cell.disk
+    if wait.cell.durable is not None:
+        return "its disk"
     if disk is not None and (wait in disk.wanted or any(wait in sync[-1] for sync in waits.syncs.values())):
         return "its disk"
     return "a timer" if wait.id in waits.timers else None

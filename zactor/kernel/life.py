@@ -115,6 +115,8 @@ class Life:
 
     def spawn_child(self, parent: Cell, kind: type[Actor], name: str | None, given: dict[str, Any]) -> Ref[Any]:
         """Do an actor's `spawn`."""
+        if kind._durability is not None:
+            raise TypeError(f"{kind.__name__} is durable, so it cannot be a child: make it a node of the topology")
         if parent.children is None:
             parent.children = {}
         if name is None:
@@ -154,7 +156,7 @@ class Life:
             self._kernel.tap.input(cell, "boot")
         cell.actor = assemble(cell.kind, cell, cell.given)
         cell.state = "starting"
-        if cell.kind.on_start is Actor.on_start:
+        if cell.kind.on_start is Actor.on_start and cell.durable is None:
             self.ready(cell)
         else:
             self._kernel.direct(cell, "start", None)
@@ -229,7 +231,7 @@ class Life:
         self._kernel.watching.unwatched(cell.name)
         if cell.actor is not None:
             cell.actor._cell = None
-        cell.actor = cell.reference = cell.parent = cell.children = None
+        cell.actor = cell.durable = cell.reference = cell.parent = cell.children = None
         cell.given = {}
         if "/" not in cell.name or cell.linked is not None:
             self._kernel.observer(cell.name, "stopped", because)
@@ -239,7 +241,9 @@ class Life:
         if self._kernel.tap is not None:
             self._kernel.fresh = True
             self._kernel.tap.input(cell, "stop", because)
-        if cell.kind.on_stop is not Actor.on_stop:
+        if cell.durable is not None:
+            cell.durable.stop(because)
+        elif cell.kind.on_stop is not Actor.on_stop:
             try:
                 cell.actor.on_stop()
             except Exception as error:
@@ -289,6 +293,16 @@ class Life:
             if mail.ask is None:
                 self._kernel.log("info", cell, "refused", {"error": str(error), "to": sender_name(mail)})
             return
+        self._kernel.answer(cell, mail.ask, None, self.report(cell, mail, error, where))
+        if cell.state in ("stopping", "stopped"):
+            return
+        if isinstance(error, DiskFailed):
+            self.end(cell, f"{cell.name}: the disk failed: {error}")
+            return
+        self._supervise(cell, error, starting=where == "on_start")
+
+    def report(self, cell: Cell, mail: Mail, error: BaseException, where: str) -> ActorFailed:
+        """Log an error of a handler, and return the failure for its asker."""
         text = readable(f"{cell.name}: {type(error).__name__}: {error}")
         rendered = readable("".join(traceback.format_exception(error)))
         cell.last_error, self.has_failed = text, True
@@ -298,13 +312,7 @@ class Life:
             "handler_failed",
             {"where": where, "message": repr(mail.message)[:200], "error": text, "traceback": rendered},
         )
-        self._kernel.answer(cell, mail.ask, None, ActorFailed(text, self.told(rendered)))
-        if cell.state in ("stopping", "stopped"):
-            return
-        if isinstance(error, DiskFailed):
-            self.end(cell, f"{cell.name}: the disk failed: {error}")
-            return
-        self._supervise(cell, error, starting=where == "on_start")
+        return ActorFailed(text, self.told(rendered))
 
     def _supervise(self, cell: Cell, error: BaseException, *, starting: bool) -> None:
         if cell.restarts is None:

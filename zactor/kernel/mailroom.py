@@ -29,6 +29,7 @@ from zactor.kernel.asks import asking
 from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait
 from zactor.kernel.lane import OUTBOX_BYTES
 from zactor.kernel.link import Link
+from zactor.kernel.numbered import answered_here, unless_durable
 from zactor.kernel.rights import Rights
 from zactor.kernel.versions import arranged, decoder_of_several, find_handler, layouts_of, read_answer
 from zactor.kernel.wire import (
@@ -38,6 +39,7 @@ from zactor.kernel.wire import (
     Asked,
     Chain,
     Frame,
+    IsDurable,
     Letter,
     lane_of,
     split,
@@ -48,6 +50,7 @@ from zactor.kernel.wire import (
 )
 from zactor.layouts import MARK, answer_layout, layout_of, signed
 from zactor.message import (
+    BUILT_IN,
     NAME_LENGTH_MAX,
     UNDECODABLE,
     Opaque,
@@ -99,6 +102,7 @@ class Mailroom:
             "$take_back": self._on_take_back,
             "$inspect": self._on_inspect,
             "$taken": self._on_taken,
+            "$durable": self._on_durable,
             "$layout": self._on_layout,
             "$layouts": self._on_layouts,
             "$beat": kernel.peers.on_beat,
@@ -117,6 +121,8 @@ class Mailroom:
             cell = target.cell = kernel.cells.get(target.name)
         if wait is not None and wait.depth > CHAIN_LENGTH_MAX:
             kernel.dead_letter("cycle", mail, target.name, AskCycle(f"asks nested {wait.depth} deep: {target.name}"))
+            return None
+        if wait is not None and mail.message.__class__ is IsDurable and answered_here(kernel, target, wait):
             return None
         if cell is None:
             return self._post(target, mail, wait)
@@ -478,7 +484,8 @@ class Mailroom:
         else:
             name = kind.partition(MARK)[0]
             if Opaque not in cell.handlers:
-                known = ", ".join(sorted(name for name in cell.wires if MARK not in name)) or "nothing"
+                own = sorted(name for name in cell.wires if MARK not in name and BUILT_IN not in name)
+                known = ", ".join(own) or "nothing"
                 kernel.dead_letter("unhandled", mail, target, Unhandled(f"{target} handles {known}, not {name}"))
                 return False
             twice, layout = letter.ask is not None and letter.ask.is_idempotent, link.layouts.get(kind)
@@ -616,6 +623,9 @@ class Mailroom:
 
     def _on_inspect(self, link: Link, _target: str, _sender: str, letter: Letter) -> None:
         self.answer(None, RemoteAsk(link.process, letter.id, 0, ()), self._kernel.inspect(link.rights), None)
+
+    def _on_durable(self, link: Link, target: str, _sender: str, letter: Letter) -> None:
+        self.answer(None, RemoteAsk(link.process, letter.id, 0, ()), None, unless_durable(self._kernel, target))
 
     def _on_taken(self, link: Link, _target: str, _sender: str, letter: Letter) -> None:
         self.answer(None, RemoteAsk(link.process, letter.id, 0, ()), None, None)

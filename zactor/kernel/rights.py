@@ -12,8 +12,8 @@ from typing import Literal
 
 import msgspec
 
-from zactor.kernel.wire import Letter
-from zactor.message import CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS
+from zactor.kernel.wire import AGAIN, FIRST, Chain, Letter
+from zactor.message import BUILT_IN, CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS
 
 Right = Literal["ask", "tell", "watch"]
 RIGHTS: tuple[Right, ...] = ("ask", "tell", "watch")
@@ -60,13 +60,21 @@ class Rights(msgspec.Struct, frozen=True):
             return "" if kind.partition("#")[0] in CONTROLS else f"{kind} is for processes"
         if sender.partition("/")[0] != process or letter.id >> _ORIGIN_BITS != CLIENT_NUMBER:
             return f"a program does not speak as {sender}"
-        if letter.ask is not None and letter.ask.chain:
+        if kind.startswith(BUILT_IN):
+            return f"key {self.name} does not let you see or change what {target} keeps; do it where `up` was called"
+        if letter.ask is not None and letter.ask.chain and not _is_of_a_session(letter.ask.chain):
             return "a program asks for nobody else"
         what: Right = "tell" if letter.ask is None else "ask"
         return "" if self.allow(what, target) else self.refusal(what, target)
 
 
 _ORIGIN_BITS = INCARNATION_BITS + SEQUENCE_BITS
+
+
+def _is_of_a_session(chain: Chain) -> bool:
+    """Return whether a chain has only the numbers of an ask to a durable actor. These are too low for ids of asks."""
+    is_named = len(chain) == 2 and chain[0][0][:1] == "$" and chain[1][0] in (FIRST, AGAIN)
+    return is_named and not (chain[0][1] | chain[1][1]) >> SEQUENCE_BITS
 
 
 @functools.lru_cache(maxsize=NAMES_MAX)

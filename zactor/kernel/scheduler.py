@@ -46,7 +46,7 @@ from zactor.kernel.watching import Watching
 from zactor.kernel.wire import split
 from zactor.layouts import layout_of
 from zactor.measures import Measures
-from zactor.message import Message, Opaque, Ref, first_id, format_id
+from zactor.message import BUILT_IN, Message, Opaque, Ref, first_id, format_id
 from zactor.values.codec import encoded
 from zactor.world import World
 
@@ -447,7 +447,12 @@ class Kernel:
 
     def unhandled(self, cell: Cell, mail: Mail) -> None:
         """Make a dead letter of a message for which an actor has no handler."""
-        known = ", ".join(sorted(handler.message.__name__ for handler in cell.handlers.values())) or "nothing"
+        known = (
+            ", ".join(
+                sorted(each.message.__name__ for each in cell.handlers.values() if BUILT_IN not in each.message.wire)
+            )
+            or "nothing"
+        )
         self.handled -= 1
         name = type(mail.message).__name__
         self.dead_letter("unhandled", mail, cell.name, Unhandled(f"{cell.name} handles {known}, not {name}"))
@@ -518,7 +523,7 @@ class Kernel:
         if self.tap is not None:
             self.tap.input(cell, "start")
         try:
-            coroutine = actor.on_start()
+            coroutine = actor.on_start() if cell.durable is None else cell.durable.start()
             if coroutine is None:
                 self.life.ready(cell)
             else:
@@ -531,7 +536,10 @@ class Kernel:
             return
         self.current = without_ask(self._last)
         try:
-            actor.on_turn_end()
+            if cell.durable is None:
+                actor.on_turn_end()
+            else:
+                cell.durable.end_turn()
         except Exception as error:
             self.life.failed(cell, NOTHING, error, "on_turn_end")
         self.current = NOTHING

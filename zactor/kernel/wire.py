@@ -95,6 +95,14 @@ class Layouts(Message[dict[str, bytes]], wire="$layouts"):
     """Asks a kernel for the fields of its nodes' messages. It answers at once."""
 
 
+class IsDurable(Message[None], wire="$durable", idempotent=True):
+    """Asks the kernel of an actor whether that is durable. It answers at once; `Unhandled` means no."""
+
+
+FIRST, AGAIN, TOLD = "$first", "$again", "$told"
+"""The sorts of numbered asks: a client's first attempt, a further one, a message of a durable actor."""
+
+
 # --- messages on the wire
 _one_value = decoder(msgspec.Raw)
 

@@ -37,13 +37,18 @@ def differences(running: Topology, wanted: Topology, idle: Mapping[str, str]) ->
     """Return the changes from one topology to another. `idle` nodes should run but do not: they are started."""
     before, after = _placed(running), _placed(wanted)
     changes = [Change("-", name) for name in before if name not in after]
+    reloaded = {  # only a new process has new code
+        process.name: [f"its process loads the new code of {name}"]
+        for name, (process, instance) in after.items()
+        if name in before and before[name][1].durable != instance.durable
+    }
     for name, (process, instance) in after.items():
         if name not in before:
             changes.append(new(process, name))
             continue
         texts = [*_of_process(before[name][0], process), *_of_host(before[name][0], process, running, wanted)]
         texts += _of_instance(before[name][1], instance)
-        texts = texts or [*_of_recording(before[name][0], process)]
+        texts = texts or [*_of_recording(before[name][0], process)] or reloaded.get(process.name, [])
         if running.peer_timeout_ns != wanted.peer_timeout_ns:
             ends = (format_duration(each.peer_timeout_ns) for each in (running, wanted))
             texts.append(f"peer_timeout {' -> '.join(ends)}")
@@ -141,6 +146,8 @@ def _of_instance(before: Instance, after: Instance) -> Iterator[str]:
         yield f"kind {before.kind} -> {after.kind}"
     elif before.kind.startswith(".") and before.folder != after.folder:
         yield f"kind {before.kind} in {before.folder} -> {after.folder}"
+    if before.durable != after.durable:
+        yield " -> ".join(f"durable version {each.durable}" if each.durable else "plain" for each in (before, after))
     for name in sorted(before.settings.keys() | after.settings.keys()):
         old, new = _setting(before, name), _setting(after, name)
         if old != new:

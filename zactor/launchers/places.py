@@ -24,6 +24,7 @@ from zactor.launchers.hand import STATE_MODE
 from zactor.launchers.saves import Replacement
 from zactor.launchers.way import words_for
 from zactor.live.image import Image, forget_all_images
+from zactor.statefolder import DURABLE, durable_folder
 from zactor.topology.model import Topology
 
 HAND_S = 5.0
@@ -239,7 +240,7 @@ def _read(home: Home, frames: Frames, task: Task) -> None:
         with Here(home, task.image) as state:
             frames.say()
             for path, pieces in state.files():
-                if path[0] != "@" and not path.startswith(elsewhere):
+                if (path[0] != "@" or path.startswith(f"{DURABLE}/")) and not path.startswith(elsewhere):
                     frames.send_file(path, pieces)
             frames.say()
             frames.hear()  # it returns when the image is not needed any more
@@ -264,7 +265,7 @@ def sources(topology: Topology, home: Home, image: int) -> Sequence[AbstractCont
     """Return the places to read a topology's state from: as in an image, or with 0 as it is now."""
     if not topology.hosts:
         return [Here(home, image)]
-    living = _nodes_of(topology)
+    living = _nodes_of(topology) | {durable_folder(process.name): process.host for process in topology.processes}
     return [
         _there(topology, home, name, Task(image=image, without=tuple(node for node in living if living[node] != name)))
         for name in topology.hosts

@@ -475,6 +475,7 @@ class Processes:
         keys = (self._key, timeout_ns, self.curve)
         errors = {name: node.error[:ERROR_LENGTH_MAX] for name, node in self.nodes.items() if node.error}
         past: dict[str, Any] = {"errors": errors, "dead_letters": dict(self._dead_letters), "lost": dict(self._lost)}
+        past["durable"] = tuple(name for name, node in self.nodes.items() if node.instance.durable)
         book = Book(version, self.id, nodes, entries, stopped, *keys, self._away, programs, kinds, **past)
         for member in self._members.values():
             if member.handle is not None:

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
+import mmap
 import os
 import sys
 from collections import OrderedDict, deque
@@ -32,6 +33,7 @@ from zactor.world import (
     DiskOperation,
     FreeBytes,
     List,
+    Map,
     Read,
     Remove,
     Rename,
@@ -119,6 +121,15 @@ class Disk:
             folder.queue.append((token, operation))
             self._advance(folder)
 
+    def write_synced(self, write: Write) -> bool:
+        """Write and sync at once, if the disk is fast and the folder has nothing else to do. See `QuickDisk`."""
+        folder, began_s = self._folders[write.folder], monotonic()
+        if folder.busy or folder.keeper or self._held or self.late_s or began_s < self._wary_until_s:
+            return False
+        is_done = folder.write_synced(write)
+        self._timed(began_s)
+        return is_done
+
     def _open(self, folder: str, path: Path) -> None:
         """Prepare a folder before its first use."""
         self._prepare(folder, path)
@@ -139,6 +150,9 @@ class Disk:
     def _sync(self, work: Callable[[], None]) -> None:
         began_s = monotonic()
         work()
+        self._timed(began_s)
+
+    def _timed(self, began_s: float) -> None:
         ended_s = monotonic()
         self._wary_until_s = ended_s + WARY * (ended_s - began_s) ** 2
 
@@ -297,6 +311,10 @@ class Folder:
                 return self._list(file)
             case SyncFolder(file=file):
                 return _sync_all([], [self._name(file)])
+            case Map(file=file, size=size):
+                # Written first, so that the file has its block: a full disk would else be a signal later.
+                self._write(self._open(file), 0, self._read(file, 0, size).ljust(size, b"\0"))
+                return mmap.mmap(self._open(file), size)
             case FreeBytes():
                 status = os.statvfs(self.path)
                 return status.f_bavail * status.f_frsize
@@ -348,7 +366,8 @@ class Folder:
         return offset
 
     def _write(self, handle: int, offset: int, data: bytes, follows: bool = False) -> None:
-        size = os.fstat(handle).st_size
+        # Not by fstat: after one, Linux gives the next write a new time, which makes its sync a third slower.
+        size = os.lseek(handle, 0, os.SEEK_END)
         if follows and offset > size:
             raise OSError(errno.ENOSPC, "no room for what was written before")
         rest = memoryview(data)
@@ -375,6 +394,20 @@ class Folder:
             parts.append(part)
             offset, left = offset + len(part), left - len(part)
         return parts[0] if len(parts) == 1 else b"".join(parts)
+
+    def write_synced(self, write: Write) -> bool:
+        """Write and sync. After False the same `Write` meets the error again, or else the next `Sync` raises it."""
+        is_written = False
+        try:
+            handle = self._open(write.file)
+            is_written = self._failure is None and os.pwrite(handle, write.data, write.offset) == len(write.data)
+            if is_written:
+                os.fdatasync(handle)
+        except OSError as error:
+            if is_written:
+                self._failure = error
+            return False
+        return is_written
 
     def begin_sync(self, operation: Sync) -> Callable[[], None]:
         """Begin a sync. The returned function does it with its own file descriptors, beside other operations."""

@@ -30,6 +30,7 @@ from zactor.live.lookout import LOOK_S, Lookout
 from zactor.live.statenote import check_note, inherit, prepare_folder
 from zactor.live.world import Book, LiveWorld, own_generators
 from zactor.message import MESSAGE_SIZE_MAX
+from zactor.statefolder import DURABLE, durable_folder
 from zactor.topology.instances import add_instance
 from zactor.topology.model import Instance
 from zactor.values.words import encode
@@ -141,6 +142,8 @@ class NodeProcess:
         self._image = 0  # the number of the last one in which it took part
         for instance in assignment.instances:
             self._check_state(instance)
+        journals = durable_folder(assignment.process)
+        check_note(Path(assignment.state, journals), journals, DURABLE, assignment.cluster)
         self.world = LiveWorld(
             assignment.process,
             number=assignment.number,
@@ -225,13 +228,15 @@ class NodeProcess:
             inherit(state, instance.name, instance.kind, self._assignment.cluster)
         folder = state / instance.name
         check_note(folder, instance.name, instance.kind, self._assignment.cluster)
-        if folder.exists():
+        if folder.exists() or instance.durable:
             self._keeping.add(instance.name)
 
     def _prepare(self, folder: str, path: Path) -> None:
         """Create a folder before its first use. This is called in any thread."""
         if folder in self._instances:
             prepare_folder(path, folder, self._instances[folder].kind, self._assignment.cluster)
+        elif folder == durable_folder(self._assignment.process):
+            prepare_folder(path, folder, DURABLE, self._assignment.cluster)
         else:  # a folder of an actor that a node has spawned
             make_folders(path)
         with contextlib.suppress(RuntimeError):  # the loop is closed: the process ends

@@ -69,6 +69,7 @@ def excerpt(book: Book, rights: Rights) -> Book:
         away={host: because for host, because in book.away.items() if host in hosts},
         kinds={node: kind for node, kind in book.kinds.items() if node in groups},
         errors={node: error for node, error in book.errors.items() if rights.allow("watch", node)},
+        durable=tuple(node for node in book.durable if node in nodes),
         dead_letters={},
         lost={},
         key="",

@@ -27,7 +27,7 @@ from zactor.live.ports import Ports
 from zactor.live.rawclock import clocks, raw_ns
 from zactor.live.reception import Reception
 from zactor.live.sockets import Sockets
-from zactor.world import Call, InThread, Operation, PortOperation
+from zactor.world import Call, InThread, Operation, PortOperation, Write
 
 PEER_TIMEOUT_NS = 5_000_000_000
 """How long another process may be silent before it counts as lost, unless the topology sets another time."""
@@ -82,6 +82,8 @@ class Book(msgspec.Struct, frozen=True):
     """The dead letters of processes that have ended, by reason."""
     lost: dict[str, int] = {}
     """The messages that those processes may have lost with others, by the other process."""
+    durable: tuple[str, ...] = ()
+    """The durable nodes, which clients ask in a session."""
 
 
 def own_generators() -> None:
@@ -277,6 +279,9 @@ class LiveWorld:
             assert self.disk is not None, "a client has no disk"
             self._operations.add(token)
             self.disk.begin(token, operation)
+
+    def write_synced(self, write: Write) -> bool:
+        return self.disk is not None and self.disk.write_synced(write)
 
     def say(self, level: str, node: str, text: str) -> bool:
         """Write printed text to the log at once, from any thread. Return whether there is a log."""

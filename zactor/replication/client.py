@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Generator, Sequence
 from typing import Any, Protocol, TypeVar, cast
 
 from zactor.errors import ActorFailed, ActorStopped, AskTimeout, ConnectionLost, Corrupt, Failure, Overloaded, Refused
+from zactor.errors import OutcomeUnknown as OutcomeUnknown
 from zactor.message import Message, Ref
 
 from .messages import (
@@ -55,10 +56,6 @@ GATHERED_SIZE = 64 << 10
 
 RETRIED = (ConnectionLost, AskTimeout, ActorFailed, ActorStopped, Overloaded, NotLeader, Unavailable)
 """Failures after which the same request is repeated: none of them is an answer."""
-
-
-class OutcomeUnknown(Failure):
-    """A change may have been made or not: it was sent, and no answer will come."""
 
 
 class Door(Protocol):

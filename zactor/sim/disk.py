@@ -21,6 +21,7 @@ from zactor.world import (
     Append,
     FreeBytes,
     List,
+    Map,
     Operation,
     Read,
     Remove,
@@ -119,6 +120,12 @@ class MemoryDisk:
             if folder == operation.folder and file.startswith(prefix)
         )
         return tuple(sorted({name for name in names if name[0] != "@"}))
+
+    def _map(self, operation: Map) -> bytearray:
+        file = self._file(operation)
+        self._grow(file, operation.size)
+        file[:] = file[: operation.size].ljust(operation.size, b"\0")
+        return file
 
     def _freebytes(self, _operation: FreeBytes) -> int:
         return self.free_bytes()

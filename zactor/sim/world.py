@@ -37,6 +37,9 @@ from zactor.world import Append, Call, InThread, Listen, Operation, PortOperatio
 INLINE_BYTES = 64 << 10
 """The largest write that happens at once, as in the live world. Larger ones wait their turn."""
 
+QUICK_SYNC_NS = 1_000_000
+"""The longest usual sync of a disk that counts as fast."""
+
 MESSAGE_NS = 400
 """The least time that a message takes. Without it, a flood of messages would take no simulated time."""
 
@@ -367,6 +370,17 @@ class ProcessWorld:
         queue.append((token, operation))
         if len(queue) == 1:
             self._start_next(operation)
+
+    def write_synced(self, write: Write) -> bool:
+        """Take the short way of `QuickDisk` now and then, if the disk is fast and no fault waits for a sync."""
+        machine = self._machine
+        is_well = self.up and self.strike is None and not machine.failing_syncs and machine.slowness == 1
+        if not is_well or self.sim.knobs.sync_ns > QUICK_SYNC_NS or machine.chance.bits(1):
+            return False
+        self._trace.value(self.sim.now_ns, self.number, DISK, write)
+        machine.do(write)
+        machine.do(Sync(write.folder, (write.file,)))
+        return True
 
     def _prepare(self, folder: str) -> Exception | None:
         """Write the note of a state folder before its first use, as the live world does. Return the error, if any."""

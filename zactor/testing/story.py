@@ -93,6 +93,8 @@ class StageStory:
     def settled(self, cell: Cell, count: int) -> int:
         """Add what an actor has waited for and now gets."""
         now_ns = cell.kernel.world.now_ns()
+        if not cell.recorded or (cell.durable is not None and cell.state != "ready"):
+            return count  # journals and states of durable actors
         for _, value, error in islice(cell.inputs or (), count):
             if error is not None:  # as text: it would keep frames alive
                 self.add(now_ns, cell.name, f"gets {type(error).__name__}: {error}")

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from zactor import registry
 from zactor.actor import describe
+from zactor.errors import UserError
 from zactor.kernel.life import Life
 from zactor.topology.model import Instance
 from zactor.topology.settings import typed_settings
@@ -14,6 +15,8 @@ from zactor.topology.settings import typed_settings
 def add_instance(life: Life, instance: Instance) -> None:
     """Create an actor of a topology in a kernel. Raises `UserError` for a wrong kind or setting."""
     kind = registry.find(instance.kind, Path(instance.folder))
+    if instance.durable and kind._durability is None:  # clients would repeat their asks to it
+        raise UserError(f"{kind.__name__} is no longer durable; if that is meant, call `zactor up` with the file")
     roles = describe(kind).links
     life.add(
         instance.name,

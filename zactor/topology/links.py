@@ -119,7 +119,7 @@ class Links:
                 passed = "" if end == name else f"{name} passes on to {end}, and "
                 listed = ", ".join(message.__name__ for message in unhandled)
                 text = f"{passed}{self._nodes[end].kind} does not handle {listed}, which this link sends"
-                handled = ", ".join(message.__name__ for message in self._kinds[end]._handlers) or "nothing"
+                handled = ", ".join(describe(self._kinds[end]).messages) or "nothing"
                 self._complain(node, link.name, text, f"; it handles {handled}", index=index)
         return all_known
 

@@ -94,6 +94,8 @@ class Node(msgspec.Struct, frozen=True):
     subscribe: dict[str, tuple[str, ...]] = {}
     """Patterns of keys, by `NODE` or `NODE.TOPIC`."""
     keep: dict[str, Keep] = {}
+    durable: int | msgspec.UnsetType = msgspec.UNSET
+    """The version of its class, if that is durable."""
 
     def instances(self) -> list[str]:
         """Return the names of its instances: `store/0`, `store/1`, or only `greeter`."""
@@ -129,6 +131,8 @@ class Instance(msgspec.Struct, frozen=True):
     overflow: dict[str, Overflow] = {}
     pubsub: Topics | msgspec.UnsetType = msgspec.UNSET
     """Unset without topics, and then not written: a pod is replaced when the written form of its instance changes."""
+    durable: int | msgspec.UnsetType = msgspec.UNSET
+    """The version of its class, if that is durable."""
 
     @property
     def topics(self) -> Topics:

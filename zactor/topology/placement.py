@@ -183,4 +183,5 @@ def _instances(nodes: dict[str, Node], folder: str) -> Iterator[Instance]:
             place = (name, node.name, node.kind, folder)
             topics = Topics(wanted[name], subscribers[name], node.keep)
             pubsub = msgspec.UNSET if topics == Topics() else topics
-            yield Instance(*place, node.settings, links, node.restart, node.record, node.mailbox, overflow, pubsub)
+            how = (node.restart, node.record, node.mailbox)
+            yield Instance(*place, node.settings, links, *how, overflow, pubsub, node.durable)

@@ -95,6 +95,9 @@ def read(text: str, path: Path, *, inline: bool = False, overrides: Overrides | 
     nemesis = trials.nemesis(written.nemesis) if written.nemesis is not None else ()
     trial = trials.trial(written.sim) if written.sim is not None else None
     report.raise_if_any()
+    for name, node in written.nodes.items():
+        if (durable := registry.find(node.kind, folder)._durability) is not None:
+            written.nodes[name] = msgspec.structs.replace(node, durable=durable.version)
     hosts = {} if inline else written.hosts
     if inline:
         processes = placement.place_inline(written.nodes, str(folder))

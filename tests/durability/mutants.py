@@ -1,0 +1,91 @@
+"""Mistakes in durable actors, each as a patch, which `configs/durable-trial.yaml` must find.
+
+python -m tests.durability.mutants --starts 1
+"""
+
+from __future__ import annotations
+
+import sys
+
+from tests.nodes.files.hunt import ROOT, Ground, main
+from tests.nodes.files.mutants import Mutant
+
+TRIAL = ROOT / "configs" / "durable-trial.yaml"
+UNITS = ("tests/durability/test_kinds.py", "tests/durability/test_values.py")
+CRASHES = ("tests/durability/test_crashes.py",)
+
+SHELL, INBOX, OUTBOX, COURIER, JOURNALS, BATCHES, SESSION, TIMERS, STORE = (
+    f"zactor/durability/{stem}.py"
+    for stem in ("shell", "inbox", "outbox", "courier", "journals", "batches", "session", "timers", "store")
+)
+
+MUTANTS = (
+    Mutant("a write is as good as a sync", JOURNALS, "        await synced\n", ""),
+    Mutant("a turn without changes need not wait", SHELL, "self._unsynced[-1] += held", "self._release(held)"),
+    Mutant(
+        "plain actors are told at once",
+        COURIER,
+        "self._shell.hold(self.tell_once, target, message)",
+        "self.tell_once(target, message)",
+    ),
+    Mutant("all of an outbox may leave", OUTBOX, " if each.number <= self.synced]", "]"),
+    Mutant(
+        "what was heard is in memory alone",
+        INBOX,
+        "self._entries.put(HEARD + sender, (epoch, number))",
+        "self._entries.values[HEARD + sender] = epoch, number",
+    ),
+    Mutant(
+        "answers are not looked at after a start", INBOX, "            self._count(name, int(number), answer)\n", ""
+    ),
+    Mutant(
+        "an ask that timed out was not done",
+        SESSION,
+        "not isinstance(error, ConnectionLost) or error.sent",
+        "isinstance(error, ConnectionLost) and error.sent",
+    ),
+    Mutant(
+        "a timer that is overdue is over",
+        TIMERS,
+        "            self.wake(number, max(0,",
+        "            due_ns > kernel.hlc and self.wake(number, max(0,",
+    ),
+    Mutant(
+        "on_start tells again",
+        SHELL,
+        "None\n        attributes.load(source)",
+        "None\n        self._actor.on_start()\n        attributes.load(source)",
+    ),
+    Mutant("older journals go with the first piece", JOURNALS, "if self._older and not piece:", "if self._older:"),
+    Mutant(
+        "a snapshot that was begun is whole",
+        JOURNALS,
+        "self._uncopied, self._can_append = self._all_keys(), True",
+        "self._can_append = True",
+    ),
+    Mutant(
+        "the parts of a batch always end",
+        BATCHES,
+        "if flags & IS_FIRST:",
+        "if flags & IS_FIRST and (not begun or parts[parts.index(part) - 1][0] & IS_LAST):",
+    ),
+    Mutant(
+        "a record without room is given up",
+        JOURNALS,
+        "await self.wait_for_room(problem, cut)\n",
+        "await self.wait_for_room(problem, cut)\n                break\n",
+    ),
+    Mutant(
+        "leaving an outbox needs no record",
+        COURIER,
+        "        shell.must_write = True\n        if _is",
+        "        if _is",
+    ),
+)
+
+APART = ("plain actors are told at once", "all of an outbox may leave")
+"""These do not count. The trial finds the first without faults, too; only `test_crashes.py` finds the second."""
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:], Ground(TRIAL, MUTANTS, UNITS, CRASHES))

@@ -1,0 +1,148 @@
+"""`state`: shows, saves and restores the state of one durable node."""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+from typing import Annotated
+
+import msgspec
+import typer
+
+from zactor.cli.client import TopologyClient, run
+from zactor.cli.common import FAILED, DirOption, JsonOption, TimeoutOption, TopologyOption, seconds, to_json
+from zactor.durability.copies import attributes_of, pieces_of, read_copy
+from zactor.durability.messages import GetCopy
+from zactor.durable import is_no_file, put_in_place
+from zactor.errors import AskTimeout, ConnectionLost, Corrupt, OutcomeUnknown, Refused, UserError
+from zactor.units import format_size
+from zactor.values.words import plain
+
+app = typer.Typer(no_args_is_help=True)
+
+NodeArgument = Annotated[str, typer.Argument(metavar="NODE", help="A durable node, such as counter or parser/0.")]
+FileArgument = Annotated[Path | None, typer.Argument(metavar="FILE", help="Default: NODE.state.")]
+
+
+@app.callback()
+def state() -> None:
+    """Show, save or restore the state of a durable node."""
+
+
+@app.command()
+def get(
+    node: NodeArgument,
+    timeout: TimeoutOption = "30s",
+    as_json: JsonOption = False,
+    topology: TopologyOption = None,
+    folder: DirOption = None,
+) -> None:
+    """Show the attributes of a durable node, with all rows of its tables."""
+    timeout_s = seconds(timeout)
+
+    async def work(client: TopologyClient) -> None:
+        text = to_json(plain(attributes_of(read_copy(await copy_of(client, node, timeout_s)))))
+        sys.stdout.write((text if as_json else msgspec.json.format(text)) + "\n")
+
+    run(work, topology, folder)
+
+
+@app.command()
+def save(
+    node: NodeArgument,
+    file: FileArgument = None,
+    timeout: TimeoutOption = "30s",
+    topology: TopologyOption = None,
+    folder: DirOption = None,
+) -> None:
+    """Write the attributes and timers of a durable node to a file."""
+    timeout_s, path = seconds(timeout), file or _file_of(node)
+
+    async def work(client: TopologyClient) -> None:
+        content = await copy_of(client, node, timeout_s)
+        try:
+            _write(path, content)
+        except OSError as problem:
+            raise UserError(f"{path}: cannot be written: {problem.strerror}") from None
+        typer.echo(f"{node}: saved {format_size(len(content))} in {path}", err=is_no_file(path))
+
+    run(work, topology, folder)
+
+
+@app.command()
+def restore(
+    node: NodeArgument,
+    file: FileArgument = None,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask before the state is replaced.")] = False,
+    timeout: TimeoutOption = "30s",
+    topology: TopologyOption = None,
+    folder: DirOption = None,
+) -> None:
+    """Replace the attributes and timers of a running durable node by those of a file.
+
+    Messages that it has taken since then do not come again, and those that it has told still arrive.
+    """
+    timeout_s, path = seconds(timeout), file or _file_of(node)
+    try:
+        content = path.read_bytes()
+        read_copy(content)
+    except OSError as problem:
+        raise UserError(f"{path}: cannot be read: {problem.strerror}") from None
+    except Corrupt as problem:
+        raise UserError(f"{path}: {problem}") from None
+    if not yes and not sys.stdin.isatty():
+        raise UserError(f"this replaces the state of {node}; say --yes if that is meant")
+    if not yes and not typer.confirm(f"Replace the state of {node}?", err=True):
+        raise typer.Exit(FAILED)
+
+    async def work(client: TopologyClient) -> None:
+        check_durable(client, node)
+        try:
+            for piece in pieces_of(content):
+                await client.ask(node, piece, timeout_s)
+        except Refused as problem:
+            raise Refused(f"{node} keeps the state that it has: {problem}") from None
+        except (AskTimeout, ConnectionLost) as problem:
+            raise OutcomeUnknown(f"{node} has its old state or all of the new one; try again: {problem}") from None
+        typer.echo(f"{node}: restored from {path}")
+
+    run(work, topology, folder)
+
+
+def check_durable(client: TopologyClient, node: str) -> None:
+    """Raise `UserError` unless this is a durable node that is meant to run."""
+    client.ref(node)
+    if node not in client.book.durable:
+        others = ", ".join(client.book.durable[:10]) or "none"
+        raise UserError(f"{node} is not durable, see `zactor help durable`; the durable nodes are: {others}")
+    if node in client.book.stopped:
+        raise UserError(f"{node} is stopped; start it first: zactor start {node}")
+
+
+async def copy_of(client: TopologyClient, node: str, timeout_s: float) -> bytes:
+    """Return a copy of a node's state. Raises `UserError`, and what an ask does."""
+    check_durable(client, node)
+    content = bytearray()
+    while True:
+        piece, size = await client.ask(node, GetCopy(offset=len(content)), timeout_s)
+        content += piece
+        if len(content) >= size:
+            return bytes(content)
+
+
+def _file_of(node: str) -> Path:
+    return Path(f"{node.replace('/', '.')}.state")
+
+
+def _write(path: Path, content: bytes) -> None:
+    if is_no_file(path):
+        path.write_bytes(content)
+        return
+    part = Path(f"{path}.{os.getpid()}.part")
+    try:
+        part.touch(0o600)
+        part.write_bytes(content)
+        put_in_place(part, path)
+    finally:
+        part.unlink(missing_ok=True)

@@ -1,0 +1,80 @@
+"""Messages that a durable actor has set aside, and the slate by which it learns that one has killed its process.
+
+The slate is a few bytes of a mapped file. It names the message whose handler runs, so it still does after `kill -9`.
+A death at any other moment counts against no message.
+"""
+
+from __future__ import annotations
+
+import struct
+from typing import Any
+
+import msgspec
+
+from zactor.durability.entries import ASIDE, Entries, Kept, name_of
+from zactor.hlc import WALL_MASK
+from zactor.kernel.cell import Cell
+from zactor.text import readable
+
+SLATE = struct.Struct("<IIQB")
+"""The checksums of the names of actor and source, the number of the message, and its strikes if the process dies now.
+The last byte is written last, and is 0 between handlers."""
+
+STRIKES_MAX = 2
+
+SUSPECTS_MAX = 1000
+"""Messages of an actor whose strikes are remembered."""
+
+ASIDE_MAX = 1000
+"""Messages that an actor sets aside. With more, their senders have to wait."""
+
+TEXT_LENGTH_MAX = 300
+
+
+class SetAside(msgspec.Struct, frozen=True, array_like=True):
+    """A message that was set aside, as people see it."""
+
+    id: str
+    at_ns: int
+    message: str
+    sender: str
+    target: str
+    because: str
+
+
+class Aside:
+    """The messages that one actor has set aside."""
+
+    def __init__(self, cell: Cell, entries: Entries) -> None:
+        self._cell, self._entries = cell, entries
+        self.numbers = sorted(int(number) for number, _ in entries.of(ASIDE))
+
+    @property
+    def has_room(self) -> bool:
+        """Whether another one may be added."""
+        return len(self.numbers) < ASIDE_MAX
+
+    def add(self, kept: Kept, sender: str, target: str, because: str) -> str:
+        """Set a message aside, and return its id."""
+        kernel, number = self._cell.kernel, self._entries.next_number(ASIDE)
+        because = readable(because)[:TEXT_LENGTH_MAX]
+        self._entries.put(f"{ASIDE}{number}", (kept, kernel.hlc & WALL_MASK, sender, target, because))
+        self.numbers.append(number)
+        about = self.about(number)
+        kernel.log("error", self._cell, "message_set_aside", msgspec.structs.asdict(about))
+        return about.id
+
+    def about(self, number: int) -> SetAside:
+        """Describe a message."""
+        kept, at_ns, *rest = self._entries.values[f"{ASIDE}{number}"]
+        return SetAside(f"{self._cell.name}:{number}", at_ns, name_of(kept), *rest)
+
+    def kept(self, number: int) -> Any:
+        """Return a message."""
+        return self._entries.values[f"{ASIDE}{number}"][0]
+
+    def remove(self, number: int, event: str) -> None:
+        """Remove a message, and log why."""
+        self._cell.kernel.log("info", self._cell, event, {"id": self.about(number).id})
+        self._entries.drop(f"{ASIDE}{number}")
+        self.numbers.remove(number)

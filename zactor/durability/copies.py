@@ -1,0 +1,91 @@
+"""A copy is the state of one durable actor in one piece, as `zactor state save` writes it. Pure.
+
+It is a first line for people, a CRC32C, and then the format, the version of zactor and the entries as msgpack.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import msgspec
+from crc32c import crc32c
+
+from zactor.durability.attributes import rows_by_table
+from zactor.durability.entries import ATTRIBUTES, CHANCE, CLASS, LAYOUT, NUMBER, OWN, ROW, TIMER, Entries, Kept
+from zactor.durability.messages import PutCopy
+from zactor.errors import Corrupt
+from zactor.message import UNDECODABLE, encode
+from zactor.values.stored import loads
+from zactor.version import VERSION
+
+FIRST_LINE = b"the state of a durable actor of zactor\n"
+FORMAT = 1
+
+PIECE_SIZE = 512 << 10
+"""Bytes of a copy in one message, unless one entry has more."""
+
+_TYPES: dict[str, Any] = {
+    CLASS: tuple[str, int],
+    ATTRIBUTES: bytes,
+    ROW: tuple[bytes, bytes],
+    CHANCE: tuple[int, int],
+    TIMER: tuple[int, int, Kept],
+    LAYOUT: bytes,
+    NUMBER: int,
+}
+_DECODERS = {letter: msgspec.msgpack.Decoder(kind).decode for letter, kind in _TYPES.items()}
+
+
+def write_copy(entries: Entries) -> bytes:
+    """Return a copy of attributes, tables, timers and chance."""
+    values = entries.values
+    body = encode(
+        (FORMAT, VERSION, {key: values[key] for key in sorted(values) if key[0] in OWN or key == NUMBER + TIMER})
+    )
+    return FIRST_LINE + crc32c(body).to_bytes(4, "little") + body
+
+
+def read_copy(content: bytes) -> Entries:
+    """Return the entries of a copy. Raises `Corrupt`."""
+    if not content.startswith(FIRST_LINE):
+        raise Corrupt("it is no state of a durable actor; expected a file that `zactor state save` wrote")
+    checksum, body = content[len(FIRST_LINE) : len(FIRST_LINE) + 4], content[len(FIRST_LINE) + 4 :]
+    damaged = Corrupt("it is damaged or cut off; use another copy")
+    if crc32c(body).to_bytes(4, "little") != checksum:
+        raise damaged
+    try:
+        number, version, rest = msgspec.msgpack.decode(body, type=tuple[int, str, msgspec.Raw])
+        if number > FORMAT:
+            raise Corrupt(f"zactor {version} wrote it in format {number}, and this one reads {FORMAT}; use that one")
+        values = msgspec.msgpack.decode(rest, type=dict[str, msgspec.Raw])
+        entries = Entries({key: _DECODERS[key[0]](value) for key, value in values.items()})
+    except (*UNDECODABLE, LookupError):
+        raise damaged from None
+    if {CLASS, ATTRIBUTES, CHANCE} - values.keys() or not all(key.isdecimal() for key, _ in entries.of(TIMER)):
+        raise damaged
+    return entries
+
+
+def pieces_of(content: bytes) -> Iterator[PutCopy]:
+    """Yield the messages that restore a whole copy. No entry is cut: a recording has to see a secret to blank it."""
+    values = msgspec.msgpack.decode(content[len(FIRST_LINE) + 4 :], type=tuple[int, str, dict[str, msgspec.Raw]])[2]
+    sizes = [len(encode(key)) + len(memoryview(value)) for key, value in values.items()]
+    offset, end = 0, len(content) - sum(sizes)
+    for size in sizes:
+        if end + size - offset > PIECE_SIZE:
+            yield PutCopy(offset=offset, size=len(content), piece=content[offset:end])
+            offset = end
+        end += size
+    yield PutCopy(offset=offset, size=len(content), piece=content[offset:])
+
+
+def attributes_of(entries: Entries) -> dict[str, Any]:
+    """Return the attributes as dicts and lists, for people. Raises ValueError."""
+    rows = rows_by_table(entries)
+
+    def table(number: int) -> dict[str, Any]:
+        found = sorted(rows.get(number, ()))
+        return {str(loads(key, for_people=True)): loads(value, for_people=True) for _, key, value in found}
+
+    return dict(loads(entries.values[ATTRIBUTES], table, for_people=True))

@@ -1,0 +1,121 @@
+"""Entries are all that is kept of one durable actor: plain values by keys. A record has those that a turn changed.
+
+The first letter of a key says what it is. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, TypeAlias
+
+from msgspec import Raw
+
+from zactor.errors import TooLarge
+from zactor.layouts import MARK, Layout, answer_layout, layout_of
+from zactor.message import MESSAGE_SIZE_MAX, Message, Opaque, bulk_fields
+from zactor.values.codec import encoded, packed
+
+CLASS = "c"  # the name of the class, and its version
+ATTRIBUTES = "a"
+ROW = "r"  # with table and row: key and value
+CHANCE = "z"  # a seed, and the number of messages that have drawn from it
+TIMER = "t"  # with its number: when it is due, its span, its message
+LAYOUT = "l"  # with the kind of a message
+OWN = CLASS + ATTRIBUTES + ROW + CHANCE + TIMER + LAYOUT
+"""The entries of a copy. All others are about the exchange with others, and never go back in time."""
+
+EPOCH = "e"  # drawn at the first start: an actor that lost its state numbers its messages anew
+NUMBER = "n"  # with what is counted: the last number
+OUTGOING = "o"  # with number and receiver: a message that was not acknowledged
+HEARD = "h"  # with a sender: its epoch, and the number of its last message
+SESSION = "s"  # with its id: the lowest number that may come again, and the order of use
+ANSWER = "q"  # with number and session
+FORGOTTEN = "f"  # the highest id of a session that was dropped
+ASIDE = "x"  # with its number: a message that was set aside
+STRIKES = "k"  # messages during which the process has died: source, number, how often
+NODE = "g"  # says that a journal has this actor
+
+BODY_SIZE_MAX = MESSAGE_SIZE_MAX - (64 << 10)
+"""Bytes of a message or an answer that is kept. The rest is for its envelope."""
+
+Changes: TypeAlias = dict[str, Any]
+"""New values by their keys. None removes an entry."""
+
+Kept: TypeAlias = tuple[str, bytes]
+"""A message or an answer: its wire name with the mark of its layout, and its body."""
+
+
+def apply(values: dict[str, Any], changes: Changes) -> None:
+    """Make changes. To make them again does no harm."""
+    for key, value in changes.items():
+        if value is None:
+            values.pop(key, None)
+        else:
+            values[key] = value
+
+
+class Entries:
+    """The entries of an actor, and their changes since the last record."""
+
+    __slots__ = ("changes", "values")
+
+    def __init__(self, values: dict[str, Any]) -> None:
+        self.values = values
+        self.changes: Changes = {}
+
+    def put(self, key: str, value: Any) -> None:
+        """Set an entry."""
+        self.values[key] = self.changes[key] = value
+
+    def drop(self, key: str) -> None:
+        """Remove an entry."""
+        del self.values[key]
+        self.changes[key] = None
+
+    def record(self) -> Changes:
+        """Return the changes, and begin anew."""
+        changes, self.changes = self.changes, {}
+        return changes
+
+    def of(self, letter: str) -> Iterator[tuple[str, Any]]:
+        """Yield the entries of one sort, with the rest of their keys."""
+        return ((key[1:], value) for key, value in self.values.items() if key[0] == letter)
+
+    def next_number(self, what: str) -> int:
+        """Count on, from 1."""
+        number: int = self.values.get(NUMBER + what, 0) + 1
+        self.put(NUMBER + what, number)
+        return number
+
+    def message(self, message: Message[Any]) -> Kept:
+        """Encode a message. Raises TypeError and `TooLarge`."""
+        if not isinstance(message, Message) or message.__class__ is Opaque or bulk_fields(message.__class__):
+            mend = "let a plain actor beside it send the others"
+            raise TypeError(f"a durable actor sends messages without Bulk, not a {type(message).__name__}: {mend}")
+        return self._kept(message.wire, layout_of(message.__class__), packed(message, message.__class__))
+
+    def answer(self, kind: type[Message[Any]], value: Any) -> Kept:
+        """Encode the answer to a message. Raises TypeError and `TooLarge`."""
+        return self._kept("", answer_layout(kind), packed(value, kind.answer))
+
+    def _kept(self, kind: str, layout: Layout | None, value: Any) -> Kept:
+        body = encoded(value)
+        if len(body) > BODY_SIZE_MAX:
+            raise TooLarge(f"{kind or 'the answer'} has {len(body):,} bytes, and at most {BODY_SIZE_MAX:,} are kept")
+        if layout is not None:
+            kind += layout.mark
+            if LAYOUT + kind not in self.values:
+                self.put(LAYOUT + kind, layout.text)
+        return kind, body
+
+    def opaque(self, kept: Kept) -> Opaque:
+        """Return what was kept, in a form that any version of its class can read."""
+        kind, body = kept
+        wire, sign, mark = kind.partition(MARK)
+        layout = Layout(sign + mark, self.values[LAYOUT + kind]) if sign else None
+        return Opaque(name=wire, body=Raw(body), layout=layout)
+
+
+def name_of(kept: Kept) -> str:
+    """Return the name of a message's class."""
+    return kept[0].partition(MARK)[0].rpartition(".")[2]

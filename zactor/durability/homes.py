@@ -1,0 +1,113 @@
+"""The home of a durable actor is the process whose journal has its state. The state follows an actor that moves.
+
+Each process lists its actors in the file `nodes`, each with a generation, and the highest generation counts. A process
+that starts an actor of another home copies its entries, syncs them, and only then lists it with the next generation.
+No process writes into the folder of another one. The launcher sees to it that an actor runs only once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+import msgspec
+
+from zactor.actor import Actor
+from zactor.durability.batches import Batch, States, read_parts
+from zactor.durability.entries import NODE
+from zactor.durability.journals import Journals, journals_in
+from zactor.errors import Corrupt
+from zactor.journal import Journal
+from zactor.message import UNDECODABLE, encode
+from zactor.statefolder import DURABLE
+from zactor.world import List, Operation, Read, Sync
+
+NODES = "nodes"
+
+ATTEMPTS = 20
+"""Attempts to read the journals of a process that may be writing them."""
+
+
+class Homes:
+    """Brings the states of actors into the journals of this process."""
+
+    def __init__(self, store: Actor, journals: Journals) -> None:
+        self._store, self._journals = store, journals
+        self._list = Journal(store.disk, NODES)
+        self._own: dict[str, int] = {}
+
+    async def recover(self) -> None:
+        """Read the list of this process. Raises `Corrupt`."""
+        self._own = _generations(await self._list.recover())
+
+    async def claim(self, names: Iterable[str]) -> None:
+        """Become the home of these actors, and drop those that have moved away. Raises `Corrupt`."""
+        states, elsewhere = self._journals.states, await self._elsewhere()
+        batch: Batch = [(name, None) for name in elsewhere if name in states]
+        for home in sorted({elsewhere[name][1] for name, _ in batch}):
+            await self._do(Sync(DURABLE, (f"{home}/{NODES}",)))  # else a power failure could undo the move
+        claimed: dict[str, int] = {}
+        theirs: dict[str, States] = {"": states}
+        for name in names:
+            generation, home = elsewhere.get(name, (self._own.get(name, 0), ""))
+            if home not in theirs:
+                theirs[home] = await self._states_of(home)
+            if generation and NODE not in theirs[home].get(name, ()):
+                raise Corrupt(f"{name} is missing in the journals{home and ' of '}{home}")
+            if home or not generation:
+                batch.append((name, theirs[home][name] if home else {NODE: True}))
+                claimed[name] = generation + 1
+            if home:
+                self._store.log.info("state_moved", actor=name, before=home)
+        if batch:
+            await self._journals.write(batch)
+        if claimed:
+            await self._journals.append(self._list, encode(claimed))
+            self._own |= claimed
+
+    async def _elsewhere(self) -> dict[str, tuple[int, str]]:
+        """Return the actors of other homes, with generation and home."""
+        own = self._store._cell.folder.rpartition("/")[2]
+        found: dict[str, tuple[int, str]] = {}
+        for home in await self._do(List(DURABLE, "")):
+            if home != own:
+                for name, generation in _generations(await self._records(home, NODES, is_closed=False)).items():
+                    if generation > max(self._own.get(name, 0), found.get(name, (0,))[0]):
+                        found[name] = generation, home
+        return found
+
+    async def _states_of(self, home: str) -> States:
+        problem = Corrupt(f"the journals of {home} change all the time")
+        for _ in range(ATTEMPTS):
+            states: States = {}
+            files = journals_in(await self._do(List(DURABLE, home)))
+            try:
+                for file in files:
+                    read_parts(states, await self._records(home, file, is_closed=file != files[-1]), f"{home}/{file}")
+            except Corrupt as found:
+                problem = found
+                continue
+            if files == journals_in(await self._do(List(DURABLE, home))):
+                return states
+        raise problem
+
+    async def _records(self, home: str, file: str, *, is_closed: bool) -> list[bytes]:
+        content = await self._do(Read(DURABLE, f"{home}/{file}", 0, -1))
+        try:
+            return Journal(self._store.disk, file).records_in(content, is_closed=is_closed)
+        except Corrupt as problem:
+            raise Corrupt(f"../{home}/{problem}") from None
+
+    def _do(self, operation: Operation) -> Any:
+        cell = self._store._cell
+        return cell.kernel.waits.operate(cell, operation, None)
+
+
+def _generations(records: list[bytes]) -> dict[str, int]:
+    found: dict[str, int] = {}
+    try:
+        for record in records:
+            found |= msgspec.msgpack.decode(record, type=dict[str, int])
+    except UNDECODABLE as problem:
+        raise Corrupt(f"{NODES}: a record cannot be read: {problem}") from None
+    return found

@@ -1,0 +1,228 @@
+"""`make_durable` does what `durable=True` says: it checks a class, and leads its handlers through the shell."""
+
+from __future__ import annotations
+
+import dis
+import functools
+import inspect
+import itertools
+import typing
+from collections.abc import Iterator
+from types import CodeType
+from typing import Any
+
+import msgspec
+
+from zactor.actor import SYNC, Actor, Handler, describe
+from zactor.durability.messages import Due, GetCopy, GiveBack, ListAside, PutCopy
+from zactor.durability.shell import HELD, DurableShell
+from zactor.durability.store import SNAPSHOT_BYTES, SNAPSHOT_BYTES_MIN
+from zactor.kernel.cell import Cell
+from zactor.message import Message, Opaque, Ref, bulk_fields, decoder
+from zactor.table import Table
+from zactor.topics import Topic
+from zactor.values.shapes import arms_of
+
+BESIDE = "do that in a plain actor beside it, which tells it the result"
+
+REFUSED = {
+    name: because
+    for names, because in {
+        "ask ask_soon then take_back": f"cannot wait for an answer; {BESIDE}",
+        "send": "cannot wait for room; use self.tell, whose messages are kept",
+        "sleep": "cannot wait; use self.after, whose timers are kept",
+        "later": "cannot keep an asker waiting; answer at once, or let a plain actor beside it wait",
+        "spawn": f"has no children; {BESIDE}",
+        "disk": f"has no disk of its own; use its attributes, or {BESIDE}",
+        "call in_thread zeromq udp": f"makes no calls to the outside, which nobody could undo; {BESIDE}",
+        "watch unwatch": f"watches nobody; {BESIDE}",
+        "stop": "does not stop itself; keep in an attribute that it is done",
+    }.items()
+    for name in names.split()
+}
+"""The parts of `self` that a durable actor does not have."""
+
+_OWN = dict.fromkeys(("checkpoint", "from_checkpoint"), "has its attributes as checkpoint; remove this method")
+_OWN |= dict.fromkeys(("tell", "after", "cancel", "rng"), "needs this name for itself; choose another one")
+_OWN["on_stop"] = "is the same after a stop and after a crash; do that in a plain actor beside it"
+_OWN["supervision"] = "undoes a handler that fails and goes on; remove this attribute"
+
+
+class Durable:
+    """Facts about a durable class. `handlers` are its own functions, without the shell."""
+
+    def __init__(self, kind: type[Actor], version: int, snapshot_bytes: int) -> None:
+        self._kind, self.version, self.snapshot_bytes = kind, version, snapshot_bytes
+        self.handlers = kind._handlers
+
+    def shell(self, cell: Cell, actor: Actor) -> DurableShell:
+        """Return the shell for a new object."""
+        return DurableShell(cell, actor)
+
+    @functools.cached_property
+    def changeable(self) -> dict[str, Any]:
+        """The defaults of settings that a handler could change in place."""
+        settings = describe(self._kind).settings
+        return {name: each.default for name, each in settings.items() if each.default.__class__.__hash__ is None}
+
+    @functools.cached_property
+    def defaults(self) -> dict[str, Any]:
+        """The tables and containers of the class body. Each object gets its own, or their changes would be missed."""
+        hints = {name: typing.get_origin(hint) or hint for name, hint in typing.get_type_hints(self._kind).items()}
+        found: dict[str, Any] = {name: Table() for name, hint in hints.items() if hint is Table}
+        for name, value in _members(self._kind):
+            is_constant = name.isupper() or name[:2] == "__" or hints.get(name) is typing.ClassVar
+            if value.__class__.__hash__ is None and not is_constant:
+                found[name] = value
+        return found
+
+
+class _Door:
+    """The methods that replace those of `Actor` in a durable class."""
+
+    _cell: Any
+
+    def tell(self, target: Ref[Any], message: Message[Any]) -> None:
+        self._cell.durable.stepping().tell(target, message)
+
+    def publish(self, topic: Topic[Any], message: Message[Any]) -> None:
+        self._cell.durable.stepping().publish(topic, message)
+
+    def after(self, seconds: float, message: Message[Any]) -> Any:
+        return self._cell.durable.stepping().timers.after(int(seconds * 1e9), message)
+
+    def cancel(self, timer: int) -> Any:
+        return self._cell.durable.stepping().timers.cancel(timer)
+
+    @property
+    def rng(self) -> Any:
+        return self._cell.durable.stepping().rng()
+
+    def checkpoint(self) -> Any:
+        return self._cell.durable.checkpoint()
+
+    def from_checkpoint(self: Any, state: Any) -> None:
+        vars(self).update(state[0])
+        self._cell.durable = shell = DurableShell(self._cell, self)
+        shell.from_checkpoint(state[1])
+
+
+class _Refusal:
+    """Stands for a part of `self` that is refused, for code outside of the class."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+
+    def __get__(self, actor: Actor | None, kind: type) -> Any:
+        if actor is None:
+            return self
+        raise TypeError(f"{kind.__name__} uses self.{self._name}, but a durable actor {REFUSED[self._name]}")
+
+
+_DOOR = {name: value for name, value in vars(_Door).items() if name[0] != "_"}
+_DOOR |= {name: _Refusal(name) for name in REFUSED}
+
+
+def make_durable(kind: type[Actor], options: dict[str, Any]) -> None:
+    """Make a class durable. Raises TypeError for what cannot be kept."""
+    version = options.get("version", getattr(kind._durability, "version", 1))
+    snapshot_bytes = options.get("snapshot_bytes", getattr(kind._durability, "snapshot_bytes", SNAPSHOT_BYTES))
+    for name, value, least in (("version", version, 1), ("snapshot_bytes", snapshot_bytes, SNAPSHOT_BYTES_MIN)):
+        if value.__class__ is not int or not least <= value < 1 << 63:
+            raise TypeError(f"{kind.__name__} has {name}={value!r}; expected a whole number from {least} on")
+    _check(kind, version)
+    kind._durability = Durable(kind, version, snapshot_bytes)
+    for name, value in _DOOR.items():
+        if inspect.getattr_static(kind, name) is vars(Actor)[name]:
+            setattr(kind, name, value)
+    kind._handlers = {message: _through_shell(handler) for message, handler in kind._handlers.items()} | _BUILT_IN
+    kind._wires = {handler.message.wire: handler for handler in kind._handlers.values()}
+    kind._has_turn_end = True
+
+
+def _through_shell(handler: Handler) -> Handler:
+    @functools.wraps(handler.function)
+    def receive(actor: Actor, message: Message[Any]) -> Any:
+        return actor._cell.durable.receive(handler, message)
+
+    return msgspec.structs.replace(handler, function=receive, mode=SYNC)
+
+
+def _due(actor: Actor, message: Due) -> None:
+    actor._cell.durable.due(message)
+
+
+def _serve(actor: Actor, message: Message[Any]) -> Any:
+    actor._cell.durable.operating.serve(message)
+    return HELD
+
+
+_MESSAGES: tuple[Any, ...] = (Due, GetCopy, PutCopy, ListAside, GiveBack)
+_BUILT_IN = {kind: Handler(_due if kind is Due else _serve, SYNC, kind, decoder(kind), False) for kind in _MESSAGES}
+
+
+def _members(kind: type) -> Iterator[tuple[str, Any]]:
+    """Yield what the authors of a class and of its bases have written into them, the bases first."""
+    for base in reversed(kind.__mro__):
+        if base not in (Actor, object):
+            yield from ((name, value) for name, value in vars(base).items() if value is not _DOOR.get(name, _DOOR))
+
+
+def _check(kind: type[Actor], version: int) -> None:
+    members = dict(_members(kind))
+    for name, value in members.items():
+        if name in _OWN and not hasattr(value, "__zactor_interleave__"):
+            raise TypeError(f"{kind.__name__} has {name}, but a durable actor {_OWN[name]}")
+    if hasattr(members.get("upgrade"), "__zactor_interleave__"):
+        raise TypeError(f"{kind.__name__}.upgrade is a handler, but a durable actor {_OWN['tell']}")
+    if "upgrade" in members and version == 1:
+        mend = f"count its changes: class {kind.__name__}(Actor, durable=True, version=2)"
+        raise TypeError(f"{kind.__name__}.upgrade would never be called; {mend}")
+    for handler in kind._handlers.values():
+        _check_message(kind, handler.message)
+    functions = [inspect.unwrap(getattr(each, "fget", each)) for each in members.values() if _is_method(each)]
+    codes = [each.__code__ for each in (*functions, *(inspect.unwrap(h.function) for h in kind._handlers.values()))]
+    uses = [(code, *use) for code in codes if code.co_argcount for use in _uses(code, code.co_varnames[0])]
+    own = {name for _, name, _, is_set in uses if is_set} | members.keys()
+    own.update(*(inspect.get_annotations(base) for base in kind.__mro__))
+    for code, name, line, _ in uses:
+        if name not in own:
+            where = f"{code.co_filename}:{line}: {code.co_qualname}"
+            raise TypeError(f"{where} uses self.{name}, but a durable actor {REFUSED[name]}")
+    for code in codes:
+        if code.co_flags & inspect.CO_COROUTINE:
+            where = f"{code.co_filename}:{code.co_firstlineno}: {code.co_qualname}"
+            raise TypeError(f"{where} is async, but a durable actor cannot wait; {BESIDE}")
+    try:
+        about = describe(kind)
+    except NameError:
+        return  # its links name classes that come later in the file: `tell` refuses those
+    for message in itertools.chain(*about.topics.values(), *(link.messages for link in about.links.values())):
+        _check_message(kind, message)
+
+
+def _is_method(value: Any) -> bool:
+    return inspect.isfunction(value.fget if isinstance(value, property) else value)
+
+
+def _check_message(kind: type, message: Any) -> None:
+    if message is Opaque:
+        raise TypeError(f"{kind.__name__} has Opaque messages, but a durable actor passes nothing on unread; {BESIDE}")
+    for each in (message, *arms_of(getattr(message, "answer", None))):
+        if isinstance(each, type) and bulk_fields(each):
+            mend = "let a plain actor beside it store the bytes, and tell it where they are"
+            field = f"{each.__name__}.{bulk_fields(each)[0]}"
+            raise TypeError(f"{field} is Bulk, which the durable actor {kind.__name__} cannot keep; {mend}")
+
+
+def _uses(code: CodeType, own: str) -> Iterator[tuple[str, int | None, bool]]:
+    """Yield the refused attributes that a function takes of the variable `own`: name, line, and whether it is set."""
+    if not REFUSED.keys().isdisjoint(code.co_names):
+        for load, use in itertools.pairwise(dis.get_instructions(code)):
+            is_variable = "LOAD_FAST" in load.opname or load.opname == "LOAD_DEREF"
+            is_own = is_variable and (load.argval if isinstance(load.argval, str) else load.argval[-1]) == own
+            if is_own and use.opname in ("LOAD_ATTR", "LOAD_METHOD", "STORE_ATTR") and use.argval in REFUSED:
+                yield use.argval, use.positions.lineno if use.positions else None, use.opname == "STORE_ATTR"
+    for inner in code.co_consts:
+        if isinstance(inner, CodeType) and own in inner.co_freevars:
+            yield from _uses(inner, own)

@@ -1,0 +1,38 @@
+"""Messages that each durable actor takes besides its own: its timers, and those of `zactor state` and `zactor lost`."""
+
+from __future__ import annotations
+
+from zactor.durability.aside import SetAside
+from zactor.message import BUILT_IN, Message
+
+
+class Due(Message[None], wire=f"{BUILT_IN}Due"):
+    """A timer is due. `message` is the name of its class, for traces."""
+
+    message: str
+    timer: int
+
+
+class GetCopy(Message[tuple[bytes, int]], wire=f"{BUILT_IN}GetCopy"):
+    """Asks for the next piece of a copy of the state, and the size of all. The copy is made when `offset` is 0."""
+
+    offset: int
+
+
+class PutCopy(Message[None], wire=f"{BUILT_IN}PutCopy"):
+    """Brings a piece of a copy that has `size` bytes. With the last one it replaces the state."""
+
+    offset: int
+    size: int
+    piece: bytes
+
+
+class ListAside(Message[tuple[SetAside, ...]], wire=f"{BUILT_IN}ListAside", idempotent=True):
+    """Asks for the messages that are set aside."""
+
+
+class GiveBack(Message[None], wire=f"{BUILT_IN}GiveBack"):
+    """Has a message that was set aside handled now, or with `drop` removed."""
+
+    number: int
+    drop: bool = False

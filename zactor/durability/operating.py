@@ -1,0 +1,84 @@
+"""The part of a durable actor that serves `zactor state` and `zactor lost`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from zactor.durability.copies import pieces_of, read_copy, write_copy
+from zactor.durability.messages import GetCopy, GiveBack, ListAside, PutCopy
+from zactor.errors import Failure, Forbidden, Refused
+from zactor.kernel.cell import sender_name
+
+if TYPE_CHECKING:
+    from zactor.durability.shell import DurableShell
+
+COPIES_MAX = 4
+"""Copies that are on their way in or out. A further one ends the oldest, whose command may have gone."""
+
+
+class Operating:
+    """Answers the commands for one actor."""
+
+    def __init__(self, shell: DurableShell) -> None:
+        self._shell = shell
+        self.copies: dict[str, list[bytes]] = {}  # their pieces, by the program that gets or brings it
+
+    def serve(self, message: GetCopy | PutCopy | ListAside | GiveBack) -> None:
+        """Do what a command asks for. The answer waits for the disk, as all answers do."""
+        shell = self._shell
+        mail = shell.cell.kernel.current
+        sender = sender_name(mail) or ""
+        value: Any = None
+        try:
+            if sender[:1] != "@":
+                raise Forbidden(f"only a command may ask that of {shell.cell.name}, and not through {sender}")
+            if isinstance(message, GetCopy):
+                value = self._get(sender, message.offset)
+            elif isinstance(message, PutCopy):
+                self._put(sender, message)
+            elif isinstance(message, GiveBack):
+                self._give_back(message)
+            else:
+                value = tuple(map(shell.aside.about, shell.aside.numbers))
+        except Failure as error:
+            shell.hold(shell.answer, mail.ask, None, error)
+        else:
+            shell.hold(shell.answer, mail.ask, value, None)
+
+    def _get(self, sender: str, offset: int) -> tuple[bytes, int]:
+        copy = self._take(sender) if offset else [each.piece for each in pieces_of(write_copy(self._shell.entries))]
+        if copy[1:]:
+            self._keep(sender, copy[1:])
+        return copy[0], offset + sum(map(len, copy))
+
+    def _put(self, sender: str, message: PutCopy) -> None:
+        copy = self._take(sender) if message.offset else []
+        copy.append(message.piece)
+        if message.offset + len(message.piece) < message.size:
+            self._keep(sender, copy)
+        else:
+            self._shell.restore(read_copy(b"".join(copy)))
+
+    def _take(self, sender: str) -> list[bytes]:
+        if sender not in self.copies:
+            raise Refused(f"{self._shell.cell.name} was restarted meanwhile, or serves too many copies; try again")
+        return self.copies.pop(sender)
+
+    def _keep(self, sender: str, copy: list[bytes]) -> None:
+        self.copies[sender] = copy
+        if len(self.copies) > COPIES_MAX:
+            del self.copies[next(iter(self.copies))]
+
+    def _give_back(self, message: GiveBack) -> None:
+        shell, number = self._shell, message.number
+        if number not in shell.aside.numbers:
+            raise Refused(f"no message {shell.cell.name}:{number} is set aside; `zactor lost` lists those that are")
+        about, kept = shell.aside.about(number), shell.aside.kept(number)
+        if message.drop:
+            pass
+        elif about.target == shell.cell.name:
+            shell.handle_kept(kept, about.sender)
+        else:
+            shell.courier.add(about.target, kept, shell.entries.opaque(kept))
+        shell.aside.remove(number, "message_dropped" if message.drop else "message_given_back")
+        shell.must_write = True

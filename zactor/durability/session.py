@@ -1,0 +1,97 @@
+"""A session numbers the asks to durable actors, so that they can be repeated and still take effect at most once.
+
+`Calls` and `Call` decide, and are pure. `Session` does it for an actor; `zactor.joined.Repeated` does it for a client.
+"""
+
+from __future__ import annotations
+
+from typing import Any, TypeVar
+
+from zactor.actor import Actor
+from zactor.errors import AskTimeout, ConnectionLost, Failure, Forbidden, OutcomeUnknown, Overloaded, Unhandled
+from zactor.kernel.numbered import ask_numbered
+from zactor.kernel.retries import PAUSE_NS_MAX, PAUSE_NS_MIN, is_passing
+from zactor.kernel.wire import AGAIN, FIRST, Chain, IsDurable
+from zactor.message import Message, Ref
+
+A = TypeVar("A")
+
+
+class Calls:
+    """The session with one actor. `lot` has 64 random bits."""
+
+    __slots__ = ("ended", "last", "lowest", "name", "target")
+
+    def __init__(self, target: str, wall_ns: int, lot: int) -> None:
+        self.target, self.name = target, f"${wall_ns >> 20:011x}{lot:016x}"
+        self.last, self.lowest = 0, 1  # the lowest is that of the oldest call under way
+        self.ended: set[int] = set()  # those above it
+
+
+class Call:
+    """One ask, over all its attempts. The first one has to leave before another call is made."""
+
+    __slots__ = ("_calls", "_may_be_done", "_number", "_pause_ns", "deadline_ns")
+
+    def __init__(self, calls: Calls, deadline_ns: int) -> None:
+        self._calls, self.deadline_ns = calls, deadline_ns
+        self._number = calls.last = calls.last + 1
+        self._pause_ns = 0
+        self._may_be_done = False
+
+    def numbers(self) -> Chain:
+        """Return the numbers for the next attempt."""
+        return (self._calls.name, self._number), (AGAIN if self._pause_ns else FIRST, self._calls.lowest)
+
+    def failed(self, error: BaseException, now_ns: int) -> int | BaseException:
+        """Return the nanoseconds until the next attempt, or the error with which the call ends."""
+        if is_passing(error) or isinstance(error, AskTimeout):
+            self._may_be_done |= not isinstance(error, ConnectionLost) or error.sent
+        elif not (self._may_be_done and error.__class__ in (Overloaded, Unhandled, Forbidden)):
+            return error  # the actor's own answer, or a refusal of the only attempt
+        self._pause_ns = min(2 * self._pause_ns, PAUSE_NS_MAX) or PAUSE_NS_MIN
+        if now_ns + self._pause_ns < self.deadline_ns:
+            return self._pause_ns
+        return OutcomeUnknown(f"{self._calls.target} may have done it or not: {error}") if self._may_be_done else error
+
+    def end(self) -> None:
+        """Note that no attempt follows, so the actor may forget the answer."""
+        calls = self._calls
+        calls.ended.add(self._number)
+        while calls.lowest in calls.ended:
+            calls.ended.remove(calls.lowest)
+            calls.lowest += 1
+
+
+class Session:
+    """Lets a plain actor ask durable ones as a client does: `self.session = Session(self)` in `on_start`."""
+
+    def __init__(self, actor: Actor) -> None:
+        self._actor = actor
+        self._calls: dict[str, Calls] = {}
+
+    async def ask(self, target: Ref[Any], message: Message[A], timeout_s: float = 5.0) -> A:
+        """Ask until the answer comes. Raises what `Actor.ask` does, or `OutcomeUnknown` if it may have been done."""
+        actor, serving = self._actor, self._actor._cell.kernel.current.ask
+        deadline_ns = actor.now_ns() + int(timeout_s * 1e9)
+        if serving is not None:
+            deadline_ns = min(deadline_ns, serving.deadline_ns)
+        if target.name not in self._calls:
+            await actor.ask(Ref(target.name), IsDurable(), timeout_s, retry=True)
+            self._calls.setdefault(target.name, Calls(target.name, actor.wall_ns(), actor.rng.getrandbits(64)))
+        call = Call(self._calls[target.name], deadline_ns)
+        try:
+            while True:
+                try:
+                    value: A = await ask_numbered(
+                        actor._cell, target, message, call.numbers(), deadline_ns - actor.now_ns()
+                    )
+                except Failure as error:
+                    verdict = call.failed(error, actor.now_ns())
+                else:
+                    return value
+                if not isinstance(verdict, int):
+                    raise verdict
+                await actor.sleep(verdict / 1e9)
+        finally:
+            call.end()

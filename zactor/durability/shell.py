@@ -1,0 +1,480 @@
+"""The shell stands between the kernel and one durable actor.
+
+A *step* is one call of the actor's code. Its changes and what it sends count only if it ends; else they are undone. A
+turn ends with one record of all its steps. Invariant: nothing leaves before all records up to its own are synced. That
+includes the answers of steps that changed nothing, since they may show the changes of others.
+
+The store's answers are inputs like any other, so a replay needs no disk. Read `receive`, `_step`, then `end_turn`.
+"""
+
+from __future__ import annotations
+
+import random
+import traceback
+from collections import deque
+from collections.abc import Callable
+from typing import Any, TypeAlias
+
+from crc32c import crc32c
+from msgspec import Raw
+
+from zactor.actor import WITH_ENVELOPE, Actor, Handler, describe
+from zactor.door import Later
+from zactor.durability.aside import ASIDE_MAX, SLATE, STRIKES_MAX, Aside
+from zactor.durability.attributes import Attributes
+from zactor.durability.courier import Courier
+from zactor.durability.entries import CHANCE, CLASS, EPOCH, LAYOUT, OWN, STRIKES, TIMER, Entries, Kept, name_of
+from zactor.durability.inbox import Inbox
+from zactor.durability.messages import Due
+from zactor.durability.operating import Operating
+from zactor.durability.store import store_of
+from zactor.durability.timers import Timers
+from zactor.errors import ActorFailed, ActorStopped, Failure, OutcomeUnknown, Overloaded, Refused, Unhandled, UserError
+from zactor.kernel.cell import NOTHING, Cell, Mail, Wait, chain_of, sender_name
+from zactor.kernel.tap import digest_of
+from zactor.kernel.versions import read_message
+from zactor.kernel.wire import AGAIN, FIRST, TOLD, Chain
+from zactor.message import Envelope, Message, Opaque, Ref, encode
+from zactor.text import readable
+from zactor.topics import Topic
+from zactor.values.codec import PLAIN, decode_any
+
+RECORDS_MAX = 64
+"""Records of an actor that wait for the disk. With so many it takes no more mail."""
+
+UNWRITTEN_MAX = 4096
+"""Changes that may wait for the next record, since to lose them does no harm: acknowledgements, answers of reads."""
+
+CHECKPOINT_ENTRIES_MAX = 10_000
+FAILURE_LENGTH_MAX = 10_000
+
+FULL_NS = 200_000_000
+"""The time after which a timer comes again whose handler found no room."""
+
+HELD: Later[Any] = Later(None, None)
+"""Tells the kernel that the answer comes later."""
+
+ACKNOWLEDGED = Opaque(name="", body=Raw(encode(None)))
+
+Deed: TypeAlias = tuple[Mail, Callable[..., None], tuple[Any, ...]]
+"""The message being handled, and a function to call for it, with its arguments."""
+
+Outcome: TypeAlias = tuple[Any, Any, Failure | None]
+"""The result of a handler: its answer, the same as it is kept, or else a failure."""
+
+
+class NoRoom(Overloaded):
+    """An outbox is full, or too much is set aside. The message being handled can come again."""
+
+
+NoRoom.wire = Overloaded.wire  # processes without durable actors know only that one
+
+
+class DurableShell:
+    """Runs the object in a cell as a durable actor. It is new with each start of the actor."""
+
+    def __init__(self, cell: Cell, actor: Actor) -> None:
+        self.cell, self._kernel = cell, cell.kernel
+        self._actor: Any = actor
+        self._about: Any = cell.kind._durability
+        self._given = self._about.changeable | vars(actor)
+        self._store = store_of(cell.kernel, self._about.snapshot_bytes)
+        self._name_checksum = crc32c(cell.name.encode())
+        self.operating = Operating(self)
+        self.must_write = False
+        self._noted: tuple[str, ...] = ()
+        self._is_stepping = self._has_stepped = False
+        self._deeds: list[tuple[Callable[..., None], tuple[Any, ...]]] = []  # of this step
+        self._stream: random.Random | None = None  # of this step
+        self._held: list[Deed] = []  # of this turn
+        self._unsynced: deque[list[Deed]] = deque()  # of each record
+
+    # --- start and stop
+    async def start(self) -> None:
+        """Load the state, or make the first one."""
+        self._use(Entries(decode_any(await self._store.load(self.cell))))
+        entries = self.entries
+        self._is_stepping = True
+        if CLASS in entries.values:
+            self.must_write = self._take_over(self._attributes, entries)
+        else:
+            chance = self._kernel.rng(self.cell)
+            entries.put(EPOCH, f"${chance.getrandbits(63):x}")
+            entries.put(CHANCE, (chance.getrandbits(63), 0))
+            entries.put(CLASS, (self.cell.kind.__name__, self._about.version))
+            self._create(self._attributes)
+        self.must_write |= self._attributes.commit()
+        self.timers.resume()
+        self._finish()
+
+    def _use(self, entries: Entries) -> None:
+        self.entries = entries
+        self._attributes = Attributes(self._actor, self._given, entries)
+        self._inbox = Inbox(entries)
+        self.timers, self.aside = Timers(self.cell, entries), Aside(self.cell, entries)
+        self.courier = Courier(self)
+        self._strikes = {(source, number): count for source, number, count in entries.values.get(STRIKES, ())}
+
+    def _create(self, attributes: Attributes) -> None:
+        attributes.reset(self._about.defaults)
+        self._actor.__init__()
+        self._actor.on_start()
+
+    def _take_over(self, attributes: Attributes, source: Entries) -> bool:
+        """Give the object a stored state. Return whether that was upgraded."""
+        (name, version), own = source.values[CLASS], (self.cell.kind.__name__, self._about.version)
+        if version > own[1]:
+            raise UserError(f"the state has version {version}, and {own[0]} has {own[1]}: run the newer code")
+        if name != own[0] and version == own[1]:
+            raise UserError(f"the state is that of a {name}; for {own[0]} to take it, give it version={version + 1}")
+        self._create(attributes)  # for the defaults of new attributes: all else that it does was done at first
+        self._deeds, self.timers.changes, self._stream = [], {}, None
+        attributes.load(source)
+        if version == own[1]:
+            return False
+        attributes.check_rows()
+        if hasattr(self._actor, "upgrade"):
+            self.timers.source = source
+            self._actor.upgrade(version)
+        source.put(CLASS, own)
+        self._kernel.log("info", self.cell, "state_upgraded", {"before": version, "version": own[1]})
+        return True
+
+    def restore(self, copy: Entries) -> None:
+        """Replace attributes, timers and chance by those of a copy, or else change nothing. Raises `Refused`."""
+        entries, attributes = self.entries, Attributes(self._actor, self._given, copy)
+        self._is_stepping = True
+        try:
+            self.timers.count_beyond(copy)
+            if not self._take_over(attributes, copy):
+                attributes.check_rows()
+            attributes.commit()
+        except Exception as error:
+            self._undo()
+            raise Refused(str(error) if isinstance(error, UserError) else _with_place(error)) from None
+        finally:
+            self.timers.source = entries
+        for key in [key for key in entries.values if key[0] in OWN and key[0] != LAYOUT]:
+            entries.drop(key)
+        for key, value in copy.values.items():
+            entries.put(key, value)
+        attributes.entries, self._attributes, self.must_write = entries, attributes, True
+        self.timers.resume()
+        self._finish()
+        self._kernel.log("info", self.cell, "state_restored", {})
+
+    def stop(self, because: str) -> None:
+        """Fail the asks that wait for the disk, and count the messages for plain actors that now never leave."""
+        for mail, function, values in (deed for deeds in (*self._unsynced, self._held) for deed in deeds):
+            if function == self.answer:
+                self.answer(values[0], None, ActorStopped(f"{self.cell.name}: {because}"))
+            elif function in (self.courier.tell_once, self._publish):
+                self._kernel.current = mail
+                self._lose("stopped", *values)
+        self._kernel.current = NOTHING
+
+    # --- messages
+    def receive(self, handler: Handler, message: Message[Any]) -> Later[Any]:
+        """Handle a message, unless that was done before."""
+        ask = self._kernel.current.ask
+        if ask is None:
+            self._unnumbered(handler, message, False)
+            return HELD
+        chain: Chain = ask.chain or chain_of(ask)
+        how = chain[1][0] if len(chain) == 3 else ""
+        if how == FIRST or how == AGAIN:  # noqa: SIM109 - faster
+            value, error = self._asked(handler, message, *chain[0], chain[1][1], how == FIRST)
+        elif how == TOLD:
+            value, error = ACKNOWLEDGED, self._told(handler, message, chain[2][0], *chain[0], chain[1][1])
+        else:
+            value, _, error = self._unnumbered(handler, message, True)
+        self.hold(self.answer, ask, value, error)
+        return HELD
+
+    def _unnumbered(self, handler: Handler, message: Message[Any], is_asked: bool) -> Outcome:
+        """Handle a message of a plain actor. It may come again, too: by a retry, or as the last one of its topic."""
+        if self._may_try(message.wire, digest_of(message)):
+            return self._handle(handler, message, is_asked=is_asked)
+        return None, None, self._set_aside(self.entries.message(message), None)
+
+    def _asked(
+        self, handler: Handler, message: Message[Any], session: str, number: int, lowest: int, is_first: bool
+    ) -> tuple[Any, Failure | None]:
+        verdict = self._inbox.asked(session, number, lowest, is_first)
+        if verdict == "unknown":
+            return None, OutcomeUnknown(f"{self.cell.name} has dropped the session in which this was asked")
+        if verdict == "done":
+            kept = self._inbox.answer(session, number)
+            self._note("answered_again")
+            return (self.entries.opaque(kept), None) if len(kept) == 2 else (None, Failure.from_wire(*kept))
+        if self._may_try(session, number):
+            value, kept, error = self._handle(handler, message, is_asked=True)
+        else:
+            value, kept, error = None, None, self._set_aside(self.entries.message(message), None)
+        if error is not None:
+            kept = error.wire, readable(str(error))[:FAILURE_LENGTH_MAX], readable(error.detail)[-FAILURE_LENGTH_MAX:]
+        self._inbox.answered(session, number, kept)
+        return value, error
+
+    def _told(
+        self, handler: Handler, message: Message[Any], sender: str, epoch: str, number: int, lowest: int
+    ) -> Failure | None:
+        verdict = self._inbox.told(sender, epoch, number, lowest)
+        if verdict == "unknown":
+            return Overloaded(f"{self.cell.name} waits for an earlier message")
+        if verdict == "done":
+            self._note("told_again")
+            return None
+        is_tried = self._may_try(epoch, number)
+        error = self._handle(handler, message)[2] if is_tried else None
+        if not is_tried or isinstance(error, ActorFailed):
+            error = self._set_aside(self.entries.message(message), error)
+        if isinstance(error, NoRoom):
+            return error
+        self._inbox.heard(sender, epoch, number)
+        self.must_write = True
+        return None
+
+    def due(self, message: Due) -> None:
+        """Handle the message of a timer."""
+        number, name = message.timer, self.cell.name
+        if sender_name(self._kernel.current) != name or self.timers.tokens.pop(number, None) is None:
+            return  # it was cancelled when it was due already
+        timer = self.entries.values[f"{TIMER}{number}"]
+        self.entries.drop(f"{TIMER}{number}")
+        error: Failure | None = None
+        try:
+            if self._may_try("", number):
+                self.handle_kept(timer[2], name)
+            else:
+                error = self._set_aside(timer[2], None)
+        except Failure as failure:
+            self._store.slate[-1] = 0
+            error = failure if isinstance(failure, NoRoom) else self._set_aside(timer[2], failure)
+        if isinstance(error, NoRoom):
+            self.entries.put(f"{TIMER}{number}", timer)
+            self.timers.wake(number, FULL_NS)
+        else:
+            self.must_write = True
+
+    def handle_kept(self, kept: Kept, sender: str) -> None:
+        """Handle a message from the entries. Raises a `Failure` if that has had no effect."""
+        opaque = self.entries.opaque(kept)
+        if opaque.name not in self.cell.wires:
+            raise Unhandled(f"{self.cell.kind.__name__} has no handler for {name_of(kept)} any more")
+        try:
+            message = read_message(self.cell, opaque)
+        except Exception as problem:
+            raise Unhandled(f"{name_of(kept)} cannot be read any more: {problem}") from None
+        mail = self._kernel.current
+        self._kernel.current = Mail(message, mail.id, mail.cause, mail.root, mail.hlc, sender)
+        error = self._handle(self._about.handlers[message.__class__], message)[2]
+        self._kernel.current = mail
+        if error is not None and not isinstance(error, Refused):
+            raise error
+
+    def _may_try(self, source: str, number: int) -> bool:
+        """Write a message on the slate, unless it has killed the process too often."""
+        checksum = crc32c(source.encode())
+        strikes = self._strikes.get((checksum, number), 0)
+        if strikes and (strikes < STRIKES_MAX or self.aside.has_room):  # they end if this turn does
+            del self._strikes[checksum, number]
+            self.entries.put(STRIKES, [(*message, count) for message, count in self._strikes.items()])
+            self.must_write = True
+        if strikes >= STRIKES_MAX:
+            return False
+        SLATE.pack_into(self._store.slate, 0, self._name_checksum, checksum, number, strikes + 1)
+        return True
+
+    def _set_aside(self, kept: Kept, error: Failure | None) -> Failure:
+        """Set aside a message that has failed, or without `error` one that kills. Return what its asker hears."""
+        name = self.cell.name
+        because = "it killed its process twice" if error is None else str(error).removeprefix(f"{name}: ")
+        if not self.aside.has_room:
+            return NoRoom(f"{name} has set {ASIDE_MAX} messages aside already, see `zactor lost`; this one: {because}")
+        known_as = self.aside.add(kept, sender_name(self._kernel.current) or "", name, because)
+        self.must_write = True
+        return ActorFailed(f"{name}: {name_of(kept)} is set aside as {known_as}: {because}", because)
+
+    def _note(self, event: str) -> None:
+        """Count a message that came again, and log the first one."""
+        self.cell.measured().count(event, 1)
+        if event not in self._noted:
+            self._noted = (*self._noted, event)
+            self._kernel.log("info", self.cell, event, {"sender": sender_name(self._kernel.current)})
+
+    # --- steps
+    def _handle(self, handler: Handler, message: Message[Any], *, is_asked: bool = False) -> Outcome:
+        values: tuple[Any, ...] = (message,)
+        if handler.mode & WITH_ENVELOPE:
+            mail = self._kernel.current
+            left_ns = max(0, mail.ask.deadline_ns - self._kernel.now_ns) if is_asked else None
+            values += (Envelope(Ref(sender_name(mail) or ""), mail.id, mail.cause, mail.root, left_ns),)
+        self._has_stepped = True
+        return self._step(handler.function, values, handler.message if is_asked else None)
+
+    def _step(self, function: Callable[..., Any], values: tuple[Any, ...], asked: type[Message[Any]] | None) -> Outcome:
+        """Call the actor's code. All of it happens, or with `ActorFailed` and `NoRoom` nothing."""
+        value = kept = refusal = None
+        self._is_stepping = True
+        try:
+            try:
+                value = function(self._actor, *values)
+            except Refused as error:
+                refusal = error
+            if asked is not None and refusal is None:
+                kept = self.entries.answer(asked, value)
+                if value.__class__ not in PLAIN:  # the next handler could change it while it waits for the disk
+                    value = self.entries.opaque(kept)
+            self.must_write |= self._attributes.commit()
+        except Exception as error:
+            self._store.slate[-1] = 0
+            self._undo()
+            return None, None, self._failed(error, "handler" if values else "on_turn_end")
+        self._store.slate[-1] = 0
+        self._finish()
+        if refusal is not None and asked is None:
+            fields = {"error": str(refusal), "to": sender_name(self._kernel.current)}
+            self._kernel.log("info", self.cell, "refused", fields)
+        return value, kept, refusal
+
+    def _finish(self) -> None:
+        self._is_stepping = False
+        if self._stream is not None:
+            seed, count = self.entries.values[CHANCE]
+            self.entries.put(CHANCE, (seed, count + 1))
+            self._stream, self.must_write = None, True
+        if self.timers.changes:
+            self.timers.commit()
+            self.must_write = True
+        if self._deeds:
+            for function, values in self._deeds:
+                function(*values)
+            self._deeds, self.must_write = [], True
+
+    def _undo(self) -> None:
+        self._is_stepping = False
+        self._deeds, self.timers.changes, self._stream = [], {}, None
+        self._attributes.undo()
+
+    def _failed(self, error: Exception, where: str) -> Failure:
+        kernel, mail = self._kernel, self._kernel.current
+        if isinstance(error, NoRoom) and (mail.ask is not None or sender_name(mail) == self.cell.name):
+            return error
+        failure: Failure = kernel.life.report(self.cell, mail, error, where)
+        kernel.observer(self.cell.name, "restarting", f"{type(error).__name__}: {error}")
+        kernel.observer(self.cell.name, "ready", "the handler was undone")
+        return failure
+
+    # --- the door of the actor
+    def stepping(self) -> DurableShell:
+        """Return the shell for a call by the actor. Raises RuntimeError outside of a step."""
+        if not self._is_stepping:
+            raise RuntimeError("a durable actor sends, sets timers and draws only in its handlers and in on_start")
+        return self
+
+    def tell(self, target: Ref[Any], message: Message[Any]) -> None:
+        """Do an `Actor.tell`."""
+        kept = self.entries.message(message)
+        if not self.courier.is_full(target.name):
+            self._deeds.append((self.courier.add, (target.name, kept, message)))
+        elif target.drop:
+            self._deeds.append((self._lose, ("full", target.name, message)))
+        else:
+            raise NoRoom(f"the outbox of {self.cell.name} for {target.name} is full")
+
+    def publish(self, topic: Topic[Any], message: Message[Any]) -> None:
+        """Do an `Actor.publish`."""
+        allowed = describe(self.cell.kind).topics.get(topic.name) if topic.__class__ is Topic else None
+        if allowed is None or (allowed and message.__class__ not in allowed):
+            raise TypeError(f"{self.cell.kind.__name__} has no topic {topic!r} for {type(message).__name__}")
+        self.entries.message(message)
+        self._deeds.append((self.hold, (self._publish, topic.name, message)))
+
+    def rng(self) -> random.Random:
+        """Return the random stream of this step, which follows from the state."""
+        if self._stream is None:
+            seed, count = self.entries.values[CHANCE]
+            self._stream = random.Random(f"{seed}/{count}")  # noqa: S311
+        return self._stream
+
+    # --- records, and what waits for them
+    def hold(self, function: Callable[..., None], *values: Any) -> None:
+        """Call a function when all that has happened until the end of this turn is synced."""
+        self._held.append((self._kernel.current, function, values))
+
+    def end_turn(self) -> None:
+        """Hand the record of this turn to the store, and send what may leave."""
+        if self._has_stepped and self.cell.kind.on_turn_end is not Actor.on_turn_end:
+            self._step(self.cell.kind.on_turn_end, (), None)
+        held, self._held, self._has_stepped = self._held, [], False
+        if self.must_write or len(self.entries.changes) > UNWRITTEN_MAX:
+            self.must_write = False
+            self._store.keep(self.cell, self.entries.record()).notify = self._synced
+            self._unsynced.append(held)
+            self.cell.held = len(self._unsynced) >= RECORDS_MAX
+        elif self._unsynced:
+            self._unsynced[-1] += held
+            self.cell.held |= len(self._unsynced[-1]) > self.cell.capacity
+        else:
+            self._release(held)
+        self.courier.flush()
+
+    def _synced(self, _wait: Wait) -> None:
+        self.cell.held = False
+        self._release(self._unsynced.popleft())
+
+    def _release(self, deeds: list[Deed]) -> None:
+        for mail, function, values in deeds:
+            self._kernel.current = mail
+            function(*values)
+
+    def answer(self, ask: Any, value: Any, error: Failure | None) -> None:
+        """Answer now."""
+        self._kernel.answer(self.cell, ask, value, error)
+
+    def _publish(self, topic: str, message: Message[Any]) -> None:
+        try:
+            self._kernel.publishing.publish(self.cell, Topic(topic), message)
+        except TypeError as error:  # its key or its class does not fit a topic; other deeds still have to follow
+            self._kernel.life.report(self.cell, self._kernel.current, error, "publish")
+
+    def _lose(self, reason: str, target: str, message: Message[Any]) -> None:
+        kernel, cause = self._kernel, self._kernel.current
+        kernel.dead_letter(reason, Mail(message, kernel.next_id(), cause.id, cause.root, kernel.hlc, self.cell), target)
+
+    # --- for `ps` and for recordings
+    def about(self) -> dict[str, Any]:
+        """Return the number of messages that are set aside, and what holds the actor up."""
+        troubles = [self._store.trouble] if self._store.trouble else []
+        if self.cell.state != "ready":
+            return {"set_aside": 0, "troubles": troubles}
+        for target, (_, because) in list(self.courier.troubles.items())[:3]:
+            troubles.append(f"{len(self.courier.outboxes[target].messages)} kept for {target}: {because:.200}")
+        return {"set_aside": len(self.aside.numbers), "troubles": troubles}
+
+    def checkpoint(self) -> Any:
+        """Return all that the shell knows while it waits for nothing."""
+        if len(self.entries.values) > CHECKPOINT_ENTRIES_MAX:
+            raise ValueError("the state is too large for a checkpoint")
+        given = {name: value for name, value in self._given.items() if name != "_cell"}
+        known = list(self.courier.durable), self.courier.plain, self.timers.tokens, self.operating.copies, self._noted
+        return given, encode((self.entries.values, self.entries.changes, *known))
+
+    def from_checkpoint(self, content: bytes) -> None:
+        """Go on from the second part of a `checkpoint`."""
+        values, changes, durable, plain, tokens, copies, self._noted = decode_any(content)
+        self._use(Entries(values))
+        self._attributes.reset({})
+        self._attributes.load(self.entries)
+        self.entries.changes, self.courier.plain, self.timers.tokens = changes, plain, tokens
+        self.courier.durable = {name: Ref(name) for name in durable}
+        self.operating.copies = copies
+
+
+def _with_place(error: Exception) -> str:
+    """Return the text of an error, with the last line of the actor's code that led to it."""
+    own = __file__.rsplit("/", 2)[0] + "/"
+    frames = [each for each in traceback.extract_tb(error.__traceback__) if not each.filename.startswith(own)]
+    place = f"{frames[-1].filename.rpartition('/')[2]}:{frames[-1].lineno}: " if frames else ""
+    return f"{place}{type(error).__name__}: {error}"

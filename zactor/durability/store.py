@@ -1,0 +1,133 @@
+"""The store keeps the entries of all durable actors of one process, with one sync for all records that wait.
+
+It is an actor that nobody sees and that gets no messages: shells call it, and it settles their waits. It is not
+recorded, and never runs in a replay.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from crc32c import crc32c
+
+from zactor.actor import Actor, assemble
+from zactor.durability.aside import SLATE, SUSPECTS_MAX
+from zactor.durability.batches import Batch
+from zactor.durability.entries import STRIKES, Changes
+from zactor.durability.homes import Homes
+from zactor.durability.journals import Journals
+from zactor.errors import Corrupt, DiskFull
+from zactor.kernel import Kernel
+from zactor.kernel.cell import Cell, Wait
+from zactor.message import encode
+from zactor.statefolder import durable_folder
+from zactor.world import Map
+
+SNAPSHOT_BYTES, SNAPSHOT_BYTES_MIN = 16 << 20, 1 << 10
+"""Bytes of records after which a snapshot begins, unless the last snapshot is larger."""
+
+
+class Store(Actor):
+    """The store of one process. `slate` is for the message whose handler runs; see `aside.py`."""
+
+    def __init__(self) -> None:
+        self.slate: Any = bytearray(SLATE.size)
+        self.journals = Journals(self, SNAPSHOT_BYTES)
+        self._homes = Homes(self, self.journals)
+        self._batch: Batch = []
+        self._keeping: list[Wait] = []
+        self._loading: list[Wait] = []
+        self._idle: Wait | None = None
+
+    @property
+    def trouble(self) -> str:
+        """The reason why records wait, or ""."""
+        return self.journals.trouble
+
+    def load(self, cell: Cell) -> Wait:
+        """Return a wait for the encoded entries of an actor."""
+        return self._wait(cell, self._loading)
+
+    def keep(self, cell: Cell, changes: Changes) -> Wait:
+        """Take a record, and return a wait for its sync."""
+        kernel = cell.kernel
+        is_alone = self._idle is not None and not (kernel.queue or cell.mailbox)  # no record could share its sync
+        if is_alone and self.journals.write_now([(cell.name, changes)]):
+            wait: Wait = kernel.waits.wait(cell)
+            kernel.settle(wait, None, None)
+            return wait
+        self._batch.append((cell.name, changes))
+        return self._wait(cell, self._keeping)
+
+    def _wait(self, cell: Cell, waits: list[Wait]) -> Wait:
+        waits.append(cell.kernel.waits.wait(cell))
+        if self._idle is not None:
+            cell.kernel.settle(self._idle, None, None)
+            self._idle = None
+        return waits[-1]
+
+    async def on_start(self) -> None:
+        """Work until the process ends. An error ends it: nobody knows then what the disk has."""
+        cell = self._cell
+        try:
+            await self._recover()
+            while True:
+                await self._work(cell.kernel)
+        except Exception as error:
+            mend = "; if that stays so, bring back a save with: zactor restore" if isinstance(error, Corrupt) else ""
+            cell.kernel.life.end(cell, f"state/{cell.folder}: {type(error).__name__}: {error}{mend}")
+
+    def on_stop(self) -> None:
+        """Write the records that wait: a stop loses no message that was handled."""
+        if self._batch:
+            self.journals.write_last(self._batch)
+
+    async def _recover(self) -> None:
+        cell = self._cell
+        while True:
+            try:
+                self.slate = await cell.kernel.waits.operate(cell, Map(cell.folder, "@slate", SLATE.size), None)
+                break
+            except DiskFull as problem:
+                await self.journals.wait_for_room(problem)
+        self.journals.has_room()
+        await self._homes.recover()
+        await self.journals.recover()
+        checksum, source, number, strikes = SLATE.unpack_from(self.slate)
+        if strikes:
+            for name in [name for name in self.journals.states if crc32c(name.encode()) == checksum]:
+                before = self.journals.states[name].get(STRIKES, [])[1 - SUSPECTS_MAX :]
+                await self.journals.write([(name, {STRIKES: [*before, (source, number, strikes)]})])
+                self.log.warning("died_in_handler", actor=name, times=strikes)
+            self.slate[-1] = 0
+
+    async def _work(self, kernel: Kernel) -> None:
+        if not (self._batch or self._loading or self.journals.is_copying):
+            self._idle = kernel.waits.wait(self._cell)
+            await self._idle
+        batch, keeping, loading = self._batch, self._keeping, self._loading
+        self._batch, self._keeping, self._loading = [], [], []
+        if batch or self.journals.is_copying:
+            await self.journals.write(batch)
+        for wait in keeping:
+            kernel.settle(wait, None, None)
+        if loading:
+            await self._homes.claim(dict.fromkeys(wait.cell.name for wait in loading if wait.id in kernel.pending))
+        for wait in loading:
+            # Of long `bytes` a ring would record only the checksum.
+            kernel.settle(wait, bytearray(encode(self.journals.states.get(wait.cell.name))), None)
+
+
+def store_of(kernel: Kernel, snapshot_bytes: int) -> Store:
+    """Return the store of a process. The first call starts it. The lowest `snapshot_bytes` counts."""
+    name = durable_folder(kernel.process)
+    is_new = name not in kernel.cells
+    if is_new:
+        cell = kernel.cells[name] = Cell(kernel, name, Store, {})
+        cell.recorded, cell.state, cell.actor = False, "starting", assemble(Store, cell, {})
+        kernel.direct(cell, "start", None)
+    store = kernel.cells[name].actor
+    assert isinstance(store, Store)
+    if is_new or snapshot_bytes < store.journals.snapshot_bytes:
+        store.journals.snapshot_bytes = snapshot_bytes
+    return store

@@ -1,0 +1,48 @@
+"""The kernel's part in messages to durable actors: asks with a session and a number, and the answer to `IsDurable`.
+
+The numbers are the first two links of the ask's chain: (session, number) and (`FIRST`, `AGAIN` or `TOLD`, the lowest
+number under way). So the message itself travels, is recorded and is traced as any other, and other asks pay nothing.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from zactor.errors import ActorStopped, Failure, Unhandled
+from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait
+from zactor.kernel.wire import Chain
+from zactor.message import Message, Ref
+
+if TYPE_CHECKING:
+    from zactor.kernel.scheduler import Kernel
+
+NEVER_NS = 1 << 63
+
+
+def ask_numbered(cell: Cell, target: Ref[Any], message: Message[Any], numbers: Chain, timeout_ns: int) -> Wait:
+    """Make one attempt of an ask that its receiver recognises when it comes again."""
+    kernel: Kernel = cell.kernel
+    mail = kernel.current
+    kernel.current = Mail(None, mail.id, mail.cause, mail.root, 0, None, RemoteAsk("", 0, NEVER_NS, numbers))
+    try:
+        return kernel.ask(cell, target, message, timeout_ns)
+    finally:
+        kernel.current = mail
+
+
+def unless_durable(kernel: Kernel, name: str) -> Failure | None:
+    """Return the error that answers `IsDurable`: `Unhandled` for an actor that is known to be plain."""
+    cell = kernel.cells.get(name)
+    if cell is None and (name in kernel.peers.nodes or not kernel.peers.process_of(name)):
+        return ActorStopped(f"{name} does not run")
+    return None if cell is not None and cell.kind._durability else Unhandled(f"{name} is not durable")
+
+
+def answered_here(kernel: Kernel, target: Ref[Any], wait: Wait) -> bool:
+    """Answer `IsDurable` if there is no other process to ask. Return whether that was so."""
+    link = kernel.peers.link_to(target.name)
+    if link is not None and not link.is_over:
+        return False
+    kernel.unsent += 1
+    kernel.settle(wait, None, unless_durable(kernel, target.name))
+    return True
