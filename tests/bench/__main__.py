@@ -6,12 +6,29 @@ import argparse
 import asyncio
 import sys
 
-from tests.bench import balancer, busy, clocks, files, harness, kernel, logs, paxos, ptp, raft, remote, s3, sim, starts
+from tests.bench import (
+    balancer,
+    busy,
+    clocks,
+    durable,
+    files,
+    harness,
+    kernel,
+    logs,
+    paxos,
+    ptp,
+    raft,
+    remote,
+    s3,
+    sim,
+    starts,
+)
 from zactor.errors import UserError
 from zactor.units import parse_size
 
 BENCHES = {
     "balancer": balancer.BENCH,
+    "durable": durable.BENCH,
     "files": files.BENCH,
     "kernel": kernel.BENCH,
     "logs": logs.BENCH,
