@@ -100,6 +100,18 @@ def test_a_message_that_kills_its_process_twice_is_set_aside(way: str) -> None:
     assert (ground.ask("self.seen"), ground.ask(ListAside())) == ([1, 2, 0], ())
 
 
+def test_turns_after_sys_exit_keep_nothing_of_its_handler() -> None:
+    ground = Ground()
+    ground.outside.say("a", Do(code="self.seen.append(0); throw(SystemExit())"))
+    ground.outside.say("a", see(1))
+    ground.run()
+    assert "SystemExit" in ground.cell("a").kernel.fatal
+
+    ground.restart()
+
+    assert ground.ask("self.seen") == []
+
+
 def test_two_deaths_do_not_count_against_messages_that_are_only_alike() -> None:
     ground = Ground()
     for limit in (5, 0, 5, 0):

@@ -37,6 +37,7 @@ def make(body: str, words: str = "") -> None:
         ("@property\n def f(self): return self.disk", "no disk of its own"),
         ("def f(self): return lambda: self.in_thread(print)", "no calls to the outside"),
         ("def f(self): self.later()", "answer at once"),
+        ("__slots__ = ('x',)", "__slots__"),
         ("def on_stop(self): pass", "has on_stop"),
         ("def upgrade(self, version): pass", "never be called.*version=2"),
         ("@on\n def f(self, message: Big) -> None: pass", "Big.content is Bulk"),

@@ -173,6 +173,8 @@ def _check(kind: type[Actor], version: int) -> None:
     for name, value in members.items():
         if name in _OWN and not hasattr(value, "__zactor_interleave__"):
             raise TypeError(f"{kind.__name__} has {name}, but a durable actor {_OWN[name]}")
+    if any(vars(base).get("__slots__") for base in kind.__mro__):
+        raise TypeError(f"{kind.__name__} has __slots__, which a durable actor would not keep; remove them")
     if hasattr(members.get("upgrade"), "__zactor_interleave__"):
         raise TypeError(f"{kind.__name__}.upgrade is a handler, but a durable actor {_OWN['tell']}")
     if "upgrade" in members and version == 1:

@@ -84,6 +84,7 @@ class DurableShell:
         self.must_write = False
         self._noted: tuple[str, ...] = ()
         self._is_stepping = self._has_stepped = False
+        self._interruption = ""
         self._deeds: list[tuple[Callable[..., None], tuple[Any, ...]]] = []  # of this step
         self._stream: random.Random | None = None  # of this step
         self._held: list[Deed] = []  # of this turn
@@ -331,6 +332,12 @@ class DurableShell:
             self._store.slate[-1] = 0
             self._undo()
             return None, None, self._failed(error, "handler" if values else "on_turn_end")
+        except BaseException as error:
+            # After `sys.exit` or Ctrl-C further turns may run. They must neither keep this half, nor wipe the slate.
+            self._interruption, self._store.slate, self.cell.held = repr(error), bytearray(SLATE.size), True
+            if not isinstance(error, SystemExit):  # that one would wait for the disk's threads: `end_turn` does it
+                raise
+            return None, None, NoRoom(self._interruption)
         self._store.slate[-1] = 0
         self._finish()
         if refusal is not None and asked is None:
@@ -407,6 +414,9 @@ class DurableShell:
         """Hand the record of this turn to the store, and send what may leave."""
         if self._has_stepped and self.cell.kind.on_turn_end is not Actor.on_turn_end:
             self._step(self.cell.kind.on_turn_end, (), None)
+        if self._interruption:
+            self._kernel.life.end(self.cell, f"a handler of {self.cell.name} raised {self._interruption}")
+            return
         held, self._held, self._has_stepped = self._held, [], False
         if self.must_write or len(self.entries.changes) > UNWRITTEN_MAX:
             self.must_write = False
