@@ -12,7 +12,7 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 
 class Compile(BuildHookInterface):  # type: ignore[type-arg]
-    """Puts the compiled file beside its source: in the checkout that is installed, or in the wheel."""
+    """Puts the compiled files beside their sources: in the checkout that is installed, or in the wheel."""
 
     _folder: str | None = None
 
@@ -24,14 +24,16 @@ class Compile(BuildHookInterface):  # type: ignore[type-arg]
         compile_ = runpy.run_path(str(Path(self.root) / "zactor/debug/compile.py"))
         try:
             if version == "editable":
-                compile_["build"]()
+                for name in compile_["NAMES"]:
+                    compile_["build"](name=name)
                 return
             self._folder = tempfile.mkdtemp()
-            path = compile_["build"](Path(self._folder))
+            paths = [compile_["build"](Path(self._folder), name=name) for name in compile_["NAMES"]]
         except OSError as problem:
             self.app.display_info(f"zactor does without a compiler: {problem}")
             return
-        build_data["force_include"][str(path)] = f"zactor/debug/{path.name}"
+        for path in paths:
+            build_data["force_include"][str(path)] = f"zactor/debug/{path.name}"
         build_data["pure_python"], build_data["infer_tag"] = False, True
 
     def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:  # noqa: ARG002

@@ -51,6 +51,7 @@ if TYPE_CHECKING:
     from zactor.topics import Topic
     from zactor.topology.build import Node, Topology
     from zactor.units import ByteSize, Duration
+    from zactor.values.secret import Secret
     from zactor.workload import Workload
 else:
     _NAMES = {
@@ -64,6 +65,7 @@ else:
         "durability.session": "Session",
         "topics": "Topic",
         "units": "ByteSize Duration",
+        "values.secret": "Secret",
         "statemachine": "Entry StateMachine",
         "workload": "Workload",
         "replicated": "Replicated",
@@ -121,6 +123,7 @@ __all__ = [
     "Refs",
     "Refused",
     "Replicated",
+    "Secret",
     "Session",
     "SessionClient",
     "StartFailed",

@@ -22,6 +22,7 @@ from tests.bench import (
     s3,
     sim,
     starts,
+    view,
 )
 from zactor.errors import UserError
 from zactor.units import parse_size
@@ -40,6 +41,7 @@ BENCHES = {
     "sim": sim.BENCH,
     "starts": starts.BENCH,
     "time": clocks.BENCH,
+    "view": view.BENCH,
 }
 
 EXIT_MISSED = 1

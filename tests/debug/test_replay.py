@@ -428,7 +428,7 @@ class Caller(Actor):
     @on
     async def add(self, message: Add) -> int:
         made = await self.in_thread(list if self.is_child else object)
-        return message.amount if made is not None else 0
+        return message.amount if made or self.is_child else 0
 
 
 def test_a_child_is_replayed_by_itself_and_what_could_not_be_kept_is_said(tmp_path: Path) -> None:
@@ -447,7 +447,7 @@ def test_a_child_is_replayed_by_itself_and_what_could_not_be_kept_is_said(tmp_pa
 
     assert (child.difference, child.outputs) == (None, 2)
     assert caller.difference is not None
-    assert caller.unkept == "what a settle brought could not be written down: a object"
+    assert caller.unkept == "a handler uses a value that could not be written down: a object"
 
 
 class Poster(Actor):

@@ -1,4 +1,4 @@
-"""`export` describes a topology to Kubernetes or to systemd."""
+"""`export` describes a topology to Kubernetes or to systemd, and a run to Perfetto."""
 
 from __future__ import annotations
 
@@ -14,8 +14,20 @@ import typer
 from ruamel.yaml import YAML
 from ruamel.yaml.error import YAMLError
 
-from zactor.cli.common import DEFAULT_FILE, DirOption, home_for, load_file, say
+from zactor.cli.common import (
+    DEFAULT_FILE,
+    DirOption,
+    OutputOption,
+    RunOption,
+    SinceOption,
+    TopologyOption,
+    UntilOption,
+    home_for,
+    load_file,
+    say,
+)
 from zactor.cli.topology import FileArgument
+from zactor.cli.wholeruns import place_of, read_run, times_of, write_pieces
 from zactor.durable import write_whole
 from zactor.errors import UserError
 from zactor.kubernetes.checks import problems
@@ -38,7 +50,7 @@ SetOption = Annotated[
 
 @app.callback()
 def export() -> None:
-    """Describe a topology to Kubernetes or systemd."""
+    """Describe a topology to Kubernetes or systemd, or a run to Perfetto."""
 
 
 @app.command()
@@ -157,3 +169,21 @@ def systemd(
     path = output / units.name_of(topology)
     write_whole(path, text.encode())
     typer.echo("\n  ".join([f"{topology.name}: wrote {path.name}; start it with:", *units.steps(topology, system)]))
+
+
+@app.command()
+def perfetto(
+    output: OutputOption = None,
+    since: SinceOption = None,
+    until: UntilOption = None,
+    topology: TopologyOption = None,
+    run: RunOption = "latest",
+    folder: DirOption = None,
+) -> None:
+    """Write the messages, logs, roles and faults of a run as a trace for Perfetto."""
+    from zactor.view.perfetto import trace
+
+    if output is None and sys.stdout.isatty():
+        raise UserError("a trace is not for a terminal: name a file, such as -o run.pftrace")
+    whole = read_run(place_of(run, topology, folder)[1])
+    write_pieces(trace(whole, times_of(whole, since, until)), output)

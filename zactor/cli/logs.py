@@ -92,7 +92,7 @@ def span_of(since: str | None, until: str | None) -> tuple[int, int]:
     return first_ns, last_ns
 
 
-def moment_ns(written: str) -> int:
+def moment_ns(written: str, step_ns: int = 1_000_000) -> int:
     """Nanoseconds since 1970 of a date with a time, of `10:15:00.5` (the latest such time) or of `5m` (ago)."""
     try:
         return time.time_ns() - parse_duration(written)
@@ -109,10 +109,10 @@ def moment_ns(written: str) -> int:
     except ValueError:
         forms = "a time such as 10:15:00 or 2026-11-23T10:15:00, or 5m for five minutes ago"
         raise UserError(f"expected {forms}, found {written!r}") from None
-    return round(found.timestamp() * 1000) * 1_000_000
+    return round(found.timestamp() * (10**9 // step_ns)) * step_ns
 
 
-HIDDEN = ("hlc", "process", "cause", "message_id")
+HIDDEN = ("hlc", "process", "cause", "message_id", "true_ns")
 """Fields that only `--json` shows."""
 
 LEVEL_STYLES = {"debug": DIM, "info": GREEN, "warning": YELLOW, "error": RED}

@@ -51,6 +51,9 @@ _VERBS = {
     "trace": "trace",
     "why": "why",
     "replay": "replay",
+    "view": "view",
+    "diagram": "diagram",
+    "diff": "diff",
     "sim": "sim",
     "chaos": "chaos",
     "fault": "fault",
@@ -62,7 +65,7 @@ _GROUPS = {
     "Run a topology": "up down ls check graph save restore key",
     "Work with nodes": "ps top start stop restart kill ask send state",
     "Learn and set up": "help kinds schema new doctor completion",
-    "Find out what happened": "logs runs lost trace why replay",
+    "Find out what happened": "logs runs lost trace why replay view diagram diff",
     "Test with faults": "sim chaos fault judge",
 }
 """The headings of `--help`. A verb that is in no group stands under the first one; verbs of kinds come last."""

@@ -69,7 +69,7 @@ async def _ps(client: TopologyClient, pattern: str | None, as_json: bool) -> Non
             print_json(row)
         return
     for row in rows:
-        _for_people(row)
+        for_people(row)
     rows.sort(key=lambda row: screen.urgency(row["state"]))
     columns = ["node", "state", "pid", "mailbox", "handled", "restarts", "waits_for", "last_error"]
     if any(row["host"] for row in rows):
@@ -161,7 +161,7 @@ def _of_durable_nodes(rows: list[dict[str, Any]]) -> Iterator[str]:
         yield from (f"{row['node']}: {trouble}" for trouble in row.get("troubles", ()))
 
 
-def _for_people(row: dict[str, Any]) -> None:
+def for_people(row: dict[str, Any]) -> None:
     """Convert a row of `--json` for the table. The state is that of the process if this says more."""
     row["restarts"] = row["restarts_in_all"]
     row["waits_for"] = row["awaits"] or row["waits_for"]

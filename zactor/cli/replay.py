@@ -27,14 +27,16 @@ from zactor.cli.common import (
 )
 from zactor.cli.logs import show_event
 from zactor.cli.runs import recordings_of, run_folder
+from zactor.cli.values import with_fields
 from zactor.debug.firstfailure import is_first, mark_seen
 from zactor.debug.recording import NothingRecorded, Recording, read
 from zactor.debug.replay import OnLog, Outcome, Replay
 from zactor.debug.runlog import Log
+from zactor.debug.whatif import WhatIf
 from zactor.errors import UserError
 from zactor.kernel.tap import digest_of
 from zactor.launchers.folders import Home
-from zactor.message import parse_id
+from zactor.message import format_id, parse_id
 from zactor.supervision import Supervision
 from zactor.text import harmless
 from zactor.topology.model import Instance
@@ -55,6 +57,14 @@ def replay(
     stop_at: Annotated[
         str | None, typer.Option("--stop-at", metavar="MESSAGE", help="Stop before the handler of this message's id.")
     ] = None,
+    from_: Annotated[
+        str | None,
+        typer.Option("--from", metavar="MESSAGE", help="The message that --set changes: an id, or the last of a type."),
+    ] = None,
+    set_: Annotated[
+        list[str] | None,
+        typer.Option("--set", metavar="FIELD=VALUE", help="Go on with this value in that message; can be repeated."),
+    ] = None,
     debugger: Annotated[bool, typer.Option("--pdb", help="Enter the debugger there, or at the first message.")] = False,
     log: Annotated[
         str | None, typer.Option("--log", metavar="LEVEL", help="Show what it logs: debug, info, warning or error.")
@@ -65,9 +75,14 @@ def replay(
     """Run an actor again, alone, from its recording, and show the first output that differs, if any does."""
     if log is not None and log not in LEVELS:
         raise UserError(f"--log takes {', '.join(LEVELS)}, not {log!r}")
+    if set_ and from_ is None:
+        raise UserError("--set changes one message: name it with --from MESSAGE, by its id or its type")
     stop = 0 if stop_at is None else parse_id(stop_at)
     where = run_folder(topology, folder, run)
     state = Home(where.parent.parent, where.name).state
+    if from_ is not None:
+        options = (_shower(log, as_json), stop, pdb.Pdb() if debugger else None, state)
+        return _what_if(where, node, from_, set_ or [], options, as_json)
     code: int | None = None
     stopped = False
     fed: list[str] = []
@@ -98,9 +113,44 @@ def replay(
         if stopped or (result and not is_first(Path(recording.name))):
             break
     if stop and not stopped and not debugger and not code:
-        last = f"the last of its {len(fed)} are {', '.join(fed[-FED_SHOWN:])}" if fed else "it was fed none"
-        raise UserError(f"{node} was not fed a message {stop_at}; {last}")
+        raise _not_fed(node, stop_at, fed)
     return FAILED if code is None else code
+
+
+def _what_if(where: Path, node: str, message: str, fields: list[str], options: tuple[Any, ...], as_json: bool) -> int:
+    """Replay the last recording that has a message, with other values in it. Returns the exit code."""
+    fed: list[str] = []
+    for recording in reversed(list(_recordings(where, node))):
+        with contextlib.suppress(NothingRecorded):
+            kind = _kind_of(recording, node)
+            trial = WhatIf(message, lambda each: with_fields(each, fields), recording, node, *kind, *options)
+            fed = trial.fed() + fed
+            if trial.number:
+                break
+    else:
+        raise _not_fed(node, message, fed)
+    outcome = trial.run()
+    sys.settrace(None)
+    if not trial.changed:
+        say(f"the replay ends before {format_id(trial.number)}")
+        return _show(recording, outcome, as_json)
+    if as_json:
+        more = {"recording": recording.name, "changed": trial.changed, "deeds": trial.deeds, "ended": trial.ended}
+        print_json(msgspec.to_builtins(outcome) | more)
+        return OK
+    lines = [f"{node}  {recording.name}  goes on from {format_id(trial.number)} with {trial.changed}"]
+    for deed in trial.deeds:
+        lines.append(f"  {deed.handling and f'{deed.handling}: '}{deed.does}")
+        lines += [f"    recorded: {deed.recorded}"] * bool(deed.recorded)
+    lines += [f"the rest of the recording does not fit: {trial.ended}"] * bool(trial.ended)
+    lines += [f"not all is as in the run: {outcome.unkept}"] * bool(outcome.unkept)
+    sys.stdout.writelines(f"{harmless(line)}\n" for line in [*lines, *outcome.stopped_at.splitlines()])
+    return OK
+
+
+def _not_fed(node: str, message: str | None, fed: list[str]) -> UserError:
+    last = f"the last of its {len(fed)} are {', '.join(fed[-FED_SHOWN:])}" if fed else "it was fed none"
+    return UserError(f"{node} was not fed a message {message}; {last}")
 
 
 def _recordings(where: Path, node: str) -> Iterator[Recording]:

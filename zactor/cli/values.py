@@ -18,6 +18,7 @@ from zactor.text import did_you_mean, join, text_of
 from zactor.topology.model import Instance
 from zactor.values import words
 from zactor.values.codec import encoded
+from zactor.values.secret import Secret
 from zactor.values.shapes import arms_of, bare
 from zactor.values.words import plain as plain
 from zactor.values.words import type_name as type_name
@@ -95,6 +96,22 @@ def build_message(
     return built
 
 
+def with_fields(message: Any, settings: list[str]) -> Any:
+    """Return a message with the values of some `FIELD=VALUE` in place of its own. Raises UserError."""
+    kind, known = type(message), _fields(type(message))
+    values = {name: getattr(message, name) for name in known}
+    for word in settings:
+        field, equals, text = word.partition("=")
+        if not equals or field not in known:
+            problem = f"{kind.__name__} has no field {field!r}" if equals else f"{word!r} is no FIELD=VALUE"
+            raise UserError(f"{problem}.{did_you_mean(field, known) * bool(equals)} It has {describe_fields(kind)}")
+        values[field] = _convert(_read(text, known[field].type, kind, field), known[field], kind)
+    try:
+        return kind(**values)
+    except (ValueError, TypeError) as refusal:
+        raise UserError(f"{kind.__name__} refuses these values: {refusal}") from None
+
+
 def describe_fields(message: type[Message[Any]]) -> str:
     """`name: str, count: int = 1`."""
     parts = []
@@ -148,7 +165,7 @@ def _read(text: str, annotation: Any, message: type[Message[Any]], field: str) -
     """Return the plain value of a word for a field; `@file` is the content of the file."""
     where = f"{message.__name__}.{field}"
     kinds = [bare(arm) for arm in arms_of(annotation)]
-    if text.startswith("@") and (str in kinds or bytes in kinds):
+    if text.startswith("@") and (str in kinds or bytes in kinds or Secret in kinds):
         return _file(text[1:], bytes in kinds, where)
     try:
         return words.read(text, annotation)

@@ -6,19 +6,21 @@ import asyncio
 import sys
 from collections import deque
 from collections.abc import Iterable
+from pathlib import Path
 from typing import Annotated, Any
 
 import msgspec
 import typer
 
 from zactor.cli.client import TopologyClient
-from zactor.cli.common import DirOption, JsonOption, RunOption, TopologyOption, clock_of, print_json
+from zactor.cli.common import DirOption, JsonOption, RunOption, TopologyOption, clock_of, print_json, say, shown
 from zactor.cli.logs import show_event
 from zactor.cli.ps import states
-from zactor.cli.runs import home_and_run, nodes_of
+from zactor.cli.runs import fetch_hosts, home_and_run, nodes_of
+from zactor.debug.crashes import Reports
 from zactor.debug.runlog import Event, Log, stamp_of, time_ns
 from zactor.errors import UserError
-from zactor.launchers.folders import Home
+from zactor.launchers.folders import Home, command_name
 from zactor.live.logs import PRINTED
 from zactor.registry import did_you_mean
 from zactor.text import harmless
@@ -71,10 +73,33 @@ def why(
         now = asyncio.run(_now(home, node))
     with Log(where) as log:
         history = history_of(log.read(is_last=True), node, process)
+    report = _report(home, where, node, process)
     if as_json:
-        print_json({"node": node, "process": process, "now": now} | msgspec.structs.asdict(history))
+        print_json(
+            {"node": node, "process": process, "now": now} | msgspec.structs.asdict(history) | {"report": report}
+        )
         return
-    _show(node, process, now, history)
+    _show(node, process, now, history, report)
+
+
+def _report(home: Home | None, where: Path, node: str, process: str) -> Path | None:
+    """Return the report of the last crash of a node, its children or its process. One that is missing is written."""
+    reports = Reports(where, command_name())
+    crashes = [
+        each for each in reports.crashes() if each["node"] == process or f"{each['node']}/".startswith(f"{node}/")
+    ]
+    if not crashes:
+        return None
+    # A failure that ends its process is two crashes, of which the first has the traceback.
+    is_sequel = crashes[1:] and "(exit 70)" in str(crashes[-1].get("because"))
+    crash = crashes[-2 if is_sequel else -1]
+    if home is not None and not reports.path(crash).exists():
+        fetch_hosts(home, where, only_logs=False)
+    try:
+        return reports.write(crash)
+    except OSError as problem:
+        say(f"the report of its last crash cannot be written: {problem.strerror}")
+        return None
 
 
 def history_of(events: Iterable[Event], node: str, process: str) -> NodeHistory:
@@ -119,7 +144,7 @@ async def _now(home: Home, node: str) -> dict[str, Any]:
     return row | {"waits_through": chain, "ends_at": rows[chain[-1]]["state"] if chain else None}
 
 
-def _show(node: str, process: str, now: dict[str, Any], history: NodeHistory) -> None:
+def _show(node: str, process: str, now: dict[str, Any], history: NodeHistory, report: Path | None) -> None:
     if now:
         shared = "" if process == node else f", in process {process}"
         sys.stdout.write(f"{node}  {now['state']}, pid {now['pid']}{shared}\n")
@@ -133,6 +158,8 @@ def _show(node: str, process: str, now: dict[str, Any], history: NodeHistory) ->
     else:
         sys.stdout.write("last failure:\n")
         show_event(history.failure, as_json=False)
+    if report is not None:
+        sys.stdout.write(f"report     {harmless(shown(report))}\n")
     if history.decisions:
         sys.stdout.write("decided:\n")
     for event in history.decisions:

@@ -153,11 +153,27 @@ static int put_value(Record *record, PyObject *value, int depth)
     return problem;
 }
 
+/* --- `has_secret` of zactor/values/secret.py */
+static int has_secret(const char *bytes, size_t size)
+{
+    static const char mark[] = "\xf4\x8f\xbf\xbfsecret:"; /* with a digit in place of its last zero */
+    if (size < sizeof mark)
+        return 0;
+    for (const char *end = bytes + size - sizeof mark + 1; (bytes = memchr(bytes, mark[0], end - bytes)); bytes++) {
+        char digit = bytes[sizeof mark - 1];
+        if (!memcmp(bytes, mark, sizeof mark - 1) && digit && strchr("0123456789abcdef", digit))
+            return 1;
+    }
+    return 0;
+}
+
 /* --- the tape */
 static int write_record(Tape *tape, const void *first, size_t size, const void *second, size_t more)
 {
     size_t whole = size + more;
     if (tape->place.buf == NULL || tape->end < tape->at + HEADER || whole > (size_t)(tape->end - tape->at - HEADER))
+        return 0;
+    if (has_secret(first, size) || has_secret(second, more))
         return 0;
     uint8_t *start = (uint8_t *)tape->place.buf + tape->at, *bytes = start + HEADER;
     uint32_t header[2] = {checksum(second, more, checksum(first, size, tape->ordinal)), (uint32_t)whole};
@@ -285,13 +301,18 @@ static PyMethodDef functions[] = {{"checksum", checksum_of, METH_VARARGS, NULL},
 
 static struct PyModuleDef module = {PyModuleDef_HEAD_INIT, "_tape", NULL, 0, functions, NULL, NULL, NULL, NULL};
 
-PyMODINIT_FUNC PyInit__tape(void)
+static void choose_checksum(void)
 {
     make_table();
 #if defined(__x86_64__) && defined(__GNUC__)
     if (__builtin_cpu_supports("sse4.2"))
         checksum = checksum_x86;
 #endif
+}
+
+PyMODINIT_FUNC PyInit__tape(void)
+{
+    choose_checksum();
     PyObject *found = PyModule_Create(&module), *type = PyType_FromSpec(&spec);
     if (found == NULL || type == NULL || PyModule_AddObjectRef(found, "Tape", type) < 0)
         Py_CLEAR(found);

@@ -1,4 +1,4 @@
-"""Compiles `_tape.c` for the Python that runs this. Where that cannot be done, Python does its work.
+"""Compiles `_tape.c` and `_scan.c` for the Python that runs this. Where that cannot be done, Python does the work.
 
 The compiled file's name has a checksum of the source, and the version and machine that it is for: so an older file, or
 one for another machine, is never loaded. Installing zactor compiles it; `python -m zactor.debug.compile` does so by
@@ -19,6 +19,9 @@ from pathlib import Path
 
 SOURCE = Path(__file__).with_name("_tape.c")
 
+NAMES = ("_tape", "_scan")
+"""The modules. The second includes the source of the first, so the same trial fits both."""
+
 FLAGS = ("-std=gnu11", "-O2", "-fPIC", "-shared")
 
 COMPILE_S = 60
@@ -32,24 +35,24 @@ assert module.checksum(b"123456789", 0, False) == module.checksum(b"123456789", 
 """
 
 
-def compiled_path(folder: Path = SOURCE.parent) -> Path:
+def compiled_path(folder: Path = SOURCE.parent, name: str = NAMES[0]) -> Path:
     """The path of the file that is compiled from this source for this Python; it may not be there."""
-    return folder / f"_tape-{zlib.crc32(SOURCE.read_bytes()):08x}{EXTENSION_SUFFIXES[0]}"
+    return folder / f"{name}-{zlib.crc32(SOURCE.with_stem(name).read_bytes()):08x}{EXTENSION_SUFFIXES[0]}"
 
 
-def build(folder: Path = SOURCE.parent, flags: tuple[str, ...] = FLAGS) -> Path:
+def build(folder: Path = SOURCE.parent, flags: tuple[str, ...] = FLAGS, name: str = NAMES[0]) -> Path:
     """Compile it into a folder, and remove what was compiled of older sources. Raises OSError with the reason."""
     import sysconfig  # not for those who only want the path
 
-    target = compiled_path(folder)
+    target = compiled_path(folder, name)
     compiler = shlex.split(os.environ.get("CC") or sysconfig.get_config_var("CC") or "cc")
     include = [f"-I{sysconfig.get_path(name)}" for name in ("include", "platinclude")]
     with tempfile.TemporaryDirectory(dir=folder) as temporary:
         made = Path(temporary) / target.name
-        _run(*compiler, *flags, *include, str(SOURCE), "-o", str(made))
+        _run(*compiler, *flags, *include, str(SOURCE.with_stem(name)), "-o", str(made))
         _run(sys.executable, "-I", "-c", _TRY, str(made))  # a process that dies by it should not be one of ours
         made.replace(target)
-    for path in folder.glob(f"_tape-*{EXTENSION_SUFFIXES[0]}"):
+    for path in folder.glob(f"{name}-*{EXTENSION_SUFFIXES[0]}"):
         if path != target:
             path.unlink(missing_ok=True)
     return target
@@ -67,6 +70,6 @@ def _run(*words: str) -> None:
 if __name__ == "__main__":
     with contextlib.suppress(BrokenPipeError):
         try:
-            print(build())
+            print(*(build(name=name) for name in NAMES), sep="\n")
         except OSError as problem:
-            sys.exit(f"{SOURCE.name} was not compiled, and Python does its work: {problem}")
+            sys.exit(f"the C code was not compiled, and Python does its work: {problem}")

@@ -13,12 +13,14 @@ all of them.
 from __future__ import annotations
 
 import random
+import sys
 from array import array
 from collections import deque
 from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Any
 
+from zactor.debug.code import Code, handlers_of, without_secrets
 from zactor.debug.recording import (
     CHECKPOINT,
     DROPPED,
@@ -64,6 +66,9 @@ OUTPUT_BYTES = 256
 CHECKPOINTS_AT_ONCE = 64
 """Actors whose checkpoints are written at the end of a pass; more would make everybody wait."""
 
+KINDS_MAX = 100
+"""Classes of children that a head describes: a program may make classes without end."""
+
 CHECKPOINTS_SHARE = 4
 """At most a quarter of a segment is checkpoints."""
 
@@ -100,6 +105,7 @@ class Recorder:
         self._keep = sink.keep
         self._payload_max = sink.payload_max
         self._about = about
+        self._kinds: dict[Any, set[str]] = {}  # all that a head has described, with their nodes
         self._pending: list[Entry] = []
         self._pending_bytes = 0  # of frames in it
         self._outputs: list[tuple[str, Any, Any]] = []  # name, kind and digest, or number and operation
@@ -301,6 +307,8 @@ class Recorder:
     def input(self, cell: Cell, kind: str, *values: Any) -> None:
         """INPUT, name, turn, kind, values: those that it was told of, or what the methods below say."""
         if not cell.recorded:
+            if kind == "boot" and cell.parent is None:
+                self._kinds.setdefault(cell.kind, set())  # heads have its settings, also after it has stopped
             return
         when = self._when(cell) if self._kernel.fresh else None
         if kind == "spawned" and values[0] is None:  # its start follows at once, and takes this along
@@ -485,6 +493,10 @@ class Recorder:
 
         The last two are what an object finds that is not the first; a replay that begins with it needs them.
         """
+        if cell.kind not in self._kinds and (cell.parent is None or len(self._kinds) < KINDS_MAX):
+            self._kinds[cell.kind] = set()
+            if self._begun and self._about() is not None:
+                self._append(self._head())
         try:
             given: Any = freeze(cell.given)
         except Unfrozen as problem:
@@ -538,8 +550,8 @@ class Recorder:
 
     def _value(self, value: Any) -> Any:
         try:
-            return freeze(value, self._sink.full)
-        except Unfrozen as problem:
+            return freeze(value, self._sink.full, may_share=True)
+        except (Unfrozen, RecursionError) as problem:
             return unkept(problem)
 
     def _synced(self, cell: Cell, write_id: int | None, error: BaseException | None) -> tuple[Any, ...]:
@@ -553,9 +565,20 @@ class Recorder:
         return chance(stream)
 
     # --- segments
+    def _head(self) -> bytes:
+        """HEAD, format, process, incarnation, `about`, version. A later one in a file describes more classes."""
+        kernel, about = self._kernel, self._about()
+        if isinstance(about, dict) and "instances" in about:
+            for each in about["instances"]:
+                if getattr(each, "name", None) in kernel.cells:
+                    self._kinds.setdefault(kernel.cells[each.name].kind, set()).add(each.name)
+            code = [Code(sorted(nodes), handlers_of(kind)) for kind, nodes in self._kinds.items()]
+            about = without_secrets(about, self._kinds) | {"code": code, "python": sys.version.split()[0]}
+        return encoded(((HEAD, FORMAT, kernel.process, kernel.incarnation, about, VERSION),))
+
     def _begin_segment(self) -> None:
-        """HEAD, format, process, incarnation, `about`, version. Twice: without it nobody knows whose the rest is."""
-        head = encoded(((HEAD, FORMAT, self._kernel.process, self._kernel.incarnation, self._about(), VERSION),))
+        """Write the head twice: without it nobody knows whose the rest is."""
+        head = self._head()
         self._sink.append(head)
         self._sink.append(head)
         self._rolled = not self._sink.full and self._begun  # what the first segment begins with is the beginning

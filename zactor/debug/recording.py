@@ -30,6 +30,7 @@ from zactor.debug.tape import END, HEADER, new_tape
 from zactor.debug.values import Payload, decode_entries
 from zactor.errors import DiskFull, UserError
 from zactor.message import encode
+from zactor.values.secret import blanked, has_secret
 
 FORMAT = 2
 MAGIC = b"zactrec%c" % FORMAT
@@ -110,7 +111,7 @@ class Memory:
         if not self.records:
             self.records.append(b"")  # its head follows at once
             self.on_segment()
-        self.records.append(payload + frame)
+        self.records.append(blanked(payload + frame))
 
     def close(self) -> None:
         """Nothing follows."""
@@ -157,7 +158,10 @@ class Mapped:
     def append(self, payload: bytes, frame: bytes = b"") -> None:
         """Keep a record that is encoded. Raises `DiskFull` when there is no room for the next segment."""
         while not self._tape.append(payload, frame):
-            self._make_room(len(payload) + len(frame))
+            if has_secret(payload) or has_secret(frame):
+                payload, frame = blanked(payload), blanked(frame)
+            else:
+                self._make_room(len(payload) + len(frame))
 
     def _make_room(self, size: int) -> None:
         """See to it that a record of that size can be written: in this segment, or in the next."""
@@ -295,11 +299,20 @@ def read(path: Path, *, head_only: bool = False) -> Recording:
     return _read(path, *_opened(path), head_only=head_only)
 
 
+def segments_of(path: Path) -> tuple[bytes, list[tuple[int, int, int]], Payload]:
+    """Return a recording's bytes, the ordinal, first record and end of each segment, and its head. Raises as `read`."""
+    content, starts = _opened(path)
+    head = _read(path, content, starts, head_only=True).head
+    return content, [(each.ordinal, each.offset + _START.size, each.end) for each in starts], head
+
+
 def _opened(path: Path, size: int = -1) -> tuple[bytes, list[_Start]]:
     """The bytes of a recording, or the first of them, and its segments."""
     try:
         with path.open("rb") as file:
-            content = file.read(size)
+            # A ring is copied, since it may be overwritten meanwhile. A larger file only grows.
+            is_large = size < 0 and os.fstat(file.fileno()).st_size > RING_BYTES
+            content: Any = mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) if is_large else file.read(size)
     except OSError as error:
         raise UserError(f"{path}: cannot be read: {error.strerror}") from error
     if _SOMETHING.search(content) is None:

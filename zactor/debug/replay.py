@@ -22,9 +22,10 @@ from msgspec import Raw
 
 from zactor.actor import Actor, Handler
 from zactor.clock import Interval
+from zactor.debug.objects import Absent, Needed
 from zactor.debug.recording import NothingRecorded, Recording
 from zactor.debug.story import ANSWERS, Doubt, Fed, Known, Story, Turn
-from zactor.debug.values import Lost, Unfrozen, Unkept, checksum_of, find_class, operation_digest, thaw
+from zactor.debug.values import FUNCTIONS, Lost, Unfrozen, Unkept, checksum_of, find_class, operation_digest, thaw
 from zactor.errors import ActorFailed, Failure, UserError
 from zactor.kernel import Kernel
 from zactor.kernel.cell import NOTHING, Cell, Mail, RemoteAsk, Wait
@@ -35,6 +36,7 @@ from zactor.layouts import MARK, Layout, layout_of
 from zactor.message import UNDECODABLE, Load, Opaque, Ref, decoder, format_id
 from zactor.supervision import Supervision
 from zactor.values.codec import decode_any, encoded, exactly, read
+from zactor.values.secret import Secret, blanked, has_blank
 from zactor.world import List, Operation, Read
 
 TEXT_LENGTH_MAX = 300
@@ -87,7 +89,7 @@ class _Cut(BaseException):
     """The recording ends within a handler, where its process was killed."""
 
 
-class _Stopped(BaseException):
+class Stopped(BaseException):
     """The message that the replay was to stop at is next."""
 
 
@@ -189,6 +191,7 @@ class Replay:
         self._unknown = 0
         self._compared = 0
         self._unkept = ""
+        self._blanks_used = Secret.blanks_used
         self._turn: Turn | None = None
         self._answers: dict[str, deque[Any]] = {}
         self._due = deque(sorted(story.sent))
@@ -291,6 +294,15 @@ class Replay:
         mail = (each for turn in self._story.turns for each in turn.mail)
         return [f"{each.wire} {format_id(each.id)}" for each in mail]
 
+    def find(self, message: str) -> int:
+        """Return the id of a message or timer that it was fed, by that id or as the last of a type; else 0."""
+        for turn in reversed(self._story.turns):
+            timers = [(values[5], values[3]) for kind, values in turn.inputs if kind == "timer" and values[5:]]
+            for number, wire in reversed([*timers, *((each.id, each.wire) for each in turn.mail)]):
+                if message in (format_id(number), wire, wire.rpartition(".")[2]):
+                    return int(number)
+        return 0
+
     # --- running
     def run(self) -> Outcome:
         """Feed it all that was recorded, until something differs."""
@@ -315,7 +327,12 @@ class Replay:
                 raise self._doubted(self._story.doubts[0])
         except Differs as problem:
             difference = self._difference(problem)
-        except _Stopped:
+        except Needed as problem:
+            self._unkept = f"a handler uses a value that could not be written down: {problem}"
+            difference = self._difference(
+                Differs("an input", str(problem), "nothing").with_traceback(problem.__traceback__)
+            )
+        except Stopped:
             stopped_at = self._state()
         except _Cut:
             if self._story.doubts:
@@ -324,6 +341,8 @@ class Replay:
             if not self._is_in_doubt():
                 raise
             difference = self._difference(self._missed(f"it cannot be fed: {problem!r}"))
+        if difference is not None and Secret.blanks_used > self._blanks_used:
+            self._unkept = self._unkept or "it has revealed or compared a Secret, which no recording has"
         if difference is not None and self._is_in_doubt():
             self._unkept = ""  # what is missing is damaged, and was kept
         if self._debugger is not None and self._debugger.quitting:
@@ -434,7 +453,8 @@ class Replay:
                 if self._is_in_doubt():
                     raise self._missed(f"a {what} is not there: {value.because}")
                 self._unkept = self._unkept or f"what a {what} brought could not be written down: {value.because}"
-                raise Differs("an input", what, "nothing")
+                if what != "settle" or values[1:2] != ["value"]:  # the result of a call gets a stand-in
+                    raise Differs("an input", what, "nothing")
         if what == "timer":
             cause, root, sender, wire, body, _ = values
             message = self._message(Fed(0, cause, root, sender, wire, encoded(exactly(body))))
@@ -496,9 +516,9 @@ class Replay:
     def _value(self, wait: Wait, how: str, value: Any, blobs: Any = ()) -> tuple[Any, BaseException | None]:
         """The value or error of an ask or an operation. Raises `Differs` for an answer that cannot be read."""
         if how == "error":
-            return None, thaw(value)
+            return None, self._thawed(value)
         if how == "value":
-            found = thaw(value)
+            found = self._thawed(value)
             if isinstance(found, Unkept):
                 found = self._read_again(wait.operation, found)
             return tuple(found) if isinstance(wait.operation, List) else found, None
@@ -521,6 +541,13 @@ class Replay:
             return read_answer(kind, Raw(body), tuple(blobs), mark, None), None
         except Exception as problem:
             raise Differs(f"the answer to {format_id(wait.id)}", "an answer", f"it cannot be read: {problem}") from None
+
+    def _thawed(self, value: Any) -> Any:
+        try:
+            return thaw(value)
+        except Unfrozen as problem:
+            self._unkept = self._unkept or f"the result of a call cannot be made again: {problem}"
+            raise Differs("an input", "the result of a call", "nothing") from None
 
     def _read_again(self, operation: Any, unkept: Unkept) -> bytes:
         """Repeat a read of which only length and checksum were kept: the file may still have the same bytes."""
@@ -577,7 +604,7 @@ class Replay:
         if known is None:
             turn = self._turn
             if turn is not None and turn.ends is not None and mail.id > turn.ends:
-                raise Differs(f"{message.wire} to {target.name}", "nothing more in this turn", _text(message))
+                raise Differs(f"{message.wire} to {target.name}", "nothing more in this turn", text_of(message))
             self._unknown += 1
             return
         while self._due and self._due[0] < mail.id:
@@ -593,7 +620,7 @@ class Replay:
         else:
             wire, (body, blobs) = message.wire, split(message)
         if (target.name, wire) != (known.to, known.wire):
-            raise Differs(output, _shown(known), f"{wire} to {target.name}: {_text(message)}")
+            raise Differs(output, _shown(known), f"{wire} to {target.name}: {text_of(message)}")
         self._compare(output, known, body, blobs, message, message.__class__)
         current = self._kernel.current
         if (mail.cause, mail.root) != (known.cause, known.root):
@@ -605,9 +632,9 @@ class Replay:
             self._unknown += 1
             return
         pieces = [(len(blob), checksum_of(blob)) for blob in blobs]
-        same = encoded(body) == known.body or _same_value(encoded(body), known.body, kind)
+        same = blanked(encoded(body)) == known.body or _same_value(encoded(body), known.body, kind)
         if not same or pieces != [(len(blob), checksum_of(blob)) for blob in known.blobs]:
-            raise Differs(output, _shown(known), _text(value))
+            raise Differs(output, _shown(known), text_of(value))
         self._compared += 1
 
     def _missing(self, number: int) -> None:
@@ -645,14 +672,24 @@ class Replay:
             self._compare(output, known, body, blobs, value, Any if ask.message is None else ask.message.answer)
             return
         if error is None:
-            raise Differs(output, _shown(known), _text(value))
+            raise Differs(output, _shown(known), text_of(value))
         failure = error if isinstance(error, Failure) else ActorFailed(f"{type(error).__name__}: {error}")
         if known.wire != "error" or tuple(known.body) != (failure.wire, str(failure)[:10_000]):
             raise Differs(output, _shown(known), f"{failure.wire}: {failure}")
         self._compared += 1
 
     def operation(self, _cell: Cell, number: int, operation: Operation) -> None:
-        self._compare_digest("operation", operation_digest(number, operation), operation)
+        try:
+            self._compare_digest("operation", operation_digest(number, operation), operation)
+        except Differs as problem:
+            # Values of a call or a write cannot be as they were if the recording lacks one of them.
+            if isinstance(operation, FUNCTIONS):
+                lacks = Secret.blanks_used > self._blanks_used or Absent.TEXT in repr(operation)
+            else:
+                lacks = has_blank(getattr(operation, "data", b""))
+            if not (lacks and problem.parts[1].startswith("operation")):
+                raise
+            self._unknown += 1
 
     def _output(self, _cell: Cell, kind: str, values: Any) -> None:
         self._compare_digest(kind, digest_of(values), values)
@@ -665,7 +702,7 @@ class Replay:
         what, digest = outputs[self._outputs]
         self._outputs += 1
         if (what, digest) != (kind, found):
-            raise Differs(f"output {self._outputs}", f"{what}, digest {digest:08x}", f"{kind} {_text(values)}")
+            raise Differs(f"output {self._outputs}", f"{what}, digest {digest:08x}", f"{kind} {text_of(values)}")
         self._compared += 1
 
     # --- what is told of it
@@ -675,7 +712,7 @@ class Replay:
         where = _place(problem)
         if mail.message is not None:
             name = type(mail.message).__name__
-            handling = f"{name} {format_id(mail.id)} from {mail.sender}: {_text(mail.message)}"
+            handling = f"{name} {format_id(mail.id)} from {mail.sender}: {text_of(mail.message)}"
             handler = self._cell.handlers.get(type(mail.message))
             if not where and handler is not None:
                 code = _code(handler.function)
@@ -691,7 +728,7 @@ class Replay:
 
     def _state(self) -> str:
         fields = {name: value for name, value in vars(self._cell.actor).items() if name != "_cell"}
-        return "\n".join(f"{name} = {_text(value)}" for name, value in fields.items())
+        return "\n".join(f"{name} = {text_of(value)}" for name, value in fields.items())
 
     def _watch_handlers(self, cell: Cell) -> None:
         """Look at the id of each message before its handler runs. A debugger without one stops at the first."""
@@ -703,7 +740,7 @@ class Replay:
                 number = self._kernel.current.id
                 if self._stop_at in (0, number):
                     if self._debugger is None:
-                        raise _Stopped
+                        raise Stopped
                     self._stop_at = self._stop_at or -1
                     _break(self._debugger, handler.function)
                 return handler.function(actor, *values)
@@ -760,8 +797,9 @@ def _shown(known: Known) -> str:
         return f"{known.body[0]}: {known.body[1]}"[:TEXT_LENGTH_MAX]
     if isinstance(known.body, Lost):
         return known.body.because
-    return _text(decode_any(known.body))
+    return text_of(decode_any(known.body))
 
 
-def _text(value: Any) -> str:
+def text_of(value: Any) -> str:
+    """Return a value as a replay shows it."""
     return repr(value)[:TEXT_LENGTH_MAX]

@@ -311,7 +311,7 @@ class Story:
             self._answered(number, Known(to, "", _body(value), tuple(blobs)))
         elif how == "opaque":
             self._answered(number, Known(to, "", _body(value[1]), tuple(blobs)))
-        elif how == "error":
+        elif how == "error" and value[0] == "error":  # other exceptions are results of calls, and no answers
             error = thaw(value)
             if isinstance(error, ActorFailed | Refused):  # others may come from a kernel
                 self._answered(number, Known(to, "error", (error.wire, str(error))))

@@ -1,7 +1,8 @@
 """Writes records into a mapped segment: in C where `_tape.c` was compiled, else in Python. Both write the same bytes.
 
 A record is its checksum, which begins with its segment's ordinal, its size, and its payload; 8 zeros stand behind the
-last one. The size comes last into the file: a process that dies before that leaves the end where it was.
+last one. The size comes last into the file: a process that dies before that leaves the end where it was. A record
+with a `Secret` that is not blanked is refused, like one for which there is no room.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from typing import Any, Protocol
 import crc32c
 
 from zactor.debug.compile import compiled_path
+from zactor.values.secret import has_secret
 
 HEADER = struct.Struct("@II")  # as the machine has it, so that each of the two is written at once
 END = bytes(HEADER.size)
@@ -67,7 +69,7 @@ class PythonTape:
         payload = self._encode(entries)
         size, at = len(payload), self.at
         end = at + 8 + size
-        if end > self._end or size > self._size_max:
+        if end > self._end or size > self._size_max or has_secret(payload):
             return False
         self._place[at + 8 : end + 8] = payload + END
         _pack_header(self._place, at, _checksum(payload, self._ordinal), size)
@@ -78,7 +80,7 @@ class PythonTape:
         """Write a record that is encoded, in two parts: so a frame is copied once."""
         at, middle = self.at, self.at + 8 + len(head)
         end = middle + len(frame)
-        if end > self._end:
+        if end > self._end or has_secret(head) or has_secret(frame):
             return False
         self._place[at + 8 : middle] = head
         self._place[middle:end] = frame
@@ -90,7 +92,7 @@ class PythonTape:
 
 def load(path: Path) -> Any:
     """The compiled module in that file. Raises ImportError."""
-    spec = importlib.util.spec_from_file_location("zactor.debug._tape", path)
+    spec = importlib.util.spec_from_file_location(f"zactor.debug.{path.name.partition('-')[0]}", path)
     if spec is None or spec.loader is None or not path.exists():
         raise ImportError(f"there is no {path.name}")
     module = importlib.util.module_from_spec(spec)

@@ -191,14 +191,14 @@ class Traces:
         """Mark messages that were lost or whose handlers failed, by the logs, or that left and did not arrive."""
         for path in sorted(self._folder.glob("*.jsonl")):
             content = path.read_bytes()
-            for event in _events(content, f'"root":"{format_id(root)}"'.encode()):
+            for event in events_with(content, f'"root":"{format_id(root)}"'.encode()):
                 if event.get("event") != "dead_letter":
                     continue  # an actor's own
                 number, cause = parse_id(event["id"]), parse_id(event["cause"]) if event["cause"] else 0
                 hop = _hop(hops, number, cause, root, event["message"], event["sender"], event["target"])
                 hop.lost = event["reason"]
                 hop.sent_ns = hop.sent_ns or _time(event["hlc"])
-            for event in _events(content, b'"event":"handler_failed"'):
+            for event in events_with(content, b'"event":"handler_failed"'):
                 failed = hops.get(parse_id(event["message_id"])) if event.get("message_id") else None
                 if failed is not None:
                     failed = failed.to(event.get("node", ""))
@@ -292,7 +292,7 @@ def _take_letter(hops: dict[int, Hop], frame: Frame, letter: Letter, process: st
                 hop.came, hop.process = True, process
 
 
-def _events(content: bytes, needle: bytes) -> Iterator[dict[str, Any]]:
+def events_with(content: bytes, needle: bytes) -> Iterator[dict[str, Any]]:
     """The events of a log whose lines have these bytes in them."""
     at = content.find(needle)
     while at >= 0:

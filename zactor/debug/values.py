@@ -5,17 +5,22 @@ In a ring, long pieces of bytes are kept as their length and checksum alone.
 
 from __future__ import annotations
 
+import contextlib
+import dataclasses
+import datetime
 import enum
 import functools
-import importlib
 import struct
-from collections import deque
+from collections import Counter, OrderedDict, deque, namedtuple
 from collections.abc import Callable, Collection
 from typing import Any
 
 import crc32c
 import msgspec
 
+from zactor.debug.objects import Absent, attributes_of, error_of, with_attributes
+from zactor.debug.objects import Unfrozen as Unfrozen
+from zactor.debug.objects import find_class as find_class
 from zactor.errors import Failure
 from zactor.kernel.tap import digest_of
 from zactor.message import Ref, encode
@@ -43,10 +48,6 @@ class Unkept(bytes):
         zeros = cls(length)
         zeros.checksum = checksum
         return zeros
-
-
-class Unfrozen(TypeError):
-    """A value that no recording can hold."""
 
 
 VALUE, PIECE, UNKEPT = 1, 2, 3
@@ -123,26 +124,35 @@ def checksum_of(value: bytes) -> int:
     return checksum
 
 
-def freeze(value: Any, full: bool = True, items_max: int = 1 << 62) -> Any:
+def freeze(value: Any, full: bool = True, items_max: int = 1 << 62, *, may_share: bool = False) -> Any:
     """A value as it is recorded: types that msgpack does not tell apart are written beside it.
 
     Raises `Unfrozen` for what cannot be, what has more than `items_max` items, and what is held in two places.
+    With `may_share` such a part is written twice.
     """
     if value is None or (value.__class__ is str and value.isascii()):
         return value
     if value.__class__ is dict and not value:
         return _EMPTY
-    return _Freezer(full, items_max).freeze(value)
+    return _Freezer(full, items_max, may_share).freeze(value)
 
 
 BYTES = {bytes}
 
+ATTRIBUTE_ITEMS_MAX = 10_000
+"""Most values in an attribute of an exception, which may lead to all that a library holds."""
+
+_OF_MODELS = ["__dict__", "__pydantic_fields_set__", "__pydantic_extra__", "__pydantic_private__"]
+
 
 class _Freezer:
-    def __init__(self, full: bool, items_max: int) -> None:
+    def __init__(self, full: bool, items_max: int, may_share: bool) -> None:
+        self._may_share = may_share
+        self._takes_attributes = True  # of objects, until one has failed: else each level would try all below it twice
+        self._is_in_error = False  # exceptions may name each other
         self._full = full
         self._left = items_max
-        self._seen: set[int] = set()
+        self._seen: dict[int, None] = {}
 
     def freeze(self, value: Any) -> Any:
         kind = value.__class__
@@ -162,15 +172,22 @@ class _Freezer:
             return self._error(value)
         if kind is bytearray:
             return _tagged("bytearray", bytes(value))
-        if kind is dict:
-            return _tagged("dict", self._items(value, value.items()))
+        if kind in (dict, OrderedDict, Counter):
+            return _tagged(kind.__name__, self._items(value, value.items()))
         if kind in (list, tuple, set, frozenset, deque):
             items = self._items(value, value)
             return items if kind is list else _tagged(kind.__name__, items, getattr(value, "maxlen", None))
+        if kind is datetime.datetime and (zone := getattr(value.tzinfo, "key", None)):
+            return _tagged("zoned", value.replace(tzinfo=None).isoformat(), zone, value.fold)
         if isinstance(value, codec.EXACT):
             return codec.exactly(value)
         if isinstance(value, enum.Enum):
             return _tagged("enum", kind.__module__, kind.__qualname__, [self.freeze(value.value)])
+        if isinstance(value, tuple) and hasattr(kind, "_fields"):
+            return _tagged("row", kind.__module__, kind.__qualname__, self._items((), value), value._fields)  # type: ignore[attr-defined]
+        if self._takes_attributes and (dataclasses.is_dataclass(kind) or is_model(kind)):
+            with contextlib.suppress(Unfrozen):  # else its class makes the rest from its fields
+                return self._object(value)
         if is_struct(kind):
             fields = [getattr(value, name) for name, _ in names_of(kind)]
             return _tagged("struct", kind.__module__, kind.__qualname__, self._items(value, fields))
@@ -180,17 +197,41 @@ class _Freezer:
 
     def _items(self, holder: Any, items: Collection[Any]) -> list[Any]:
         is_mutable = holder.__class__ not in (tuple, frozenset)
-        if is_mutable and id(holder) in self._seen:
+        if is_mutable and not self._may_share and id(holder) in self._seen:
             raise Unfrozen(f"a {type(holder).__name__} that is held twice")
-        self._seen.add(id(holder))
+        self._seen[id(holder)] = None
         self._left -= len(items)
         if self._left < 0:
             raise Unfrozen("too many items")
         if holder.__class__ is list and {*map(type, items)} == BYTES and max(map(len, items)) <= PIECE_BYTES:
             return holder  # frames: they are many, and stand there as they are
-        if holder.__class__ is dict:
+        if isinstance(holder, dict):
             return [[self.freeze(key), self.freeze(item)] for key, item in items]
         return [self.freeze(item) for item in items]
+
+    def _object(self, value: Any) -> Any:
+        """Freeze a dataclass or a pydantic model with all its attributes, also those that are no fields."""
+        kind, seen = value.__class__, len(self._seen)
+        names = _OF_MODELS if is_model(kind) else [*dict(names_of(kind)) | getattr(value, "__dict__", {})]
+        attributes = {name: getattr(value, name) for name in names if hasattr(value, name)}
+        try:
+            items = self._items(value, attributes.values())
+        except Unfrozen:
+            self._takes_attributes = False
+            while len(self._seen) > seen:
+                self._seen.popitem()
+            raise
+        return _tagged("object", kind.__module__, kind.__qualname__, items, list(attributes))
+
+    def _attribute(self, value: Any) -> Any:
+        if self._is_in_error:
+            return unkept(Unfrozen("an attribute of an exception within another"))
+        inner = _Freezer(False, ATTRIBUTE_ITEMS_MAX, may_share=True)
+        inner._is_in_error = True
+        try:
+            return inner.freeze(value)
+        except (Unfrozen, RecursionError) as problem:
+            return unkept(problem)
 
     def _error(self, error: BaseException) -> Any:
         try:
@@ -199,7 +240,10 @@ class _Freezer:
             fields = [str(error)]
         kind = type(error)
         detail, wire = (error.detail, error.wire) if isinstance(error, Failure) else ("", "")
-        return _tagged("error", kind.__module__, kind.__qualname__, fields, detail, wire, str(error))
+        if wire:
+            return _tagged("error", kind.__module__, kind.__qualname__, fields, detail, wire, str(error))
+        attributes = {name: self._attribute(item) for name, item in attributes_of(error).items() if item is not error}
+        return _tagged("raised", kind.__module__, kind.__qualname__, fields, attributes, _text(str(error)))
 
 
 def _text(value: str) -> Any:
@@ -250,6 +294,8 @@ _PLAIN: dict[str, Callable[..., Any]] = {
     "frozenset": lambda items, _: frozenset(map(thaw, items)),
     "deque": lambda items, length: deque(map(thaw, items), length),
     "dict": lambda pairs: {thaw(key): thaw(item) for key, item in pairs},
+    "OrderedDict": lambda pairs: OrderedDict(_PLAIN["dict"](pairs)),
+    "Counter": lambda pairs: Counter(_PLAIN["dict"](pairs)),
 }
 
 
@@ -257,20 +303,50 @@ def thaw(value: Any) -> Any:
     """The value that `freeze` was given. Raises `Unfrozen` when a class of it is gone."""
     if value.__class__ is list:
         return [thaw(item) for item in value]
+    if value.__class__ is Lost:
+        return Absent(value.because)
     if value.__class__ is not _Tagged:
         return value
     tag, *parts = value
     if tag in _PLAIN:
         return _PLAIN[tag](*parts)
-    kind = find_class(parts[0], parts[1])
-    items = [thaw(item) for item in parts[2]]
-    if tag == "error":
-        return _error(kind, items, *parts[3:])
-    if tag == "enum":
+    if tag == "zoned":
+        return _zoned(*parts)
+    module, name, frozen, *more = parts
+    items = [thaw(item) for item in frozen]
+    if tag == "row":
+        return _row(module, name, items, *more)
+    return _instance(tag, find_class(module, name), items, more)
+
+
+def _instance(tag: str, kind: Any, items: list[Any], more: list[Any]) -> Any:
+    """Make a value of a class that a recording names. A class of another sort than its tag says is never called."""
+    if tag == "error" and issubclass(kind, BaseException):
+        return _error(kind, items, *more)
+    if tag == "raised" and issubclass(kind, BaseException):
+        return error_of(kind, items, thaw(more[1]), {name: thaw(item) for name, item in more[0].items()})
+    if tag == "enum" and issubclass(kind, enum.Enum):
         return kind(items[0])
-    if tag == "model":
+    if tag == "model" and is_model(kind):
         return kind.model_validate(items[0])
-    return kind(**dict(zip([name for name, _ in names_of(kind)], items, strict=True)))
+    if tag == "object" and (is_model(kind) or hasattr(kind, "__dataclass_fields__")):
+        return with_attributes(object.__new__(kind), dict(zip(more[0], items, strict=True)))
+    if tag == "struct" and is_struct(kind):
+        return kind(**dict(zip([name for name, _ in names_of(kind)], items, strict=True)))
+    raise Unfrozen(f"{kind.__qualname__} is another sort of class than it was in the run")
+
+
+def _zoned(text: str, zone: str, fold: int) -> datetime.datetime:
+    import zoneinfo  # only replays need it
+
+    return datetime.datetime.fromisoformat(text).replace(tzinfo=zoneinfo.ZoneInfo(zone), fold=fold)
+
+
+def _row(module: str, name: str, items: list[Any], fields: list[str]) -> Any:
+    """Make a named tuple. Drivers of databases make its class for each query, so there may be none to import."""
+    with contextlib.suppress(TypeError):
+        return tuple.__new__(find_class(module, name), items)
+    return namedtuple(name.rpartition(".")[2], fields, rename=True)(*items)  # noqa: PYI024
 
 
 def _error(kind: Any, items: list[Any], detail: str, wire: str, text: str) -> BaseException:
@@ -282,14 +358,3 @@ def _error(kind: Any, items: list[Any], detail: str, wire: str, text: str) -> Ba
         error = kind.__new__(kind)
         error.args = tuple(items)
     return error
-
-
-def find_class(module: str, name: str) -> Any:
-    """A class by its module and qualified name. Raises `Unfrozen` when there is none."""
-    try:
-        found: Any = importlib.import_module(module)
-        for part in name.split("."):
-            found = getattr(found, part)
-    except (ImportError, AttributeError):
-        raise Unfrozen(f"there is no {name} in {module} any more") from None
-    return found

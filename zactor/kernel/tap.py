@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Any, Protocol
 
@@ -9,6 +10,7 @@ import crc32c
 
 from zactor.kernel.cell import Cell
 from zactor.message import encode
+from zactor.values.secret import blanked
 from zactor.world import Operation
 
 
@@ -59,6 +61,6 @@ class Tap(Protocol):
 def digest_of(values: Any) -> int:
     """Return the CRC32C of an output's encoded form, as a tap sees it."""
     try:
-        return crc32c.crc32c(encode(values))
-    except Exception:  # a value that cannot be encoded is represented by its text
-        return crc32c.crc32c(repr(values).encode())
+        return crc32c.crc32c(blanked(encode(values)))
+    except Exception:  # a value that cannot be encoded is represented by its text, without addresses
+        return crc32c.crc32c(re.sub(" at 0x[0-9a-f]+", "", repr(values)).encode())

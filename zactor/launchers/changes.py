@@ -1,4 +1,4 @@
-"""The differences between a topology that runs and one that is wanted, node by node, in words for people. Pure.
+"""The differences between a topology that runs and one that is wanted, node by node, in words for people.
 
 A node that already runs as wanted has no change. Processes are compared by name. A process in both topologies keeps its
 number, and no number is used twice in a run, since the ids of messages contain it.
@@ -6,12 +6,16 @@ number, and no number is used twice in a run, since the ids of messages contain 
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Collection, Iterator, Mapping
+from pathlib import Path
 from typing import Any, Literal
 
 import msgspec
 
+from zactor import registry
+from zactor.debug.code import secret_settings
 from zactor.errors import UserError
 from zactor.message import CLIENT_NUMBER
 from zactor.supervision import Supervision
@@ -151,7 +155,7 @@ def _of_instance(before: Instance, after: Instance) -> Iterator[str]:
     for name in sorted(before.settings.keys() | after.settings.keys()):
         old, new = _setting(before, name), _setting(after, name)
         if old != new:
-            yield f"settings.{name} {_difference(old, new)}"
+            yield f"settings.{name} {'changes' if _is_secret(name, before, after) else _difference(old, new)}"
     for role in sorted(before.links.keys() | after.links.keys()):
         targets = [", ".join(each.links.get(role, ())) or "nobody" for each in (before, after)]
         if targets[0] != targets[1]:
@@ -175,6 +179,15 @@ def _of_instance(before: Instance, after: Instance) -> Iterator[str]:
 def _subscriptions(instance: Instance) -> str:
     wanted = [(name, each) for name, interests in instance.topics.subscriptions.items() for each in interests]
     return ", ".join(f"{name}{each.topic and '.'}{each.topic} [{each.key}]" for name, each in wanted) or "nothing"
+
+
+def _is_secret(setting: str, *instances: Instance) -> bool:
+    """Return whether a setting's values must stay out of the log. They do if the file of its kind cannot be read."""
+    kinds = []
+    for each in instances:
+        with contextlib.suppress(UserError):
+            kinds.append(registry.find(each.kind, Path(each.folder)))
+    return setting in secret_settings(kinds) if kinds else any(registry.is_file(each.kind) for each in instances)
 
 
 def _setting(instance: Instance, name: str) -> str:

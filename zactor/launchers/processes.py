@@ -26,6 +26,7 @@ from zactor.launchers.images import Images
 from zactor.launchers.local import HOST_LOST, Engine
 from zactor.launchers.member import LaunchedProcess, NodeState
 from zactor.launchers.programs import Programs, kinds_of
+from zactor.launchers.reporter import Reporter
 from zactor.launchers.runfiles import RunFiles
 from zactor.live.host import Assignment, Report
 from zactor.live.logs import Lines
@@ -78,6 +79,7 @@ class Processes:
         self._hear = tell
         self._lines = Lines(home.run_folder(run) / LOG)
         self._files = RunFiles(home.run_folder(run), self._on_files)
+        self._reporter = Reporter(home.run_folder(run), self._on_unreported)
         self._version = 0
         self._key = secrets.token_hex(16)
         self.first_version = 0
@@ -214,6 +216,7 @@ class Processes:
         await self._engine.end()
         if not self._engine.away():
             self._engine.close()
+        await self._reporter.close()
         self._files.close()
         self._lines.close()
 
@@ -365,6 +368,8 @@ class Processes:
             member.because = report.because
         elif report.event == "faults":
             member.did = report.number
+        elif report.event == "crash":
+            self._report_crash()
         elif report.event == "losses":
             member.losses = report
         elif report.event == "image":
@@ -426,6 +431,8 @@ class Processes:
             if not clean:
                 member.crash(because)
             self._decide(member, because, clean=clean)
+            if not clean:
+                self._report_crash()
         else:
             member.gone = None if member.returns else ending
             self.say("process", name, "stopped", ending)
@@ -486,6 +493,14 @@ class Processes:
         """Report a change on the terminal. If that cannot be written, processes still get what they need."""
         with contextlib.suppress(OSError):  # the disk is full; the log says how many lines are missing
             self._hear(event, name, state, because)
+
+    def _report_crash(self) -> None:
+        if not self._topology.hosts:  # their files are fetched only when a command needs them: `why` writes it then
+            self._reporter.crashed()
+
+    def _on_unreported(self, because: str) -> None:
+        head = {"level": "warning", "hlc": hlc.from_wall(time.time_ns()), "node": LAUNCHER, "process": LAUNCHER}
+        self._lines.add(head | {"event": "report_unwritten", "because": because})
 
     def _on_files(self, trouble: str) -> None:
         if trouble:

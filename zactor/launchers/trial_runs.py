@@ -12,18 +12,24 @@ import tempfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+import msgspec
+
+from zactor.debug.crashes import Reports
 from zactor.debug.recorder import Recorder
 from zactor.debug.recording import Memory
+from zactor.debug.trialnote import FILE, TRUE_NS, Hit, Placed, TrialNote
 from zactor.hlc import from_wall
 from zactor.kernel import Kernel
-from zactor.launchers.folders import make_folder
+from zactor.launchers.folders import command_name, make_folder
 from zactor.launchers.processes import file_stem
 from zactor.live.logs import Lines
 from zactor.sim import runner
 from zactor.sim.heap import WALL_NS
 from zactor.sim.runner import Plan, Result
-from zactor.sim.world import Log
+from zactor.sim.world import Log, ProcessWorld
 from zactor.topology.model import Instance, Topology
+from zactor.topology.placement import with_replicas
+from zactor.values.words import encode
 
 LOG = "sim.jsonl"
 
@@ -39,14 +45,19 @@ def run_recorded(topology: Topology, plan: Plan, folder: Path, listen: Callable[
         shutil.rmtree(folder, ignore_errors=True)
         with contextlib.suppress(OSError):  # another process ran the same, and was faster
             (Path(part) / folder.name).rename(folder)
+    with contextlib.suppress(OSError):  # `zactor why` writes them when there is room
+        Reports(folder, command_name()).write_all()
     return result
 
 
 def _run_into(folder: Path, topology: Topology, plan: Plan, listen: Callable[[Log], None] | None) -> Result:
     folder.mkdir(mode=0o700)
     recordings: dict[str, Memory] = {}
+    boots: list[tuple[int, ProcessWorld]] = []
 
     def begin(kernel: Kernel, instances: Sequence[Instance]) -> None:
+        assert isinstance(kernel.world, ProcessWorld)
+        boots.append((kernel.world.sim.now_ns, kernel.world))
         name = f"{file_stem(kernel.process)}.{kernel.incarnation}.rec"
         recordings[name] = sink = Memory()
         Recorder(kernel, sink, lambda: {"run": folder.name, "instances": list(instances)})
@@ -56,7 +67,7 @@ def _run_into(folder: Path, topology: Topology, plan: Plan, listen: Callable[[Lo
     def write_down(log: Log) -> None:
         at_ns, level, node, event, fields = log
         hlc = from_wall(WALL_NS + at_ns)  # for events without a timestamp of their own
-        lines.add({"level": level, "hlc": hlc, "node": node, "event": event} | fields)
+        lines.add({"level": level, "hlc": hlc, "node": node, "event": event} | fields | {TRUE_NS: at_ns})
         if listen is not None:
             listen(log)
 
@@ -64,4 +75,23 @@ def _run_into(folder: Path, topology: Topology, plan: Plan, listen: Callable[[Lo
     lines.close()
     for name, memory in recordings.items():
         memory.write(folder / name)
+    if boots:
+        (folder / FILE).write_bytes(encode(_note(with_replicas(topology, plan.replicas), result, boots)))
     return result
+
+
+def _note(topology: Topology, result: Result, boots: list[tuple[int, ProcessWorld]]) -> TrialNote:
+    sim = boots[0][1].sim
+    end_ns, hits = sim.now_ns + 1, []
+    for at_ns, fault, names, others in sim.hits:
+        hit = [name for name in names if "*" not in fault.nodes or name not in others]
+        until_ns = min(at_ns + fault.for_ns, sim.healed_ns or end_ns)
+        far = [name for name in others if name not in hit]
+        hits.append(Hit(fault.do, str(fault).partition(" s ")[2], at_ns, until_ns, hit, far))
+    for at_ns, process in (each for each in sim.ends if each[1][:1] != "@"):  # clients only leave
+        back_ns = next((when for when, world in boots if when > at_ns and world.process == process), end_ns)
+        hits.append(Hit("down", "down", at_ns, back_ns, [process]))
+    processes = msgspec.json.decode(encode(topology.processes), type=list[Placed])
+    drifts = {process: clock.drifts for process, clock in sim.clocks.items()}
+    ending = result.seed, result.verdict, result.because
+    return TrialNote(topology.name, processes, *ending, WALL_NS, hits, drifts, sim.wrong_ns, result.trace)

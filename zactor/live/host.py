@@ -175,6 +175,13 @@ class NodeProcess:
         self._looking = self._loop.call_later(LOOK_S, self._look)
         self.world.kernel.ledger.flush()
         self._lookout.look(self._instances, self._keeping)
+        self._report_crash()
+
+    def _report_crash(self) -> None:
+        """Tell the launcher that a crash report is due."""
+        if self.world.has_crash:
+            self.world.has_crash = False
+            self._report(Report("crash"))
 
     def _report_losses(self) -> None:
         """Tell the launcher what the log has, so that `ps` still counts it when this process has ended."""
@@ -331,6 +338,7 @@ class NodeProcess:
         await self.world.leave(STOP_S)
         kernel.ledger.flush()
         kernel.world.log("info", "", "books", kernel.books() | {"dead_letters": dict(kernel.dead)})
+        self._report_crash()
         await self.close()
 
     async def close(self) -> None:

@@ -16,6 +16,7 @@ import msgspec
 
 from zactor import hlc
 from zactor.errors import ZactorError
+from zactor.hlc import from_wall
 from zactor.kernel import Kernel
 from zactor.kernel.peers import Entry
 from zactor.kernel.rights import Rights
@@ -320,11 +321,18 @@ class LiveWorld:
         if task is not None:
             task.cancel()
 
+    has_crash = False
+    """Whether the log has a failure of which the launcher was not told."""
+
     def log(self, level: str, node: str, event: str, fields: dict[str, Any]) -> None:
         if self._lines is None:
             return
         kernel = self.kernel
+        if kernel.turning is None:  # the stamp is that of the last pass, which may be long ago
+            kernel.hlc = max(kernel.hlc, from_wall(self.wall_ns()))
         head = {"level": level, "hlc": kernel.hlc, "node": node, "process": kernel.process, "event": event}
         self._lines.add(head | fields)
+        if event == "handler_failed":
+            self.has_crash = True
         if not kernel.armed:
             self._lines.flush()

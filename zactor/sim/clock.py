@@ -23,6 +23,7 @@ class Clock:
         self.drift_ppb = drift_ppb
         self._acted = Counter() if acted is None else acted
         self._since_ns = self._shown_ns = 0
+        self.drifts = [(0, 0, drift_ppb)]  # reading, true time and drift at each change, for pictures of the run
         self.is_true = drift_ppb == 0  # the monotonic clock has always shown the true time
 
     def local_ns(self, true_ns: int) -> int:
@@ -47,4 +48,5 @@ class Clock:
         """Change the rate of both clocks from now on."""
         self._shown_ns, self._since_ns = self.local_ns(true_ns), true_ns
         self.drift_ppb = drift_ppb
+        self.drifts.append((self._shown_ns, true_ns, drift_ppb))
         self.is_true = self.is_true and drift_ppb == 0

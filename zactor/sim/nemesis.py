@@ -52,6 +52,7 @@ class Nemesis:
         sim = self._sim
         sim.forget(lambda event, _values: getattr(event, "__self__", None) is self)
         sim.network.heal()
+        sim.healed_ns = sim.now_ns
         for machine in sim.machines.values():
             machine.failing_syncs = machine.misdirected_reads = 0
             machine.slowness = 1
@@ -102,6 +103,7 @@ class Nemesis:
             done = [crew for crew in self._crews(fault) if self._hit(fault, crew)] != []
         if done:
             self.faults[kind] += 1
+            sim.hits.append((sim.now_ns, fault, self.processes(fault.nodes), self.processes(fault.others)))
         self.did(fault, "done" if done else "spared")
 
     def _crews(self, fault: Fault) -> list[tuple[str, ...]]:

@@ -376,6 +376,7 @@ class _Run:
     def _accuse(self, because: str, rule: str) -> None:
         if self._wrong is None:
             self._wrong = _Over("violation", because, rule)
+            self._sim.wrong_ns = self._sim.now_ns
 
     def _did(self, fault: Fault, what: str) -> None:
         if what == "done":

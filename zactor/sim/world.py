@@ -72,6 +72,11 @@ class Simulation(Heap):
         self.processes: dict[str, ProcessWorld] = {}
         self.machines: dict[str, Machine] = {}
         self.clocks: dict[str, Clock] = {}
+        # For pictures of the run: when processes ended; faults with their time and both sides; when all were undone.
+        self.ends: list[tuple[int, str]] = []
+        self.hits: list[tuple[int, Any, list[str], list[str]]] = []
+        self.healed_ns: int | None = None
+        self.wrong_ns: int | None = None  # when an invariant was first broken
         self._computers: dict[str, tuple[Machine, Clock]] = {}
         self.network = Network(self, knobs.latency_ns, knobs.jitter_ns, self.acted)
         self.datagrams = Datagrams(self)
@@ -127,6 +132,7 @@ class Simulation(Heap):
         world.up = False
         world.missed = None
         self.deaths += 1
+        self.ends.append((self.now_ns, world.process))
         self.inputs_before += world.inputs()
         self.network.died(world)
 

@@ -23,6 +23,7 @@ from typing import Any, TypeAlias, TypeVar
 import msgspec
 from msgspec.msgpack import Ext
 
+from zactor.values.secret import Secret, marked, secret_of
 from zactor.values.shapes import Ref, arms_of, bare, fields_of, is_model, is_struct, names_of
 
 NAME_LENGTH_MAX = 255
@@ -47,8 +48,9 @@ TYPES: dict[str, type] = {
     "uuid": uuid.UUID,
     "path": Path,
     "ref": Ref,
+    "secret": Secret,
 }
-EXACT = (datetime.date, datetime.time, datetime.timedelta, decimal.Decimal, uuid.UUID, PurePath)
+EXACT = (datetime.date, datetime.time, datetime.timedelta, decimal.Decimal, uuid.UUID, PurePath, Secret)
 """Those of these types whose values have no parts."""
 
 _NAMES = {kind: name for name, kind in TYPES.items()} | {PurePath: "path"}
@@ -68,6 +70,8 @@ def plain_of(value: Any) -> Any:
         return value.name
     if isinstance(value, PurePath):
         return str(value)
+    if isinstance(value, Secret):
+        return marked(value)
     if is_model(type(value)):
         return value.model_dump(mode="json")
     if isinstance(value, int):  # a subclass; others of libraries, such as numpy's, give the number that they are
@@ -90,6 +94,8 @@ def value_of(kind: Any, plain: Any) -> Any:
         return Ref(plain)
     if isinstance(own, type) and issubclass(own, PurePath) and isinstance(plain, str):
         return own(plain)
+    if own is Secret:
+        return secret_of(plain)
     if is_model(kind):
         try:
             return kind.model_validate(plain, strict=False)

@@ -23,6 +23,7 @@ from zactor.errors import UserError
 from zactor.text import did_you_mean, readable, word
 from zactor.units import parse_duration, parse_size
 from zactor.values.codec import plain_of, value_of
+from zactor.values.secret import BLANK, hidden, holds_secret
 from zactor.values.shapes import Ref, arms_of, bare, fields_of, is_struct, names_of, unit_of
 
 _MISMATCH = re.compile(r"Expected `(.+?)`, got `.+?`")
@@ -57,8 +58,9 @@ def typed(plain: Any, annotation: Any, *, is_code: bool = False) -> Any:
         path, found = _locate(plain, matched[2] or "")
         mismatch = _MISMATCH.fullmatch(matched[1])
         got = matched[1][:1].lower() + matched[1][1:]
+        shown = BLANK if holds_secret(annotation) else word(found)
         raise WrongValueError(
-            path, f"{f'expected {mismatch[1]}' if mismatch else got}, found {word(found)}", got.replace("`", "")
+            path, f"{f'expected {mismatch[1]}' if mismatch else got}, found {shown}", got.replace("`", "")
         ) from error
     except TypeError as error:
         # The annotation is nothing that msgspec knows: the kind is wrong, not the file.
@@ -314,7 +316,7 @@ def plain_or(text: Callable[[Any], str]) -> Callable[[Any], Any]:
 
     def hook(value: Any) -> Any:
         try:
-            return plain_of(value)
+            return hidden(plain_of(value))
         except TypeError:
             return text(value)
 

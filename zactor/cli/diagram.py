@@ -1,0 +1,66 @@
+"""`diagram`: a sequence diagram of a message with its causes and effects, or of a time."""
+
+from __future__ import annotations
+
+import fnmatch
+from itertools import islice
+from typing import Annotated
+
+import typer
+
+from zactor.cli.common import (
+    DirOption,
+    NodeOption,
+    OutputOption,
+    RunOption,
+    SinceOption,
+    TopologyOption,
+    UntilOption,
+    say,
+)
+from zactor.cli.wholeruns import place_of, read_run, times_of, write_pieces
+from zactor.errors import UserError
+
+app = typer.Typer()
+
+SUFFIXES = {".svg": "svg", ".mmd": "mermaid"}
+
+
+@app.command()
+def diagram(
+    message: Annotated[
+        str | None, typer.Argument(metavar="MESSAGE", help="A message's id, such as 4.1.17, or a type: the last of it.")
+    ] = None,
+    since: SinceOption = None,
+    until: UntilOption = None,
+    node: NodeOption = None,
+    form: Annotated[
+        str | None, typer.Option("--format", metavar="F", help="text, mermaid or svg; default: by -o, else text.")
+    ] = None,
+    output: OutputOption = None,
+    topology: TopologyOption = None,
+    run: RunOption = "latest",
+    folder: DirOption = None,
+) -> None:
+    """Draw a sequence diagram of a message with its causes and effects, or of a time."""
+    from zactor.view.diagram import FORMATS, MESSAGES_MAX, related, steps_of
+
+    form = form or SUFFIXES.get(output.suffix if output else "", "text")
+    if form not in FORMATS:
+        raise UserError(f"--format takes {', '.join(FORMATS)}, not {form!r}")
+    whole = read_run(place_of(run, topology, folder)[1])
+    messages, (first_ns, last_ns) = whole.messages, times_of(whole, since, until)
+    within = range(messages.sent.searchsorted(first_ns), messages.sent.searchsorted(last_ns, "right"))
+    chosen = related(whole, whole.rows_of(message)) if message else within if since else within[::-1]
+    actors = {index for index, name in enumerate(messages.names) if fnmatch.fnmatch(name, node or "*")}
+    fitting = (row for row in chosen if row in within and {messages.sender[row], messages.target[row]} & actors)
+    rows = list(islice(fitting, MESSAGES_MAX + 1))
+    if not rows:
+        times = f"from {whole.clock(whole.first_ns)} to {whole.clock(whole.last_ns)}"
+        raise UserError(
+            f"no message fits; {whole.folder.name} has {len(messages):,}, {times}, of {', '.join(whole.nodes)}"
+        )
+    if len(rows) > MESSAGES_MAX:
+        which = "nearest" if message else "first" if since else "last"
+        say(f"only the {which} {MESSAGES_MAX} messages are drawn; choose with --since, --until or -n")
+    write_pieces((f"{line}\n".encode() for line in FORMATS[form](steps_of(whole, rows[:MESSAGES_MAX]))), output)

@@ -1,0 +1,42 @@
+"""`diff`: the first event in which two runs differ."""
+
+from __future__ import annotations
+
+import sys
+from typing import Annotated
+
+import typer
+
+from zactor.cli.common import DIFFERS, OK, DirOption, JsonOption, TopologyOption, print_json
+from zactor.cli.wholeruns import place_of, read_run
+from zactor.text import harmless
+
+app = typer.Typer()
+
+TEXT_LENGTH_MAX = 300
+
+
+@app.command()
+def diff(
+    first: Annotated[str, typer.Argument(metavar="RUN", help="A run's id or folder, latest, or a failure of `sim`.")],
+    second: Annotated[str, typer.Argument(metavar="RUN", help="The run to compare it with.")],
+    topology: TopologyOption = None,
+    as_json: JsonOption = False,
+    folder: DirOption = None,
+) -> int:
+    """Show the first event in which two runs differ. Exit 4 when there is one."""
+    from zactor.debug.diff import first_difference
+
+    runs = [read_run(place_of(word, topology, folder)[1]) for word in (first, second)]
+    found = first_difference(*runs)
+    if as_json:
+        print_json({"difference": found})
+    elif found is None:
+        sys.stdout.write(f"no difference in messages ({len(runs[0].messages):,}), answers and logs\n")
+    else:
+        lines = [f"the runs first differ at {found.node}, in its {found.sort} number {found.same + 1:,}"]
+        for run, side in zip(runs, (found.first, found.second), strict=True):
+            does = f"{run.clock(side.at_ns)}  {side.does[:TEXT_LENGTH_MAX]}  {side.id}" if side else "has no such one"
+            lines.append(f"  {run.folder.name}  {does}".rstrip())
+        sys.stdout.writelines(f"{harmless(line)}\n" for line in [*lines, *found.changes()])
+    return OK if found is None else DIFFERS

@@ -1,0 +1,144 @@
+"""`view`: the page of a run, in a browser or as one file."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import sys
+import threading
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any
+
+import msgspec
+import typer
+
+from zactor.cli.common import INTERRUPTED, OK, DirOption, SinceOption, TopologyOption, UntilOption, catch_signals, say
+from zactor.cli.runs import fetch_hosts
+from zactor.cli.wholeruns import place_of, times_of, write_pieces
+from zactor.errors import UserError, ZactorError
+from zactor.launchers.folders import Home, command_name
+
+if TYPE_CHECKING:
+    from zactor.cli.top import Look
+    from zactor.view.parts import Parts
+
+app = typer.Typer()
+
+
+@app.command()
+def view(
+    what: Annotated[
+        str, typer.Argument(metavar="FILE|RUN|BUNDLE", help="A topology's file, a run, or a failure of `sim`.")
+    ] = "latest",
+    html: Annotated[
+        Path | None, typer.Option("--html", metavar="OUT", help="Write the page with its data as one file.")
+    ] = None,
+    port: Annotated[
+        int, typer.Option("--port", metavar="PORT", min=0, max=65535, help="Listen on 127.0.0.1:PORT; 0: any.")
+    ] = 0,
+    since: SinceOption = None,
+    until: UntilOption = None,
+    topology: TopologyOption = None,
+    folder: DirOption = None,
+) -> int:
+    """Show a run in the browser: a map of its nodes, a timeline, and each message.
+
+    It prints the address of the page, and serves it until Ctrl-C. On a terminal it also opens the browser.
+    """
+    shown = _Shown(*place_of(what, topology, folder), since, until)
+    if html is None:
+        return asyncio.run(_serve(shown, port))
+    from zactor.view.document import document
+
+    parts = shown.read()
+    parts.is_live = False
+    for gap in parts.gaps:
+        say(gap)
+    write_pieces(document(parts), html)
+    sys.stderr.write(f"{html}: {len(parts.rows):,} message{'s' * (len(parts.rows) != 1)}\n")
+    return OK
+
+
+async def _serve(shown: _Shown, port: int) -> int:
+    from zactor.view.server import Server
+
+    loop = asyncio.get_running_loop()
+    try:
+        server = Server(port, shown.read, lambda: asyncio.run_coroutine_threadsafe(shown.look(), loop).result())
+    except OSError as problem:
+        raise UserError(f"--port {port}: {problem.strerror}; name another one, or none") from None
+    ended: asyncio.Queue[int] = asyncio.Queue()
+    with server:
+        if shown.has_times:  # a mistake in them is said here, and not on the page
+            server.reading()
+        elif not shown.is_live():
+            threading.Thread(target=server.read_ahead, daemon=True).start()
+        catch_signals(ended.put_nowait)
+        server.timeout = 0
+        loop.add_reader(server, server.handle_request)
+        print(server.address, flush=True)
+        if sys.stdout.isatty():
+            say("Ctrl-C ends the page's server")
+            threading.Thread(target=_open, args=(server.entrance,), daemon=True).start()
+        number = await ended.get()
+        loop.remove_reader(server)
+    return INTERRUPTED if number == signal.SIGINT else OK
+
+
+def _open(address: str) -> None:
+    import webbrowser
+
+    # Without a screen, `webbrowser` would start one for text in this terminal, which cannot show the page.
+    if not (os.environ.keys() & {"DISPLAY", "WAYLAND_DISPLAY", "BROWSER"} and webbrowser.open(address)):
+        port = address.split("/")[2].rpartition(":")[2]
+        say(f"open this address in a browser; from another computer first: ssh -L {port}:127.0.0.1:{port} HOST")
+
+
+class _Shown:
+    """The run that the page shows: its files and, while it runs, its processes."""
+
+    def __init__(self, home: Home | None, where: Path, since: str | None, until: str | None) -> None:
+        self._home, self._where, self._times = home, where, (since, until)
+        self.has_times = self._times != (None, None)
+        self._span: tuple[int, int] | None = None
+        self._turn = asyncio.Lock()
+        self._before: Look | None = None
+
+    def read(self) -> Parts:
+        """Read the files as they are now."""
+        from zactor.debug.run import Run
+        from zactor.view.parts import Parts
+
+        is_live = self.is_live() and self._times[1] is None
+        if not self._where.is_dir():
+            raise UserError(f"{self._where} was removed")
+        if self._home is not None and self._span is not None:
+            fetch_hosts(self._home, self._where, only_logs=False)
+        run = Run(self._where)
+        self._span = self._span or times_of(run, *self._times)
+        return Parts(run, self._span, command_name(), is_live=is_live)
+
+    def is_live(self) -> bool:
+        """Return whether the run goes on."""
+        lock = None if self._home is None else self._home.running()
+        return lock is not None and lock.run == self._where.name
+
+    async def look(self) -> list[dict[str, Any]] | None:
+        """Return the rows of `ps` and `top` together, or None when the run has ended."""
+        from zactor.cli.client import TopologyClient
+        from zactor.cli.ps import for_people
+        from zactor.cli.top import between, look
+
+        async with self._turn:
+            if self._home is None or not self.is_live():
+                return None
+            try:
+                async with TopologyClient(self._home) as client:  # to join each time costs less than to stay
+                    now = await look(client)
+            except (ZactorError, FileNotFoundError):  # it is starting or stopping
+                return []
+            rows, self._before = between(self._before or now, now).rows, now
+        for row in now.rows:
+            for_people(row)
+        return [msgspec.structs.asdict(top) | row for top, row in zip(rows, now.rows, strict=True)]

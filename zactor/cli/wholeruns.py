@@ -1,0 +1,100 @@
+"""Shared parts of the verbs that read a whole run: which run a word means, which time, and the file to write."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import sys
+from collections.abc import Iterable
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from zactor.cli.common import say, shown
+from zactor.cli.runs import home_and_run
+from zactor.durable import is_no_file
+from zactor.errors import UserError
+from zactor.launchers.folders import Home
+from zactor.units import parse_duration
+
+if TYPE_CHECKING:
+    from zactor.debug.run import Run
+
+
+def place_of(word: str, topology: str | None, folder: Path | None) -> tuple[Home | None, Path]:
+    """Return home and folder of a run, of the latest run of a topology's file, or of a bundle."""
+    os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # else numpy starts threads that spin, and nothing here uses
+    path = Path(word)
+    if path.is_dir() or not (path.is_file() or path.suffix in (".json", ".yaml", ".yml")):
+        return home_and_run(topology, folder, word)
+    if not path.is_file():
+        raise UserError(f"{word}: there is no such file; name a topology's file, a run, or a bundle of `sim`")
+    if path.suffix in (".rec", ".jsonl"):
+        return None, path.absolute().parent
+    return (None, _of_bundle(path, folder)) if path.suffix == ".json" else home_and_run(word, folder, "latest")
+
+
+def _of_bundle(path: Path, folder: Path | None) -> Path:
+    """Return the recordings that were made with a bundle. Without them, it is simulated again."""
+    from zactor.cli.sim import bundles_of
+    from zactor.debug.trialnote import FILE
+    from zactor.launchers.trial_runs import run_recorded
+    from zactor.sim import runner
+    from zactor.sim.bundle import read_bundle
+
+    bundle = read_bundle(path)
+    with contextlib.suppress(OSError):
+        if bundle.result.trace.encode() in (path.with_suffix("") / FILE).read_bytes():
+            return path.with_suffix("")
+    topology = bundle.topology(path.parent)
+    runner.check(topology)
+    kept = bundles_of(topology, folder) / f"{path.stem}-{bundle.result.trace[:8].encode().hex()}"
+    say(f"seed {bundle.plan.seed} is simulated again, with the present code")
+    if run_recorded(topology, bundle.plan, kept).trace != bundle.result.trace:
+        say(f"the trace differs from that of {shown(path)}: the code, its settings or a model have changed since then")
+    return kept
+
+
+def read_run(where: Path) -> Run:
+    """Read a run, and say what it lacks."""
+    from zactor.debug.run import Run
+
+    run = Run(where)
+    for gap in run.gaps:
+        say(gap)
+    return run
+
+
+def times_of(run: Run, since: str | None, until: str | None) -> tuple[int, int]:
+    """Return the first and the last moment of `--since` and `--until`. In a simulation `5s` counts from its start."""
+    if since is None and until is None:
+        return 0, sys.maxsize
+    from zactor.cli.logs import moment_ns
+
+    def moment(written: str) -> int:
+        at_ns = moment_ns(written, 1_000) if run.note.seed is None else run.note.wall_ns + parse_duration(written)
+        return min(max(at_ns, 0), sys.maxsize)
+
+    first_ns, last_ns = 0 if since is None else moment(since), sys.maxsize if until is None else moment(until)
+    if first_ns > last_ns:
+        raise UserError(f"--since {since} is later than --until {until}")
+    return first_ns, last_ns
+
+
+def write_pieces(pieces: Iterable[bytes], output: Path | None) -> None:
+    """Write to standard output, or to a file that gets its name when it is whole."""
+    if output is None:
+        sys.stdout.buffer.writelines(pieces)
+        return
+    target = output.resolve()
+    part = output if is_no_file(output) else target.parent / f".{target.name}.{os.getpid()}.part"
+    try:
+        with part.open("wb") as file:
+            file.writelines(pieces)
+        if part != output:
+            part.replace(target)
+    except OSError as problem:
+        raise UserError(f"{output}: cannot be written: {problem.strerror}") from None
+    finally:
+        if part != output:
+            with contextlib.suppress(OSError):
+                part.unlink()

@@ -1,0 +1,444 @@
+/* Lists the messages of a recording: `Scanner` of zactor/debug/scan.py in C. That file describes the rows.
+
+   A file may hold anything. All reading goes through `take`, which never leaves the record: beyond its end, and at a
+   value of another type, the reader turns bad and gives zeros. */
+
+#include "_tape.c" /* for its checksum */
+#include <setjmp.h>
+#include <sys/mman.h>
+
+enum { HEAD, RECEIVED, SENT, MAIL, TAKEN, SETTLED, INPUT, OUTPUTS, DROPPED, CHECKPOINT };
+enum { ASK = 1, TIMER = 2, FAR = 4, LOST = 8, FAILED = 16, LEFT = 32 };
+#define NAMES_MAX 512
+#define LETTERS_MAX 128
+#define DROPS_BACK 256
+#define NOBODY UINT64_MAX
+
+typedef struct { uint64_t id, cause, stamp, came, handled, body; uint32_t sender, target, kind, flags; } Message;
+typedef struct { uint64_t id, at, body, flags; } Answer;
+typedef struct { uint64_t sequence, stamp, now; } Turn;
+typedef struct { const uint8_t *at, *end; int bad; } Reader;
+typedef struct { const uint8_t *bytes; size_t size; } Text;
+typedef struct { PyObject *array; char *bytes; size_t size, room; } Table;
+typedef struct { uint64_t *rows; size_t head, size, room; } Queue;
+typedef struct { Text text; Queue frames, box; size_t offered; } Name;
+
+typedef struct {
+    const uint8_t *content;
+    Table came, left, answers, turns, places;
+    Name **names;
+    uint32_t *slots, count, room; /* a hash table of names: their numbers plus 1 */
+    uint64_t now, head, damaged;
+    jmp_buf full;
+} Scan;
+
+#define CAME(row) ((Message *)scan->came.bytes + (row))
+#define IS(text, word) ((text).size == sizeof word - 1 && !memcmp((text).bytes, word, sizeof word - 1))
+
+/* --- msgpack */
+static inline const uint8_t *take(Reader *reader, uint64_t size)
+{
+    if (size > (uint64_t)(reader->end - reader->at)) {
+        reader->at = reader->end, reader->bad = 1;
+        return NULL;
+    }
+    return (reader->at += size) - size;
+}
+
+static inline uint64_t spoil(Reader *reader) { return (uintptr_t)take(reader, UINT64_MAX); }
+static inline uint8_t peek(Reader *reader) { return reader->at < reader->end ? *reader->at : 0xc1; }
+static inline int is_array(Reader *reader) { return peek(reader) >> 4 == 9 || (peek(reader) | 1) == 0xdd; }
+static inline int took_nil(Reader *reader) { return peek(reader) == 0xc0 && reader->at++; }
+
+static inline uint64_t big(Reader *reader, unsigned size)
+{
+    const uint8_t *bytes = take(reader, size);
+    uint64_t value = 0;
+    if (bytes && size == 8)
+        return memcpy(&value, bytes, 8), be64toh(value);
+    while (bytes && size--)
+        value = value << 8 | *bytes++;
+    return value;
+}
+
+static inline uint64_t number(Reader *reader)
+{
+    uint8_t first = big(reader, 1);
+    return first < 0x80 ? first : first >> 2 == 0xcc >> 2 ? big(reader, 1 << (first & 3)) : spoil(reader);
+}
+
+static inline uint64_t array(Reader *reader)
+{
+    uint8_t first = big(reader, 1);
+    return first >> 4 == 9 ? first & 15 : (first | 1) == 0xdd ? big(reader, 2 << (first & 1)) : spoil(reader);
+}
+
+/* A text or bytes; nil is an empty one. */
+static inline Text text(Reader *reader)
+{
+    uint8_t first = big(reader, 1);
+    uint64_t size = first >> 5 == 5 ? first & 31 : first == 0xc0 ? 0
+        : (uint8_t)(first - 0xd9) < 3 ? big(reader, 1 << (first - 0xd9))
+        : (uint8_t)(first - 0xc4) < 3 ? big(reader, 1 << (first - 0xc4)) : spoil(reader);
+    const uint8_t *bytes = take(reader, size);
+    return bytes ? (Text){bytes, size} : (Text){reader->end, 0};
+}
+
+static void skip(Reader *reader, uint64_t count)
+{
+    for (; count && !reader->bad; count--) {
+        uint8_t first = big(reader, 1);
+        switch (first) {
+        case 0x80 ... 0x8f: count += 2 * (first & 15); break;
+        case 0x90 ... 0x9f: count += first & 15; break;
+        case 0xa0 ... 0xbf: take(reader, first & 31); break;
+        case 0xc4 ... 0xc6: take(reader, big(reader, 1 << (first - 0xc4))); break;
+        case 0xc7 ... 0xc9: take(reader, big(reader, 1 << (first - 0xc7)) + 1); break;
+        case 0xca ... 0xd3: take(reader, 1 << (first & 3)); break;
+        case 0xd4 ... 0xd8: take(reader, 1 + (1 << (first - 0xd4))); break;
+        case 0xd9 ... 0xdb: take(reader, big(reader, 1 << (first - 0xd9))); break;
+        case 0xdc ... 0xdd: count += big(reader, 2 << (first & 1)); break;
+        case 0xde ... 0xdf: count += 2 * big(reader, 2 << (first & 1)); break;
+        }
+    }
+}
+
+static uint64_t place(Scan *scan, const uint8_t *start, size_t size)
+{
+    return size >> 24 ? 0 : (uint64_t)(start - scan->content) << 24 | size;
+}
+
+static uint64_t body(Scan *scan, Reader *reader)
+{
+    const uint8_t *start = reader->at;
+    skip(reader, 1);
+    return place(scan, start, reader->at - start);
+}
+
+/* --- memory */
+static void *got(Scan *scan, void *memory)
+{
+    if (memory == NULL)
+        longjmp(scan->full, 1);
+    return memory;
+}
+
+static void grow(Scan *scan, Table *table, size_t room)
+{
+    PyGILState_STATE state = PyGILState_Ensure();
+    table->bytes = PyByteArray_Resize(table->array, table->room = room) ? NULL : PyByteArray_AS_STRING(table->array);
+    PyGILState_Release(state);
+    got(scan, table->bytes);
+    if (room >> 22) /* else the faults of new pages take longer than the scan */
+        madvise((void *)((uintptr_t)table->bytes & ~(uintptr_t)4095), room + 1, MADV_HUGEPAGE);
+}
+
+static inline uint64_t add(Scan *scan, Table *table, const void *row, size_t size)
+{
+    if (table->size + size > table->room)
+        grow(scan, table, 4 * table->room + 4096);
+    memcpy(table->bytes + table->size, row, size);
+    return (table->size += size) / size - 1;
+}
+
+static void push(Scan *scan, Queue *queue, uint64_t row)
+{
+    if (queue->head == queue->size)
+        queue->head = queue->size = 0;
+    if (queue->size == queue->room)
+        queue->rows = got(scan, realloc(queue->rows, 8 * (queue->room = 2 * queue->room + 4)));
+    queue->rows[queue->size++] = row;
+}
+
+static uint32_t *slot_of(Scan *scan, Text text)
+{
+    for (uint32_t at = checksum(text.bytes, text.size, 0);; at++) {
+        uint32_t *slot = scan->slots + (at & (scan->room - 1));
+        Text known = *slot ? scan->names[*slot - 1]->text : text;
+        if (known.size == text.size && !memcmp(known.bytes, text.bytes, text.size))
+            return slot;
+    }
+}
+
+static uint32_t name(Scan *scan, Text text)
+{
+    if (2 * scan->count >= scan->room) {
+        scan->room = scan->room ? 2 * scan->room : 64;
+        scan->names = got(scan, realloc(scan->names, scan->room * sizeof(Name *)));
+        scan->slots = memset(got(scan, realloc(scan->slots, (size_t)scan->room * 4)), 0, (size_t)scan->room * 4);
+        for (uint32_t each = 0; each < scan->count; each++)
+            *slot_of(scan, scan->names[each]->text) = each + 1;
+    }
+    uint32_t *slot = slot_of(scan, text);
+    if (!*slot) {
+        add(scan, &scan->places, &(uint64_t){place(scan, text.bytes, text.size)}, 8);
+        (scan->names[scan->count] = got(scan, calloc(1, sizeof(Name))))->text = text;
+        *slot = ++scan->count;
+    }
+    return *slot - 1;
+}
+
+/* --- frames */
+static void copies(Scan *scan, Message message, Reader more, uint64_t count, int came)
+{
+    for (; !more.bad; message.id++, message.body = body(scan, &more)) {
+        uint64_t row = add(scan, came ? &scan->came : &scan->left, &message, sizeof message);
+        if (came)
+            push(scan, &scan->names[message.target]->frames, row);
+        if (!count--)
+            break;
+    }
+}
+
+static void letter(Scan *scan, Reader *reader, const Text *names, uint64_t known, int came, uint64_t at)
+{
+    uint64_t fields = array(reader), kind = number(reader), target = number(reader), sender = number(reader), count = 0;
+    Message message = {.id = number(reader), .came = came ? at : 0, .flags = FAR};
+    message.cause = number(reader), number(reader), message.stamp = number(reader), message.body = body(scan, reader);
+    if (fields > 8 && !took_nil(reader))
+        message.flags |= ASK, skip(reader, 1);
+    Reader more = *reader;
+    if (fields > 12)
+        skip(&more, 3), count = array(&more);
+    skip(reader, fields > 9 ? fields - 9 : 0);
+    if (reader->bad || kind >= known || target >= known || sender >= known || count > LETTERS_MAX) {
+        spoil(reader);
+    } else if (names[kind].size && *names[kind].bytes == '$') {
+        Text word = {names[kind].bytes, names[kind].size < 6 ? 0 : 6};
+        Answer answer = {message.id, at, message.body, FAR | (came ? 0 : LEFT) | (IS(word, "$error") ? FAILED : 0)};
+        if (IS(word, "$reply") || IS(word, "$error"))
+            add(scan, &scan->answers, &answer, sizeof answer);
+    } else {
+        message.kind = name(scan, names[kind]), message.sender = name(scan, names[sender]);
+        const uint8_t *start = names[target].bytes, *end = start + names[target].size, *stop;
+        do { /* a published letter has a comma after each of its targets */
+            stop = start < end && end[-1] == ',' ? memchr(start, ',', end - start) : end;
+            message.target = name(scan, (Text){start, stop - start});
+            copies(scan, message, more, count, came);
+        } while ((start = stop + 1) < end);
+    }
+}
+
+static void frame(Scan *scan, Reader *entry, int came)
+{
+    skip(entry, 2);
+    uint64_t heard = number(entry);
+    Text whole = text(entry), names[NAMES_MAX];
+    if (!whole.size)
+        return;
+    Reader reader = {whole.bytes, whole.bytes + whole.size, 0};
+    array(&reader), skip(&reader, 4);
+    uint64_t known = array(&reader);
+    if (known > NAMES_MAX)
+        known = spoil(&reader);
+    for (uint64_t each = 0; each < known; each++)
+        names[each] = text(&reader);
+    for (uint64_t count = array(&reader); count && !reader.bad; count--)
+        letter(scan, &reader, names, known, came, came ? heard : scan->now);
+    entry->bad |= reader.bad;
+}
+
+/* --- mailboxes */
+static uint64_t pop_until(Scan *scan, Queue *queue, uint64_t id)
+{
+    for (size_t at = queue->head; at < queue->size; at++)
+        if (queue->rows[at] != NOBODY && CAME(queue->rows[at])->id == id && !(CAME(queue->rows[at])->flags & LOST))
+            return queue->head = at + 1, queue->rows[at];
+    return NOBODY;
+}
+
+static void from_frames(Scan *scan, Name *actor, uint64_t first, uint64_t count)
+{
+    Queue *frames = &actor->frames;
+    uint64_t row = pop_until(scan, frames, first);
+    push(scan, &actor->box, row);
+    while (row != NOBODY && count > 1 && frames->head < frames->size)
+        if (!(CAME(frames->rows[frames->head++])->flags & LOST))
+            push(scan, &actor->box, frames->rows[frames->head - 1]), count--;
+}
+
+/* A row of mail. With `before`, it may repeat a message of that queue or of a frame. */
+static void mail_row(Scan *scan, Reader *reader, uint32_t target, Queue *before)
+{
+    Name *actor = scan->names[target];
+    uint64_t fields = array(reader), row = NOBODY;
+    Message message = {.id = number(reader), .target = target};
+    message.cause = number(reader), number(reader), message.sender = name(scan, text(reader));
+    Text wire = text(reader);
+    if (IS(wire, "zactor.Opaque") && peek(reader) == 0x92)
+        array(reader), wire = text(reader);
+    message.kind = name(scan, wire);
+    if (before && (row = pop_until(scan, before, message.id)) == NOBODY)
+        row = pop_until(scan, &actor->frames, message.id);
+    for (uint64_t count = fields == 7 ? array(reader) : 1; count && !reader->bad; count--, message.id++) {
+        message.body = body(scan, reader), message.flags = fields > 7 && is_array(reader) ? ASK : 0;
+        push(scan, &actor->box, row != NOBODY ? row : add(scan, &scan->came, &message, sizeof message));
+    }
+    skip(reader, fields - 6);
+}
+
+static void mailbox(Scan *scan, Reader *reader, uint32_t target)
+{
+    if (took_nil(reader))
+        return;
+    Name *actor = scan->names[target];
+    Queue before = actor->box;
+    actor->box = (Queue){0}, actor->offered = 0;
+    for (uint64_t count = array(reader); count && !reader->bad; count--)
+        mail_row(scan, reader, target, &before);
+    free(before.rows);
+}
+
+static void handle(Scan *scan, uint64_t row, uint64_t at)
+{
+    if (row != NOBODY)
+        CAME(row)->handled = at;
+}
+
+static void mail(Scan *scan, Reader *reader, uint32_t target)
+{
+    Name *actor = scan->names[target];
+    uint64_t offered = number(reader), first;
+    if (peek(reader) == 0x81)
+        reader->at++, first = number(reader), from_frames(scan, actor, first, number(reader));
+    else if (!took_nil(reader))
+        for (uint64_t count = array(reader); count && !reader->bad; count--)
+            is_array(reader) ? mail_row(scan, reader, target, NULL) : from_frames(scan, actor, number(reader), 1);
+    for (actor->offered = 0; actor->offered < offered && actor->box.head < actor->box.size; actor->offered++)
+        handle(scan, actor->box.rows[actor->box.head++], scan->now);
+}
+
+static void settled(Scan *scan, Reader *reader)
+{
+    for (uint64_t count = array(reader); count && !reader->bad; count--) {
+        Reader row = *reader;
+        skip(reader, 1);
+        if (!is_array(&row) || array(&row) < 3 || took_nil(&row))
+            continue;
+        uint64_t id = number(&row);
+        Text how = text(&row);
+        if (IS(how, "opaque"))
+            array(&row), skip(&row, 1);
+        if (!IS(how, "value"))
+            add(scan, &scan->answers, &(Answer){id, scan->now, body(scan, &row), IS(how, "error") ? FAILED : 0}, 32);
+    }
+}
+
+static void input(Scan *scan, Reader *reader, uint32_t target)
+{
+    Text kind = text(reader);
+    uint64_t fields = array(reader);
+    if (IS(kind, "boot") && fields >= 6) {
+        skip(reader, 5), mailbox(scan, reader, target), fields -= 6;
+    } else if (IS(kind, "timer") && fields >= 6) {
+        Message message = {.cause = number(reader), .handled = scan->now, .flags = TIMER};
+        message.sender = message.target = target;
+        skip(reader, 2), message.kind = name(scan, text(reader)), message.body = body(scan, reader);
+        message.id = number(reader), fields -= 6;
+        add(scan, &scan->came, &message, sizeof message);
+    }
+    skip(reader, fields);
+}
+
+static void dropped(Scan *scan, Reader *reader)
+{
+    uint64_t first = number(reader), target = name(scan, text(reader)), count = number(reader);
+    Queue *frames = &scan->names[target]->frames;
+    for (size_t at = frames->size; at > frames->head && frames->size - at < DROPS_BACK; at--)
+        if (CAME(frames->rows[at - 1])->id - first < count)
+            CAME(frames->rows[at - 1])->flags |= LOST;
+}
+
+static void entry(Scan *scan, Reader *reader)
+{
+    const uint8_t *start = reader->at;
+    uint64_t fields = array(reader), kind = number(reader), used = 1;
+    uint32_t target = (kind >= MAIL && kind <= INPUT) || kind == CHECKPOINT ? name(scan, text(reader)) : 0;
+    if ((kind == MAIL || kind == SETTLED || kind == INPUT) && !took_nil(reader)) {
+        Turn turn;
+        array(reader), turn.sequence = number(reader), number(reader), turn.stamp = number(reader);
+        scan->now = turn.now = number(reader);
+        add(scan, &scan->turns, &turn, sizeof turn);
+    }
+    switch (kind) {
+    case RECEIVED: case SENT: frame(scan, reader, kind == RECEIVED), used = 5; break;
+    case MAIL: mail(scan, reader, target), used = 5; break;
+    case SETTLED: settled(scan, reader), used = 4; break;
+    case INPUT: input(scan, reader, target), used = 5; break;
+    case CHECKPOINT: skip(reader, 6), mailbox(scan, reader, target), used = 9; break;
+    case DROPPED:
+        if (fields >= 4)
+            dropped(scan, reader), used = 4;
+        break;
+    case TAKEN: {
+        Name *actor = scan->names[target];
+        for (uint64_t count = number(reader); actor->offered > count; actor->offered--)
+            handle(scan, actor->box.rows[--actor->box.head], 0);
+        used = 3;
+    }
+    }
+    skip(reader, fields - used);
+    if (kind == HEAD && !reader->bad)
+        scan->head = place(scan, start, reader->at - start);
+}
+
+static void segment(Scan *scan, uint32_t ordinal, Reader records)
+{
+    uint32_t header[2];
+    for (const uint8_t *bytes; (bytes = take(&records, HEADER)) && (memcpy(header, bytes, HEADER), header[1]);) {
+        if ((bytes = take(&records, header[1])) == NULL || checksum(bytes, header[1], ordinal) != header[0]) {
+            scan->damaged++;
+            continue;
+        }
+        Reader reader = {bytes, bytes + header[1], 0};
+        for (uint64_t count = array(&reader); count && !reader.bad; count--)
+            entry(scan, &reader);
+        scan->damaged += reader.bad;
+    }
+}
+
+static int segments(Scan *scan, size_t size, const char *places, size_t count)
+{
+    if (setjmp(scan->full))
+        return -1;
+    for (size_t each = 0; each < count; each++) {
+        uint64_t at[3];
+        memcpy(at, places + sizeof at * each, sizeof at);
+        if (at[1] <= at[2] && at[2] <= size)
+            segment(scan, (uint32_t)at[0], (Reader){scan->content + at[1], scan->content + at[2], 0});
+    }
+    return 0;
+}
+
+/* scan(content, segments, came, left, answers, turns, names): fills five bytearrays; returns the head and the damage. */
+static PyObject *scan_of(PyObject *Py_UNUSED(module), PyObject *arguments)
+{
+    Scan scan = {0};
+    Py_buffer content, places;
+    Table *tables[] = {&scan.came, &scan.left, &scan.answers, &scan.turns, &scan.places};
+    if (!PyArg_ParseTuple(arguments, "y*y*YYYYY", &content, &places, &scan.came.array, &scan.left.array,
+            &scan.answers.array, &scan.turns.array, &scan.places.array))
+        return NULL;
+    int failed;
+    scan.content = content.buf;
+    Py_BEGIN_ALLOW_THREADS
+    failed = segments(&scan, content.len, places.buf, places.len / 24);
+    Py_END_ALLOW_THREADS
+    for (int each = 0; each < 5 && !failed; each++)
+        failed = PyByteArray_Resize(tables[each]->array, tables[each]->size);
+    for (uint32_t each = 0; each < scan.count; each++)
+        free(scan.names[each]->frames.rows), free(scan.names[each]->box.rows), free(scan.names[each]);
+    free(scan.names), free(scan.slots);
+    PyBuffer_Release(&content), PyBuffer_Release(&places);
+    return failed ? PyErr_NoMemory() : Py_BuildValue("KK", (unsigned long long)scan.head, (unsigned long long)scan.damaged);
+}
+
+static PyMethodDef scan_functions[] = {{"scan", scan_of, METH_VARARGS, NULL}, {NULL, NULL, 0, NULL}};
+
+static struct PyModuleDef scan_module = {PyModuleDef_HEAD_INIT, "_scan", NULL, 0, scan_functions, NULL, NULL, NULL, NULL};
+
+PyMODINIT_FUNC PyInit__scan(void)
+{
+    choose_checksum();
+    return PyModule_Create(&scan_module);
+}

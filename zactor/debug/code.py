@@ -1,0 +1,64 @@
+"""The head of a recording describes the code of its actors: handlers, their places, and the fields of their messages.
+
+So pages, diagrams and reports show messages as they were in the run, and import no code to do so.
+"""
+
+from __future__ import annotations
+
+import functools
+import inspect
+from collections.abc import Iterable
+from typing import Any
+
+import msgspec
+
+from zactor.actor import Actor, describe
+from zactor.layouts import answer_layout, layout_of
+from zactor.message import Opaque
+from zactor.values.secret import BLANK, holds_secret
+
+
+class Handling(msgspec.Struct, frozen=True, array_like=True):
+    """A handler: its place in the source, and the encoded layouts of its message and of its answer."""
+
+    file: str
+    line: int
+    name: str
+    fields: bytes
+    answer: bytes
+
+
+class Code(msgspec.Struct, frozen=True, array_like=True):
+    """A class of actors: the nodes that are of it, and its handlers by wire names. A class of children has no nodes."""
+
+    nodes: list[str]
+    handlers: dict[str, Handling]
+
+
+@functools.lru_cache(maxsize=1024)
+def handlers_of(kind: Any) -> dict[str, Handling]:
+    """Describe the handlers of a class."""
+    found = {}
+    for message, handler in kind._handlers.items():
+        code = getattr(inspect.unwrap(handler.function), "__code__", None)
+        place = ("", 0, "") if code is None else (code.co_filename, code.co_firstlineno, code.co_qualname)
+        layouts = (None, None) if message is Opaque else (layout_of(message), answer_layout(message))
+        found[message.wire] = Handling(place[0], place[1], place[2], *(each.text if each else b"" for each in layouts))
+    return found
+
+
+def secret_settings(kinds: Iterable[type[Actor]]) -> set[str]:
+    """Return the names of the settings that hold a `Secret` in one of these classes."""
+    return {name for kind in kinds for name, setting in describe(kind).settings.items() if holds_secret(setting.type)}
+
+
+def without_secrets(about: dict[str, Any], kinds: Iterable[type[Actor]]) -> dict[str, Any]:
+    """Return the facts for a head with secret settings blanked: its instances have them as the topology wrote them."""
+    names = secret_settings(kinds)
+    if not names:
+        return about
+    instances = [
+        msgspec.structs.replace(each, settings=each.settings | dict.fromkeys(names & each.settings.keys(), BLANK))
+        for each in about["instances"]
+    ]
+    return about | {"instances": instances}

@@ -1,0 +1,162 @@
+"""Recorded messages as people read them, with the names of their fields. No class is imported for that."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import json
+from typing import Any
+
+import msgspec
+
+from zactor.debug.code import Handling
+from zactor.debug.scan import About
+from zactor.debug.values import UNKEPT, VALUE, Lost
+from zactor.layouts import MARK
+from zactor.message import UNDECODABLE, Opaque
+from zactor.values import codec
+from zactor.values.secret import BLANK, hidden
+
+LENGTH_MAX = 2_000
+"""Characters of a field that are shown and searched."""
+
+Fields = dict[str, str]
+"""The values of a message as texts, by the names of its fields, or by their numbers where no recording has names."""
+
+
+class Contents:
+    """The handlers and the layouts of messages that the recordings of a run describe."""
+
+    def __init__(self) -> None:
+        self.handlers: dict[str, dict[str, Handling]] = {}
+        """Handlers by node and wire name. Those of children stand under "", since no recording lists their names."""
+        self._layouts: dict[str, bytes] = {}
+        self._answers: dict[str, bytes] = {}
+
+    def add(self, about: About) -> None:
+        """Learn what the head of one more recording says."""
+        for wire, (mark, text) in about.layouts.items():
+            self._layouts[wire] = self._layouts[wire + mark] = text
+        for code in about.code:
+            for node in code.nodes or [""]:
+                self.handlers.setdefault(node, {}).update(code.handlers)
+            for wire, each in code.handlers.items():
+                self._layouts[wire], self._answers[wire] = each.fields, each.answer
+
+    def handler(self, actor: str, kind: str) -> Handling | None:
+        """Return the handler of an actor for a kind of message."""
+        known = self.handlers.get(actor) or self.handlers.get("", {})
+        return known.get(wire_of(kind)) or known.get(Opaque.wire)
+
+    def fields(self, kind: str, body: bytes) -> Fields:
+        """Return the fields of a message. `kind` is its wire name, with or without the mark of its layout."""
+        value, layout = _decoded(body), _layout(self._layouts.get(kind) or self._layouts.get(wire_of(kind), b""))
+        with contextlib.suppress(*_MISFITS):
+            if (named := _named(value, layout)) is not None:
+                return named
+        parts = value if isinstance(value, list) else [value]
+        return {str(index): _safe_text(each, None) for index, each in enumerate(parts)}
+
+    def text(self, kind: str, body: bytes) -> str:
+        """Return a message in one line: `Deposit(cents=2500, note="")`."""
+        return call_of(short_name(kind), self.fields(kind, body))
+
+    def answer(self, kind: str, body: bytes, *, is_error: bool) -> str:
+        """Return the answer to a message of that kind, or the error in its place."""
+        value = _decoded(body)
+        if is_error and isinstance(value, list) and value[2:]:  # as a frame has it, or as `freeze` does
+            name, text = (value[0], value[1]) if len(value) == 3 else (value[2], value[-1])
+            return f"{short_name(str(name))}: {text}"[:LENGTH_MAX]
+        return _safe_text(value, _layout(self._answers.get(wire_of(kind), b"")))
+
+
+def wire_of(kind: str) -> str:
+    """Return a wire name without the mark of its layout."""
+    return kind.partition(MARK)[0]
+
+
+def short_name(kind: str) -> str:
+    """Return the name of a message's class: `Deposit` for `bank.Deposit`."""
+    return wire_of(kind).rpartition(".")[2]
+
+
+def call_of(name: str, fields: Fields) -> str:
+    """Return a name with its fields in brackets."""
+    return f"{name}({', '.join(f'{key}={value}' for key, value in fields.items())})"
+
+
+_MISFITS = (LookupError, TypeError, ValueError, RecursionError)
+"""Errors of a layout that is damaged, or of a value that is too deep or too long for Python to write."""
+
+
+def _extension(code: int, content: memoryview) -> Any:
+    if code == UNKEPT:
+        return Lost(bytes(content).decode(errors="replace"))
+    return _decode(content) if code == VALUE else codec.extension(code, content)
+
+
+_decode = msgspec.msgpack.Decoder(ext_hook=_extension).decode
+
+
+def _decoded(body: bytes) -> Any:
+    try:
+        return _decode(body)
+    except (*UNDECODABLE, TypeError):
+        return Lost("it cannot be read")
+
+
+_layout = functools.lru_cache(4096)(_decoded)
+
+_quoted = json.JSONEncoder(ensure_ascii=False).encode
+
+
+def _named(value: Any, layout: Any) -> Fields | None:
+    """Return the fields of a value if it fits the layout of a struct."""
+    if layout.__class__ is not list:
+        return None
+    if layout[0] == "array" and value.__class__ is list:
+        extra = len(value) - len(layout[2])
+        if extra == 0 or (extra == 1 and value[0] == layout[1]):  # a tag comes first
+            return {str(field[0]): _text(each, field[1]) for field, each in zip(layout[2], value[extra:], strict=True)}
+    if layout[0] == "object" and value.__class__ is dict:
+        types = {field[0]: field[1] for field in layout[2]}
+        if value.keys() - {"type"} <= types.keys():
+            return {name: _text(each, types.get(name)) for name, each in value.items()}
+    return None
+
+
+def _safe_text(value: Any, layout: Any) -> str:
+    try:
+        return _text(value, layout)
+    except _MISFITS:
+        return "(it cannot be shown)"
+
+
+def _text(value: Any, layout: Any) -> str:
+    kind = value.__class__
+    if kind is int:
+        return str(value)
+    if kind is str:
+        text = hidden(value)
+        text = BLANK if text == BLANK != value else _quoted(text)
+    elif kind is bytes:
+        text = "(bulk)" if layout == "Bulk" else repr(value[:LENGTH_MAX])
+    elif isinstance(value, list | dict | tuple | set | frozenset):
+        text = _parts(value, layout)
+    elif kind is Lost:
+        text = f"(not recorded: {value.because})"
+    else:
+        text = _quoted(value) if value is None or kind is bool else str(value)
+    return text if len(text) <= LENGTH_MAX else f"{text[:LENGTH_MAX]}..."
+
+
+def _parts(value: Any, layout: Any) -> str:
+    arms = [] if layout.__class__ is not list else layout[1] if layout[0] == "union" else [layout]
+    fitting = [(arm[1], named) for arm in arms if (named := _named(value, arm)) is not None]
+    if len(fitting) == 1:
+        return call_of(*fitting[0])
+    inner = next((arm[-1] for arm in arms if arm[0] in ("many", "dict")), None)
+    items = list(value)[: LENGTH_MAX // 2]
+    if isinstance(value, dict):
+        return f"{{{', '.join(f'{_text(key, None)}: {_text(value[key], inner)}' for key in items)}}}"
+    return f"[{', '.join(_text(each, inner) for each in items)}]"

@@ -1,0 +1,261 @@
+"""A crash report is one text file with what it takes to understand a failure, and that outlives the rings.
+
+A crash is a handler that raised, or a process that ended uncleanly. Reports are made afterwards from the logs and
+recordings, so a crash costs its process nothing, and one that was killed gets a report, too.
+"""
+
+from __future__ import annotations
+
+import bisect
+import contextlib
+import functools
+import importlib.metadata
+import os
+import re
+import shlex
+import struct
+import tempfile
+import time
+from collections.abc import Iterator
+from itertools import islice
+from pathlib import Path
+
+import msgspec
+
+from zactor.debug.contents import Contents
+from zactor.debug.recording import RING_BYTES, read
+from zactor.debug.runlog import Event, stamp_of, time_ns
+from zactor.debug.scan import MESSAGE, TIMER, TURN, Head, Recorded, Row, Scan
+from zactor.debug.trace import events_with
+from zactor.errors import UserError
+from zactor.message import format_id, parse_id
+from zactor.text import harmless, readable
+from zactor.values.words import to_json
+from zactor.version import VERSION
+
+FOLDER = "crashes"
+
+KEPT = 10
+"""Reports that are kept of a node's first crashes, and as many of its last ones. Its children count with it."""
+
+CAUSES_MAX = INPUTS_MAX = LINES_MAX = 20
+"""Causes and inputs in a report, and log lines of each process."""
+
+NEIGHBOURS_MAX = 10
+
+AFTER_NS = 500_000_000
+"""The time after a crash from which log lines are still shown: neighbours notice it later."""
+
+_ENDED = re.compile(r"killed by signal|exit [1-9]")
+_SAFE = re.compile(r"[^\w@.-]")
+
+
+class Reports:
+    """The crash reports of a run. `command` is how people call zactor."""
+
+    def __init__(self, run: Path, command: str) -> None:
+        self._run, self._command = run, command
+        self._contents = Contents()
+        self._files: dict[str, list[Path]] = {}
+        self._nodes: dict[str, tuple[str, Recorded]] = {}
+        self._scan = functools.lru_cache(3)(functools.partial(_scanned, self._contents))
+
+    def path(self, crash: Event) -> Path:
+        """Return the file for the report of a crash."""
+        return self._run / FOLDER / f"{_SAFE.sub('.', str(crash['node']))[:100]}-{stamp_of(crash):016x}.txt"
+
+    def crashes(self) -> list[Event]:
+        """Return the log events of all crashes, oldest first."""
+        found: list[Event] = []
+        for content in self._logs("*"):
+            found += [each for each in events_with(content, b'"event":"handler_failed"') if "traceback" in each]
+            ends = events_with(content, b'"process":"@launcher","event":"process_')
+            found += [each for each in ends if _ENDED.search(str(each.get("because")))]
+        return sorted((each for each in found if isinstance(each.get("node"), str)), key=stamp_of)
+
+    def write_all(self) -> None:
+        """Write the reports that are missing, and remove those that are too many. Raises OSError."""
+        by_node: dict[str, list[Event]] = {}
+        for crash in self.crashes():
+            by_node.setdefault(self._node_of(crash["node"]), []).append(crash)
+        for crashes in by_node.values():
+            for crash in crashes[KEPT:-KEPT]:
+                self.path(crash).unlink(missing_ok=True)
+            for crash in crashes[:KEPT] + crashes[-KEPT:]:
+                self.write(crash)
+
+    def write(self, crash: Event) -> Path:
+        """Write the report of a crash unless it is there, and return its file. Raises OSError."""
+        path = self.path(crash)
+        if not path.exists():
+            text = harmless(readable("\n".join(self._report(crash)))) + "\n"
+            path.parent.mkdir(mode=0o700, exist_ok=True)
+            handle, part = tempfile.mkstemp(dir=path.parent, prefix=".")  # `why` may write the same one
+            try:
+                with open(handle, "wb") as file:
+                    file.write(text.encode())
+                os.replace(part, path)
+            finally:
+                Path(part).unlink(missing_ok=True)
+        return path
+
+    def _report(self, crash: Event) -> Iterator[str]:
+        actor, message = crash["node"], crash.get("message_id")
+        scan, inputs = self._inputs(crash)
+        when = time.strftime("%Y-%m-%d %H:%M:%S %Z", time.localtime(time_ns(crash) // 10**9))
+        yield f"{actor} crashed at {when}, in run {self._run.name}"
+        yield from _section("Error", str(crash.get("traceback") or crash.get("because")).splitlines())
+        senders = set()
+        if scan is None or not inputs:
+            yield from _section("Message", [f"{message}  {crash.get('message')}" if message else "none is known"])
+        else:
+            row = inputs[0]
+            actor, senders = scan.names[row.target], {scan.names[each.sender] for each in inputs}
+            title = "Message" if format_id(row.id) == message else "Last message before it"
+            message = format_id(row.id)
+            yield from _section(title, [self._line(scan, row)])
+            yield from _section("Its causes, the nearest first", list(islice(self._causes(scan, row), CAUSES_MAX)))
+            lines = [f"{(each.handled - row.handled) / 1e6:12.3f} ms  {self._line(scan, each)}" for each in inputs]
+            yield from _section("Last inputs", lines[::-1])
+        yield from _section("Log of the node and its neighbours", self._log(crash, self._neighbours(actor, senders)))
+        yield from _section("Versions", list(_versions(scan)))
+        words = ["replay", actor, "-r", str(self._run.absolute()), *(["--stop-at", str(message)] if inputs else [])]
+        yield from _section(
+            "Replay", [f"{self._command} {shlex.join(words)}" if scan else "no recording has this crash"]
+        )
+
+    def _inputs(self, crash: Event) -> tuple[Scan | None, list[Row]]:
+        """Return the recording of a crash, and the messages that were handled up to it, the last one first."""
+        actor, is_handler = crash["node"], "traceback" in crash
+        scan, end, until_ns = None, 0, 1 << 64
+        if "message_id" in crash:
+            with contextlib.suppress(UserError):
+                scan, end = self._find(parse_id(str(crash["message_id"])), actor)
+        else:
+            scan, until_ns = self._before(self._process_of(actor), stamp_of(crash))
+            end = len(scan.came) // MESSAGE.size if scan else 0
+        if scan is None:
+            return None, []
+        rows = (row for row in scan.back_from(end) if 0 < row.handled <= until_ns)
+        return scan, list(
+            islice((row for row in rows if not is_handler or scan.names[row.target] == actor), INPUTS_MAX)
+        )
+
+    def _before(self, process: str, stamp: int) -> tuple[Scan | None, int]:
+        """Return the recording with the last turn of a process before a stamp, and the time of that turn."""
+        for scan in self._scans(process):
+            turns = memoryview(scan.turns).cast("Q")
+            if count := bisect.bisect(turns[1 :: TURN.size // 8], stamp):
+                return scan, TURN.unpack_from(scan.turns, (count - 1) * TURN.size)[2]
+        return None, 0
+
+    def _find(self, number: int, actor: str) -> tuple[Scan | None, int]:
+        """Return the recording in which a message came to an actor, and the index after its row."""
+        for scan in self._scans(self._process_of(actor)):
+            at = len(scan.came)
+            while (at := scan.came.rfind(struct.pack("=Q", number), 0, at + 7)) >= 0:
+                end = at // MESSAGE.size + 1
+                if at % MESSAGE.size == 0 and scan.names[next(scan.back_from(end)).target] == actor:
+                    return scan, end
+        return None, 0
+
+    def _causes(self, scan: Scan, row: Row) -> Iterator[str]:
+        while row.cause:
+            found, end = self._find(row.cause, scan.names[row.sender])
+            if found is None:
+                yield f"{format_id(row.cause)}  (in no recording)"
+                return
+            scan, effect, row = found, row, next(found.back_from(end))
+            if effect.flags & row.flags & TIMER and effect.kind == row.kind:
+                yield f"{self._line(scan, row)}, which sets itself again"
+                return
+            yield self._line(scan, row)
+
+    def _line(self, scan: Scan, row: Row) -> str:
+        sender = "a timer" if row.flags & TIMER else scan.names[row.sender] or "nobody"
+        text = self._contents.text(scan.names[row.kind], scan.body(row.body))
+        return f"{format_id(row.id)}  {sender} -> {scan.names[row.target]}  {text}"
+
+    def _neighbours(self, actor: str, senders: set[str]) -> list[str]:
+        """Return the processes of an actor, of those that sent it something, and of those with a link from or to it."""
+        node, names = (
+            self._node_of(actor),
+            [actor, *sorted(each for each in senders if self._node_of(each) in self._nodes)],
+        )
+        for name, (_, each) in self._nodes.items():
+            links = each.targets()
+            names += links if name == node else [name] * (node in links)
+        return list(dict.fromkeys(map(self._process_of, names)))[: 1 + NEIGHBOURS_MAX]
+
+    def _log(self, crash: Event, processes: list[str]) -> list[str]:
+        events: list[Event] = []
+        for process in {*processes, str(crash.get("process", "sim")), "@launcher"}:
+            for content in self._logs(f"{_SAFE.sub('.', process)}.*"):
+                lines = content.splitlines()
+                end = bisect.bisect(lines, stamp_of(crash), key=lambda line: stamp_of(_event(line)))
+                events += map(_event, lines[max(0, end - LINES_MAX) : end + LINES_MAX // 4])
+        events = sorted((each for each in events if 0 < stamp_of(each) <= stamp_of(crash) + AFTER_NS), key=stamp_of)
+        return [f"{(time_ns(each) - time_ns(crash)) / 1e6:12.3f} ms  {_logged(each)}" for each in events]
+
+    def _logs(self, pattern: str) -> Iterator[bytes]:
+        for path in self._run.glob(f"{pattern}jsonl"):
+            with contextlib.suppress(FileNotFoundError):  # it has just been put aside
+                yield path.read_bytes()
+
+    def _scans(self, process: str) -> Iterator[Scan]:
+        return filter(None, map(self._scan, self._files.get(process, ())))
+
+    def _process_of(self, actor: str) -> str:
+        return self._nodes.get(self._node_of(actor), (actor,))[0]
+
+    def _node_of(self, actor: str) -> str:
+        if not self._files:
+            self._read_heads()
+        return next((name for name in self._nodes if f"{actor}/".startswith(f"{name}/")), actor)
+
+    def _read_heads(self) -> None:
+        heads = []
+        for path in sorted(self._run.glob("*.rec")):
+            with contextlib.suppress(UserError, msgspec.ValidationError):
+                heads.append((msgspec.convert(read(path, head_only=True).head, Head), path))
+        for head, path in sorted(heads, key=lambda pair: -pair[0].incarnation):
+            self._files.setdefault(head.process, []).append(path)
+            if head.about is not None:
+                self._nodes |= {each.name: (head.process, each) for each in head.about.instances}
+                self._contents.add(head.about)
+
+
+def _scanned(contents: Contents, path: Path) -> Scan | None:
+    try:
+        scan = Scan(path, RING_BYTES)
+    except UserError:
+        return None
+    contents.add(scan.about)
+    return scan
+
+
+def _section(title: str, lines: list[str]) -> list[str]:
+    return ["", title, *(f"  {line}" for line in lines or ["none"])]
+
+
+def _event(line: bytes) -> Event:
+    return next(events_with(line + b"\n", b"{"), {})
+
+
+def _logged(event: Event) -> str:
+    unshown = ("level", "hlc", "node", "process", "event", "cause", "traceback", "true_ns")
+    fields = " ".join(f"{key}={to_json(value)[:500]}" for key, value in event.items() if key not in unshown)
+    return f"{event.get('node') or event.get('process')}  {event.get('level')}  {event.get('event')}  {fields}"
+
+
+def _versions(scan: Scan | None) -> Iterator[str]:
+    if scan is not None:
+        yield f"the process: zactor {scan.head.version or 'unknown'}, Python {scan.about.python or 'unknown'}"
+    libraries = []
+    for name in ("pyzmq", "msgspec"):
+        with contextlib.suppress(importlib.metadata.PackageNotFoundError):
+            libraries.append(f"{name} {importlib.metadata.version(name)}")
+    system = os.uname()
+    yield ", ".join(
+        [f"this computer: zactor {VERSION}", *libraries, f"{system.sysname} {system.release} {system.machine}"]
+    )

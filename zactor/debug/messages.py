@@ -1,0 +1,196 @@
+"""All messages of a run as one table, joined from the scans of its recordings and ordered by the time they were sent.
+
+A message between two processes is in both recordings, and is one row here. A published message is one row for each
+subscriber. A message is sent when the turn of its sender begins, and handled when the turn of its target does.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+
+import numpy as np
+
+from zactor.debug.clocks import Clock, Column
+from zactor.debug.contents import Contents, Fields, call_of, short_name
+from zactor.debug.scan import ASK, FAILED, FAR, LEFT, TIMER, Scan
+from zactor.hlc import WALL_MASK
+from zactor.message import SEQUENCE_BITS
+
+ROWS = np.dtype(
+    [("id", "u8"), ("cause", "u8"), ("stamp", "i8"), ("came", "i8"), ("handled", "i8"), ("body", "u8")]
+    + [(name, "u4") for name in ("sender", "target", "kind", "flags")]
+)
+ANSWERS = np.dtype([("id", "u8"), ("at", "i8"), ("body", "u8"), ("flags", "u8")])
+
+REFUSED = 64
+"""The flag of an ask that ended with an error. `FAILED` is for a message whose handler raised one."""
+
+BLOCK = 2048
+
+Table = dict[str, Column]
+
+
+class Messages:
+    """Columns with one value for each message. Times are nanoseconds since 1970, and 0 where they are not known.
+
+    `sender`, `target` and `kind` are indices into `names`. `answered` is when the answer left, `settled` when it came.
+    """
+
+    def __init__(self, scans: list[Scan], clocks: list[Clock]) -> None:
+        self._scans = scans
+        self.contents = Contents()
+        self.numbers: dict[str, int] = {}
+        for scan in scans:
+            self.contents.add(scan.about)
+        self._names = [np.array([self.number(name) for name in scan.names], "u4") for scan in scans]
+        table = self._joined(clocks)
+        for scan in scans:  # their memory is used again at once, which is faster than new pages
+            scan.came = scan.turns = bytearray()
+        _time(table, clocks)
+        self._answer(table, clocks)
+        for scan in scans:
+            scan.answers = bytearray()
+        self._sorted_ids = table["id"]
+        order = np.argsort(table["sent"], kind="stable")
+        self._by_id = np.empty(len(order), "i4")
+        self._by_id[order] = np.arange(len(order), dtype="i4")
+        self._table = _each(list(table), lambda name: table.pop(name)[order])
+        table = self._table
+        self.id, self.cause, self.flags = table["id"], table["cause"], table["flags"]
+        self.sender, self.target, self.kind = table["sender"], table["target"], table["kind"]
+        self.sent, self.came, self.handled = table["sent"], table["came"], table["handled"]
+        self.answered, self.settled = table["answered"], table["settled"]
+        self.names = list(self.numbers)
+
+    def __len__(self) -> int:
+        return len(self.id)
+
+    def number(self, name: str) -> int:
+        """Return the index of a name."""
+        return self.numbers.setdefault(name, len(self.numbers))
+
+    def find(self, number: int, target: str | None = None) -> list[int]:
+        """Return the rows of the message with that id: all, or those for one actor."""
+        key = np.uint64(number % 2**64)
+        rows = self._by_id[self._sorted_ids.searchsorted(key) : self._sorted_ids.searchsorted(key, "right")].tolist()
+        return [row for row in rows if target in (None, self.names[self.target[row]])]
+
+    def causes(self) -> Column:
+        """Return the row of each message's cause, or -1."""
+        found = _match(self._sorted_ids, self.target[self._by_id], self.cause, self.sender)
+        return np.where(found < 0, -1, self._by_id[found]).astype("i4")
+
+    def fields(self, row: int) -> Fields:
+        """Return the content of a message."""
+        body = self._scans[self._table["file"].item(row)].body(self._table["body"].item(row))
+        return self.contents.fields(self.names[self.kind.item(row)], body)
+
+    def text(self, row: int) -> str:
+        """Return a message in one line."""
+        return call_of(short_name(self.names[self.kind.item(row)]), self.fields(row))
+
+    def answer(self, row: int) -> str | None:
+        """Return the answer to a message, if one was recorded."""
+        if not self.answered.item(row):
+            return None
+        body = self._scans[self._table["answer_file"].item(row)].body(self._table["answer"].item(row))
+        return self.contents.answer(self.names[self.kind.item(row)], body, is_error=bool(self.flags[row] & REFUSED))
+
+    def _joined(self, clocks: list[Clock]) -> Table:
+        """Return the messages that came, and those that only left, in the order of their ids."""
+        parts = [(file, np.frombuffer(scan.came, ROWS)) for file, scan in enumerate(self._scans)]
+
+        def column(make: Callable[[int, Column], Column], kind: str) -> Column:
+            return np.concatenate([np.empty(0, kind), *(make(*part) for part in parts)], dtype=kind, casting="unsafe")
+
+        def field(name: str) -> Column:
+            if name in ("sender", "target", "kind"):
+                return column(lambda file, rows: self._names[file][rows[name]], "u4")
+            if name in ("came", "handled"):
+                return column(lambda file, rows: clocks[file].true(rows[name]), "i8")
+            return column(lambda _, rows: rows[name], "u1" if name == "flags" else ROWS[name].str)
+
+        ids = field("id")
+        order = np.argsort(ids, kind="stable")
+        ids, targets = ids[order], field("target")[order]
+        for file, scan in enumerate(self._scans):
+            rows = np.frombuffer(scan.left, ROWS)
+            rows = rows[_match(ids, targets, rows["id"], self._names[file][rows["target"]]) < 0]
+            scan.left = bytearray()
+            if len(rows):  # a frame may have been sent several times
+                rows = rows[np.lexsort((rows["id"], rows["target"]))]
+                parts.append((file, rows[np.r_[True, (np.diff(rows["id"]) != 0) | (np.diff(rows["target"]) != 0)]]))
+        order = np.argsort(field("id"), kind="stable")
+        table = _each(list(ROWS.names or ()), lambda name: field(name)[order])
+        return table | {"file": column(lambda file, rows: np.full(len(rows), file, "u4"), "u4")[order]}
+
+    def _answer(self, table: Table, clocks: list[Clock]) -> None:
+        ids, flags = table["id"], table["flags"]
+        for name, kind in (("answered", "i8"), ("settled", "i8"), ("answer", "u8"), ("answer_file", "u4")):
+            table[name] = np.zeros(len(ids), kind)
+        # Later ones win: what the asker got counts, also if that was a timeout before the answer came.
+        ways = [np.frombuffer(scan.answers, ANSWERS)["flags"].astype("u1") for scan in self._scans]
+        for way, name in ((FAR | LEFT, "answered"), (FAR, "settled"), (0, "settled")) if len(ids) else ():
+            for file, scan in enumerate(self._scans):
+                answers = np.frombuffer(scan.answers, ANSWERS)
+                chosen = np.flatnonzero(ways[file] & (FAR | LEFT) == way)
+                asked = answers["id"][chosen]
+                rows = np.minimum(_search(ids, asked), len(ids) - 1)
+                fits = (ids[rows] == asked) & (flags[rows] & ASK != 0)
+                rows, chosen = rows[fits], chosen[fits]
+                table[name][rows] = np.maximum(clocks[file].true(answers["at"][chosen]), table["sent"][rows])
+                table["answer"][rows], table["answer_file"][rows] = answers["body"][chosen], file
+                flags[rows[ways[file][chosen] & FAILED != 0]] |= REFUSED
+        np.copyto(table["answered"], table["settled"], where=table["answered"] == 0)
+
+
+def _each(names: list[str], make: Callable[[str], Column]) -> Table:
+    """Make columns, two at a time."""
+    with ThreadPoolExecutor(2) as pool:
+        return dict(zip(names, pool.map(make, names), strict=True))
+
+
+def _search(ids: Column, wanted: Column) -> Column:
+    """Do `ids.searchsorted(wanted)` block by block. Neighbours have near ids, so a block needs few of them."""
+    found = np.empty(len(wanted), "i8")
+    for start in range(0, len(wanted), BLOCK):
+        block = wanted[start : start + BLOCK]
+        low, high = ids.searchsorted(block.min()), ids.searchsorted(block.max())
+        found[start : start + BLOCK] = low + ids[low:high].searchsorted(block)
+    return found
+
+
+def _time(table: Table, clocks: list[Clock]) -> None:
+    """Find when each message was sent: in the turn that gave its id, or else by its stamp."""
+    ids, came, handled, flags = table["id"], table["came"], table["handled"], table["flags"]
+    sent = table["sent"] = table.pop("stamp") & WALL_MASK
+    for clock in sorted((each for each in clocks if len(each.times)), key=lambda each: each.sequences.item(0)):
+        first = clock.sequences.item(0)
+        start, end = ids.searchsorted(np.array([first, first | (1 << SEQUENCE_BITS) - 1], "u8"), "right")
+        turn = _search(clock.sequences, ids[start:end]) - 1
+        # A frame has the stamp of its turn. Another one shows that the turn is in no recording.
+        is_own = (sent[start:end] == 0) | (sent[start:end] == clock.stamps[turn] & WALL_MASK)
+        np.copyto(sent[start:end], clock.times[turn], where=is_own)
+    np.copyto(sent, handled, where=(sent == 0) | (flags & TIMER != 0))
+    np.copyto(sent, came, where=(came != 0) & (came < sent))  # the clocks of two computers differ
+    if not sent.all():  # it waited in a mailbox from the beginning of a ring to its end
+        starts = np.array([each.times[0] if len(each.times) else sent.max() for each in clocks])
+        np.copyto(sent, starts[table["file"]], where=sent == 0)
+    np.copyto(came, sent, where=flags & FAR == 0)
+
+
+def _match(ids: Column, actors: Column, wanted: Column, wanted_actors: Column) -> Column:
+    """Return where each wanted pair of an id and an actor stands, or -1. `ids` are sorted."""
+    if not len(ids):
+        return np.full(len(wanted), -1)
+    at = np.minimum(_search(ids, wanted), len(ids) - 1)
+    has_id = ids[at] == wanted
+    found: Column = np.where(has_id & (actors[at] == wanted_actors), at, -1)
+    others = np.flatnonzero(has_id & (found < 0))
+    if len(others):  # copies of a published message: the first place of their id and the actor make one key
+        keys = ids.searchsorted(ids) << 32 | actors
+        order, wanted_keys = np.argsort(keys, kind="stable"), at[others] << 32 | wanted_actors[others]
+        at = order[np.minimum(keys.searchsorted(wanted_keys, sorter=order), len(ids) - 1)]
+        found[others] = np.where(keys[at] == wanted_keys, at, -1)
+    return found

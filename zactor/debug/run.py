@@ -1,0 +1,220 @@
+"""A whole run on one time axis: its nodes, messages, log and spans. The page, diagrams, diffs and exports read this."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections import defaultdict
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import msgspec
+import numpy as np
+
+from zactor.debug import trialnote
+from zactor.debug.clocks import Clock
+from zactor.debug.contents import short_name, wire_of
+from zactor.debug.firstfailure import is_first
+from zactor.debug.messages import Messages
+from zactor.debug.recording import NothingRecorded
+from zactor.debug.runlog import Log, stamp_of, time_ns
+from zactor.debug.scan import FAILED, LOST, Scan
+from zactor.debug.spans import Line, Spans
+from zactor.debug.trialnote import TRUE_NS, Placed, TrialNote
+from zactor.errors import UserError
+from zactor.message import parse_id
+from zactor.text import did_you_mean
+
+PROGRAMS = "@programs"
+"""The lane of all senders that are no nodes: commands and programs, which have a new name each time."""
+
+READERS = 4
+"""Recordings that are scanned at the same time."""
+
+UNDER_WAY_NS = 10**9
+"""A message that left less than this before the end of its target's recording may still arrive."""
+
+_OWN = ("level", "node", "process", "event", "message_id", "hlc", "cause")
+"""The fields that zactor adds to a log event."""
+
+
+class Node(msgspec.Struct):
+    """A node of a run. `group` is the name that it shares with its replicas; `links` are nodes."""
+
+    name: str
+    group: str
+    kind: str = ""
+    process: str = ""
+    host: str = ""
+    links: list[str] = []
+    is_recorded: bool = False
+
+
+class Run:
+    """The files in the folder of a run, as they are now. `gaps` says in words what they lack."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.read_ns = time.time_ns()
+        self.gaps: list[str] = []
+        self.note = self._note()
+        with ThreadPoolExecutor(READERS) as pool:
+            scans = [scan for scan in pool.map(self._scan, sorted(folder.glob("*.rec"))) if scan is not None]
+        self.nodes = self._nodes(scans)
+        hosts = {node.process: node.host for node in self.nodes.values()}
+        offsets: defaultdict[str, list[int]] = defaultdict(list)
+        clocks = [Clock(scan, self.note, offsets[hosts.get(scan.head.process, "")]) for scan in scans]
+        self._clocks: dict[str, list[Clock]] = {}
+        timed = [(scan, clock) for scan, clock in zip(scans, clocks, strict=True) if len(clock.times)]
+        for scan, clock in sorted(timed, key=lambda pair: pair[1].times.item(0)):
+            self._clocks.setdefault(scan.head.process, []).append(clock)
+        self.whole_ns = max((clock.times.item(0) for scan, clock in timed if not scan.from_start), default=0)
+        """The time from which no ring has overwritten anything."""
+        self._watched = _watched(timed)
+        self.messages = Messages(scans, clocks)
+        self.lines = self._lines()
+        self.endings: dict[int, str] = {}
+        """The reasons why messages failed or were lost, by their rows."""
+        self._mark()
+        self.members: dict[str, list[str]] = {}
+        """The nodes of each process."""
+        for node in self.nodes.values():
+            self.members.setdefault(node.process, []).append(node.name)
+        starts = {name: [each.times.item(0) for each in found] for name, found in self._clocks.items()}
+        self.spans = Spans(self.members, starts).read(self.lines, self.note)
+        times = [clock.times.item(end) for _, clock in timed for end in (0, -1)]
+        times += [line.at_ns for line in (*self.lines[:1], *self.lines[-1:])]
+        times += self.messages.sent[:1].tolist() + self.messages.sent[-1:].tolist()
+        self.first_ns, self.last_ns = min(times, default=time.time_ns()), max(times, default=time.time_ns())
+        self.gaps.sort()
+
+    def lane(self, actor: str) -> str:
+        """Return the node to which an actor belongs, as itself or as a child, or `PROGRAMS`."""
+        name = actor
+        while name and name not in self.nodes:
+            name = name.rpartition("/")[0]
+        return name or (PROGRAMS if actor[:1] in ("@", "") else actor)
+
+    def clock(self, at_ns: int) -> str:
+        """Return a time for people, to the microsecond: the time of day, or the seconds of a simulation."""
+        if self.note.seed is not None:
+            return f"{(at_ns - self.note.wall_ns) / 1e9:.6f} s"
+        return f"{time.strftime('%H:%M:%S', time.localtime(at_ns // 10**9))}.{at_ns // 1000 % 10**6:06d}"
+
+    def ending(self, row: int) -> str:
+        """Return why a message failed or was lost, or ""."""
+        return self.endings.get(row) or (
+            "LOST: it was not seen to arrive, or was dropped" if self.messages.flags[row] & LOST else ""
+        )
+
+    def rows_of(self, message: str) -> list[int]:
+        """Return the rows of a message, by its id or as the last of a type. Raises `UserError`."""
+        messages = self.messages
+        if message[:1].isdigit():
+            rows = messages.find(parse_id(message))
+            if not rows:
+                mend = "nobody was recorded who sent or got it, or it was overwritten; `record: full` keeps all"
+                raise UserError(f"there is no message {message} in {self.folder.name}: {mend}")
+            return rows
+        kinds = {each: messages.names[each] for each in np.unique(messages.kind).tolist()}
+        wanted = [each for each, kind in kinds.items() if message in (wire_of(kind), short_name(kind))]
+        if not wanted:
+            known = sorted({short_name(kind) for kind in kinds.values()})
+            hint = did_you_mean(message, known) or f" It has: {', '.join(known) or 'none'}."
+            raise UserError(f"there is no message of type {message!r} in {self.folder.name}.{hint}")
+        return messages.find(messages.id[np.isin(messages.kind, wanted)].item(-1))
+
+    def _note(self) -> TrialNote:
+        for name in (trialnote.FILE, "run.json"):
+            try:
+                return msgspec.json.decode((self.folder / name).read_bytes(), type=TrialNote)
+            except FileNotFoundError:
+                continue
+            except (OSError, ValueError, msgspec.MsgspecError) as problem:
+                self.gaps.append(f"{name} cannot be read: {problem}")
+        return TrialNote(self.folder.name)
+
+    def _scan(self, path: Path) -> Scan | None:
+        try:
+            scan = Scan(path)
+        except NothingRecorded:
+            return None
+        except UserError as problem:
+            self.gaps.append(str(problem))
+            return None
+        if scan.damaged:
+            self.gaps.append(f"{path.name} is damaged, or was being overwritten: some of its messages are missing")
+        if not scan.from_start:
+            self.gaps.append(f"{path.name} has overwritten its oldest messages; `record: full` keeps all")
+        return scan
+
+    def _nodes(self, scans: list[Scan]) -> dict[str, Node]:
+        recorded = {each.name for scan in scans for each in scan.about.instances if each.record != "off"}
+        nodes: dict[str, Node] = {}
+        for process in (*self.note.processes, *(Placed(scan.head.process, scan.about.instances) for scan in scans)):
+            for each in process.instances:
+                links = each.targets()
+                is_recorded = each.name in recorded or self.note.seed is not None
+                place = (process.name, process.host, links, is_recorded)
+                nodes.setdefault(each.name, Node(each.name, each.node or each.name, each.kind, *place))
+        if silent := [name for name, node in nodes.items() if not node.is_recorded]:
+            self.gaps.append(f"there is no recording of {', '.join(silent)}: only what others saw of them is shown")
+        return nodes
+
+    def _lines(self) -> list[Line]:
+        lines: list[Line] = []
+        stamped: defaultdict[str, list[tuple[int, Line]]] = defaultdict(list)
+        with Log(self.folder) as log:
+            for event in log.read(is_last=True):
+                stamp, at_ns, true_ns = stamp_of(event), time_ns(event), event.pop(TRUE_NS, None)
+                level, node, process, name, message, *_ = (str(event.pop(key, None) or "") for key in _OWN)
+                if not 0 < stamp < 2**63:
+                    continue
+                lines.append(line := Line(at_ns, level, node or process, name, message, event))
+                if type(true_ns) is int and self.note.seed is not None:
+                    line.at_ns = self.note.wall_ns + true_ns
+                else:
+                    stamped[process].append((stamp, line))
+        for process, pairs in stamped.items():
+            stamps = np.array([stamp for stamp, _ in pairs])
+            for clock in self._clocks.get(process, ()):
+                chosen = np.flatnonzero(stamps >= clock.stamps[0])
+                for index, at_ns in zip(chosen.tolist(), clock.of_stamps(stamps[chosen]).tolist(), strict=True):
+                    pairs[index][1].at_ns = at_ns
+        return sorted(lines, key=lambda line: line.at_ns)
+
+    def _mark(self) -> None:
+        """Flag messages that failed or were lost: by the log, or since their target went on without them."""
+        messages = self.messages
+        for line in self.lines:
+            if line.event == "handler_failed":
+                self._end(line, FAILED, f"FAILED: {line.fields.get('error')}")
+            elif line.event == "dead_letter":
+                line.message = str(line.fields.get("id"))
+                self._end(line, LOST, f"LOST: {line.fields.get('reason')}")
+        missing = np.flatnonzero(messages.came == 0)
+        for target in set(messages.target[missing].tolist()):
+            node = self.nodes.get(self.lane(messages.names[target]))
+            rows = missing[messages.target[missing] == target]
+            for first_ns, last_ns in self._watched.get(node.process, ()) if node is not None else ():
+                sent = messages.sent[rows]
+                messages.flags[rows[(sent > first_ns) & (sent < last_ns)]] |= LOST
+
+    def _end(self, line: Line, flag: int, text: str) -> None:
+        with contextlib.suppress(UserError):  # no message was being handled, or it is an actor's own event
+            for row in self.messages.find(parse_id(line.message), line.node):
+                self.messages.flags[row] |= flag
+                self.endings[row] = text
+
+
+def _watched(timed: list[tuple[Scan, Clock]]) -> dict[str, list[tuple[int, int]]]:
+    """Return the times of each process in which a message that arrives is sure to be in a recording."""
+    starts = {
+        (scan.head.process, scan.head.incarnation): clock.times.item(0) for scan, clock in timed if scan.from_start
+    }
+    found: dict[str, list[tuple[int, int]]] = {}
+    for scan, clock in (pair for pair in timed if not pair[0].damaged):
+        next_ns = None if is_first(scan.path) else starts.get((scan.head.process, scan.head.incarnation + 1))
+        span = clock.times.item(0), next_ns or clock.times.item(-1) - UNDER_WAY_NS
+        found.setdefault(scan.head.process, []).append(span)
+    return found

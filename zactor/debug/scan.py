@@ -1,0 +1,309 @@
+"""A scan lists all messages, answers and turns of one recording, as rows of numbers.
+
+`_scan.c` does that where it was compiled, and `Scanner` elsewhere; both give the same rows. Names are indices into
+`Scan.names`. Times are those of the process's monotonic clock, and 0 where there is none. A body stays encoded: a row
+has its place in `Scan.content`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import struct
+from array import array
+from collections import defaultdict, deque
+from collections.abc import Iterator
+from itertools import chain, islice
+from pathlib import Path
+from typing import Any
+
+import crc32c
+import msgspec
+
+from zactor.debug.code import Code
+from zactor.debug.compile import compiled_path
+from zactor.debug.recording import CHECKPOINT, DROPPED, HEAD, INPUT, MAIL, RECEIVED, SENT, SETTLED, TAKEN, segments_of
+from zactor.debug.story import each_row
+from zactor.debug.tape import HEADER, load
+from zactor.errors import UserError
+from zactor.kernel.wire import decode_frame, targets_of, unfolded
+from zactor.message import UNDECODABLE, Opaque
+
+ASK, TIMER, FAR, LOST, FAILED, LEFT = 1, 2, 4, 8, 16, 32
+"""Flags of a row. `FAR`: it was in a frame. `LEFT`: an answer that left this process, and did not come to it."""
+
+MESSAGE = struct.Struct("=6Q4I")
+"""The fields of `Row`."""
+ANSWER = struct.Struct("=4Q")
+"""The id of its ask, time, body, flags."""
+TURN = struct.Struct("=3Q")
+"""The last id that the process had given before it, stamp, time."""
+
+SIZE_BITS = 24
+"""The lower bits of a body's place are its size, the others its offset."""
+
+DROPS_BACK = 256
+"""A message that is dropped when it comes is among so many of the last ones: a frame has fewer."""
+
+
+class Row(msgspec.Struct, gc=False):
+    """A message that came to a process, or left it. Only one in a frame has a `stamp`, and a time when it `came`."""
+
+    id: int
+    cause: int
+    stamp: int
+    came: int
+    handled: int
+    body: int
+    sender: int
+    target: int
+    kind: int
+    flags: int
+
+
+class Published(msgspec.Struct):
+    """The subscribers of a node."""
+
+    subscribers: dict[str, Any] = {}
+
+
+class Recorded(msgspec.Struct):
+    """A node in the head of a recording, or in the topology of a run. Its settings are never read."""
+
+    name: str
+    node: str = ""
+    kind: str = ""
+    links: dict[str, list[str]] = {}
+    record: str = "ring"
+    pubsub: Published | None = None
+
+    def targets(self) -> list[str]:
+        """Return the other nodes that it links to, or publishes to."""
+        linked = {name for names in self.links.values() for name in names}
+        return sorted(linked.union(self.pubsub.subscribers if self.pubsub else ()) - {self.name})
+
+
+class About(msgspec.Struct):
+    """The facts in the head of a recording. Older ones have no `code`."""
+
+    instances: list[Recorded] = []
+    layouts: dict[str, tuple[str, bytes]] = {}
+    code: list[Code] = []
+    python: str = ""
+
+
+class Head(msgspec.Struct, array_like=True):
+    """The entry with which each segment begins."""
+
+    entry: int
+    format: int
+    process: str
+    incarnation: int
+    about: About | None
+    version: str = ""
+
+
+class Scan:
+    """The rows of one recording, or of its last `size_max` bytes. Raises what `recording.read` does."""
+
+    def __init__(self, path: Path, size_max: int = 1 << 62) -> None:
+        self.path = path
+        content, segments, _ = segments_of(path)
+        segments = segments[-max(1, size_max // max(1, segments[0][2] - segments[0][1])) :]
+        self.from_start = segments[0][0] == 0
+        self.came, self.left, self.answers, self.turns, names = tables = [bytearray() for _ in range(5)]
+        self.content: bytes | bytearray = content
+        if (module := compiled()) is not None:
+            head, self.damaged = module.scan(content, array("Q", chain(*segments)), *tables)
+        else:
+            scanner = Scanner(*tables)
+            head, self.damaged = scanner.scan(content, segments)
+            self.content = scanner.bodies
+        self.names = [self.body(place).decode(errors="replace") for place in array("Q", names)]
+        try:
+            self.head = msgspec.msgpack.decode(self.body(head), type=Head)
+        except UNDECODABLE as problem:
+            raise UserError(f"{path}: does not say which nodes it is of: {problem}") from None
+        self.about = self.head.about or About()
+
+    def body(self, place: int) -> bytes:
+        """Return the encoded value at a place."""
+        offset, size = divmod(place, 1 << SIZE_BITS)
+        return bytes(self.content[offset : offset + size])
+
+    def back_from(self, index: int) -> Iterator[Row]:
+        """Yield the messages that came before the one with that index, the last one first."""
+        for each in reversed(range(index)):
+            yield Row(*MESSAGE.unpack_from(self.came, each * MESSAGE.size))
+
+
+@functools.cache
+def compiled() -> Any:
+    """Return the module in C, or None."""
+    with contextlib.suppress(ImportError, OSError):
+        return None if os.environ.get("ZACTOR_COMPILED") == "no" else load(compiled_path(name="_scan"))
+    return None
+
+
+class _Mailbox:
+    """An actor's messages: in frames, written down as its mail, and offered in its last turn. None is one unknown."""
+
+    def __init__(self) -> None:
+        self.frames: deque[Any] = deque()
+        self.box: deque[Row | None] = deque()
+        self.offered: list[Row | None] = []
+
+
+class Scanner:
+    """The scan in Python. It copies bodies to `bodies`, since its decoder does not tell where they were."""
+
+    def __init__(self, *tables: bytearray) -> None:
+        self._came, self._left, self._answers, self._turns, self._places = tables
+        self.bodies = bytearray()
+        self._rows: list[Row] = []
+        self._names: dict[str, int] = {}
+        self._boxes: defaultdict[str, _Mailbox] = defaultdict(_Mailbox)
+        self._now = self._head = 0
+
+    def scan(self, content: bytes, segments: list[tuple[int, int, int]]) -> tuple[int, int]:
+        """Fill the tables. Return the place of the last head, and the number of damaged records."""
+        damaged = 0
+        for payload in _records(content, segments):
+            try:
+                for entry in msgspec.msgpack.decode(payload):
+                    self._entry(entry)
+            except Exception:  # it may hold anything
+                damaged += 1
+        for row in self._rows:
+            try:
+                self._came += MESSAGE.pack(*msgspec.structs.astuple(row))
+            except struct.error:
+                damaged += 1
+        return self._head, damaged
+
+    def _entry(self, entry: list[Any]) -> None:
+        kind = entry[0]
+        if kind in (MAIL, SETTLED, INPUT) and entry[2] is not None:
+            sequence, _, stamp, self._now = entry[2]
+            self._turns += TURN.pack(sequence, stamp, self._now)
+        if kind in (RECEIVED, SENT) and entry[4]:
+            self._frame(entry[4], entry[3], came=kind == RECEIVED)
+        elif kind == MAIL:
+            self._mail(entry[1], entry[3], entry[4])
+        elif kind == SETTLED:
+            self._settled(entry[3])
+        elif kind == INPUT and len(entry[4]) >= 6:
+            self._input(entry[1], entry[3], entry[4])
+        elif kind == CHECKPOINT:
+            self._mailbox(entry[1], entry[8])
+        elif kind == TAKEN:
+            actor = self._boxes[entry[1]]
+            while len(actor.offered) > entry[2]:
+                actor.box.appendleft(_handled(actor.offered.pop(), 0))
+        elif kind == DROPPED and entry[3:]:
+            for row in islice(reversed(self._boxes[entry[2]].frames), DROPS_BACK):
+                row.flags |= LOST * (0 <= row.id - entry[1] < entry[3])
+        elif kind == HEAD:
+            self._head = self._body(entry)
+
+    def _frame(self, content: bytes, heard_ns: int, *, came: bool) -> None:
+        frame = decode_frame(content)
+        for letter in frame.letters:
+            kind = frame.names[letter.kind]
+            if kind[:6] in ("$reply", "$error"):
+                flags = FAR | LEFT * (not came) | FAILED * (kind[:6] == "$error")
+                self._answers += ANSWER.pack(letter.id, heard_ns if came else self._now, self._body(letter.body), flags)
+            for target in targets_of(frame.names[letter.target]) if kind[:1] != "$" else ():
+                names = self._name(frame.names[letter.sender]), self._name(target), self._name(kind)
+                flags = FAR | ASK * (letter.ask is not None)
+                for each in unfolded([letter]):
+                    fields = (each.id, each.cause, each.hlc, heard_ns, 0, self._body(each.body), *names, flags)
+                    if came:
+                        self._boxes[target].frames.append(self._add(*fields))
+                    else:
+                        self._left += MESSAGE.pack(*fields)
+
+    def _mail(self, name: str, offered: int, rows: Any) -> None:
+        actor = self._boxes[name]
+        for row in each_row(rows or ()):
+            if row.__class__ is list:
+                actor.box.append(self._row(name, row))
+                continue
+            actor.box.append(_pop_until(actor.frames, row))
+            count = rows[row] if rows.__class__ is dict and actor.box[-1] is not None else 1
+            while count > 1 and actor.frames:
+                if not (following := actor.frames.popleft()).flags & LOST:
+                    actor.box.append(following)
+                    count -= 1
+        actor.offered = [_handled(actor.box.popleft(), self._now) for _ in range(min(offered, len(actor.box)))]
+
+    def _row(self, target: str, row: list[Any]) -> Row:
+        number, cause, _, sender, wire, body, *more = row
+        if wire == Opaque.wire and body.__class__ is list:
+            wire, body = body
+        names = self._name(sender or ""), self._name(target), self._name(wire)
+        return self._add(number, cause, 0, 0, 0, self._body(body), *names, ASK * bool(more and more[0]))
+
+    def _mailbox(self, name: str, rows: list[Any] | None) -> None:
+        """Take the whole mailbox, as a start or a checkpoint has it. Some of its messages are known already."""
+        if rows is not None:
+            actor = self._boxes[name]
+            before, actor.box, actor.offered = actor.box, deque(), []
+            for row in rows:
+                actor.box.append(_pop_until(before, row[0]) or _pop_until(actor.frames, row[0]) or self._row(name, row))
+
+    def _input(self, name: str, kind: str, values: list[Any]) -> None:
+        if kind == "boot":
+            self._mailbox(name, values[5])
+        elif kind == "timer":
+            cause, _, _, wire, body, number = values[:6]
+            actor = self._name(name)
+            self._add(number, cause, 0, 0, self._now, self._body(body), actor, actor, self._name(wire), TIMER)
+
+    def _settled(self, rows: list[Any]) -> None:
+        for row in rows:
+            if row.__class__ is list and row[2:] and row[0] is not None and row[1] != "value":
+                body = self._body(row[2][1] if row[1] == "opaque" else row[2])
+                self._answers += ANSWER.pack(row[0], self._now, body, FAILED * (row[1] == "error"))
+
+    def _add(self, *fields: int) -> Row:
+        self._rows.append(Row(*fields))
+        return self._rows[-1]
+
+    def _name(self, name: str) -> int:
+        if name not in self._names:
+            self._places += struct.pack("=Q", self._body(msgspec.Raw(name.encode())))
+            self._names[name] = len(self._names)
+        return self._names[name]
+
+    def _body(self, value: Any) -> int:
+        offset, content = len(self.bodies), msgspec.msgpack.encode(value)
+        self.bodies += content
+        return 0 if len(content) >> SIZE_BITS else offset << SIZE_BITS | len(content)
+
+
+def _records(content: bytes, segments: list[tuple[int, int, int]]) -> Iterator[bytes]:
+    """Yield the payload of each record; an empty one for a record that does not match its checksum."""
+    for ordinal, start, end in segments:
+        at = start
+        while at + HEADER.size <= end and (header := HEADER.unpack_from(content, at))[1]:
+            at += HEADER.size + header[1]
+            payload = content[at - header[1] : at] if at <= end else b""
+            yield payload if crc32c.crc32c(payload, ordinal) == header[0] else b""
+
+
+def _pop_until(queue: deque[Row | None], number: int) -> Row | None:
+    """Take a message out of a queue, with all before it. If it is not there, the queue stays as it is."""
+    for index, row in enumerate(queue):
+        if row is not None and row.id == number and not row.flags & LOST:
+            for _ in range(index + 1):
+                queue.popleft()
+            return row
+    return None
+
+
+def _handled(row: Row | None, at_ns: int) -> Row | None:
+    if row is not None:
+        row.handled = at_ns
+    return row

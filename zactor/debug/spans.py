@@ -1,0 +1,119 @@
+"""Spans are the times for which a node had a role, was down, or had a fault. They are read from the log of a run."""
+
+from __future__ import annotations
+
+import bisect
+from collections.abc import Iterable
+from typing import Any, Literal
+
+import msgspec
+
+from zactor.debug.trialnote import TrialNote
+
+Sort = Literal["lead", "role", "down", "cut", "slow", "fault"]
+
+LEADING = ("leader", "master")
+
+ENDINGS = ("process_restarting", "process_gone", "process_stopped", "process_killed", "process_waiting")
+
+_SORTS: dict[str, Sort] = {"down": "down"}
+_SORTS |= dict.fromkeys(("cut", "partition", "refuse", "sends", "hears"), "cut")
+_SORTS |= dict.fromkeys(("slow", "slow_disk", "slowed", "pause", "paused"), "slow")
+"""The sorts of faults, by their names in a simulation and by their first words in the log of a real run."""
+
+
+class Line(msgspec.Struct, gc=False):
+    """A log event on the time axis of its run. `node` may be a process; `message` is the id being handled."""
+
+    at_ns: int
+    level: str
+    node: str
+    event: str
+    message: str
+    fields: dict[str, Any]
+
+
+class Span(msgspec.Struct):
+    """A time of a node; `until_ns` is None while it lasts. `others` are the nodes whose ways to it have the fault."""
+
+    node: str
+    sort: Sort
+    text: str
+    at_ns: int
+    until_ns: int | None = None
+    others: list[str] = []
+
+
+class Spans:
+    """The spans of a run. `nodes` are the nodes of each process, and `starts` the times at which it was started."""
+
+    def __init__(self, nodes: dict[str, list[str]], starts: dict[str, list[int]]) -> None:
+        self._nodes, self._starts = nodes, starts
+        self._found: list[Span] = []
+        self._open: dict[tuple[str, str], Span] = {}
+
+    def read(self, lines: Iterable[Line], note: TrialNote) -> list[Span]:
+        """Return all spans, in the order in which they began."""
+        for line in lines:
+            self._take(line)
+        for hit in note.hits:
+            times = note.wall_ns + hit.at_ns, note.wall_ns + hit.until_ns
+            for node in self._of(hit.processes):
+                self._found.append(Span(node, _SORTS.get(hit.do, "fault"), hit.text, *times, self._of(hit.others)))
+        self._found.sort(key=lambda span: span.at_ns)
+        roles: dict[str, Span] = {}
+        for span in self._found:  # a role ends with its actor
+            if span.sort in ("lead", "role") and span.text != "draining":
+                roles[span.node] = span
+            elif span.sort == "down" and (role := roles.pop(span.node, None)) is not None:
+                role.until_ns = min(role.until_ns or span.at_ns, span.at_ns)
+        return self._found
+
+    def _take(self, line: Line) -> None:
+        event, fields = line.event, line.fields
+        if event.startswith("became_") or event == "port_state":
+            role = (str(fields.get("state")) if event == "port_state" else event.removeprefix("became_")).lower()
+            text = ", ".join([role, *(f"{key} {fields[key]}" for key in ("term", "ballot") if key in fields)])
+            self._begin("role", Span(line.node, "lead" if role in LEADING else "role", text, line.at_ns))
+        elif event == "worker_drained":
+            self._begin("drain", Span(str(fields.get("worker")), "role", "draining", line.at_ns))
+        elif event == "worker_undrained":
+            self._end(str(fields.get("worker")), "drain", line.at_ns)
+        elif event in ("fault_begun", "fault_ended"):
+            self._fault(line, str(fields.get("fault") or fields.get("because")).partition(";")[0])
+        elif event == "supervised" and fields.get("directive") == "restart" and type(fields.get("delay_ns")) is int:
+            self._found.append(Span(line.node, "down", "restarting", line.at_ns, line.at_ns + fields["delay_ns"]))
+        elif event == "supervised" and fields.get("directive") == "stop":
+            process = next((name for name, nodes in self._nodes.items() if line.node in nodes), "")
+            self._down(line, process, [line.node], "stopped")
+        elif event in ENDINGS:
+            self._down(line, line.node, self._of([line.node]), event.removeprefix("process_"))
+
+    def _down(self, line: Line, process: str, nodes: list[str], state: str) -> None:
+        starts = self._starts.get(process, [])
+        back_ns = next(iter(starts[bisect.bisect(starts, line.at_ns) :]), None)
+        if state == "restarting" and not starts:  # it is not recorded, so only the plan is known
+            back_ns = line.at_ns + (delay_ns if type(delay_ns := line.fields.get("delay_ns")) is int else 0)
+        for node in nodes:
+            self._begin("down", Span(node, "down", state, line.at_ns, back_ns))
+
+    def _fault(self, line: Line, text: str) -> None:
+        words = text.replace(",", "").split() or [""]
+        others = self._of(self._nodes if text.endswith("all others") else words[3:])
+        for node in self._of([line.node]):
+            self._end(node, text, line.at_ns)
+            if line.event == "fault_begun":
+                far = [each for each in others if each not in self._of([line.node])]
+                self._begin(text, Span(node, _SORTS.get(words[0], "fault"), text, line.at_ns, None, far))
+
+    def _of(self, processes: Iterable[str]) -> list[str]:
+        return [node for process in processes for node in self._nodes.get(process, ())]
+
+    def _begin(self, key: str, span: Span) -> None:
+        self._end(span.node, key, span.at_ns)
+        self._open[span.node, key] = span
+        self._found.append(span)
+
+    def _end(self, node: str, key: str, at_ns: int) -> None:
+        if (span := self._open.pop((node, key), None)) is not None:
+            span.until_ns = min(span.until_ns or at_ns, at_ns)

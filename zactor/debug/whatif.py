@@ -1,0 +1,162 @@
+"""A replay that goes on with other values in one message, and lists what the actor does from there.
+
+Up to that message everything is compared as in any replay. After it, the actor gets the remaining recorded inputs for
+as long as they fit: no other actor runs, so nobody can answer a question that was never asked.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+
+from zactor.debug.replay import Differs, Outcome, Replay, Stopped, text_of
+from zactor.debug.story import Fed, Turn
+from zactor.debug.values import FUNCTIONS, operation_digest
+from zactor.errors import UserError
+from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait
+from zactor.message import Opaque, Ref, format_id
+from zactor.world import Operation
+
+
+class Deed(msgspec.Struct, frozen=True):
+    """An output of the actor after the change. `recorded` is what the run had in its place, if that differs."""
+
+    handling: str
+    does: str
+    recorded: str = ""
+
+
+class WhatIf(Replay):
+    """A replay in which `change` replaces a message, named as for `find`. Other parameters are those of `Replay`."""
+
+    def __init__(self, message: str, change: Callable[[Any], Any], *values: Any) -> None:
+        super().__init__(*values)
+        self.number, self._change = self.find(message), change
+        self._unanswerable: set[int] = set()
+        self._calls = {digest for what, digest in self._story.outputs if what == "operation"}
+        self._on_log, self._world.log = self._world.log, self._log
+        self.changed = ""
+        """The message as the actor got it; empty if it was not reached."""
+        self.deeds: list[Deed] = []
+        self.ended = ""
+        """The reason why the rest of the recording no longer fits, if it does not."""
+
+    def run(self) -> Outcome:
+        """Run to the end. `stopped_at` of the outcome is the state that the actor has then."""
+        outcome = super().run()
+        if not self.changed:
+            return outcome
+        if outcome.difference is not None:
+            found = outcome.difference
+            self.ended = f"{found.output}: recorded: {found.recorded}; now: {found.replayed}"
+        elif self._cell.busy() is not None:
+            self.ended = "a handler waits for an answer that the recording does not have"
+        state = outcome.stopped_at or ("" if self._cell.actor is None else self._state())
+        return msgspec.structs.replace(outcome, difference=None, stopped_at=state)
+
+    def _mail(self, fed: Fed) -> Mail:
+        mail = super()._mail(fed)
+        if fed.id == self.number:
+            mail.message = self._replaced(mail.message)
+        return mail
+
+    def _queue(self, what: str, values: list[Any]) -> None:
+        is_sync = self._cell.durable is not None and what == "settle" and values[1:] == ["value", None]
+        if self.changed and is_sync and values[0] not in self._kernel.pending:
+            return  # see `_play`
+        super()._queue(what, values)
+        if what == "timer" and values[-1] == self.number and self._cell.due:
+            self._cell.due[-1].message = self._replaced(self._cell.due[-1].message)
+
+    def _replaced(self, message: Any) -> Any:
+        if message.__class__ is Opaque:
+            raise UserError(f"{self._story.name} only passes this message on: replay the node that handles it")
+        message = self._change(message)
+        self.changed = text_of(message)  # outputs are listed from the beginning of its turn
+        return message
+
+    def _play(self, turn: Turn) -> None:
+        if self.changed and turn.inputs[:1] and turn.inputs[0][0] == "stop":
+            raise Stopped  # while it still has its state
+        super()._play(turn)
+        kernel, shell = self._kernel, self._cell.durable
+        if self.changed and shell is not None:  # it writes other records than in the run: each is synced at once
+            for number in [number for number, wait in kernel.pending.items() if wait.notify == shell._synced]:
+                when = kernel.sequence, kernel.waits.token, kernel.hlc + 1, kernel.now_ns
+                super()._play(Turn(when, [("settle", [number, "value", None])]))
+
+    def _boot(self, given: Any) -> None:
+        if not self.changed or self._cell.actor is None:  # else the failure that led to this restart did not happen
+            super()._boot(given)
+
+    def _feed(self, turn: Turn, inputs: list[tuple[str, list[Any]]]) -> None:
+        cell = self._cell
+        if self.changed and cell.actor is None:  # a failure that the recorded run did not have
+            raise Differs("the next input", "it is handled", "the actor has failed")
+        super()._feed(turn, inputs)
+
+    def _value(self, wait: Wait, how: str, value: Any, blobs: Any = ()) -> tuple[Any, BaseException | None]:
+        if wait.id in self._unanswerable:
+            raise Differs(f"the answer to {format_id(wait.id)}", "one to another question", "nobody can answer")
+        return super()._value(wait, how, value, blobs)
+
+    # --- outputs are listed, and a difference ends nothing
+    def _list(self, does: str, compare: Callable[..., None], *values: Any) -> None:
+        if not self.changed:
+            compare(*values)
+            return
+        try:
+            compare(*values)
+            self._note(does)
+        except Differs as found:
+            self._note(does, found.parts[1])
+
+    def _note(self, does: str, recorded: str = "") -> None:
+        mail = self._kernel.current
+        handling = "" if mail.message is None else f"{type(mail.message).__name__} {format_id(mail.id)}"
+        self.deeds.append(Deed(handling, does, recorded))
+
+    def _compare_message(self, target: Ref[Any], mail: Mail) -> None:
+        known = self._story.sent.get(mail.id)
+        if self.changed and known is not None and (known.to, known.wire) != (target.name, mail.message.wire):
+            self._unanswerable.add(mail.id)
+        self._list(f"sends {text_of(mail.message)} to {target.name}", super()._compare_message, target, mail)
+
+    def _answer(self, cell: Cell | None, ask: RemoteAsk, value: Any, error: BaseException | None) -> None:
+        self._list(f"answers {text_of(error or value)}", super()._answer, cell, ask, value, error)
+
+    def _missing(self, number: int) -> None:
+        known = self._story.sent[number]
+        self._list(f"does not send {known.wire} to {known.to}", super()._missing, number)
+
+    def _look_for_unanswered(self) -> None:
+        if not self.changed:
+            super()._look_for_unanswered()
+
+    def operation(self, cell: Cell, number: int, operation: Operation) -> None:
+        if not self.changed:
+            super().operation(cell, number, operation)
+            return
+        does = f"does {text_of(operation)}"
+        if isinstance(operation, FUNCTIONS):
+            name = getattr(operation.function, "__qualname__", "a function")
+            does = f"calls {name}({', '.join(map(text_of, operation.values))})"
+        is_same = operation_digest(number, operation) in self._calls
+        self._note(does, "" if is_same else "other values; the actor gets the result for those, if there is one")
+
+    def _output(self, cell: Cell, kind: str, values: Any) -> None:
+        if not self.changed:
+            super()._output(cell, kind, values)
+        elif kind != "log":
+            self._note(f"{kind} {text_of(values)}")
+
+    def _log(self, level: str, node: str, event: str, fields: dict[str, Any]) -> None:
+        self._on_log(level, node, event, fields)
+        if self.changed and level != "debug":
+            shown = [f"{key}={text_of(value)}" for key, value in fields.items() if key not in _UNSHOWN]
+            self._note(" ".join(["logs", event, *shown]))
+
+
+_UNSHOWN = ("hlc", "message_id", "cause", "traceback")

@@ -1,0 +1,120 @@
+"""A `Secret` is a text that actors can use and send, and that no log, recording, page or report shows.
+
+It travels in a marked form: `MARK`, its bytes in hexadecimal digits, and a full stop. So it is found in any encoded
+value without knowing a type, also by a process that only passes the message on. Blanking replaces the digits by stars,
+and keeps all sizes as they are. The marked form is no encryption.
+"""
+
+from __future__ import annotations
+
+import re
+import typing
+from typing import Any, ClassVar
+
+from zactor.values.shapes import hints_of, is_model, is_struct
+
+MARK = "\U0010ffffsecret:"
+"""The first character is one that Unicode keeps out of texts. `zactor/debug/_tape.c` has the same mark."""
+
+BLANK = "***"
+
+STEP_BYTES = 32
+"""A secret is padded to a multiple of this size, so that a recording does not tell the length of a password."""
+
+_MARK = MARK.encode()
+_DIGITS = re.compile(_MARK + rb"([0-9a-f]+)")
+_MARKED = re.compile(MARK + r"(?:(?:[0-9a-f]{2})+|\*+)\.")
+
+
+class Secret:
+    """A password, key or token in a setting, a message or an answer. It is shown as `***`; `reveal` has the text."""
+
+    __slots__ = ("_marked",)
+
+    blanks_used: ClassVar[int] = 0
+    """The number of times that a blanked secret was revealed or compared. Only a replay has such secrets."""
+
+    def __init__(self, text: str) -> None:
+        if not isinstance(text, str):
+            raise TypeError(f"a Secret holds a text, not a {type(text).__name__}")
+        content = text.encode("utf-8", "surrogatepass")
+        padded = content + b"\xff" * (STEP_BYTES - len(content) % STEP_BYTES)  # UTF-8 has no such byte
+        self._marked = text if _MARKED.fullmatch(text) else f"{MARK}{padded.hex()}."
+
+    def reveal(self) -> str:
+        """Return the text. It is an ordinary text from then on, which nothing blanks. In a replay it is `***`."""
+        digits = self._digits()
+        return BLANK if digits[0] == "*" else bytes.fromhex(digits).rstrip(b"\xff").decode("utf-8", "surrogatepass")
+
+    def _digits(self) -> str:
+        Secret.blanks_used += self._marked[-2] == "*"
+        return self._marked[len(MARK) : -1]
+
+    def __repr__(self) -> str:
+        return BLANK
+
+    def __eq__(self, other: object) -> bool:
+        import hmac  # it loads OpenSSL, which most processes never need
+
+        return isinstance(other, Secret) and hmac.compare_digest(self._digits(), other._digits())
+
+    def __hash__(self) -> int:
+        return hash(self._digits())
+
+    def __bool__(self) -> bool:
+        return bool(self.reveal())
+
+    @classmethod
+    def __get_pydantic_core_schema__(cls, *_values: Any) -> Any:
+        from pydantic_core import core_schema
+
+        written = core_schema.plain_serializer_function_ser_schema(marked, when_used="json")
+        return core_schema.no_info_plain_validator_function(secret_of, serialization=written)
+
+
+def secret_of(plain: Any) -> Secret:
+    """Return the secret for a text or a marked form. Raises ValueError, which does not repeat the value."""
+    if not isinstance(plain, Secret | str):
+        raise ValueError("a Secret is a text: put it in quotes")
+    return plain if isinstance(plain, Secret) else Secret(plain)
+
+
+def marked(secret: Secret) -> str:
+    """Return the form in which a secret travels."""
+    return secret._marked
+
+
+def has_secret(encoded: bytes) -> bool:
+    """Return whether an encoded value has a secret that is not blanked."""
+    return _MARK[0] in encoded and _DIGITS.search(encoded) is not None
+
+
+def has_blank(encoded: Any) -> bool:
+    """Return whether a value is bytes with a blanked secret in them."""
+    return isinstance(encoded, bytes | bytearray) and _MARK + b"*" in encoded
+
+
+def blanked(encoded: bytes) -> bytes:
+    """Return an encoded value with all its secrets blanked."""
+    return _DIGITS.sub(lambda found: _MARK + b"*" * len(found[1]), encoded) if _MARK[0] in encoded else encoded
+
+
+def hidden(plain: Any) -> Any:
+    """Return texts, lists and dicts with `***` in place of each marked form."""
+    if isinstance(plain, dict):
+        return {hidden(key): hidden(item) for key, item in plain.items()}
+    if isinstance(plain, list):
+        return [hidden(item) for item in plain]
+    return _MARKED.sub(BLANK, plain) if isinstance(plain, str) else plain
+
+
+def holds_secret(kind: Any, within: tuple[Any, ...] = ()) -> bool:
+    """Return whether a type is `Secret`, or has one somewhere in it."""
+    if kind is Secret:
+        return True
+    own, parts = typing.get_origin(kind) or kind, typing.get_args(kind)
+    if is_struct(own) and own not in within:
+        parts += tuple(hints_of(own).values())
+    elif is_model(own) and own not in within:
+        parts += tuple(field.annotation for field in own.model_fields.values())
+    return any(holds_secret(part, (*within, own)) for part in parts)

@@ -1,0 +1,1 @@
+"""Pictures of a run: the page, sequence diagrams, and traces for Perfetto."""

@@ -1,0 +1,174 @@
+"""Sequence diagrams of some messages of a run, as text, Mermaid or SVG."""
+
+from __future__ import annotations
+
+import html
+import re
+import unicodedata
+from collections import deque
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+import numpy as np
+
+from zactor.debug.messages import REFUSED
+from zactor.debug.run import PROGRAMS, Run
+from zactor.debug.scan import LOST, TIMER
+from zactor.debug.trace import CAUSES_MAX
+from zactor.message import format_id
+from zactor.text import harmless
+
+MESSAGES_MAX = 200
+"""Messages in a diagram. Nobody reads more, and Mermaid refuses long texts."""
+
+LABEL_LENGTH_MAX = 64
+
+
+class Step(NamedTuple):
+    """A row of a diagram. `sort` is `message`, `answer`, `lost`, or `note` for a text at its target."""
+
+    at_ns: int
+    clock: str
+    sort: str
+    sender: str
+    target: str
+    text: str
+    id: str = ""
+    is_bad: bool = False
+
+
+def related(run: Run, rows: list[int]) -> list[int]:
+    """Return the rows of a message, its last causes, and its nearest effects: one more than fit, at most."""
+    causes, found, row = run.messages.causes(), dict.fromkeys(rows), rows[0]
+    for _ in range(CAUSES_MAX):
+        if (row := causes.item(row)) < 0:
+            break
+        found[row] = None
+    waiting = deque(rows)
+    while waiting and len(found) <= MESSAGES_MAX:
+        effects = [each for each in np.flatnonzero(causes == waiting.popleft()).tolist() if each not in found]
+        found |= dict.fromkeys(effects)
+        waiting += effects
+    return list(found)
+
+
+def steps_of(run: Run, rows: Iterable[int]) -> list[Step]:
+    """Return these messages with their answers and failures, and the roles and faults that began meanwhile."""
+    messages, steps = run.messages, []
+
+    def add(at_ns: int, sort: str, ends: list[str], text: str, number: str = "", *, is_bad: bool = False) -> None:
+        sender, target = (PROGRAMS if run.lane(name) == PROGRAMS else _line(name) for name in ends)
+        text = _line(text if len(text) <= LABEL_LENGTH_MAX else f"{text[: LABEL_LENGTH_MAX - 3]}...")
+        steps.append(Step(at_ns, run.clock(at_ns), sort, sender, target, text, number, is_bad))
+
+    for row in sorted(rows):
+        ends = [messages.names[column[row]] for column in (messages.sender, messages.target)]
+        flags, sent_ns, ending = messages.flags.item(row), messages.sent.item(row), run.ending(row)
+        text = "timer " * bool(flags & TIMER) + messages.text(row)
+        add(
+            sent_ns,
+            "lost" if flags & LOST else "message",
+            ends,
+            text,
+            format_id(messages.id.item(row)),
+            is_bad=bool(ending),
+        )
+        if ending:
+            add(messages.handled.item(row) or sent_ns, "note", ends[1:] * 2, ending, is_bad=True)
+        if (answer := messages.answer(row)) is not None:
+            add(messages.answered.item(row), "answer", ends[::-1], answer, is_bad=bool(flags & REFUSED))
+    actors, times = _actors(steps), sorted(step.at_ns for step in steps)
+    for span in run.spans:
+        if span.node in actors and times[0] <= span.at_ns <= times[-1]:
+            add(span.at_ns, "note", [span.node] * 2, span.text, is_bad=span.sort not in ("lead", "role"))
+    return sorted(steps, key=lambda step: step.at_ns)
+
+
+def as_text(steps: list[Step]) -> Iterator[str]:
+    """Yield a line for each step: time, arrow, message."""
+    actors = _actors(steps)
+    gap, margin = max(6, *(len(name) + 2 for name in actors)), max(len(step.clock) for step in steps)
+    yield " " * (margin + 2) + "".join(name.ljust(gap) for name in actors).rstrip()
+    for step in steps:
+        line = list((" " * (gap - 1)).join("|" * len(actors)))
+        start, end = gap * actors[step.sender], gap * actors[step.target]
+        low, high = sorted((start, end))
+        if start == end:
+            line[end] = "o" if step.sort != "note" else "!" if step.is_bad else "*"
+        else:
+            line[low + 1 : high] = ("." if step.sort == "answer" else "-") * (high - low - 1)
+            line[end + (1 if end < start else -1)] = "x" if step.sort == "lost" else "<" if end < start else ">"
+        yield f"{step.clock:>{margin}}  {''.join(line)}  {step.text}  {step.id}".rstrip()
+
+
+def as_mermaid(steps: list[Step]) -> Iterator[str]:
+    """Yield the lines of a `sequenceDiagram`. All signs that could mean something to Mermaid are written as numbers."""
+
+    def quoted(text: str) -> str:
+        return re.sub(r"[^\w ()=,./-]", lambda found: f"#{ord(found[0])};", text)
+
+    actors = _actors(steps)
+    yield "sequenceDiagram"
+    yield from (f"    participant n{index} as {quoted(name)}" for name, index in actors.items())
+    for step in steps:
+        arrow = {"message": "->>", "answer": "-->>", "lost": "-x"}.get(step.sort)
+        start = "Note over " if arrow is None else f"n{actors[step.sender]}{arrow}"
+        yield f"    {start}n{actors[step.target]}: {quoted(step.text)}"
+
+
+_STYLE = """svg{--back:#fff;--ink:#1c2330;--soft:#5b6678;--box:#eef1f6;--line:#2f62d9;--bad:#c62839}
+@media(prefers-color-scheme:dark){svg{--back:#151a23;--ink:#e4e9f2;--soft:#98a4b8;--box:#252d3b;--line:#7aa5ff;
+--bad:#ff7d88}}
+text{fill:var(--ink,#1c2330);unicode-bidi:isolate;white-space:pre}.clock{fill:var(--soft,#5b6678)}
+rect{fill:var(--box,#eef1f6)}.back{fill:var(--back,#fff)}.life{stroke:var(--box,#eef1f6);stroke-width:2}
+path{fill:none;stroke:var(--line,#2f62d9);stroke-width:1.4}.answer .way{stroke-dasharray:4 3}
+.bad path{stroke:var(--bad,#c62839)}.bad .label{fill:var(--bad,#c62839)}"""
+
+
+def as_svg(steps: list[Step]) -> Iterator[str]:
+    """Yield a picture that needs no other file, and follows the reader's choice of light or dark."""
+    actors, pitch = _actors(steps), 32
+    gap = max(180, *(_width(name) + 40 for name in actors))
+    places = {name: 130 + gap // 2 + gap * index for name, index in actors.items()}
+    ends = (min(places[step.sender], places[step.target]) + _width(step.text) + 50 for step in steps)
+    width, height = max(130 + gap * len(actors), *ends), 70 + pitch * len(steps)
+    size = f'width="{width}" height="{height}"'
+    yield f'<svg xmlns="http://www.w3.org/2000/svg" {size} viewBox="0 0 {width} {height}" font-family="monospace"'
+    yield f' font-size="12"><title>Sequence diagram</title><style>{_STYLE}</style><rect class="back" {size}/>'
+    for name, x in places.items():
+        yield f'<path class="life" d="M{x} 40V{height}"/><rect x="{x - gap // 2 + 12}" y="12" width="{gap - 24}"'
+        yield f' height="28" rx="6"/><text x="{x}" y="30" text-anchor="middle">{html.escape(name)}</text>'
+    for index, step in enumerate(steps):
+        yield f'<g class="{step.sort}{" bad" * step.is_bad}" transform="translate(0 {76 + pitch * index})">'
+        yield f'<title>{step.id}</title><text class="clock" x="12" y="4">{step.clock}</text>'
+        yield f"{_shape(step, places[step.sender], places[step.target])}{html.escape(step.text)}</text></g>"
+    yield "</svg>"
+
+
+def _shape(step: Step, start: int, end: int) -> str:
+    """Return the arrow or box of a step, and the opening tag of its label."""
+    if step.sort == "note":
+        box = f'<rect x="{end - 12}" y="-13" width="{_width(step.text) + 20}" height="24" rx="5"/>'
+        return f'{box}<text class="label" x="{end - 2}" y="3">'
+    back = -7 if end > start else 7
+    way = f"M{start} -12h20v12h-20" if start == end else f"M{start} 0H{end}"
+    tip = f"M{end - 5} -5l10 10m0 -10l-10 10" if step.sort == "lost" else f"M{end + back} -4L{end} 0l{back} 4"
+    x = min(start, end) + (28 if start == end else 12)
+    return f'<path class="way" d="{way}"/><path d="{tip}"/><text class="label" x="{x}" y="-6">'
+
+
+def _actors(steps: list[Step]) -> dict[str, int]:
+    names = dict.fromkeys(name for step in steps for name in (step.sender, step.target))
+    return {name: index for index, name in enumerate(names)}
+
+
+def _line(text: str) -> str:
+    """Return a text in one line, without characters that a terminal obeys or that XML lacks."""
+    return re.sub("[\n\t\ufffe\uffff]", lambda found: ascii(found[0])[1:-1], harmless(text))
+
+
+def _width(text: str) -> int:
+    return round(7.3 * sum(2 if unicodedata.east_asian_width(each) in "WF" else 1 for each in text))
+
+
+FORMATS = {"text": as_text, "mermaid": as_mermaid, "svg": as_svg}

@@ -1,0 +1,41 @@
+"""The page is one HTML document with its style and its modules in it. The one file also has all parts of a run."""
+
+from __future__ import annotations
+
+import base64
+import gzip
+import json
+import secrets
+from collections.abc import Iterator
+from pathlib import Path
+
+from zactor.view.parts import Parts
+
+FILES = Path(__file__).with_name("page")
+
+
+def document(parts: Parts | None = None) -> Iterator[bytes]:
+    """Yield the page. Without `parts` it asks its server for them; with them it may not ask anybody."""
+    nonce = secrets.token_hex(16)
+    asks = "'self'" if parts is None else "'none'"
+    policy = f"default-src 'none'; script-src 'nonce-{nonce}'; style-src 'nonce-{nonce}'; img-src data:; "
+    imports = json.dumps({"imports": {path.name: _address(path) for path in sorted(FILES.glob("*.js"))}})
+    head = (
+        f'<meta http-equiv="Content-Security-Policy" content="{policy}connect-src {asks}; base-uri \'none\'">\n'
+        f'<style nonce="{nonce}">{(FILES / "style.css").read_text("utf-8")}</style>\n'
+        f'<script type="importmap" nonce="{nonce}">{imports}</script>\n'
+        f'<script type="module" nonce="{nonce}">import "main.js";</script>'
+    )
+    before, _, after = (FILES / "index.html").read_text("utf-8").partition("<!-- parts -->")
+    yield before.replace("<!-- head -->", head).encode()
+    if parts is not None:
+        for name in parts.names():  # in Base64, no text of a user is ever read as markup
+            packed = base64.b64encode(gzip.compress(b"".join(parts.get(name)), 3))
+            yield b'<script type="application/gzip" id="part-%b">%b</script>\n' % (name.encode(), packed)
+    yield after.encode()
+
+
+def _address(module: Path) -> str:
+    """Return a module as an address. It imports others by the import map, since it has no folder then."""
+    text = module.read_text("utf-8").replace('from "./', 'from "') + f"//# sourceURL={module.name}\n"
+    return f"data:text/javascript;base64,{base64.b64encode(text.encode()).decode()}"

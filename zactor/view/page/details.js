@@ -1,0 +1,148 @@
+// The details of the selected message, log line or node.
+
+import { lineRow, list, messageRow, way } from "./rows.js";
+import { ASK, FAR, NO_CAUSE, TIMER } from "./run.js";
+import { states } from "./states.js";
+import { brief, duration, fill, h, number, own, quoted, speak } from "./text.js";
+import { change, including, page, view } from "./view.js";
+
+const CAUSES_SHOWN = 3;
+
+const soft = text => h("p.soft", {}, text);
+const part = (title, ...content) => content.some(Boolean) && [h("h3", {}, title), content];
+const pairs = entries => entries.map(([key, value]) => [h("dt", {}, own(key)), h("dd", {}, own(value))]);
+const facts = about => h("dl", {}, pairs(Object.entries(about).filter(([, value]) => value)));
+
+export function details() {
+  const line = view.line && page.run.lines.find(each => each.key === view.line);
+  const state = view.card && states().find(each => each.node.name === view.card);
+  if (page.row >= 0) return h("article", {}, ofMessage(page.run, page.row));
+  if (line || state) return h("article", {}, line ? ofLine(page.run, line) : ofNode(page.run, state));
+  return soft(view.m ? `The recordings have no message ${view.m}.` : "Select a message, a log line or a node.");
+}
+
+function ofMessage(run, row) {
+  const id = run.idOf(row),
+    target = run.targetOf(row),
+    flags = run.flags[row],
+    content = h("dl.fields", { id: "content" });
+  const lines = run.lines.filter(line => line.message === id && line.node === target),
+    effects = run.effectsOf(row);
+  const known = ns => ns >= 0 && duration(ns),
+    isHandled = !isNaN(run.handled[row]);
+  run.contentOf(row).then(([fields, answer]) => {
+    const entries = [...Object.entries(fields), ...(answer === null ? [] : [["⇒ answer", answer]])];
+    fill(content, pairs(entries.length ? entries : [["no fields", ""]]));
+  });
+  return [
+    h("h2", {}, own(run.typeOf(row)), " ", h("span.chip", { id: "id" }, id)),
+    h("p", {}, way(row)),
+    run.endingOf(row) && h("p.banner", {}, own(run.endingOf(row))),
+    part("Content", content),
+    part(
+      "Times",
+      facts({
+        [flags & TIMER ? "due" : "sent"]: run.clock(run.sent[row]),
+        "on its way": flags & FAR && known(run.came[row]),
+        waited: isHandled
+          ? !(flags & TIMER) && known(run.handled[row] - run.came[row])
+          : "no recording shows it handled",
+        "answered after":
+          flags & ASK && (known(run.settled[row]) || known(run.answered[row]) || "no answer is recorded"),
+      }),
+    ),
+    part(
+      "Caused by",
+      list(run.causesOf(row, CAUSES_SHOWN).reverse(), messageRow) ??
+        soft(run.cause[row] === NO_CAUSE ? "No message: it began here." : "A message that this page does not have."),
+    ),
+    part(`Effects (${number(effects.length)})`, list(effects, messageRow, 8)),
+    part("Log", list(lines, lineRow, 8)),
+    part("Code", code(run.sourceOf(row), lines.find(line => line.fields.traceback)?.fields.traceback ?? "")),
+    part(
+      "Replay to just before it",
+      isHandled && command(`${run.replay[0]} ${quoted(target)} --stop-at ${id} ${run.replay[1]}`),
+    ),
+  ];
+}
+
+/** Returns the text of a handler, with a mark on the line that a traceback names. */
+function code(source, traceback) {
+  if (!source) return null;
+  const places = [...traceback.matchAll(/File "(.*)", line (\d+), in (.*)/g)];
+  const failed = +places.findLast(each => each[1] === source.file && source.name.endsWith(each[3]))?.[2];
+  const lines = source.text.map((text, index) =>
+    h(source.line + index === failed ? "mark" : "span", { "data-line": source.line + index }, text || " "),
+  );
+  return [
+    h("code.soft", {}, own(`${source.file}:${failed || source.line}`)),
+    lines.length ? h("pre.source", {}, lines) : soft(`${source.name} is not at this place on this computer.`),
+    source.isNewer && soft("The file has changed since the run began."),
+  ];
+}
+
+function command(text) {
+  const shown = h("pre", { id: "replay" }, text);
+  const onclick = async ({ target }) => {
+    getSelection().selectAllChildren(shown);
+    const word = await navigator.clipboard?.writeText(text).then(
+      () => "Copied",
+      () => null,
+    );
+    fill(target, word ?? "Selected: press Ctrl-C");
+    speak(target.textContent);
+  };
+  return [shown, h("button", { onclick }, "Copy")];
+}
+
+function ofLine(run, line) {
+  const { traceback, ...fields } = line.fields,
+    row = run.find(line.message, line.node);
+  const readable = ([key, value]) =>
+    /_ns$/.test(key) && value && value < 1e17 ? [key.slice(0, -3), duration(value)] : [key, value];
+  return [
+    h("h2", {}, own(line.event), " ", h("span.chip", {}, line.level)),
+    h("p", {}, own(line.node), ` at ${run.clock(line.at)}`),
+    h("dl.fields", {}, pairs(Object.entries(fields).map(readable))),
+    part("While it handled", row >= 0 && list([row], messageRow)),
+    part("Traceback", traceback && h("pre", {}, traceback)),
+  ];
+}
+
+function ofNode(run, { node, state, spans, error, mailbox, rate, now }) {
+  const spanRow = span =>
+    h(
+      "li",
+      {},
+      h(
+        `button.row.${span.sort}`,
+        { onclick: () => change(including(span.at)) },
+        h("span.one", {}, span.text),
+        h("span.soft", {}, run.clock(span.at)),
+      ),
+    );
+  return [
+    h("h2", {}, own(node.name), " ", h("span.chip", {}, state)),
+    error && h("p.banner", {}, own(error)),
+    facts({
+      kind: node.kind,
+      process: node.process,
+      host: node.host,
+      links: node.links.join(", "),
+      is: spans.map(span => span.text).join("\n"),
+      status: now?.status,
+      "waits for": now?.waits_for,
+      restarts: now?.restarts,
+      mailbox: `${number(mailbox)} waiting`,
+      messages: `${brief(rate)}/s`,
+      ...now?.warnings,
+    }),
+    h(
+      "button",
+      { "data-key": "its", onclick: () => change({ node: node.name, tab: "messages" }) },
+      "Show its messages",
+    ),
+    part("Errors, the last first", list(node.errors.toReversed(), lineRow, 5)),
+    part("Roles, faults and restarts, the last first", list(node.spans.toReversed(), spanRow, 12)),
+  ];
+}

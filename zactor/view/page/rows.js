@@ -1,0 +1,72 @@
+// A message or a log line as a row of a list. Lists have all that the timeline has, for keyboards and screen readers.
+
+import { rank, toneOf } from "./filter.js";
+import { colourOf } from "./paint.js";
+import { fill, h, own } from "./text.js";
+import { chooseLine, chooseMessage, page } from "./view.js";
+
+const PAGE = 50;
+
+const preview = fields =>
+  Object.entries(fields)
+    .slice(0, 8)
+    .map(([key, value]) => [own(key), "=", own(value.slice(0, 120)), " "]);
+
+export const way = row => [own(page.run.senderOf(row)), " → ", own(page.run.targetOf(row))];
+
+function item(tone, about, title, at, content) {
+  return h(
+    "li",
+    {},
+    h(`button.row.${tone}`, about, h("span.one", {}, title), h("span.soft", {}, page.run.clock(at)), content),
+  );
+}
+
+export function messageRow(row) {
+  const { run } = page,
+    content = h("code.one", {}),
+    ending = run.endingOf(row).split(":")[0];
+  run.contentOf(row).then(([fields, answer]) => {
+    fill(content, ending && `${ending} `, preview(fields), answer !== null && ["⇒ ", own(answer.slice(0, 120))]);
+  });
+  const about = { "data-key": run.idOf(row), "aria-current": row === page.row, style: `--type:${colourOf(row)}` };
+  const title = [h("b", {}, own(run.typeOf(row))), " ", way(row)];
+  return item(toneOf(run.flags[row]), { ...about, onclick: () => chooseMessage(row) }, title, run.sent[row], content);
+}
+
+/** A line about a failure or a loss leads to its message, unless that is selected already. */
+export function lineRow(line) {
+  const onclick = () => {
+    const row = ["handler_failed", "dead_letter"].includes(line.event) ? page.run.find(line.message, line.node) : -1;
+    if (row >= 0 && row !== page.row) chooseMessage(row);
+    else chooseLine(line);
+  };
+  const tone = rank(line.level) ? line.level : "",
+    text = line.fields.error ?? (line.event === "printed" && line.fields.text);
+  const content = h("code.one", {}, text ? own(text.slice(0, 200)) : preview(line.fields));
+  const about = { "data-key": line.key, "aria-description": line.level, onclick };
+  return item(
+    tone,
+    about,
+    [h("b", {}, own(line.event)), " ", own(line.node), line.times > 1 && ` ×${line.times}`],
+    line.at,
+    content,
+  );
+}
+
+/** Returns a list of the first items, and a button for more. */
+export function list(items, rowOf, first = PAGE) {
+  if (!items.length) return null;
+  const rows = h(
+    "ul",
+    {},
+    Array.from(items.slice(0, first), each => rowOf(each)),
+  );
+  const onclick = ({ target }) => {
+    const count = rows.children.length;
+    rows.append(...Array.from(items.slice(count, count + PAGE), each => rowOf(each)));
+    rows.children[count].firstChild.focus();
+    target.hidden = count + PAGE >= items.length;
+  };
+  return [rows, items.length > first && h("button", { onclick }, "Show more")];
+}

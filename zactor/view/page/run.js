@@ -1,0 +1,162 @@
+// The run that the page shows, read from the parts of `parts.py`. A message is its row in the columns.
+
+export const ASK = 1,
+  TIMER = 2,
+  FAR = 4,
+  LOST = 8,
+  FAILED = 16,
+  REFUSED = 64;
+export const NO_CAUSE = -1;
+
+// `came`, `handled`, `answered` and `settled` count from `sent`, and are NaN where they are not known.
+const COLUMNS = {
+  sent: Float64Array,
+  id: BigUint64Array,
+  came: Float32Array,
+  handled: Float32Array,
+  answered: Float32Array,
+  settled: Float32Array,
+  cause: Int32Array,
+  sender: Uint32Array,
+  target: Uint32Array,
+  kind: Uint32Array,
+  flags: Uint8Array,
+};
+const CHUNKS_KEPT = 200;
+
+export class Outdated extends Error {}
+
+export async function ask(path) {
+  const answer = await fetch(path).catch(() => {
+    throw new Error("zactor view has ended. Start it again, and open the new address.");
+  });
+  if (answer.status === 204) throw new Outdated();
+  if (!answer.ok) throw new Error(await answer.text());
+  return answer;
+}
+
+async function part(reading, name) {
+  if (reading) return ask(`${reading}/${name}`);
+  const text = document.getElementById(`part-${name}`).textContent;
+  const bytes = Uint8Array.fromBase64?.(text) ?? Uint8Array.from(atob(text), sign => sign.charCodeAt());
+  return new Response(new Response(bytes).body.pipeThrough(new DecompressionStream("gzip")));
+}
+
+export async function readRun() {
+  const reading = document.getElementById("part-run") ? "" : await (await ask("reading")).json();
+  const columns = part(reading, "columns").then(answer => answer.arrayBuffer());
+  return new Run(reading, ...(await Promise.all([part(reading, "run").then(answer => answer.json()), columns])));
+}
+
+class Run {
+  #chunks = new Map();
+
+  constructor(reading, about, buffer) {
+    Object.assign(this, about, { reading, lanes: Int32Array.from(about.lanes) });
+    let offset = 0;
+    for (const [name, Column] of Object.entries(COLUMNS)) {
+      this[name] = new Column(buffer, offset, this.count);
+      offset += this[name].byteLength;
+    }
+    this.shortNames = this.names.map(name => name.split("#")[0].split(".").pop());
+    const used = new Uint8Array(this.names.length),
+      { kind } = this;
+    for (let row = 0; row < kind.length; row++) used[kind[row]] = 1;
+    this.types = [...new Set(this.shortNames.filter((_, index) => used[index]))].sort();
+    this.hues = this.shortNames.map(name => this.types.indexOf(name));
+    for (const node of this.nodes) Object.assign(node, { spans: [], errors: [] });
+    for (const span of this.spans) {
+      span.label = ["lead", "role"].includes(span.sort)
+        ? span.text
+        : span.text.match(/^\S*( off| by \S+| nothing)?/)[0];
+      this.nodes[span.lane].spans.push(span);
+    }
+    const seen = new Map();
+    for (const line of this.lines) {
+      const key = `${line.node}@${line.at}`;
+      seen.set(key, (seen.get(key) ?? 0) + 1);
+      line.key = `${key}.${seen.get(key)}`;
+      if (line.level === "error" || line.event === "process_restarting") this.nodes[line.lane]?.errors.push(line);
+    }
+  }
+
+  typeOf(row) {
+    return this.shortNames[this.kind[row]];
+  }
+  senderOf(row) {
+    return this.flags[row] & TIMER ? "timer" : this.names[this.sender[row]] || "nobody";
+  }
+  targetOf(row) {
+    return this.names[this.target[row]];
+  }
+
+  idOf(row) {
+    const id = this.id[row];
+    return `${id >> 54n}.${(id >> 42n) & 4095n}.${BigInt.asUintN(42, id)}`;
+  }
+
+  /** Returns the rows of an id: a published message has one for each subscriber. */
+  rowsOf(text) {
+    if (!/^\d{1,4}\.\d{1,4}\.\d{1,13}$/.test(text)) return [];
+    const [process, life, sequence] = text.split(".").map(BigInt);
+    return places(this.id, (process << 54n) | (life << 42n) | sequence);
+  }
+
+  find(text, target) {
+    const rows = this.rowsOf(text);
+    return rows.find(row => this.targetOf(row) === target) ?? rows[0] ?? -1;
+  }
+
+  effectsOf(row) {
+    return places(this.cause, row);
+  }
+
+  causesOf(row, most) {
+    const found = [];
+    while (found.length < most && (row = this.cause[row]) >= 0) found.unshift(row);
+    return found;
+  }
+
+  endingOf(row) {
+    return this.endings[row] ?? (this.flags[row] & LOST ? "LOST: it was not seen to arrive, or was dropped" : "");
+  }
+
+  sourceOf(row) {
+    const target = this.targetOf(row),
+      owner = this.nodes.some(node => node.name === target) ? target : "";
+    const find = wire => this.handlers.find(each => each[0] === owner && each[1] === wire);
+    return this.sources[(find(this.names[this.kind[row]].split("#")[0]) ?? find("zactor.Opaque"))?.[2]];
+  }
+
+  /** Returns the fields and answers of the messages in the chunk that has a row. */
+  chunkOf(row) {
+    const index = Math.floor(row / this.chunk);
+    if (!this.#chunks.has(index)) {
+      if (this.#chunks.size >= CHUNKS_KEPT) this.#chunks.delete(this.#chunks.keys().next().value);
+      this.#chunks.set(
+        index,
+        part(this.reading, `contents/${index}`).then(answer => answer.json()),
+      );
+    }
+    return this.#chunks.get(index);
+  }
+
+  async contentOf(row) {
+    return (await this.chunkOf(row))[row % this.chunk];
+  }
+
+  /** Returns the time of day, or the seconds of a simulation, with so many digits after the second. */
+  clock(at, digits = 6) {
+    if (this.seed !== null) return `${(at / 1e9).toFixed(digits)} s`;
+    const second = Math.floor(at / 1e9),
+      fraction = `${Math.floor(at - second * 1e9)}`.padStart(9, 0);
+    const day = new Date((this.origin + second) * 1000).toTimeString().slice(0, 8);
+    return digits ? `${day}.${fraction.slice(0, digits)}` : day;
+  }
+}
+
+function places(column, value) {
+  const found = [];
+  for (let row = -1; (row = column.indexOf(value, row + 1)) >= 0;) found.push(row);
+  return found;
+}

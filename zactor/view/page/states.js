@@ -1,0 +1,74 @@
+// The state of each node at the moment that the map shows, and the traffic between nodes in the timeline's view.
+
+import { LOST, TIMER } from "./run.js";
+import { bisect } from "./text.js";
+import { isFollowing, moment, page, span } from "./view.js";
+
+const RATE_SPAN_MIN = 1e9; // a rate over less than a second says little
+const LIVE_SPAN = 5e9;
+const URGENCY = ["down", "cut", "lead", "slow", "fault", "role"];
+
+let known = {};
+
+/** Returns the messages a second between lanes, by `from * lanes + to`, and those that wait in each lane's mailbox. */
+export function traffic() {
+  const { run } = page,
+    to = Math.min(span()[1], run.last + 1),
+    at = moment();
+  const start = run.isLive && isFollowing() ? to - LIVE_SPAN : Math.min(span()[0], to - RATE_SPAN_MIN);
+  const from = Math.min(to - 1, Math.max(run.first, start, run.whole < to ? run.whole : 0));
+  const key = [run.reading, from, to, at].join();
+  if (known.key !== key) known = { key, length: to - from, rates: rates(run, from, to), waiting: waiting(run, at) };
+  return known;
+}
+
+function rates({ count, sent, lanes, sender, target, nodes }, from, to) {
+  const found = new Map(),
+    [start, end] = [from, to].map(at => bisect(count, row => sent[row], at));
+  for (let row = start; row < end;) {
+    const first = row,
+      key = lanes[sender[row]] * nodes.length + lanes[target[row]];
+    while (++row < end && sender[row] === sender[first] && target[row] === target[first]);
+    found.set(key, (found.get(key) ?? 0) + ((row - first) * 1e9) / (to - from));
+  }
+  return found;
+}
+
+function waiting({ count, sent, came, handled, lanes, target, flags, nodes }, at) {
+  const found = new Uint32Array(nodes.length);
+  const emptied = nodes.map(node => node.spans.findLast(each => each.sort === "down" && each.at < at)?.at ?? -Infinity);
+  for (let row = 0; row < count && sent[row] <= at; row++) {
+    if (sent[row] + handled[row] <= at || !(sent[row] + came[row] <= at) || flags[row] & (TIMER | LOST)) continue;
+    const lane = lanes[target[row]];
+    if (handled[row] >= 0 || (nodes[lane].is_recorded && sent[row] > emptied[lane])) found[lane]++;
+  }
+  return found;
+}
+
+/** Returns the state of each node. While a live run is followed, that is what `ps` and `top` say. */
+export function states() {
+  const { nodes } = page.run,
+    at = moment(),
+    { rates, waiting } = traffic(),
+    incoming = nodes.map(() => 0);
+  for (const [key, rate] of rates) incoming[key % nodes.length] += rate;
+  return nodes.map((node, lane) => {
+    const now = isFollowing() ? page.now?.get(node.name) : null,
+      line = node.errors.findLast(each => each.at <= at);
+    const spans = node.spans.filter(each => each.at <= at && at < each.until && !(now && each.sort === "down"));
+    if (now && now.state !== "ready")
+      spans.push({ sort: now.mailbox === null ? "down" : "slow", text: now.state, others: [] });
+    for (const text of Object.keys(now?.warnings ?? {})) spans.push({ sort: "fault", text, others: [] });
+    spans.sort((one, other) => URGENCY.indexOf(one.sort) - URGENCY.indexOf(other.sort));
+    const error = now?.last_error || (line && (line.fields.error ?? line.fields.because ?? line.event)) || "";
+    return {
+      node,
+      spans,
+      now,
+      state: now?.state ?? spans.find(each => each.sort === "down")?.text ?? (node.kind ? "ready" : "outside"),
+      error: error.replace(`${node.name}: `, ""),
+      mailbox: now ? (now.mailbox ?? 0) : waiting[lane],
+      rate: now?.handled_per_s ?? incoming[lane],
+    };
+  });
+}

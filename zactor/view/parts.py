@@ -1,0 +1,169 @@
+"""The data of the page, in parts that it asks for by name. A server sends them, and the one file holds them all.
+
+`run` is JSON with nodes, spans and log. `columns` has numbers for each message. `contents/N` has the fields and answers
+of `CHUNK` messages. Times count from the origin of the run: JavaScript's numbers cannot hold nanoseconds since 1970.
+"""
+
+from __future__ import annotations
+
+import linecache
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from zactor.debug.code import Handling
+from zactor.debug.contents import LENGTH_MAX
+from zactor.debug.run import PROGRAMS, Node, Run
+from zactor.debug.spans import Line, Span
+from zactor.values.words import encode, to_json
+
+MESSAGES_MAX = 2_000_000
+"""Messages in a page: the last ones. Each takes 70 bytes in the browser."""
+
+LINES_MAX = 50_000
+"""Log lines in a page: errors first, then warnings, then the last of the others."""
+
+CHUNK = 1024
+
+SOURCE_LINES_MAX = 60
+
+SECOND_NS = 10**9
+
+
+class Parts:
+    """The parts for a run between two times. `command` is how people call zactor."""
+
+    def __init__(self, run: Run, span: tuple[int, int], command: str, *, is_live: bool = False) -> None:
+        self._run, self._span, self._command, self.is_live = run, span, command, is_live
+        self._origin_ns = run.note.wall_ns or run.first_ns // SECOND_NS * SECOND_NS
+        sent = run.messages.sent
+        start, end = int(sent.searchsorted(span[0])), int(sent.searchsorted(span[1], "right"))
+        self.rows = range(max(start, end - MESSAGES_MAX), end)
+        self._lines = [line for line in run.lines if span[0] <= line.at_ns <= span[1]]
+        self.gaps = list(run.gaps)
+        for count, name in ((self.rows.start - start, "messages"), (len(self._lines) - LINES_MAX, "log lines")):
+            self.gaps += [f"{count:,} earlier {name} are left out; see them with --until"] * (count > 0)
+
+    def names(self) -> list[str]:
+        """Return the names of all parts."""
+        return ["run", "columns", *(f"contents/{index}" for index in range(-(-len(self.rows) // CHUNK)))]
+
+    def get(self, name: str) -> Iterator[bytes | memoryview]:
+        """Yield the bytes of a part."""
+        messages = self._run.messages
+        if name == "run":
+            yield encode(self._about())
+        elif name == "columns":
+            yield from (memoryview(column) for column in self._columns())
+        else:
+            rows = self.rows[int(name.removeprefix("contents/")) * CHUNK :][:CHUNK]
+            yield encode([(messages.fields(row), messages.answer(row)) for row in rows])
+
+    def _columns(self) -> Iterator[Any]:
+        """Yield them in the order of `COLUMNS` in `page/run.js`."""
+        messages, rows = self._run.messages, slice(self.rows.start, self.rows.stop)
+        yield (messages.sent[rows] - self._origin_ns).astype("<f8")
+        yield messages.id[rows].astype("<u8", copy=False)
+        for times in (messages.came, messages.handled, messages.answered, messages.settled):
+            after = (times[rows] - messages.sent[rows]).astype("<f4")
+            after[times[rows] == 0] = np.nan
+            yield after
+        causes = messages.causes()[rows] - rows.start
+        causes[(causes < 0) | (causes >= len(self.rows))] = -2
+        causes[messages.cause[rows] == 0] = -1
+        yield causes.astype("<i4", copy=False)
+        for names in (messages.sender, messages.target, messages.kind):
+            yield names[rows].astype("<u4", copy=False)
+        yield messages.flags[rows]
+
+    def _about(self) -> dict[str, Any]:
+        run, messages = self._run, self._run.messages
+        is_actor = np.zeros(len(messages.names), bool)
+        is_actor[messages.sender] = is_actor[messages.target] = True
+        homes = [run.lane(name) if used else "" for name, used in zip(messages.names, is_actor, strict=True)]
+        nodes = [*run.nodes.values(), *(Node(name, name) for name in sorted({*homes} - {"", *run.nodes}))]
+        nodes.sort(key=lambda node: (node.name != PROGRAMS, node.name[:1] != "@"))
+        lanes = {node.name: index for index, node in enumerate(nodes)}
+        handlers = messages.contents.handlers
+        sources = {each: None for known in handlers.values() for each in known.values()}
+        places = {each: index for index, each in enumerate(sources)}
+        first_ns = min(max(run.first_ns, self._span[0]), run.last_ns)
+        last_ns = max(run.last_ns, run.read_ns) if self.is_live else run.last_ns
+        cut_ns = messages.sent.item(self.rows.start - 1) if self.rows.start else first_ns
+        ranked = sorted(self._lines, key=lambda line: (line.level == "error", line.level == "warning"))[-LINES_MAX:]
+        kept = set(map(id, ranked))
+        return {
+            "name": run.note.name,
+            "run": run.folder.name,
+            "replay": [f"{self._command} replay", shlex.join(["-r", str(run.folder.absolute())])],
+            "isLive": self.is_live,
+            "seed": run.note.seed,
+            "verdict": run.note.verdict,
+            "because": run.note.because,
+            "wrong": run.note.wrong_ns,
+            "origin": self._origin_ns // SECOND_NS,
+            "first": first_ns - self._origin_ns,
+            "last": max(first_ns, min(last_ns, self._span[1])) - self._origin_ns,
+            "whole": max(run.whole_ns, cut_ns) - self._origin_ns,
+            "count": len(self.rows),
+            "chunk": CHUNK,
+            "gaps": self.gaps,
+            "nodes": nodes,
+            "names": messages.names,
+            "lanes": [lanes.get(home, -1) for home in homes],
+            "endings": {row - self.rows.start: text for row, text in run.endings.items() if row in self.rows},
+            "spans": [self._of_span(span, lanes) for span in run.spans if span.node in lanes],
+            "lines": [self._of_line(line, lanes) for line in self._lines if id(line) in kept],
+            "handlers": [
+                (node, wire, places[each]) for node, known in handlers.items() for wire, each in known.items()
+            ],
+            "sources": [_source(each, run) for each in sources],
+        }
+
+    def _of_span(self, span: Span, lanes: dict[str, int]) -> dict[str, Any]:
+        until = (2**63 if span.until_ns is None else span.until_ns) - self._origin_ns
+        times = {"at": span.at_ns - self._origin_ns, "until": until}
+        others = [lanes[name] for name in span.others]
+        return {"lane": lanes[span.node], "sort": span.sort, "text": span.text, "others": others} | times
+
+    def _of_line(self, line: Line, lanes: dict[str, int]) -> dict[str, Any]:
+        node = line.node if line.node in lanes else self._run.members.get(line.node, [line.node])[0]
+        home = self._run.lane(node)
+        texts = {key: value if isinstance(value, str) else to_json(value) for key, value in line.fields.items()}
+        return {
+            "at": line.at_ns - self._origin_ns,
+            "lane": -1 if home == PROGRAMS else lanes.get(home, -1),
+            "node": line.node,
+            "level": line.level,
+            "event": line.event,
+            "message": line.message,
+            "fields": {key: text if key == "traceback" else text[:LENGTH_MAX] for key, text in texts.items()},
+        }
+
+
+def _source(handler: Handling, run: Run) -> dict[str, Any]:
+    """Return a handler's place, and its text if the file still has it there."""
+    path, lines, is_newer = Path(handler.file), [], False
+    try:
+        if path.suffix == ".py" and path.is_file():
+            lines = linecache.getlines(handler.file)[handler.line - 1 :][:SOURCE_LINES_MAX]
+            began_ns = run.first_ns if run.note.seed is None else run.folder.stat().st_mtime_ns
+            is_newer = path.stat().st_mtime_ns > began_ns
+    except OSError:
+        pass  # the run is from another computer or user: the page says that there is no text
+    return {"file": handler.file, "line": handler.line, "name": handler.name, "isNewer": is_newer} | {
+        "text": _function(lines, handler.name.rpartition(".")[2])
+    }
+
+
+def _function(lines: list[str], name: str) -> list[str]:
+    """Return the function with which the lines begin, without their common indentation."""
+    start = next((index for index, line in enumerate(lines[:5]) if f"def {name}(" in line), None)
+    if start is None:
+        return []
+    depth = len(lines[start]) - len(lines[start].lstrip())
+    ends = (index for index, line in enumerate(lines) if index > start and line[: depth + 1].strip() not in ("", ")"))
+    return "\n".join(line.rstrip()[depth:] for line in lines[: next(ends, None)]).rstrip().split("\n")

@@ -1,0 +1,126 @@
+"""A run as a trace for Perfetto: a `Trace` of `TrackEvent` packets, by the field numbers of `perfetto_trace.proto`.
+
+Each node has a track. A message is an instant where it was sent and one where it was handled, with a flow between them.
+A recording does not know how long a handler took, so only roles, faults and restarts are slices.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from zactor.debug.contents import short_name
+from zactor.debug.run import Run
+from zactor.debug.scan import TIMER
+from zactor.message import format_id
+from zactor.values.words import to_json
+
+PACKET = 1  # of Trace
+TIMESTAMP, SEQUENCE, EVENT, DESCRIPTOR = 8, 10, 11, 60  # of TracePacket
+UUID, TRACK_NAME, PARENT = 1, 2, 5  # of TrackDescriptor
+ANNOTATION, TYPE, TRACK, CATEGORY, NAME, FLOW, FLOW_END = 4, 9, 11, 22, 23, 47, 48  # of TrackEvent
+VALUE, KEY = 6, 10  # of DebugAnnotation
+BEGIN, END, INSTANT = 1, 2, 3
+
+
+def trace(run: Run, span: tuple[int, int]) -> Iterator[bytes]:
+    """Yield the packets for all that happened between two times."""
+    tracks = _Tracks(run.note.wall_ns)
+    sent = run.messages.sent
+    for row in range(sent.searchsorted(span[0]), sent.searchsorted(span[1], "right")):
+        yield from _message(run, row, tracks)
+    for line in run.lines:
+        if span[0] <= line.at_ns <= span[1]:
+            fields = {key: value if isinstance(value, str) else to_json(value) for key, value in line.fields.items()}
+            about = _about("log", line.event, fields | {"level": line.level, "message_id": line.message})
+            yield tracks.event(
+                (line.node if line.node[:1] == "@" else run.lane(line.node), "log"), line.at_ns, INSTANT, about
+            )
+    busy_ns: dict[tuple[str, ...], int] = {}
+    for each in run.spans:
+        start_ns, end_ns = max(each.at_ns, span[0]), min(each.until_ns or run.last_ns, span[1])
+        track: tuple[str, ...] = (each.node, "role" if each.sort in ("lead", "role") else "faults")
+        while busy_ns.get(track, 0) > start_ns:  # slices of one track must not overlap
+            track += track[-1:]
+        if start_ns <= end_ns:
+            busy_ns[track] = end_ns
+            yield tracks.event(track, start_ns, BEGIN, _about(each.sort, each.text, {}))
+            yield tracks.event(track, end_ns, END, b"")
+
+
+def _message(run: Run, row: int, tracks: _Tracks) -> Iterator[bytes]:
+    messages = run.messages
+    sender, target, kind = (
+        messages.names[each.item(row)] for each in (messages.sender, messages.target, messages.kind)
+    )
+    source, sink, name = (run.lane(sender),), (run.lane(target),), short_name(kind)
+    number, cause, is_timer = (
+        {"id": format_id(messages.id.item(row))},
+        messages.cause.item(row),
+        messages.flags[row] & TIMER,
+    )
+    facts = number | {"from": sender, "to": target, "content": messages.text(row), "ending": run.ending(row)}
+    facts["cause"] = format_id(cause) if cause else ""
+    if is_timer:
+        yield tracks.event(sink, messages.sent.item(row), INSTANT, _about("timer", name, facts))
+        return
+    flow = 2 * row + 1
+    yield tracks.event(
+        source, messages.sent.item(row), INSTANT, _about("sent", f"send {name}", facts) + _flow(FLOW, flow)
+    )
+    if handled_ns := messages.handled.item(row):
+        yield tracks.event(sink, handled_ns, INSTANT, _about("handled", name, number) + _flow(FLOW_END, flow))
+    if (answer := messages.answer(row)) is not None:
+        about = _about("answer", f"answer to {name}", number | {"answer": answer})
+        yield tracks.event(sink, messages.answered.item(row), INSTANT, about + _flow(FLOW, flow + 1))
+        if settled_ns := messages.settled.item(row):
+            yield tracks.event(source, settled_ns, INSTANT, about + _flow(FLOW_END, flow + 1))
+
+
+class _Tracks:
+    """Writes events, each after the description of its track. A track is a node, or a node and a name below it."""
+
+    def __init__(self, origin_ns: int) -> None:
+        self._origin_ns = origin_ns
+        self._numbers: dict[tuple[str, ...], int] = {}
+
+    def event(self, track: tuple[str, ...], at_ns: int, kind: int, about: bytes) -> bytes:
+        described = self._describe(track[:1]) + self._describe(track)
+        event = _number(TYPE, kind) + _number(TRACK, self._numbers[track]) + about
+        return described + _packet(_number(TIMESTAMP, max(0, at_ns - self._origin_ns)) + _bytes(EVENT, event))
+
+    def _describe(self, track: tuple[str, ...]) -> bytes:
+        if track in self._numbers:
+            return b""
+        number = self._numbers[track] = len(self._numbers) + 1
+        parent = _number(PARENT, self._numbers[track[:1]]) if track[1:] else b""
+        return _packet(_bytes(DESCRIPTOR, _number(UUID, number) + _text(TRACK_NAME, track[-1]) + parent))
+
+
+def _about(category: str, name: str, facts: Mapping[str, str]) -> bytes:
+    notes = [_bytes(ANNOTATION, _text(KEY, key) + _text(VALUE, value)) for key, value in facts.items() if value]
+    return b"".join([_text(CATEGORY, category), _text(NAME, name), *notes])
+
+
+def _packet(content: bytes) -> bytes:
+    return _bytes(PACKET, _number(SEQUENCE, 1) + content)
+
+
+# --- the three wire types of Protocol Buffers that a trace needs
+def _number(field: int, value: int) -> bytes:
+    return _varint(field << 3) + _varint(value)
+
+
+def _flow(field: int, value: int) -> bytes:
+    return _varint(field << 3 | 1) + value.to_bytes(8, "little")
+
+
+def _bytes(field: int, value: bytes) -> bytes:
+    return _varint(field << 3 | 2) + _varint(len(value)) + value
+
+
+def _text(field: int, value: str) -> bytes:
+    return _bytes(field, value.encode(errors="backslashreplace"))
+
+
+def _varint(value: int) -> bytes:
+    return value.to_bytes() if value < 128 else (value & 127 | 128).to_bytes() + _varint(value >> 7)

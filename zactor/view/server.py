@@ -1,0 +1,104 @@
+"""The server of the page listens on loopback, and answers only addresses that begin with its token.
+
+It only reads, and only when a page asks. So it costs a topology nothing while no page is open.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import secrets
+import socketserver
+import threading
+from collections.abc import Callable, Iterable
+from concurrent.futures import CancelledError
+from http import HTTPStatus
+from http.server import BaseHTTPRequestHandler
+from typing import Any
+
+from zactor.errors import ZactorError
+from zactor.values.words import encode
+from zactor.view.document import document
+from zactor.view.parts import Parts
+
+READINGS_KEPT = 3
+"""Readings of a live run that are kept for the pages that show them. A page with an older one reads anew."""
+
+
+class Server(socketserver.ThreadingTCPServer):
+    """Serves a run. `read` reads it as it is now, and `look` returns the rows of `top`, or None when it has ended."""
+
+    daemon_threads = allow_reuse_address = True
+    request_queue_size = 64
+
+    def __init__(self, port: int, read: Callable[[], Parts], look: Callable[[], Any]) -> None:
+        super().__init__(("127.0.0.1", port), _Request)
+        self._read, self.look = read, look
+        self._lock = threading.Lock()
+        self._count = 0
+        self.readings: dict[str, Parts] = {}
+        self.token, self.ticket = secrets.token_urlsafe(24), secrets.token_urlsafe(24)
+        self.address = f"http://127.0.0.1:{self.server_address[1]}/{self.token}/"
+        self.entrance = self.address.replace(self.token, self.ticket)
+        """An address that leads to the page once. It is for a browser's command line, which other users can read."""
+
+    def read_ahead(self) -> None:
+        """Read the run while the browser starts."""
+        with contextlib.suppress(ZactorError, OSError, RuntimeError):  # the page reads again, and shows the error
+            self.reading()
+
+    def reading(self) -> str:
+        """Read the run, unless it had ended at the last reading. Return the name of the newest reading."""
+        with self._lock:
+            if not self._count or self.readings[str(self._count)].is_live:
+                self.readings[str(self._count + 1)] = self._read()
+                self._count += 1
+                self.readings.pop(str(self._count - READINGS_KEPT), None)
+            return str(self._count)
+
+
+class _Request(BaseHTTPRequestHandler):
+    server: Server
+    timeout = 60
+
+    def handle(self) -> None:
+        with contextlib.suppress(ConnectionError, CancelledError):  # the page was closed, or the server ends
+            super().handle()
+
+    def do_GET(self) -> None:
+        server = self.server
+        key, slash, path = self.path.partition("?")[0][1:].partition("/")
+        has_token = secrets.compare_digest(key.encode(), server.token.encode())
+        if secrets.compare_digest(key.encode(), server.ticket.encode()) or (has_token and not slash):
+            server.ticket = secrets.token_urlsafe(24)
+            self._send(HTTPStatus.FOUND, [], Location=f"/{server.token}/")
+        elif not has_token:
+            self._send(HTTPStatus.FORBIDDEN, [b"Open the whole address that `zactor view` has printed.\n"])
+        else:
+            try:
+                self._answer(path)
+            except (ZactorError, FileNotFoundError, PermissionError, MemoryError) as problem:
+                self._send(HTTPStatus.SERVICE_UNAVAILABLE, [(str(problem) or repr(problem)).encode(errors="replace")])
+
+    def _answer(self, path: str) -> None:
+        reading, _, name = path.partition("/")
+        parts = self.server.readings.get(reading)
+        if not path:
+            self._send(HTTPStatus.OK, document(), "text/html")
+        elif path in ("reading", "now"):
+            self._send(HTTPStatus.OK, [encode(self.server.look() if path == "now" else self.server.reading())])
+        elif parts is not None and name in parts.names():
+            self._send(HTTPStatus.OK, parts.get(name), "application/octet-stream")
+        else:
+            self._send(HTTPStatus.NO_CONTENT if parts is None and reading.isdigit() else HTTPStatus.NOT_FOUND, [])
+
+    def _send(self, status: HTTPStatus, body: Iterable[Any], kind: str = "text/plain", **more: str) -> None:
+        self.send_response(status)
+        headers = {"Content-Type": f"{kind}; charset=utf-8", "Cache-Control": "no-store", "X-Frame-Options": "DENY"}
+        for name, value in (headers | {"X-Content-Type-Options": "nosniff"} | more).items():
+            self.send_header(name, value)
+        self.end_headers()
+        for piece in body:
+            self.wfile.write(piece)
+
+    def log_message(self, *_values: Any) -> None:
+        """Log nothing: each line would have the token."""
