@@ -68,7 +68,6 @@ MUTANTS = (
         CHUNKS,
         "        if again == content:\n            return content\n",
         "        return content\n",
-        1,
     ),
     Mutant(
         "a merge believes an index that does not list all",
@@ -88,7 +87,6 @@ MUTANTS = (
         "        for start in range(0, len(content), READ_SIZE):\n            # It may",
         "        await self._disk.truncate(str(name), 0)\n"
         "        for start in range(0, len(content), READ_SIZE):\n            # It may",
-        28,
     ),
     Mutant(
         "the name of a copy is not made durable",
@@ -124,7 +122,7 @@ MUTANTS = (
         "        if place.segment:\n            self.segments.lost(chunk)\n            self.damaged[chunk] = None\n"
         "            return\n        file = self.files.take_out(chunk)\n        assert file is not None\n"
         "        await self._keep_aside(file)\n        self.damaged[chunk] = None\n",
-        37,
+        21,
     ),
     # --- along the chain
     Mutant(
@@ -186,7 +184,7 @@ MUTANTS = (
         DOOR,
         "                    if submit.may_be_done:\n                        raise OutcomeUnknown",
         "                    if False:\n                        raise OutcomeUnknown",
-        37,
+        10,
     ),
     Mutant(
         "answers are acknowledged before they came",
@@ -200,7 +198,6 @@ MUTANTS = (
         "            if isinstance(answer, Failure):  # it goes on, and ends by its lease if nobody says more\n"
         "                self._heard[session] = heard_ns\n",
         "",
-        7,
     ),
     Mutant(
         "a session that could not be opened is being opened for ever",
@@ -227,7 +224,7 @@ MUTANTS = (
         KEEPER,
         "self._namespace.verdict(name, chunk, 0, 0) is Verdict.GARBAGE\n        ]",
         "self._namespace.verdict(name, chunk, 0, 0) is not Verdict.LIVE\n        ]",
-        10,
+        32,
     ),
     Mutant(
         "a file that is being read is dropped when its name goes",
@@ -359,7 +356,7 @@ MUTANTS = (
         SERVICE,
         "Deposed(because, error.detail)",
         "Failure.from_wire('Refused', because, '')",
-        3,
+        38,
     ),
     Mutant(
         "a follower tells a keeper that it does not have of a lost server",

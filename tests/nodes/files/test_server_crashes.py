@@ -185,3 +185,18 @@ def test_what_is_set_aside_is_in_one_of_two_places(crash: str) -> None:
         found = b"".join(bytes(content) for _, content in stage.disk.files.items())
         assert CONTENT in found
         assert b"small one" in found
+
+
+@CRASHES
+def test_a_crash_while_an_open_segment_is_written_again_at_the_start_loses_nothing(crash: str) -> None:
+    for steps in range(60):
+        stage = Stage(1)
+        stage.store(b"old", (A,), OLD)
+        stage.kill(A)
+        stage.virtual.restart(A)
+        until = stage.virtual.events + steps
+        stage.virtual.run(1.0, until=lambda: stage.virtual.events >= until)  # noqa: B023
+        getattr(stage, crash)(A)
+        stage.restart(A)
+
+        assert stage.read(A, 3, OLD) == b"old"
