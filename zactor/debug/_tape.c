@@ -7,8 +7,6 @@
 #define PY_SSIZE_T_CLEAN
 #include <Python.h>
 #include <endian.h>
-#include <stdint.h>
-#include <string.h>
 #include <structmember.h>
 
 #define HEADER 8 /* checksum and size, 4 bytes each; as many zeros stand behind the last record */
@@ -26,17 +24,10 @@ typedef struct {
 /* --- CRC32C, as the crc32c package has it */
 static uint32_t table[8][256]; /* by the position of a byte within eight */
 
-static void make_table(void)
+/* The remainder of a value that so many bits have passed. */
+static uint32_t shifted(uint32_t value, int bits)
 {
-    for (uint32_t byte = 0; byte < 256; byte++) {
-        uint32_t value = byte;
-        for (int bit = 0; bit < 8; bit++)
-            value = value >> 1 ^ (value & 1 ? 0x82f63b78 : 0);
-        table[0][byte] = value;
-    }
-    for (int place = 1; place < 8; place++)
-        for (int byte = 0; byte < 256; byte++)
-            table[place][byte] = table[place - 1][byte] >> 8 ^ table[0][table[place - 1][byte] & 255];
+    return bits ? shifted(value >> 1 ^ (value & 1 ? 0x82f63b78 : 0), bits - 1) : value;
 }
 
 static uint32_t checksum_anywhere(const uint8_t *bytes, size_t size, uint32_t value)
@@ -157,11 +148,9 @@ static int put_value(Record *record, PyObject *value, int depth)
 static int has_secret(const char *bytes, size_t size)
 {
     static const char mark[] = "\xf4\x8f\xbf\xbfsecret:"; /* with a digit in place of its last zero */
-    if (size < sizeof mark)
-        return 0;
-    for (const char *end = bytes + size - sizeof mark + 1; (bytes = memchr(bytes, mark[0], end - bytes)); bytes++) {
-        char digit = bytes[sizeof mark - 1];
-        if (!memcmp(bytes, mark, sizeof mark - 1) && digit && strchr("0123456789abcdef", digit))
+    for (const char *end = bytes + size; (bytes = memchr(bytes, mark[0], end - bytes)); bytes++) {
+        char digit = (size_t)(end - bytes) < sizeof mark ? 0 : bytes[sizeof mark - 1];
+        if (digit && !memcmp(bytes, mark, sizeof mark - 1) && strchr("0123456789abcdef", digit))
             return 1;
     }
     return 0;
@@ -193,14 +182,12 @@ static PyObject *tape_keep(Tape *tape, PyObject *entries)
     Record record;
     record.encode = tape->encode;
     record.size = 0;
-    if (put_value(&record, entries, 0)) {
+    if (put_value(&record, entries, 0) || (Py_ssize_t)record.size > tape->size_max) {
         if (PyErr_Occurred() && !PyErr_ExceptionMatches(PyExc_Exception))
             return NULL;
         PyErr_Clear();
         Py_RETURN_FALSE;
     }
-    if ((Py_ssize_t)record.size > tape->size_max)
-        Py_RETURN_FALSE;
     return PyBool_FromLong(write_record(tape, record.bytes, record.size, "", 0));
 }
 
@@ -231,18 +218,15 @@ static PyObject *tape_close(Tape *tape, PyObject *Py_UNUSED(nothing))
 static PyObject *tape_move(Tape *tape, PyObject *arguments)
 {
     PyObject *place;
-    Py_ssize_t at, end;
-    if (!PyArg_ParseTuple(arguments, "OnnI", &place, &at, &end, &tape->ordinal))
-        return NULL;
     let_go(tape);
+    if (!PyArg_ParseTuple(arguments, "OnnI", &place, &tape->at, &tape->end, &tape->ordinal))
+        return NULL;
     if (PyObject_GetBuffer(place, &tape->place, PyBUF_WRITABLE) < 0)
         return NULL; /* and `buf` is NULL */
-    if (at < 0 || end < at || end > tape->place.len - HEADER) {
+    if (tape->at < 0 || tape->end < tape->at || tape->end > tape->place.len - HEADER) {
         let_go(tape);
-        return PyErr_Format(PyExc_ValueError, "from %zd to %zd is not within the place", at, end);
+        return PyErr_Format(PyExc_ValueError, "that range is not within the place");
     }
-    tape->at = at;
-    tape->end = end;
     Py_RETURN_NONE;
 }
 
@@ -290,9 +274,8 @@ static PyObject *checksum_of(PyObject *Py_UNUSED(module), PyObject *arguments)
 {
     const char *bytes;
     Py_ssize_t size;
-    unsigned int value;
-    int anywhere;
-    if (!PyArg_ParseTuple(arguments, "y#Ip", &bytes, &size, &value, &anywhere))
+    unsigned int value, anywhere;
+    if (!PyArg_ParseTuple(arguments, "y#II", &bytes, &size, &value, &anywhere))
         return NULL;
     return PyLong_FromUnsignedLong((anywhere ? checksum_anywhere : checksum)((const uint8_t *)bytes, (size_t)size, value));
 }
@@ -301,18 +284,14 @@ static PyMethodDef functions[] = {{"checksum", checksum_of, METH_VARARGS, NULL},
 
 static struct PyModuleDef module = {PyModuleDef_HEAD_INIT, "_tape", NULL, 0, functions, NULL, NULL, NULL, NULL};
 
-static void choose_checksum(void)
+PyMODINIT_FUNC PyInit__tape(void)
 {
-    make_table();
+    for (int entry = 0; entry < 8 * 256; entry++)
+        table[entry / 256][entry % 256] = shifted(entry % 256, 8 * (entry / 256 + 1));
 #if defined(__x86_64__) && defined(__GNUC__)
     if (__builtin_cpu_supports("sse4.2"))
         checksum = checksum_x86;
 #endif
-}
-
-PyMODINIT_FUNC PyInit__tape(void)
-{
-    choose_checksum();
     PyObject *found = PyModule_Create(&module), *type = PyType_FromSpec(&spec);
     if (found == NULL || type == NULL || PyModule_AddObjectRef(found, "Tape", type) < 0)
         Py_CLEAR(found);
