@@ -11,6 +11,9 @@ from typing import Any
 
 from playwright.sync_api import Browser, Page, expect, sync_playwright
 
+PROGRAM = os.environ.get("CHROMIUM") or shutil.which("chromium") or shutil.which("chromium-browser")
+MISSING = "the page is tested in Chromium: apt-get install chromium, or name it with CHROMIUM=PATH"
+
 TIMEOUT_MS = 120_000
 
 FLAGS = [
@@ -29,11 +32,10 @@ PHONE = {"viewport": {"width": 390, "height": 844}, "has_touch": True, "is_mobil
 @contextmanager
 def chromium() -> Iterator[Browser]:
     """Start the browser. No other event loop can run in this thread meanwhile."""
-    program = os.environ.get("CHROMIUM") or shutil.which("chromium") or shutil.which("chromium-browser")
-    assert program, "the page is tested in Chromium: apt-get install chromium, or name it with CHROMIUM=PATH"
+    assert PROGRAM, MISSING
     expect.set_options(timeout=TIMEOUT_MS)
     with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=program, args=FLAGS)
+        browser = playwright.chromium.launch(executable_path=PROGRAM, args=FLAGS)
         try:
             yield browser
         finally:

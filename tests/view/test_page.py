@@ -18,7 +18,7 @@ from playwright.sync_api import Browser, Locator, Page, expect
 from tests.cli.transcript import Place, lines_until
 from tests.docs.pages import ROOT
 from tests.nodes.raft.mutants import broken
-from tests.view.browser import PHONE, chromium, hits, opened, picture
+from tests.view.browser import MISSING, PHONE, PROGRAM, chromium, hits, opened, picture
 from tests.view.runs import NASTY, Go, record
 from zactor.debug.run import Run
 from zactor.message import format_id
@@ -28,6 +28,8 @@ pytestmark = pytest.mark.live
 
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Browser]:
+    if not PROGRAM:
+        pytest.skip(MISSING)
     with chromium() as started:
         yield started
 

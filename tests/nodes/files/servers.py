@@ -171,11 +171,11 @@ class Stage:
         self.kill(process)
         self.disk.lose_power(process)
 
-    def restart(self, process: str) -> None:
+    def restart(self, process: str, run_s: float = 0.05) -> None:
         self.virtual.restart(process)
         self._add_node(process)
         self.virtual.start()
-        self.run(0.05)
+        self.run(run_s)
 
     # --- what one sees of it
     def server(self, name: str) -> FileServer:

@@ -193,9 +193,9 @@ def test_a_crash_while_an_open_segment_is_written_again_at_the_start_loses_nothi
         stage = Stage(1)
         stage.store(b"old", (A,), OLD)
         stage.kill(A)
-        stage.virtual.restart(A)
+        stage.restart(A, run_s=0.0)
         until = stage.virtual.events + steps
-        stage.virtual.run(1.0, until=lambda: stage.virtual.events >= until)  # noqa: B023
+        stage.virtual.run(seconds=1.0, until=lambda: stage.virtual.events >= until)  # noqa: B023
         getattr(stage, crash)(A)
         stage.restart(A)
 
