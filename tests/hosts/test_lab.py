@@ -84,6 +84,17 @@ def test_logs_and_recordings_of_all_hosts_are_read_as_those_of_one(three: Lab) -
     three.heal("c")
 
 
+def test_a_crash_on_another_host_is_reported_without_being_asked_for(three: Lab) -> None:
+    three.zactor("a", "ask", "mine", "Hi")
+
+    three.zactor("a", "kill", "mine")
+
+    eventually(lambda: list(three.home("a").rglob("crashes/mine-*.txt")))
+    (report,) = three.home("a").rglob("crashes/mine-*.txt")
+    assert "Hi()" in report.read_text()
+    assert report.name in three.zactor("a", "why", "mine").stdout
+
+
 def test_who_cannot_reach_whom_is_said(hosts: Lab) -> None:
     hosts.cut("c", "b")
     hosts.zactor("a", "up", "-d", "three.yaml")

@@ -73,11 +73,15 @@ class Reports:
             found += [each for each in ends if _ENDED.search(str(each.get("because")))]
         return sorted((each for each in found if isinstance(each.get("node"), str)), key=stamp_of)
 
-    def write_all(self) -> None:
-        """Write the reports that are missing, and remove those that are too many. Raises OSError."""
+    def write_all(self, fetched_ns: int = 1 << 64) -> None:
+        """Write the reports that are missing, and remove those that are too many. Raises OSError.
+
+        A process that ended after `fetched_ns` is left for later: its last records are not here yet.
+        """
         by_node: dict[str, list[Event]] = {}
         for crash in self.crashes():
-            by_node.setdefault(self._node_of(crash["node"]), []).append(crash)
+            if "traceback" in crash or time_ns(crash) < fetched_ns:
+                by_node.setdefault(self._node_of(crash["node"]), []).append(crash)
         for crashes in by_node.values():
             for crash in crashes[KEPT:-KEPT]:
                 self.path(crash).unlink(missing_ok=True)

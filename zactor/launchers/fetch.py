@@ -8,6 +8,8 @@ read a run's folder work with several hosts, too, and a second fetch costs littl
 
 from __future__ import annotations
 
+import contextlib
+import fcntl
 import hashlib
 import os
 import subprocess
@@ -73,7 +75,6 @@ def fetch(topology: Topology, own: Path, run: Path, *, only_logs: bool = False) 
 
     `own`: the folder where this computer keeps its topologies.
     """
-    known = {path.name: [_digest(block) for block in _blocks(path)] for path in _files(run, only_logs)}
 
     def ask(name: str, host: Host) -> str:
         words = words_for(host, topology.name, own, FILES)
@@ -81,9 +82,22 @@ def fetch(topology: Topology, own: Path, run: Path, *, only_logs: bool = False) 
             return ""  # the run's folder itself
         return _fetch_from(words, run, name, known, only_logs)
 
-    with ThreadPoolExecutor(max_workers=len(topology.hosts) or 1) as pool:
+    with ThreadPoolExecutor(max_workers=len(topology.hosts) or 1) as pool, _alone(run):
+        known = {path.name: [_digest(block) for block in _blocks(path)] for path in _files(run, only_logs)}
         answers = pool.map(ask, topology.hosts.keys(), topology.hosts.values())
         return {host: because for host, because in zip(topology.hosts, answers, strict=True) if because}
+
+
+@contextlib.contextmanager
+def _alone(run: Path) -> Iterator[None]:
+    """Wait for other fetches into this folder: the blocks of an earlier one would replace newer ones."""
+    folder = os.open(run, os.O_RDONLY)
+    try:
+        with contextlib.suppress(OSError):  # a file system without locks
+            fcntl.flock(folder, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(folder)
 
 
 def _fetch_from(words: list[str], run: Path, host: str, known: dict[str, list[str]], only_logs: bool = False) -> str:

@@ -18,6 +18,8 @@ from collections.abc import Callable, Collection, Iterable
 from pathlib import Path
 from typing import Any, Protocol
 
+import msgspec
+
 from zactor import hlc
 from zactor.errors import UserError, ZactorError
 from zactor.launchers.faults import Faults
@@ -495,8 +497,15 @@ class Processes:
             self._hear(event, name, state, because)
 
     def _report_crash(self) -> None:
-        if not self._topology.hosts:  # their files are fetched only when a command needs them: `why` writes it then
-            self._reporter.crashed()
+        topology, away, home = self._topology, self._engine.away(), self._home
+        there = {name: host for name, host in topology.hosts.items() if name not in away}
+
+        def fetch_files() -> None:
+            from zactor.launchers.fetch import fetch  # most launchers never need it
+
+            fetch(msgspec.structs.replace(topology, hosts=there), home.folder.parent, home.run_folder(self.id))
+
+        self._reporter.crashed(fetch_files if topology.hosts else None)
 
     def _on_unreported(self, because: str) -> None:
         head = {"level": "warning", "hlc": hlc.from_wall(time.time_ns()), "node": LAUNCHER, "process": LAUNCHER}

@@ -27,12 +27,13 @@ class Reporter:
     def __init__(self, run: Path, trouble: Callable[[str], None]) -> None:
         self._run, self._trouble = run, trouble
         self._is_due = False
+        self._fetch: Callable[[], object] | None = None
         self._woken, self._closed = threading.Event(), threading.Event()
         self._thread = threading.Thread(target=self._work, name="crash reports", daemon=True)
 
-    def crashed(self) -> None:
-        """Note that the log has a new crash."""
-        self._is_due = True
+    def crashed(self, fetch: Callable[[], object] | None = None) -> None:
+        """Note that the log has a new crash. `fetch` brings the files of other hosts into the run's folder."""
+        self._fetch, self._is_due = fetch, True
         self._woken.set()
         if self._thread.ident is None:
             with contextlib.suppress(RuntimeError):  # the system has no thread left: the next crash tries again
@@ -53,14 +54,20 @@ class Reporter:
             self._woken.clear()
             self._closed.wait(max(WAIT_S, rest_s - time.monotonic()))
             if self._is_due:
-                self._is_due, began_s = False, time.thread_time()
+                clock = time.thread_time if self._fetch is None else time.monotonic  # hosts work for it, too
+                self._is_due, began_s = False, clock()
                 self._write()
-                rest_s = time.monotonic() + REST * (time.thread_time() - began_s)
+                rest_s = time.monotonic() + REST * (clock() - began_s)
 
     def _write(self) -> None:
         try:
             from zactor.debug.crashes import Reports  # most launchers never need it
 
-            Reports(self._run, command_name()).write_all()
+            if self._fetch is None:
+                Reports(self._run, command_name()).write_all()
+            elif not self._closed.is_set():  # the end of a run does not wait for hosts
+                fetched_ns = time.time_ns()
+                self._fetch()
+                Reports(self._run, command_name()).write_all(fetched_ns)
         except Exception as problem:  # a full disk, or files that somebody has changed: the run goes on
             self._trouble(f"{type(problem).__name__}: {problem}")
