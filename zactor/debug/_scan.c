@@ -439,6 +439,9 @@ static struct PyModuleDef scan_module = {PyModuleDef_HEAD_INIT, "_scan", NULL, 0
 
 PyMODINIT_FUNC PyInit__scan(void)
 {
-    choose_checksum();
+    PyObject *tape = PyInit__tape(); /* it prepares the checksum */
+    if (tape == NULL)
+        return NULL;
+    Py_DECREF(tape);
     return PyModule_Create(&scan_module);
 }
