@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import stat
+from collections.abc import Iterable
 from pathlib import Path
 
 
@@ -24,6 +25,26 @@ def write_whole(path: Path, data: bytes, *, durable: bool = True, mode: int = 0o
         put_in_place(part, path)
     else:
         part.replace(path)
+
+
+def write_output(path: Path, pieces: Iterable[bytes], *, mode: int = 0o600) -> None:
+    """Write a file for a user, whole or not at all. Several processes may write the same one. Raises OSError.
+
+    A pipe or a device is written to directly, and a link is followed.
+    """
+    if is_no_file(path):
+        with path.open("wb") as place:
+            place.writelines(pieces)
+        return
+    path = Path(os.path.realpath(path))
+    part = path.parent / f".{os.urandom(8).hex()}.part"
+    part.touch(mode, exist_ok=False)
+    try:
+        with part.open("wb") as file:
+            file.writelines(pieces)
+        put_in_place(part, path)
+    finally:
+        part.unlink(missing_ok=True)
 
 
 def put_in_place(part: Path, path: Path) -> None:

@@ -7,7 +7,6 @@ standard input.
 from __future__ import annotations
 
 import sys
-import tempfile
 from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, cast, get_args
@@ -27,7 +26,7 @@ from zactor.cli.common import (
     say,
     seconds,
 )
-from zactor.durable import is_no_file, put_in_place
+from zactor.durable import write_output
 from zactor.errors import Failure, UserError
 from zactor.message import encode
 from zactor.replication.messages import Level, Query
@@ -499,27 +498,11 @@ def save(
             for line in saving.written(revision, kept):
                 sys.stdout.buffer.write(line)
             return OK
-        _write(Path(file), revision, kept)
+        write_output(Path(file), saving.written(revision, kept))
         typer.echo(f"{len(kept)} keys of revision {revision}; {len(items) - len(kept)} with leases left out")
         return OK
 
     _run(work, node, timeout, topology, folder)
-
-
-def _write(file: Path, revision: int, items: list[op.Item]) -> None:
-    """Write a file completely or not at all. A pipe or a device is written to directly."""
-    if is_no_file(file):
-        with file.open("wb") as place:
-            place.writelines(saving.written(revision, items))
-        return
-    with tempfile.NamedTemporaryFile(dir=file.absolute().parent, prefix=f".{file.name}.", delete=False) as unfinished:
-        try:
-            unfinished.writelines(saving.written(revision, items))
-            unfinished.flush()
-            put_in_place(Path(unfinished.name), file)
-        except BaseException:
-            Path(unfinished.name).unlink(missing_ok=True)
-            raise
 
 
 @app.command()

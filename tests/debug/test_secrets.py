@@ -119,3 +119,18 @@ def test_no_file_of_a_run_has_it_also_behind_a_balancer() -> None:
         assert place.shell("zactor replay vault").code == 0
     finally:
         place.close()
+
+
+@pytest.mark.live
+def test_a_worker_in_the_process_of_its_balancer_is_replayed_and_shown() -> None:
+    place = Place()
+    (place.folder / "vault.py").write_text(VAULT)
+    (place.folder / "topology.yaml").write_text(TOPOLOGY)
+    try:
+        place.shell(f"zactor up -d --inline; zactor ask front Login password={WORD} size=14 --timeout 50s; zactor down")
+        said = place.shell("zactor replay vault")
+
+        assert said.code == 0, said
+        assert "Login(password=***, size=14)" in place.shell("zactor diagram -n vault").out
+    finally:
+        place.close()

@@ -104,8 +104,9 @@ def test_turns_after_sys_exit_keep_nothing_of_its_handler() -> None:
     ground = Ground()
     ground.outside.say("a", Do(code="self.seen.append(0); throw(SystemExit())"))
     ground.outside.say("a", see(1))
+    with pytest.raises(SystemExit):
+        ground.run()
     ground.run()
-    assert "SystemExit" in ground.cell("a").kernel.fatal
 
     ground.restart()
 

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 import zactor
+from tests.cli.transcript import Place
 from tests.durability.kills import CONFIGS, kill_under_load
+from tests.live.running import eventually
 from zactor import registry
 from zactor.debug.recording import read
 from zactor.debug.replay import Replay
@@ -51,3 +54,54 @@ def test_an_ask_goes_on_in_the_next_run_whose_actor_replays_from_a_checkpoint(
     outcome = Replay(ring, "parser").run()
     assert (ring.from_start, outcome.difference) == (False, None)
     assert outcome.outputs
+
+
+LEAVING = """
+import sys
+from zactor import Actor, Message, Secret, on
+
+class Quit(Message[None]):
+    pass
+
+class Plain(Actor):
+    @on
+    async def quit(self, _message: Quit) -> None:
+        await self.disk.replace("file", b"it starts a thread of the disk")
+        sys.exit(3)
+
+class Kept(Actor, durable=True):
+    key: Secret
+
+    def on_start(self) -> None:
+        self.keys = [self.key]
+
+    @on
+    def quit(self, _message: Quit) -> None:
+        self.keys.clear()
+        sys.exit(3)
+"""
+
+
+@pytest.fixture
+def place() -> Iterator[Place]:
+    made = Place()
+    (made.folder / "leaving.py").write_text(LEAVING)
+    nodes = "  plain: {kind: ./leaving.py:Plain}\n  kept: {kind: ./leaving.py:Kept, settings: {key: word}}\n"
+    (made.folder / "topology.yaml").write_text(f"name: leaving\nnodes:\n{nodes}")
+    assert made.shell("zactor up -d").code == 0
+    yield made
+    made.close()
+
+
+def test_sys_exit_in_a_handler_ends_the_process(place: Place) -> None:
+    place.shell("zactor send plain Quit")
+    eventually(lambda: "exit 3" in place.shell("zactor logs").out)
+
+    assert "killed its process twice" in place.shell("zactor ask kept Quit --timeout 50s 2>&1").out
+    assert place.shell("zactor state get kept --json").out == '{"keys":["***"]}\n'
+
+
+def test_a_state_with_a_secret_replays_after_it_was_shown(place: Place) -> None:
+    said = place.shell("zactor state get kept && zactor down && zactor replay kept")
+
+    assert said.code == 0, said

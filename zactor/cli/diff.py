@@ -36,7 +36,7 @@ def diff(
     else:
         lines = [f"the runs first differ at {found.node}, in its {found.sort} number {found.same + 1:,}"]
         for run, side in zip(runs, (found.first, found.second), strict=True):
-            does = f"{run.clock(side.at_ns)}  {side.does[:TEXT_LENGTH_MAX]}  {side.id}" if side else "has no such one"
+            does = f"{run.clock(side.at_ns)}  {side.does[:TEXT_LENGTH_MAX]}  {side.id}" if side else "has no such event"
             lines.append(f"  {run.folder.name}  {does}".rstrip())
         sys.stdout.writelines(f"{harmless(line)}\n" for line in [*lines, *found.changes()])
     return OK if found is None else DIFFERS

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from pathlib import Path
 from typing import Annotated
@@ -14,7 +13,7 @@ from zactor.cli.client import TopologyClient, run
 from zactor.cli.common import FAILED, DirOption, JsonOption, TimeoutOption, TopologyOption, seconds, to_json
 from zactor.durability.copies import attributes_of, pieces_of, read_copy
 from zactor.durability.messages import GetCopy
-from zactor.durable import is_no_file, put_in_place
+from zactor.durable import is_no_file, write_output
 from zactor.errors import AskTimeout, ConnectionLost, Corrupt, OutcomeUnknown, Refused, UserError
 from zactor.units import format_size
 from zactor.values.words import plain
@@ -62,7 +61,7 @@ def save(
     async def work(client: TopologyClient) -> None:
         content = await copy_of(client, node, timeout_s)
         try:
-            _write(path, content)
+            write_output(path, [content])
         except OSError as problem:
             raise UserError(f"{path}: cannot be written: {problem.strerror}") from None
         typer.echo(f"{node}: saved {format_size(len(content))} in {path}", err=is_no_file(path))
@@ -133,16 +132,3 @@ async def copy_of(client: TopologyClient, node: str, timeout_s: float) -> bytes:
 
 def _file_of(node: str) -> Path:
     return Path(f"{node.replace('/', '.')}.state")
-
-
-def _write(path: Path, content: bytes) -> None:
-    if is_no_file(path):
-        path.write_bytes(content)
-        return
-    part = Path(f"{path}.{os.getpid()}.part")
-    try:
-        part.touch(0o600)
-        part.write_bytes(content)
-        put_in_place(part, path)
-    finally:
-        part.unlink(missing_ok=True)

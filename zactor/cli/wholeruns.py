@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from zactor.cli.common import say, shown
 from zactor.cli.runs import home_and_run
-from zactor.durable import is_no_file
+from zactor.durable import write_output
 from zactor.errors import UserError
 from zactor.launchers.folders import Home
 from zactor.units import parse_duration
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 def place_of(word: str, topology: str | None, folder: Path | None) -> tuple[Home | None, Path]:
     """Return home and folder of a run, of the latest run of a topology's file, or of a bundle."""
-    os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # else numpy starts threads that spin, and nothing here uses
+    os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # else numpy starts idle threads that use CPU
     path = Path(word)
     if path.is_dir() or not (path.is_file() or path.suffix in (".json", ".yaml", ".yml")):
         return home_and_run(topology, folder, word)
@@ -85,16 +85,7 @@ def write_pieces(pieces: Iterable[bytes], output: Path | None) -> None:
     if output is None:
         sys.stdout.buffer.writelines(pieces)
         return
-    target = output.resolve()
-    part = output if is_no_file(output) else target.parent / f".{target.name}.{os.getpid()}.part"
     try:
-        with part.open("wb") as file:
-            file.writelines(pieces)
-        if part != output:
-            part.replace(target)
+        write_output(output, pieces, mode=0o666)
     except OSError as problem:
         raise UserError(f"{output}: cannot be written: {problem.strerror}") from None
-    finally:
-        if part != output:
-            with contextlib.suppress(OSError):
-                part.unlink()

@@ -24,7 +24,7 @@ typedef struct {
 /* --- CRC32C, as the crc32c package has it */
 static uint32_t table[8][256]; /* by the position of a byte within eight */
 
-/* The remainder of a value that so many bits have passed. */
+/* Advances a CRC by so many zero bits. */
 static uint32_t shifted(uint32_t value, int bits)
 {
     return bits ? shifted(value >> 1 ^ (value & 1 ? 0x82f63b78 : 0), bits - 1) : value;

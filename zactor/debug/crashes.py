@@ -1,4 +1,4 @@
-"""A crash report is one text file with what it takes to understand a failure, and that outlives the rings.
+"""A crash report is one text file that explains a failure. It stays when the recordings are overwritten.
 
 A crash is a handler that raised, or a process that ended uncleanly. Reports are made afterwards from the logs and
 recordings, so a crash costs its process nothing, and one that was killed gets a report, too.
@@ -14,7 +14,6 @@ import os
 import re
 import shlex
 import struct
-import tempfile
 import time
 from collections.abc import Iterator
 from itertools import islice
@@ -27,6 +26,7 @@ from zactor.debug.recording import RING_BYTES, read
 from zactor.debug.runlog import Event, stamp_of, time_ns
 from zactor.debug.scan import MESSAGE, TIMER, TURN, Head, Recorded, Row, Scan
 from zactor.debug.trace import events_with
+from zactor.durable import write_output
 from zactor.errors import UserError
 from zactor.message import format_id, parse_id
 from zactor.text import harmless, readable
@@ -94,13 +94,7 @@ class Reports:
         if not path.exists():
             text = harmless(readable("\n".join(self._report(crash)))) + "\n"
             path.parent.mkdir(mode=0o700, exist_ok=True)
-            handle, part = tempfile.mkstemp(dir=path.parent, prefix=".")  # `why` may write the same one
-            try:
-                with open(handle, "wb") as file:
-                    file.write(text.encode())
-                os.replace(part, path)
-            finally:
-                Path(part).unlink(missing_ok=True)
+            write_output(path, [text.encode()])
         return path
 
     def _report(self, crash: Event) -> Iterator[str]:

@@ -153,10 +153,10 @@ class Recorder:
             self._several(cell, track, when, count)
             return
         mail: Mail = cell.mailbox[0]
-        if mail.size or track.seen or not track.is_plain:
+        message: Any = mail.message
+        if mail.size or track.seen or not track.is_plain or message.__class__ is Opaque:
             self._write((MAIL, cell.name, when, 1, self._only(mail, track)))
             return
-        message: Any = mail.message
         ask: Any = mail.ask
         row: Any = (mail.id, mail.cause, mail.root, mail.sender.name, message.wire, message)
         if ask is not None:
@@ -202,7 +202,7 @@ class Recorder:
                     mail.id
                     if mail.size
                     else self._row(mail)
-                    if not track.is_plain or mail.ask is not None
+                    if not track.is_plain or mail.ask is not None or mail.message.__class__ is Opaque
                     else (mail.id, mail.cause, mail.root, mail.sender.name, mail.message.wire, mail.message)
                     for mail in islice(mailbox, seen, count)
                 ]
@@ -234,7 +234,7 @@ class Recorder:
                         stop = middle
             last = mailbox[stop - 1]
             # Messages of one sender lie in the order of their ids, so ids without a gap at the ends have none between.
-            if last.id - first.id != stop - start - 1 or last.root != first.root:
+            if last.id - first.id != stop - start - 1 or last.root != first.root or kind is Opaque:
                 return None
             messages = [
                 mail.message

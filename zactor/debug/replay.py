@@ -633,6 +633,9 @@ class Replay:
             return
         pieces = [(len(blob), checksum_of(blob)) for blob in blobs]
         same = blanked(encoded(body)) == known.body or _same_value(encoded(body), known.body, kind)
+        if not same and any(map(has_blank, value if isinstance(value, tuple) else (value,))):
+            self._unknown += 1  # stored bytes with a secret: their checksum cannot be as it was
+            return
         if not same or pieces != [(len(blob), checksum_of(blob)) for blob in known.blobs]:
             raise Differs(output, _shown(known), text_of(value))
         self._compared += 1

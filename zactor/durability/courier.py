@@ -157,6 +157,6 @@ class Courier:
 
 
 def _is_a_child(name: str) -> bool:
-    """Return whether a name is that of no node: those are like `counter` and `counter/0`."""
+    """Return whether a name is that of a child. Nodes have names like `counter` and `counter/0`."""
     _, slash, rest = name.partition("/")
     return bool(slash) and not rest.isdecimal()

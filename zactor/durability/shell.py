@@ -335,9 +335,7 @@ class DurableShell:
         except BaseException as error:
             # After `sys.exit` or Ctrl-C further turns may run. They must neither keep this half, nor wipe the slate.
             self._interruption, self._store.slate, self.cell.held = repr(error), bytearray(SLATE.size), True
-            if not isinstance(error, SystemExit):  # that one would wait for the disk's threads: `end_turn` does it
-                raise
-            return None, None, NoRoom(self._interruption)
+            raise
         self._store.slate[-1] = 0
         self._finish()
         if refusal is not None and asked is None:

@@ -447,12 +447,8 @@ class Kernel:
 
     def unhandled(self, cell: Cell, mail: Mail) -> None:
         """Make a dead letter of a message for which an actor has no handler."""
-        known = (
-            ", ".join(
-                sorted(each.message.__name__ for each in cell.handlers.values() if BUILT_IN not in each.message.wire)
-            )
-            or "nothing"
-        )
+        own = (each.message.__name__ for each in cell.handlers.values() if BUILT_IN not in each.message.wire)
+        known = ", ".join(sorted(own)) or "nothing"
         self.handled -= 1
         name = type(mail.message).__name__
         self.dead_letter("unhandled", mail, cell.name, Unhandled(f"{cell.name} handles {known}, not {name}"))

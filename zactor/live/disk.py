@@ -165,7 +165,8 @@ class Disk:
     def _in_thread(self, job: Job) -> None:
         self._under_way += 1
         if len(self._threads) < min(self._under_way, THREADS):
-            thread = Thread(target=self._work, name=f"disk-{len(self._threads)}")
+            # `close` waits for it. After `sys.exit` in a handler nobody calls that, and the process must still end.
+            thread = Thread(target=self._work, name=f"disk-{len(self._threads)}", daemon=True)
             self._threads.append(thread)
             thread.start()
         self._jobs.put(job)

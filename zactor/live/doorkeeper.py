@@ -185,10 +185,6 @@ class Doorkeeper:
         since_s, _name = self._waiting.get(descriptor, (0.0, ""))
         return self._loop.time() - since_s < LEFT_BEHIND_S
 
-    def waiting(self) -> int:
-        """Return the number of connections that are not introduced yet."""
-        return len(self._waiting)
-
     def accepted(self, identity: bytes) -> None:
         """Count a connection as introduced, since its message was accepted."""
         self._waiting.pop(self._descriptors.get(identity, -1), None)

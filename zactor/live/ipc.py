@@ -1,7 +1,7 @@
 """The transport between processes of one computer: Unix sockets that speak ZMTP, and that the event loop reads itself.
 
-To others the inbox is a ROUTER and each lane a DEALER, as by tcp. No thread is in between, so a message costs four
-system calls instead of thirty. All connections are in one epoll, which the loop watches. So the kernel runs once for
+To others the inbox is a ROUTER and each lane a DEALER, as by tcp. No thread is in between, so an ask costs each side
+four system calls instead of 30. All connections are in one epoll, which the loop watches. So the kernel runs once for
 all frames that came together, and one sync of a journal serves many clients.
 """
 
@@ -14,6 +14,7 @@ import select
 import socket
 import struct
 import time
+from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable
 from functools import partial
@@ -46,7 +47,7 @@ IN, OUT, HUP = select.EPOLLIN, select.EPOLLOUT, select.EPOLLHUP
 QUIET = int(socket.MSG_NOSIGNAL)
 
 
-class Connection:
+class Connection(ABC):
     """One Unix socket, with the messages that the system has not taken yet. `source` is its name for the kernel."""
 
     def __init__(self, ipc: Ipc, source: str) -> None:
@@ -56,7 +57,7 @@ class Connection:
         self._unsent: deque[list[bytes | memoryview]] = deque()
         self._is_ready = False  # the handshake is over
         self._is_stuck = False  # it waits for room
-        self._has_sent = False  # a byte of a message
+        self._has_sent = False  # at least one byte of a message has left
         self._is_closed = False
         self._timer: asyncio.TimerHandle | None = None
 
@@ -150,12 +151,14 @@ class Connection:
         if pong and self._is_ready:
             self._keep([pong])
 
+    @abstractmethod
     def _take(self, messages: list[list[bytes]], size: int) -> None:
-        raise NotImplementedError
+        """Hand on the messages that `size` more bytes have completed."""
 
     # --- the end
+    @abstractmethod
     def _end(self) -> None:
-        raise NotImplementedError
+        """Handle the end of the socket."""
 
     def shut(self, reason: str, detail: str) -> None:
         """End the connection of a stranger, and count it."""
@@ -334,7 +337,7 @@ class Ipc:
         return address, address
 
     def _accept(self, listener: socket.socket, _events: int) -> None:
-        """Accept those who wait. Where files are scarce they wait on, in the system's queue."""
+        """Accept waiting connections. While open files are scarce, leave them in the system's queue."""
         for _ in range(ACCEPTS_MAX):
             try:
                 if self._files_max < PLENTY and (len(self.strangers) > AT_ONCE * self._files_max or is_full()):
@@ -358,7 +361,7 @@ class Ipc:
             self.epoll.modify(listener, IN)
 
     def _look(self) -> None:
-        """Close connections that were silent for too long. Looks are counted, so a busy handler here blames nobody."""
+        """Close connections that were silent for too long. Time in which a handler here was busy does not count."""
         del self._timers[self._look]
         self._looks += 1
         most, patience_s = transport.STRANGERS_MAX, transport.INTRODUCED_S

@@ -16,7 +16,6 @@ import msgspec
 
 from zactor import hlc
 from zactor.errors import ZactorError
-from zactor.hlc import from_wall
 from zactor.kernel import Kernel
 from zactor.kernel.peers import Entry
 from zactor.kernel.rights import Rights
@@ -123,6 +122,7 @@ class LiveWorld:
         self._operations: set[int] = set()
         self._lines = None if log is None else Lines(log)
         self.thread = threading.get_ident()
+        self.has_crash = False  # the log has a failure of which the launcher was not told
         self._closed = False
         self._left: asyncio.Future[None] | None = None
         self.now_ns = time.monotonic_ns
@@ -321,15 +321,12 @@ class LiveWorld:
         if task is not None:
             task.cancel()
 
-    has_crash = False
-    """Whether the log has a failure of which the launcher was not told."""
-
     def log(self, level: str, node: str, event: str, fields: dict[str, Any]) -> None:
         if self._lines is None:
             return
         kernel = self.kernel
         if kernel.turning is None:  # the stamp is that of the last pass, which may be long ago
-            kernel.hlc = max(kernel.hlc, from_wall(self.wall_ns()))
+            kernel.hlc = max(kernel.hlc, hlc.from_wall(self.wall_ns()))
         head = {"level": level, "hlc": kernel.hlc, "node": node, "process": kernel.process, "event": event}
         self._lines.add(head | fields)
         if event == "handler_failed":

@@ -57,7 +57,7 @@ def opening(kind: bytes, identity: bytes = b"") -> bytes:
 class Decoder:
     """Turns the bytes that a socket of type `kind` receives into messages.
 
-    A part has at most `size_max` bytes, at least 255. Of a message, only the first `parts_max` parts are kept.
+    `size_max` limits the bytes of a part, and must be 255 or more. Parts of a message beyond `parts_max` are dropped.
     """
 
     def __init__(self, kind: bytes, size_max: int, parts_max: int) -> None:
@@ -66,7 +66,7 @@ class Decoder:
         self.pong = b""  # the answer to its last PING, which the caller sends and clears
         self.missing = 0  # bytes of the frame that has begun
         self._is_greeted = False
-        self._is_between = False  # two messages
+        self._is_between = False  # the last bytes ended with a whole message
         self._rest = b""  # the start of the greeting, or of a header
         self._flags = 0
         self._pieces: list[bytes] = []
