@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import random
+import subprocess
+import sys
 from array import array
 from collections import Counter
 from pathlib import Path
@@ -205,3 +207,12 @@ def test_the_folder_has_at_most_3000_lines() -> None:
     files = [path for path in Path(parts.__file__).parent.rglob("*.*") if path.parent.name != "__pycache__"]
 
     assert sum(len(path.read_text().splitlines()) for path in files) <= 3000
+
+
+@pytest.mark.parametrize("words", ["view", "diagram", "diff a b", "export perfetto"])
+def test_without_numpy_a_verb_says_what_to_install(words: str) -> None:
+    program = "import runpy, sys; sys.modules['numpy'] = None; runpy.run_module('zactor.cli.main', run_name='__main__')"
+
+    done = subprocess.run([sys.executable, "-c", program, *words.split()], capture_output=True, text=True)
+
+    assert (done.returncode, "pip install 'zactor[view]'" in done.stderr) == (2, True)

@@ -18,7 +18,7 @@ from zactor.cli.common import (
     UntilOption,
     say,
 )
-from zactor.cli.wholeruns import place_of, read_run, times_of, write_pieces
+from zactor.cli.wholeruns import need_numpy, place_of, read_run, times_of, write_pieces
 from zactor.errors import UserError
 
 app = typer.Typer()
@@ -43,6 +43,7 @@ def diagram(
     folder: DirOption = None,
 ) -> None:
     """Draw a sequence diagram of a message with its causes and effects, or of a time."""
+    need_numpy()
     from zactor.view.diagram import FORMATS, MESSAGES_MAX, related, steps_of
 
     form = form or SUFFIXES.get(output.suffix if output else "", "text")

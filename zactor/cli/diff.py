@@ -8,7 +8,7 @@ from typing import Annotated
 import typer
 
 from zactor.cli.common import DIFFERS, OK, DirOption, JsonOption, TopologyOption, print_json
-from zactor.cli.wholeruns import place_of, read_run
+from zactor.cli.wholeruns import need_numpy, place_of, read_run
 from zactor.text import harmless
 
 app = typer.Typer()
@@ -25,6 +25,7 @@ def diff(
     folder: DirOption = None,
 ) -> int:
     """Show the first event in which two runs differ. Exit 4 when there is one."""
+    need_numpy()
     from zactor.debug.diff import first_difference
 
     runs = [read_run(place_of(word, topology, folder)[1]) for word in (first, second)]

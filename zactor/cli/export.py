@@ -27,7 +27,7 @@ from zactor.cli.common import (
     say,
 )
 from zactor.cli.topology import FileArgument
-from zactor.cli.wholeruns import place_of, read_run, times_of, write_pieces
+from zactor.cli.wholeruns import need_numpy, place_of, read_run, times_of, write_pieces
 from zactor.durable import write_whole
 from zactor.errors import UserError
 from zactor.kubernetes.checks import problems
@@ -181,6 +181,7 @@ def perfetto(
     folder: DirOption = None,
 ) -> None:
     """Write the messages, logs, roles and faults of a run as a trace for Perfetto."""
+    need_numpy()
     from zactor.view.perfetto import trace
 
     if output is None and sys.stdout.isatty():

@@ -15,7 +15,7 @@ import typer
 
 from zactor.cli.common import INTERRUPTED, OK, DirOption, SinceOption, TopologyOption, UntilOption, catch_signals, say
 from zactor.cli.runs import fetch_hosts
-from zactor.cli.wholeruns import place_of, times_of, write_pieces
+from zactor.cli.wholeruns import need_numpy, place_of, times_of, write_pieces
 from zactor.errors import UserError, ZactorError
 from zactor.launchers.folders import Home, command_name
 
@@ -46,6 +46,7 @@ def view(
 
     It prints the address of the page, and serves it until Ctrl-C. On a terminal it also opens the browser.
     """
+    need_numpy()
     shown = _Shown(*place_of(what, topology, folder), since, until)
     if html is None:
         return asyncio.run(_serve(shown, port))

@@ -6,6 +6,7 @@ import contextlib
 import os
 import sys
 from collections.abc import Iterable
+from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -20,9 +21,15 @@ if TYPE_CHECKING:
     from zactor.debug.run import Run
 
 
+def need_numpy() -> None:
+    """Raise `UserError` if numpy is missing. Call this before anything imports it."""
+    os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # else numpy starts idle threads that use CPU
+    if find_spec("numpy") is None:
+        raise UserError("this command needs the package numpy: pip install 'zactor[view]'")
+
+
 def place_of(word: str, topology: str | None, folder: Path | None) -> tuple[Home | None, Path]:
     """Return home and folder of a run, of the latest run of a topology's file, or of a bundle."""
-    os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # else numpy starts idle threads that use CPU
     path = Path(word)
     if path.is_dir() or not (path.is_file() or path.suffix in (".json", ".yaml", ".yml")):
         return home_and_run(topology, folder, word)
