@@ -122,6 +122,8 @@ class Word(msgspec.Struct, frozen=True, omit_defaults=True):
     code: int | None = None
     failed: str = ""
     reached: dict[str, str] | None = None
+    refused: str = ""
+    """The last line to a launcher that was replaced says who has taken over."""
 
 
 class Desk:
@@ -186,8 +188,12 @@ class Desk:
         if greet.topology != self._name or (greet.cluster and self.cluster and greet.cluster != self.cluster):
             return f"its folder is that of another topology {self._name!r}: name another folder for this host"
         if greet.take and (greet.take, greet.launcher) < (self.take, self._launcher):
-            return f"{self.who or 'another launcher'} has taken over"
+            return self.taken_over()
         return ""
+
+    def taken_over(self) -> str:
+        """Return what an earlier launcher is told."""
+        return f"{self.who or 'another launcher'} has taken over"
 
     def left(self, now_s: float) -> None:
         """Note that the launcher has left."""

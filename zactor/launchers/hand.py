@@ -170,14 +170,16 @@ class Hand:
         writer.close()
 
     def _meet(self, greet: Greet, writer: asyncio.StreamWriter) -> None:
-        before = self._desk.take
+        before, session = self._desk.take, self._desk.session
         met = self._desk.greet(greet, time.time_ns())
         if not met.refused and met.take != before:
             write_whole(self._home.folder / TAKE, str(met.take).encode())
         writer.write(encode(met) + b"\n")
         if greet.take and not met.refused:
             if self._launcher is not None:
-                self._launcher.close()  # it reconnects, and learns who has taken over
+                if session is not self._desk.session:  # else the same launcher has renewed its connection
+                    self._launcher.write(session.say(encode(Word(refused=self._desk.taken_over()))))
+                self._launcher.close()
             self._launcher = writer
             writer.writelines(self._desk.session.repeat(greet.heard))
 

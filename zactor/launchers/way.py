@@ -283,7 +283,11 @@ class Way:
                 body = self._session.hear(await stream.line(SILENT_S))
                 self._news.set()
                 if body is not None:
-                    self._hear(self, _word(body))
+                    word = _word(body)
+                    if word.refused:
+                        self.refused = word.refused
+                        raise UserError(word.refused)
+                    self._hear(self, word)
         finally:
             beating.cancel()
 
