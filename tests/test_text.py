@@ -11,7 +11,8 @@ import msgspec
 import pytest
 
 from zactor.cli.main import show_all
-from zactor.text import harmless, lines_of, readable, text_of
+from zactor.errors import UserError
+from zactor.text import harmless, lines_of, read_text, readable, text_of
 from zactor.values.words import lenient, plain
 
 NAME = os.fsdecode(b"caf\xe9.txt")
@@ -103,3 +104,22 @@ def test_a_terminal_that_lacks_a_letter_shows_a_replacement(encoding: str, shown
     stream.flush()
 
     assert terminal.getvalue() == shown
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("end", ["\n", "\r\n"])
+def test_a_file_reads_the_same_however_it_was_saved(tmp_path, encoding, end):
+    (tmp_path / "a.env").write_bytes(f"CITY=Zürich{end}PORT=1{end}".encode(encoding))
+
+    assert read_text(tmp_path / "a.env") == "CITY=Zürich\nPORT=1\n"
+
+
+def test_a_file_that_cannot_be_read_is_named_with_the_reason(tmp_path):
+    (tmp_path / "a.env").write_bytes("A=1\nCITY=Zürich\n".encode("latin-1"))
+
+    with pytest.raises(UserError, match=r"a\.env:2: expected UTF-8, found the byte 0xfc; save it as UTF-8"):
+        read_text(tmp_path / "a.env")
+    with pytest.raises(UserError, match="more than 4 bytes"):
+        read_text(tmp_path / "a.env", size_max=4)
+    with pytest.raises(UserError, match=r"b\.env: cannot be read: No such file"):
+        read_text(tmp_path / "b.env")

@@ -10,6 +10,9 @@ import difflib
 import re
 from collections.abc import Iterable, Iterator
 from decimal import Decimal
+from pathlib import Path
+
+from zactor.errors import UserError
 
 
 def readable(text: str) -> str:
@@ -22,6 +25,29 @@ def text_of(content: bytes) -> str:
     if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         return content.decode("utf-16")
     return content.removeprefix(codecs.BOM_UTF8).decode()
+
+
+def decode_text(content: bytes, name: str | Path = "standard input") -> str:
+    """Return the text of a file that people wrote, with `\\n` at the end of each line. Raises `UserError`."""
+    try:
+        return text_of(content).replace("\r\n", "\n")
+    except UnicodeDecodeError as error:
+        line = content.count(b"\n", 0, error.start) + 1
+        fix = "save it as UTF-8, if it is Windows-1252 (ANSI) or Latin-1 now"
+        found = error.object[error.start]
+        raise UserError(f"{name}:{line}: expected UTF-8, found the byte {found:#04x}; {fix}") from None
+
+
+def read_text(path: str | Path, size_max: int = 16 << 20) -> str:
+    """Read a file as `decode_text` does. Raises `UserError`: unreadable, no text, or more than `size_max` bytes."""
+    try:
+        with Path(path).open("rb") as file:
+            content = file.read(size_max + 1)
+    except (OSError, ValueError) as error:  # ValueError: a name with a zero byte
+        raise UserError(f"{path}: cannot be read: {getattr(error, 'strerror', error)}") from error
+    if len(content) > size_max:
+        raise UserError(f"{path}: has more than {size_max} bytes, which is the limit")
+    return decode_text(content, path)
 
 
 def lines_of(lines: Iterable[bytes]) -> Iterator[bytes]:
