@@ -11,7 +11,7 @@ import re
 import typing
 from typing import Any, ClassVar
 
-from zactor.values.shapes import hints_of, is_model, is_struct
+from zactor.values.shapes import hints_of, is_model, is_struct, names_of
 
 MARK = "\U0010ffffsecret:"
 """The first character is one that Unicode keeps out of texts. `zactor/debug/_tape.c` has the same mark."""
@@ -108,13 +108,40 @@ def hidden(plain: Any) -> Any:
     return _MARKED.sub(BLANK, plain) if isinstance(plain, str) else plain
 
 
-def holds_secret(kind: Any, within: tuple[Any, ...] = ()) -> bool:
-    """Return whether a type is `Secret`, or has one somewhere in it."""
-    if kind is Secret:
-        return True
-    own, parts = typing.get_origin(kind) or kind, typing.get_args(kind)
-    if is_struct(own) and own not in within:
-        parts += tuple(hints_of(own).values())
-    elif is_model(own) and own not in within:
-        parts += tuple(field.annotation for field in own.model_fields.values())
-    return any(holds_secret(part, (*within, own)) for part in parts)
+def is_secret(thing: Any) -> bool:
+    """Return whether a type, or the type of a value, is `Secret` or one of pydantic's, such as `SecretStr`."""
+    own = typing.get_origin(thing) or thing
+    kind = own if isinstance(own, type) else type(thing)
+    return issubclass(kind, Secret) or hasattr(kind, "get_secret_value")
+
+
+def holds_secret(thing: Any) -> bool:
+    """Return whether a type or a value is a secret, or has one somewhere in it."""
+    waiting, seen = [thing], {}
+    while waiting:
+        each = waiting.pop()
+        if id(each) not in seen:
+            if is_secret(each):
+                return True
+            seen[id(each)] = each  # it is held, so nothing else gets its identity
+            waiting += _parts_of(each)
+    return False
+
+
+def _parts_of(thing: Any) -> list[Any]:
+    """Return the types within a type, or the values within a value."""
+    if (origin := typing.get_origin(thing)) is not None:
+        return [origin, *typing.get_args(thing)]
+    if is_model(thing):
+        return [field.annotation for field in thing.model_fields.values()]
+    if is_struct(thing) or (isinstance(thing, type) and issubclass(thing, tuple | dict)):
+        return list(hints_of(thing).values())
+    if isinstance(thing, dict):
+        return [*thing, *thing.values()]
+    if isinstance(thing, list | tuple | set | frozenset):
+        return list(thing)
+    if is_model(type(thing)):
+        return [value for _, value in thing]
+    if is_struct(type(thing)):
+        return [getattr(thing, name, None) for name, _ in names_of(thing.__class__)]
+    return [getattr(thing, name) for name in ("__supertype__", "__value__") if hasattr(thing, name)]  # aliases
