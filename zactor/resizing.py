@@ -1,0 +1,77 @@
+"""The messages by which `up` asks a kind before actors go, and tells it of actors that have come.
+
+A kind takes part if it handles `MayGo`; it then handles `LetGo` and `Welcome`, too. Its actors are asked when their own
+node loses or gains replicas, and when one of their links does. The order is:
+
+1. `MayGo`, which changes nothing. `up --dry-run` ends here.
+2. New actors start, and links that follow get them. `Welcome` names them.
+3. `LetGo`, while the actors that go still run. If it fails, `Welcome` names them, and they stay.
+4. They are stopped, and links that follow lose them.
+
+Each message goes to all replicas, again and again until `decide` says yes or no. So a handler answers at once, and
+handling a message twice does no harm. A message names all that is wanted: a leader may change between two of them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Literal
+
+import msgspec
+
+from zactor.message import Message
+
+ROUND_S = 0.1
+"""Seconds between two rounds of one message."""
+
+
+class Verdict(msgspec.Struct, frozen=True):
+    """One actor's answer. `text` is a sentence for the operator.
+
+    `yes`: it may be done, or is done; the text is a warning. `no`: it is refused; the text has cause and fix. `wait`:
+    the work goes on; the text shows the progress, and `up` waits as long as it changes. `pass`: another replica
+    decides, such as the leader; the text is shown if none does.
+    """
+
+    word: Literal["yes", "no", "wait", "pass"]
+    text: str = ""
+
+
+class MayGo(Message[Verdict], wire="zactor.MayGo", idempotent=True):
+    """Ask whether the actors `going` can go once those `coming` have joined. It changes nothing."""
+
+    going: tuple[str, ...]
+    coming: tuple[str, ...] = ()
+
+
+class LetGo(Message[Verdict], wire="zactor.LetGo", idempotent=True):
+    """Remove or drain these actors. `yes`: they can be stopped, and nothing is lost with them."""
+
+    going: tuple[str, ...]
+
+
+class Welcome(Message[Verdict], wire="zactor.Welcome", idempotent=True):
+    """Take in these actors: they are new, or stay after all. `yes`: they take part in full.
+
+    An actor may come with the state that it had when it went.
+    """
+
+    coming: tuple[str, ...]
+
+
+def decide(answers: Mapping[str, Verdict]) -> Verdict:
+    """Combine one round of answers, by the names of the actors. One that did not answer counts as `pass`.
+
+    One `no` refuses. The result is `yes` when each node has a replica that says so, and no replica says `wait`.
+    """
+    agreed = {name.partition("/")[0] for name, answer in answers.items() if answer.word == "yes"}
+    counted = {
+        name: answer
+        for name, answer in answers.items()
+        if answer.word != "pass" or name.partition("/")[0] not in agreed
+    }
+    for word in ("no", "wait", "pass", "yes"):
+        texts = {answer.text: name for name, answer in reversed(counted.items()) if answer.word == word}
+        if texts:
+            return Verdict(word, "; ".join(f"{name}: {text}" for text, name in reversed(texts.items()) if text))
+    return Verdict("yes")
