@@ -41,6 +41,14 @@ KEYS: dict[str, dict[str, Key]] = {
             "drawn by the seed",
         ),
         "try": Key("try: [zactor ps]", "Commands that `zactor up` suggests."),
+        "transport": Key(
+            "transport: tcp", "The transport of all [processes](#processes) that name none, and so of their clients."
+        ),
+        "env": Key("env: {TZ: UTC}", "[Environment variables](#environment) of all processes.", "-"),
+        "env_file": Key("env_file: .env", "Files with such variables.", "-"),
+        "files": Key(
+            'files: ["*.csv"]', "Data files, folders or patterns that are shipped to [hosts and pods](where.md)."
+        ),
     },
     "nodes": {
         "kind": Key(
@@ -72,6 +80,18 @@ KEYS: dict[str, dict[str, Key]] = {
         "host": Key("host: b", "The host on which the node runs.", "the first host"),
         "hosts": Key("hosts: [a, b]", "The hosts for its replicas, in turn.", "the first host"),
         "resources": Key("resources: {memory: 1GiB}", "The [resources](#resources) of each replica.", "-"),
+        "stop_timeout": Key(
+            "stop_timeout: 1m", "How long it may work off its mail and run `on_stop` when it is stopped. 100ms to 1h."
+        ),
+        "env": Key(
+            "env: {CUDA_VISIBLE_DEVICES: 1}",
+            "[Environment variables](#environment), if it is alone in its process.",
+            "-",
+        ),
+        "env_file": Key("env_file: [.env]", "Files with such variables.", "-"),
+        "was": Key(
+            "was: welcomer", "The name that the node had before. It gets the [state](operating.md) of that name."
+        ),
     },
     "resources": {
         "cpu": Key("cpu: 0.5", "The cores that are reserved for it. It may use more.", "`0.05`"),
@@ -106,9 +126,11 @@ KEYS: dict[str, dict[str, Key]] = {
         "transport": Key(
             "transport: tcp",
             "How other processes of this computer reach it: by a socket file or by TCP on 127.0.0.1.",
-            "`ipc`",
+            "that of the topology",
         ),
         "host": Key("host: b", "The host on which it runs.", "the first host"),
+        "env": Key("env: {OMP_NUM_THREADS: 4}", "Its [environment variables](#environment).", "-"),
+        "env_file": Key("env_file: .env", "Files with such variables.", "-"),
     },
     "sim": {
         "workload": Key("workload: files.workload", "The class of the clients, a subclass of `Workload`.", REQUIRED),
@@ -153,6 +175,8 @@ FRAME: dict[str, Any] = {
 """A topology in which each example has what it names."""
 
 FILES = {
+    ".env": "TZ=UTC\n",
+    "prices.csv": "",
     "base.yaml": "peer_timeout: 1s\n",
     "x.py": """\
 from zactor import Actor, Ref, Topic

@@ -42,6 +42,10 @@ class Node(msgspec.Struct, frozen=True, omit_defaults=True):
     resources: Mapping[str, str | float] = {}
     subscribe: str | Sequence[str] | Mapping[str, str | Sequence[str]] = ()
     keep: Mapping[str, int | str] = {}
+    stop_timeout: str | None = None
+    env: Mapping[str, str | int] = {}
+    env_file: str | Sequence[str] = ()
+    was: str | None = None
 
 
 class Topology(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, rename={"try_": "try"}):
@@ -58,6 +62,10 @@ class Topology(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, re
     sim: Mapping[str, Any] = {}
     nemesis: Sequence[Any] = ()
     try_: Sequence[str] = ()
+    transport: model.Transport | None = None
+    env: Mapping[str, str | int] = {}
+    env_file: str | Sequence[str] = ()
+    files: str | Sequence[str] = ()
 
 
 def load(topology: Topology, *, inline: bool = False, overrides: Sequence[str] = ()) -> model.Topology:

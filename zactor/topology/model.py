@@ -29,6 +29,9 @@ NAME_LENGTH_MAX = 64
 PEER_TIMEOUT_NS = 5 * SECOND_NS
 """How long a process may be silent before the others count it as lost, unless the topology sets another time."""
 
+STOP_TIMEOUT_NS = 10 * SECOND_NS
+"""How long a node may work off its mail and run `on_stop`, unless the topology sets another time."""
+
 Transport = Literal["ipc", "tcp"]
 TRANSPORTS: tuple[Transport, ...] = ("ipc", "tcp")
 
@@ -73,6 +76,13 @@ class Resources(msgspec.Struct, frozen=True, omit_defaults=True):
     disk_bytes: int = 0
 
 
+class Env(msgspec.Struct, frozen=True, omit_defaults=True):
+    """`env` and `env_file` as a topology, a process or a node has them. Files are relative to the topology's folder."""
+
+    values: dict[str, str] = {}
+    files: tuple[str, ...] = ()
+
+
 class Node(msgspec.Struct, frozen=True):
     """A node as it was written. `replicas` is None for a node with a single instance without a number.
 
@@ -96,6 +106,22 @@ class Node(msgspec.Struct, frozen=True):
     keep: dict[str, Keep] = {}
     durable: int | msgspec.UnsetType = msgspec.UNSET
     """The version of its class, if that is durable."""
+    stop_timeout_ns: int = STOP_TIMEOUT_NS
+    env: Env = Env()
+    was: str = ""
+    """The name that the node had before, whose state it gets."""
+    secrets: tuple[str, ...] = ()
+    """The settings whose types hold a secret. This and the next fields are facts of its kind: see `facts.py`."""
+    follows: tuple[str, ...] = ()
+    """The roles whose links follow the replicas of their targets."""
+    zoned: tuple[str, ...] = ()
+    """The settings of the type `Zone`."""
+    asked: bool = False
+    """Whether its kind is asked before a replica goes."""
+    repairs: bool = False
+    """Whether a replica that has lost its state gets it back from its peers."""
+    inherits: bool = False
+    """`Actor.inherits` of its kind."""
 
     def instances(self) -> list[str]:
         """Return the names of its instances: `store/0`, `store/1`, or only `greeter`."""
@@ -133,6 +159,15 @@ class Instance(msgspec.Struct, frozen=True):
     """Unset without topics, and then not written: a pod is replaced when the written form of its instance changes."""
     durable: int | msgspec.UnsetType = msgspec.UNSET
     """The version of its class, if that is durable."""
+    stop_within_ns: int | msgspec.UnsetType = msgspec.UNSET
+    """Unset for the default, as `pubsub` is. Read `stop_timeout_ns`."""
+    follows: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    """The roles whose links follow the replicas of their targets. Unset without any."""
+
+    @property
+    def stop_timeout_ns(self) -> int:
+        """How long this instance may work off its mail and run `on_stop`."""
+        return STOP_TIMEOUT_NS if self.stop_within_ns is msgspec.UNSET else self.stop_within_ns
 
     @property
     def topics(self) -> Topics:
@@ -171,6 +206,15 @@ class Process(msgspec.Struct, frozen=True):
     transport: Transport
     instances: tuple[Instance, ...]
     host: str = ""
+    env: tuple[Env, ...] = ()
+    """The layers of its environment as they are written: of the topology, the process and its only node."""
+    environment: dict[str, str] = {}
+    """The variables that those layers set, with their files read. The values may be secret."""
+
+    @property
+    def stop_timeout_ns(self) -> int:
+        """The longest `stop_timeout` of its instances."""
+        return max((each.stop_timeout_ns for each in self.instances if each.node != CLOCK), default=STOP_TIMEOUT_NS)
 
 
 class Topology(msgspec.Struct, frozen=True):
@@ -195,6 +239,11 @@ class Topology(msgspec.Struct, frozen=True):
     """The port of this computer at which its counters are served. It is set by the launch, not in the file."""
     hosts: dict[str, Host] = {}
     """The computers on which it runs, in the order of the file. Without any, all processes run beside the launcher."""
+    transport: Transport = TRANSPORTS[0]
+    """The transport of the processes that name none."""
+    env: Env = Env()
+    files: tuple[str, ...] = ()
+    """The data files, folders and patterns that are shipped to hosts and pods, relative to `folder`."""
 
     def recorded(self, record: Record) -> Topology:
         """Return the same topology with all its nodes recorded in that way."""

@@ -15,7 +15,8 @@ from zactor.topology.model import (
     CLOCK,
     CLOCK_KIND,
     PROCESS_COUNT_MAX,
-    TRANSPORTS,
+    STOP_TIMEOUT_NS,
+    Env,
     Instance,
     Node,
     Process,
@@ -43,6 +44,7 @@ class Group(msgspec.Struct, frozen=True):
     transport: Transport
     members: tuple[str, ...]
     host: str = ""
+    env: Env = Env()
 
 
 def check_groups(groups: list[Group], nodes: dict[str, Node], tree: Tree, report: Report) -> dict[str, str]:
@@ -110,21 +112,24 @@ def with_clocks(processes: Iterable[Process], sources: tuple[str, ...], nodes: d
     return tuple(with_clock(process) for process in processes)
 
 
-def place(nodes: dict[str, Node], groups: list[Group], homes: dict[str, str], folder: str) -> tuple[Process, ...]:
+def place(
+    nodes: dict[str, Node], groups: list[Group], homes: dict[str, str], folder: str, transport: Transport = "ipc"
+) -> tuple[Process, ...]:
     """Return the processes of a correct file: its groups in their order, then one for each other instance."""
     crews: dict[str, list[Instance]] = {group.name: [] for group in groups}
     for instance in _instances(nodes, folder):
         crews.setdefault(homes.get(instance.name, instance.name), []).append(instance)
     transports = {group.name: group.transport for group in groups}
+    layers = {group.name: (group.env,) for group in groups}
     return tuple(
-        Process(name, number, transports.get(name, TRANSPORTS[0]), tuple(crew))
+        Process(name, number, transports.get(name, transport), tuple(crew), env=layers.get(name, ()))
         for number, (name, crew) in enumerate(crews.items(), 1)
     )
 
 
-def place_inline(nodes: dict[str, Node], folder: str) -> tuple[Process, ...]:
+def place_inline(nodes: dict[str, Node], folder: str, transport: Transport = "ipc") -> tuple[Process, ...]:
     """Return one process with all instances."""
-    return (Process(INLINE, 1, TRANSPORTS[0], tuple(_instances(nodes, folder))),)
+    return (Process(INLINE, 1, transport, tuple(_instances(nodes, folder))),)
 
 
 def with_replicas(topology: Topology, counts: dict[str, int]) -> Topology:
@@ -136,7 +141,12 @@ def with_replicas(topology: Topology, counts: dict[str, int]) -> Topology:
     homes = {each.name: process.name for process in topology.processes for each in process.instances}
     transports = {process.name: process.transport for process in topology.processes}
     groups = [Group(process.name, process.transport, ()) for process in topology.processes]
-    placed = [process for process in place(nodes, groups, homes, topology.folder) if process.instances]
+    placed = [each for each in place(nodes, groups, homes, topology.folder, topology.transport) if each.instances]
+    before = {process.name: process for process in topology.processes}
+    of_node = {each.node: process for process in topology.processes for each in process.instances}
+    for index, process in enumerate(placed):
+        like = before.get(process.name) or of_node[process.instances[0].node]
+        placed[index] = msgspec.structs.replace(process, env=like.env, environment=like.environment)
     hosts = {process.name: process.host for process in topology.processes}
     processes = with_clocks(on_hosts(placed, topology.hosts, nodes, hosts), topology.clock, nodes)
     numbered = tuple(
@@ -184,4 +194,6 @@ def _instances(nodes: dict[str, Node], folder: str) -> Iterator[Instance]:
             topics = Topics(wanted[name], subscribers[name], node.keep)
             pubsub = msgspec.UNSET if topics == Topics() else topics
             how = (node.restart, node.record, node.mailbox)
-            yield Instance(*place, node.settings, links, *how, overflow, pubsub, node.durable)
+            within_ns = msgspec.UNSET if node.stop_timeout_ns == STOP_TIMEOUT_NS else node.stop_timeout_ns
+            later = (node.durable, within_ns, node.follows or msgspec.UNSET)
+            yield Instance(*place, node.settings, links, *how, overflow, pubsub, *later)

@@ -20,6 +20,8 @@ from zactor.errors import UserError
 from zactor.topology import check, placement
 from zactor.topology.compose import Composer, Overrides, as_one, overrides_from, read_text
 from zactor.topology.diagnostics import Position, Report, join, word
+from zactor.topology.environment import EnvFiles, EnvReader, check_alone, with_environments
+from zactor.topology.facts import with_facts
 from zactor.topology.hosts import HostReader, check_hosts, on_hosts
 from zactor.topology.links import complaint
 from zactor.topology.model import (
@@ -31,14 +33,17 @@ from zactor.topology.model import (
     PEER_TIMEOUT_NS,
     RECORDS,
     REPLICA_COUNT_MAX,
+    STOP_TIMEOUT_NS,
     TRANSPORTS,
     WHENS,
+    Env,
     Host,
     Node,
     Process,
     Resources,
     Restart,
     Topology,
+    Transport,
 )
 from zactor.topology.placement import Group
 from zactor.topology.resources import read_resources
@@ -46,7 +51,7 @@ from zactor.topology.source import Tree
 from zactor.topology.subscriptions import read_keep, read_subscribe
 from zactor.topology.trial_reader import TrialReader
 from zactor.topology.values import NAME_FORM, Values, is_name
-from zactor.units import DURATION_FORMS, format_duration, parse_duration
+from zactor.units import format_duration, parse_duration
 
 RESTART_COUNT_MAX = 1_000
 """Most restarts that a limit may allow, since their times are remembered."""
@@ -55,10 +60,17 @@ PEER_TIMEOUT_MIN_NS, PEER_TIMEOUT_MAX_NS = parse_duration("100ms"), parse_durati
 """Limits of the peer timeout. Below the first, a busy machine would count as dead; above the second, nobody waits any
 more."""
 
-KEYS = ("include", "vars", "name", "hosts", "nodes", "processes", "clock", "peer_timeout", "sim", "nemesis", "try")
+STOP_TIMEOUT_MIN_NS, STOP_TIMEOUT_MAX_NS = parse_duration("100ms"), parse_duration("1h")
+"""Limits of a node's stop timeout, for the same reasons."""
+
+KEYS = (
+    "include", "vars", "name", "hosts", "nodes", "processes", "clock", "peer_timeout", "sim", "nemesis", "try",
+    "transport", "env", "env_file", "files",
+)  # fmt: skip
+PROCESS_KEYS = ("nodes", "transport", "host", "env", "env_file")
 NODE_KEYS = (
     "kind", "replicas", "links", "settings", "mailbox", "overflow", "restart", "record", "host", "hosts", "resources",
-    "subscribe", "keep",
+    "subscribe", "keep", "stop_timeout", "env", "env_file", "was",
 )  # fmt: skip
 
 _LIMIT = re.compile(r"([0-9]{1,9}) in (\S+)")
@@ -82,7 +94,7 @@ def read(text: str, path: Path, *, inline: bool = False, overrides: Overrides | 
         report.raise_if_any()
     assert tree is not None, "a text without a tree was complained of"
     folder = Path(os.path.abspath(path)).parent
-    written = _Reader(report).topology(tree)
+    written = _Reader(report, folder).topology(tree)
     counted = {name: node for name, node in written.nodes.items() if name not in written.uncounted}
     node_tree = tree.get("nodes")
     if node_tree is not None:
@@ -96,11 +108,14 @@ def read(text: str, path: Path, *, inline: bool = False, overrides: Overrides | 
     trial = trials.trial(written.sim) if written.sim is not None else None
     report.raise_if_any()
     for name, node in written.nodes.items():
-        if (durable := registry.find(node.kind, folder)._durability) is not None:
-            written.nodes[name] = msgspec.structs.replace(node, durable=durable.version)
+        written.nodes[name] = with_facts(node, registry.find(node.kind, folder))
     hosts = {} if inline else written.hosts
     if inline:
-        processes = placement.place_inline(written.nodes, str(folder))
+        processes = placement.place_inline(written.nodes, str(folder), written.transport)
+        layers = (written.env, *(each.env for each in [*written.groups, *written.nodes.values()]))
+        layers = tuple(layer for layer in layers if layer != Env())
+        environment = written.env_files.environment(layers)
+        processes = (msgspec.structs.replace(processes[0], env=layers, environment=environment),)
     else:
         processes = _placed(written, homes, folder, tree, report)
     processes = placement.with_clocks(processes, clock, written.nodes)
@@ -117,12 +132,17 @@ def read(text: str, path: Path, *, inline: bool = False, overrides: Overrides | 
         text=as_one(text, tree, overrides or {}),
         clock=clock,
         hosts=hosts,
+        transport=written.transport,
+        env=written.env,
+        files=written.files,
     )
 
 
 def _placed(written: _Written, homes: dict[str, str], folder: Path, tree: Tree, report: Report) -> tuple[Process, ...]:
     """Return the processes of a correct file, on their hosts. Raises `TopologyError` if the hosts do not fit."""
-    processes = placement.place(written.nodes, written.groups, homes, str(folder))
+    processes = placement.place(written.nodes, written.groups, homes, str(folder), written.transport)
+    check_alone(processes, written.nodes, tree, report)
+    processes = with_environments(processes, written.env, written.nodes, written.env_files)
     for process in (each for each in processes if len(each.instances) > 1):
         for kind in dict.fromkeys(each.kind for each in process.instances):
             if registry.find(kind, folder).needs_own_process:
@@ -188,13 +208,18 @@ class _Written(msgspec.Struct, frozen=True):
     sim: Tree | None
     nemesis: Tree | None
     hosts: dict[str, Host]
+    transport: Transport
+    env: Env
+    env_files: EnvFiles
+    files: tuple[str, ...]
 
 
 class _Reader:
     """Makes the model from a tree. Each method takes a value, which may be missing, and its path."""
 
-    def __init__(self, report: Report) -> None:
+    def __init__(self, report: Report, folder: Path) -> None:
         self._report = report
+        self._env = EnvReader(report, folder)
         self._values = Values(report)
         self._hosts = HostReader(report)
         self._uncounted: set[str] = set()
@@ -213,10 +238,22 @@ class _Reader:
         hosts = self._hosts.hosts(entries["hosts"]) if "hosts" in entries else {}
         if "nodes" in entries:
             nodes = self._nodes(entries["nodes"])
+            self._check_former_names(nodes, entries["nodes"])
+        transport = TRANSPORTS[0]
+        if "transport" in entries:
+            transport = self._values.one_of(entries["transport"], "transport", TRANSPORTS)
+            if hosts and entries["transport"].value == "ipc":
+                self._report.add(
+                    entries["transport"].at, "transport", "ipc reaches nobody on another host; leave it out"
+                )
         if "processes" in entries:
-            groups = self._groups(entries["processes"])
+            groups = self._groups(entries["processes"], transport)
         if "peer_timeout" in entries:
-            peer_timeout_ns = self._peer_timeout(entries["peer_timeout"])
+            limits = (PEER_TIMEOUT_MIN_NS, PEER_TIMEOUT_MAX_NS)
+            peer_timeout_ns = self._values.duration(entries["peer_timeout"], "peer_timeout", *limits) or PEER_TIMEOUT_NS
+        files = []
+        if "files" in entries:
+            files = self._values.one_or_more(entries["files"], "files", "a file, a folder or a pattern")
         if "try" in entries:
             try_ = self._values.strings(entries["try"], "try")
         return _Written(
@@ -229,7 +266,22 @@ class _Reader:
             sim=entries.get("sim"),
             nemesis=entries.get("nemesis"),
             hosts=hosts,
+            transport=transport,
+            env=self._env.layer(entries, ""),
+            env_files=self._env.files,
+            files=tuple(name for name, _, _ in files),
         )
+
+    def _check_former_names(self, nodes: dict[str, Node], tree: Tree) -> None:
+        """Report a `was` that would give one state to two nodes."""
+        heirs: dict[str, str] = {}
+        for name, node in nodes.items():
+            at, path = tree.place(name, "was"), join("nodes", name, "was")
+            if node.was and node.was in nodes:
+                text = f"{word(node.was)} is still a node, and keeps its state"
+                self._report.add(at, path, text, "; name a node that this file no longer has")
+            elif node.was and heirs.setdefault(node.was, name) != name:
+                self._report.add(at, path, f"{heirs[node.was]} gets the state of {word(node.was)} already")
 
     def _nodes(self, tree: Tree) -> dict[str, Node]:
         nodes: dict[str, Node] = {}
@@ -281,10 +333,22 @@ class _Reader:
         if "subscribe" in entries:
             subscribe = read_subscribe(entries["subscribe"], join(path, "subscribe"), self._report)
         keep = read_keep(entries["keep"], join(path, "keep"), self._report) if "keep" in entries else {}
+        stop_timeout_ns = None
+        if "stop_timeout" in entries:
+            limits = (STOP_TIMEOUT_MIN_NS, STOP_TIMEOUT_MAX_NS)
+            stop_timeout_ns = self._values.duration(entries["stop_timeout"], join(path, "stop_timeout"), *limits)
+        env = self._env.layer(entries, path)
+        was = self._values.string(entries["was"], join(path, "was"), "the name of a node") if "was" in entries else ""
+        if was and not is_name(was):
+            self._report.add(entries["was"].at, join(path, "was"), f"{NAME_FORM}, found {word(was)}")
         if kind is None:
             return None
+        how = (restart, record, mailbox, overflow, hosts, resources, subscribe, keep)
         return Node(
-            name, kind, replicas, settings, links, restart, record, mailbox, overflow, hosts, resources, subscribe, keep
+            *(name, kind, replicas, settings, links, *how),
+            stop_timeout_ns=stop_timeout_ns or STOP_TIMEOUT_NS,
+            env=env,
+            was=was or "",
         )
 
     def _links(self, tree: Tree, path: str) -> dict[str, tuple[str, ...]]:
@@ -343,13 +407,13 @@ class _Reader:
             self._report.add(tree.at, path, str(error))
             return {}
 
-    def _groups(self, tree: Tree) -> list[Group]:
+    def _groups(self, tree: Tree, usual: Transport) -> list[Group]:
         groups: list[Group] = []
         for name, entry in self._values.mapping(tree, "processes").items():
             self._values.name(name, tree, "processes")
             path = join("processes", name)
-            entries = self._values.mapping(entry, path, ["nodes", "transport", "host"], ["nodes"], tree.keys[name])
-            transport = TRANSPORTS[0]
+            entries = self._values.mapping(entry, path, PROCESS_KEYS, ["nodes"], tree.keys[name])
+            transport = usual
             if "transport" in entries:
                 transport = self._values.one_of(entries["transport"], join(path, "transport"), TRANSPORTS)
             members: tuple[str, ...] = ()
@@ -358,19 +422,6 @@ class _Reader:
                 members = self._values.strings(entries["nodes"], where)
                 if entries["nodes"].value == []:
                     self._report.add(entries["nodes"].at, where, "expected at least one node, found none")
-            groups.append(Group(name, transport, members, "".join(self._hosts.of_process(entries, path))))
+            host = "".join(self._hosts.of_process(entries, path))
+            groups.append(Group(name, transport, members, host, self._env.layer(entries, path)))
         return groups
-
-    def _peer_timeout(self, tree: Tree) -> int:
-        if not isinstance(tree.value, str):
-            self._report.add(tree.at, "peer_timeout", f"expected {DURATION_FORMS}, found {word(tree.value)}")
-            return PEER_TIMEOUT_NS
-        try:
-            timeout_ns = parse_duration(tree.value)
-        except UserError as error:
-            self._report.add(tree.at, "peer_timeout", str(error))
-            return PEER_TIMEOUT_NS
-        if not PEER_TIMEOUT_MIN_NS <= timeout_ns <= PEER_TIMEOUT_MAX_NS:
-            bounds = f"{format_duration(PEER_TIMEOUT_MIN_NS)} to {format_duration(PEER_TIMEOUT_MAX_NS)}"
-            self._report.add(tree.at, "peer_timeout", f"expected {bounds}, found {word(tree.value)}")
-        return timeout_ns

@@ -40,6 +40,14 @@ _TEXTS: Schema = {"type": "array", "items": _TEXT}
 _LINK: Schema = {"anyOf": [_TEXT, _TEXTS]}
 _DURATION: Schema = {"type": "string", "description": DURATION_FORMS}
 _VARIABLE: Schema = {"type": "string", "pattern": r"\$\{[^}]+\}"}
+_ENV: Schema = {
+    "env": {
+        "type": "object",
+        "additionalProperties": {"type": ["string", "integer", "boolean"]},
+        "description": "Environment variables.",
+    },
+    "env_file": _LINK | {"description": "Files with a line NAME=value for each environment variable."},
+}
 _NAME = rf"^[a-z0-9][a-z0-9_-]{{0,{NAME_LENGTH_MAX - 1}}}$"
 
 
@@ -69,6 +77,9 @@ def schema(kinds: Mapping[str, type[Actor]]) -> Schema:
         "sim": _sim(),
         "nemesis": {"type": "array", "items": {"oneOf": [_fault(name) for name in FAULTS]}},
         "try": _TEXTS | {"description": "Commands that `up` suggests."},
+        "transport": {"enum": list(TRANSPORTS), "description": "The transport of the processes that name none."},
+        **_ENV,
+        "files": _LINK | {"description": "Data files, folders and patterns that are shipped to hosts and pods."},
     }
     topology = _object(keys) | {"anyOf": [{"required": ["name", "nodes"]}, {"required": ["include"]}]}
     written = {_written(setting.type) for kind in kinds.values() for setting in describe(kind).settings.values()}
@@ -98,6 +109,9 @@ def _node(kinds: Mapping[str, type[Actor]], types_: dict[Any, Schema]) -> Schema
         "resources": _object({"cpu": {"anyOf": [{"type": "number"}, _TEXT]}, "memory": _TEXT, "disk": _TEXT}),
         "host": _ON_HOST,
         "hosts": _TEXTS | {"minItems": 1, "description": "The hosts to which its replicas are assigned in turn."},
+        "stop_timeout": _DURATION | {"title": "How long it may work off its mail and run on_stop."},
+        **_ENV,
+        "was": _TEXT | {"description": "The name that the node had before. It gets the state of that name."},
     }
     cases = [
         # `properties` alone holds for a node that has no kind yet.
@@ -217,7 +231,7 @@ def _object(keys: Schema, required: Iterable[str] = ()) -> Schema:
 
 
 _ON_HOST: Schema = _TEXT | {"description": "The host on which it runs, if not the first."}
-_PROCESS = _object({"nodes": _TEXTS, "transport": {"enum": list(TRANSPORTS)}, "host": _ON_HOST}, ["nodes"])
+_PROCESS = _object({"nodes": _TEXTS, "transport": {"enum": list(TRANSPORTS)}, "host": _ON_HOST, **_ENV}, ["nodes"])
 _HOST = _object(
     {
         "address": _TEXT | {"description": f"Where the others reach it: {ADDRESS_FORMS}."},

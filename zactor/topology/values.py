@@ -10,10 +10,12 @@ from collections.abc import Collection
 from decimal import Decimal
 from typing import Any, TypeVar
 
+from zactor.errors import UserError
 from zactor.registry import did_you_mean
 from zactor.topology.diagnostics import Position, Report, join, word
 from zactor.topology.model import NAME_LENGTH_MAX
 from zactor.topology.source import Tree
+from zactor.units import DURATION_FORMS, format_duration, parse_duration
 
 W = TypeVar("W", bound=str)
 
@@ -68,6 +70,28 @@ class Values:
         found = [self.string(item, join(path, index)) for index, item in enumerate(tree.value)]
         # A wrong entry keeps its place, since reports of later ones have their index.
         return tuple(text or "" for text in found)
+
+    def one_or_more(self, tree: Tree, path: str, form: str) -> list[tuple[str, Tree, str]]:
+        """Read a text or a list of texts. Return each correct one with its value and its path."""
+        listed = tree.value if isinstance(tree.value, list) else None
+        entries = [(tree, path)] if listed is None else [(each, join(path, at)) for at, each in enumerate(listed)]
+        return [(text, each, where) for each, where in entries if (text := self.string(each, where, form))]
+
+    def duration(self, tree: Tree, path: str, least_ns: int, most_ns: int) -> int | None:
+        """Read a duration within limits. Return None if it is wrong."""
+        if not isinstance(tree.value, str):
+            self._report.add(tree.at, path, f"expected {DURATION_FORMS}, found {word(tree.value)}")
+            return None
+        try:
+            duration_ns = parse_duration(tree.value)
+        except UserError as error:
+            self._report.add(tree.at, path, str(error))
+            return None
+        if least_ns <= duration_ns <= most_ns:
+            return int(duration_ns)
+        bounds = f"{format_duration(least_ns)} to {format_duration(most_ns)}"
+        self._report.add(tree.at, path, f"expected {bounds}, found {word(tree.value)}")
+        return None
 
     def count(self, tree: Tree, path: str, most: int) -> int | None:
         """Read a number from 1 to `most`. Return None if it is wrong."""

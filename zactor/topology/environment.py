@@ -1,0 +1,157 @@
+"""The environment of a process: `env` and `env_file` of the topology, of the process, and of its only node.
+
+These three are layers, and a later one wins. Within a layer, `env` wins over the files, and a later file over an
+earlier one. Values may be secret, so no message shows one.
+"""
+
+from __future__ import annotations
+
+import io
+import os
+import re
+from collections.abc import Iterable, Mapping
+from decimal import Decimal
+from pathlib import Path
+
+import msgspec
+
+from zactor.errors import UserError
+from zactor.text import join, read_text, word
+from zactor.topology.diagnostics import Report
+from zactor.topology.model import Env, Node, Process
+from zactor.topology.source import Tree
+from zactor.topology.values import Values
+
+FILE_SIZE_MAX = 1 << 20
+"""Largest `env_file`, in bytes."""
+
+VARIABLE_SIZE_MAX = 128 * 1024 - 1
+"""Most bytes of `NAME=value`. Linux starts no subprocess with a longer one (MAX_ARG_STRLEN)."""
+
+_NAME = re.compile(r"[^\s=\0]+")
+_REFERENCE = re.compile(r"\$\{(\w+)(?::-([^}]*))?\}")
+
+
+class EnvReader:
+    """Reads `env` and `env_file`, and reports their mistakes. Each file is read once."""
+
+    def __init__(self, report: Report, folder: Path) -> None:
+        self._report = report
+        self._values = Values(report)
+        self.files = EnvFiles(folder)
+
+    def layer(self, entries: Mapping[str, Tree], path: str) -> Env:
+        """Return the two keys of a topology, a process or a node."""
+        values = self._variables(entries["env"], join(path, "env")) if "env" in entries else {}
+        files = self._files(entries["env_file"], join(path, "env_file")) if "env_file" in entries else ()
+        return Env(values, files)
+
+    def _variables(self, tree: Tree, path: str) -> dict[str, str]:
+        if not isinstance(tree.value, dict):
+            self._report.add(tree.at, path, "expected a mapping such as {OMP_NUM_THREADS: 4}")
+            return {}
+        variables = {}
+        for name, entry in tree.value.items():
+            value = entry.value
+            if isinstance(value, bool | int | str):
+                variables[name] = word(value) if isinstance(value, bool) else str(value)
+                if wrong := _wrong(name, variables[name]):
+                    self._report.add(tree.keys[name], join(path, name), wrong)
+            else:
+                # A number such as 1.10 would lose its last digit.
+                hint = "; quote it" if isinstance(value, float | Decimal) else '; write "" for an empty text'
+                text = f"expected a text or a whole number, found {word(value)}"
+                self._report.add(entry.at, join(path, name), text, "" if isinstance(value, list | dict) else hint)
+        return variables
+
+    def _files(self, tree: Tree, path: str) -> tuple[str, ...]:
+        files = []
+        for name, entry, where in self._values.one_or_more(tree, path, "the name of a file"):
+            try:
+                self.files.read(name)
+                files.append(name)
+            except UserError as problem:
+                self._report.add(entry.at, where, str(problem))
+        return tuple(files)
+
+
+class EnvFiles:
+    """The `env_file`s of a topology in a folder, as they are when each is first read."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+        self._read: dict[str, list[tuple[str, str, bool]]] = {}
+
+    def environment(self, layers: Iterable[Env]) -> dict[str, str]:
+        """Return the variables that these layers set. Raises `UserError` for a file that cannot be used."""
+        found: dict[str, str] = {}
+
+        def fill(reference: re.Match[str]) -> str:
+            return found.get(reference[1], os.environ.get(reference[1])) or reference[2] or ""
+
+        for layer in layers:
+            for file in layer.files:
+                for name, value, is_literal in self.read(file):
+                    found[name] = value if is_literal else _REFERENCE.sub(fill, value)
+            found |= layer.values
+        return found
+
+    def read(self, name: str) -> list[tuple[str, str, bool]]:
+        """Return each variable of a file: name, value, and whether it stands in single quotes. Raises `UserError`."""
+        if name not in self._read:
+            self._read[name] = _parse(self._folder / os.path.expanduser(name))
+        return self._read[name]
+
+
+def _parse(path: Path) -> list[tuple[str, str, bool]]:
+    from dotenv.parser import parse_stream  # only topologies with such a file pay for this import
+
+    if not path.exists():
+        raise UserError(f"there is no file {path}; create it, or correct the path, which is relative to the topology")
+    variables = []
+    for binding in parse_stream(io.StringIO(read_text(path, FILE_SIZE_MAX))):
+        written = binding.original.string
+        line = binding.original.line + written[: len(written) - len(written.lstrip())].count("\n")
+        if binding.error or (binding.key is not None and binding.value is None):
+            raise UserError(f"{path}:{line}: expected NAME=value, with each quote closed; a comment begins with #")
+        if binding.key is not None and binding.value is not None:
+            if wrong := _wrong(binding.key, binding.value):
+                raise UserError(f"{path}:{line}: {wrong}")
+            variables.append((binding.key, binding.value, written.partition("=")[2].lstrip().startswith("'")))
+    return variables
+
+
+def _wrong(name: str, value: str) -> str:
+    """Return why no process can have this variable; "" if it can."""
+    if not _NAME.fullmatch(name):
+        return "the name of a variable has no = and no space; write NAME: value"
+    if "\0" in value:
+        return f"the value of {name} has a zero byte, which no environment can hold"
+    if len(f"{name}={value}".encode()) > VARIABLE_SIZE_MAX:
+        return f"the value of {name} has more than 128 KiB, which no environment can hold; keep it in a file"
+    return ""
+
+
+def with_environments(
+    processes: Iterable[Process], top: Env, nodes: Mapping[str, Node], files: EnvFiles
+) -> tuple[Process, ...]:
+    """Give each process its layers and their variables. Its `env` has that of the process, if the file has one."""
+
+    def with_environment(process: Process) -> Process:
+        own = nodes[process.instances[0].node].env
+        layers = tuple(layer for layer in (top, *process.env, own) if layer != Env())
+        return msgspec.structs.replace(process, env=layers, environment=files.environment(layers))
+
+    return tuple(map(with_environment, processes))
+
+
+def check_alone(processes: Iterable[Process], nodes: Mapping[str, Node], tree: Tree, report: Report) -> None:
+    """Report nodes that have an environment, and share their process with another node."""
+    for process in processes:
+        names = list(dict.fromkeys(instance.node for instance in process.instances))
+        for name in (each for each in names if len(names) > 1 and nodes[each].env != Env()):
+            path = ("nodes", name, "env" if nodes[name].env.values else "env_file")
+            other = next(each for each in names if each != name)
+            text = f"a process has one environment, and {name} shares process {word(process.name)} with {other}"
+            fix = f"; write it under processes.{process.name}, or take {name} out of that process"
+            report.add(tree.place(*path, of_key=True), join(*path), text, fix)
