@@ -15,7 +15,7 @@ shipped.install()
 
 if TYPE_CHECKING:
     from nodes.balancer.policies.policy import Policy
-    from zactor.actor import Actor, Down, Up, Zone, link, on
+    from zactor.actor import Actor, Down, LinkChanged, Up, Zone, link, on
     from zactor.client import AsyncClient, Client, ClientClosed
     from zactor.door import Disk, Later
     from zactor.durability.session import Session
@@ -55,7 +55,7 @@ if TYPE_CHECKING:
     from zactor.workload import Workload
 else:
     _NAMES = {
-        "actor": "Actor Down Up Zone link on",
+        "actor": "Actor Down LinkChanged Up Zone link on",
         "door": "Disk Later",
         "errors": "ActorFailed ActorStopped AskCycle AskTimeout Cancelled ConnectionLost Corrupt DiskFailed DiskFull"
         " Failure Forbidden NeverAnswered OutcomeUnknown Overloaded Refused TooLarge Unhandled UserError",
@@ -111,6 +111,7 @@ __all__ = [
     "Failure",
     "Forbidden",
     "Later",
+    "LinkChanged",
     "Message",
     "NeverAnswered",
     "Node",

@@ -64,6 +64,19 @@ class Up(Message[None]):
     ref: Ref[Any]
 
 
+class LinkChanged(Message[None]):
+    """Told to an actor when its link `link`, declared with `follow=True`, has got other targets.
+
+    The attribute is new already. `dropping` names the targets for which `tell` drops when they are full.
+    """
+
+    link: str
+    targets: tuple[Ref[Any], ...]
+    added: tuple[Ref[Any], ...]
+    removed: tuple[Ref[Any], ...]
+    dropping: tuple[str, ...] = ()
+
+
 class Handler(msgspec.Struct):
     """One entry of an actor's table: `mode` is SYNC, ASYNC or INTERLEAVED, plus WITH_ENVELOPE."""
 
@@ -100,6 +113,7 @@ class Link(msgspec.Struct, frozen=True):
     optional: bool
     drop: bool
     own: bool = False
+    follow: bool = False
 
 
 class Description(msgspec.Struct, frozen=True):
@@ -135,16 +149,18 @@ class Need(msgspec.Struct, frozen=True):
 
 
 class _LinkOptions(msgspec.Struct, frozen=True):
-    drop: bool
-    own: bool
+    drop: bool = False
+    own: bool = False
+    follow: bool = False
 
 
-def link(*, overflow: Literal["fail", "drop"], own: bool = False) -> Any:
+def link(*, overflow: Literal["fail", "drop"] = "fail", own: bool = False, follow: bool = False) -> Any:
     """A link whose `tell` drops and counts (`drop`) or raises `Overloaded` (`fail`, as without it) when full.
 
     `own`: where a topology does not write it, it leads to the other replicas of the same node.
+    `follow`: when `up` changes its targets, the actor is not restarted; it gets the new link and `LinkChanged`.
     """
-    return _LinkOptions(overflow == "drop", own)
+    return _LinkOptions(overflow == "drop", own, follow)
 
 
 @overload
@@ -220,8 +236,17 @@ def _read_link(name: str, annotation: Any, default: Any) -> Link | None:
     ref = typing.get_args(parts[0])[0] if many else parts[0]
     if ref is not Ref and typing.get_origin(ref) is not Ref:
         return None
-    said = default if isinstance(default, _LinkOptions) else _LinkOptions(drop=False, own=False)
-    return Link(name, _messages_of(ref), many, optional, said.drop, said.own)
+    said = default if isinstance(default, _LinkOptions) else _LinkOptions()
+    return Link(name, _messages_of(ref), many, optional, said.drop, said.own, said.follow)
+
+
+def _has_following_link(kind: type) -> bool:
+    values = (value for base in kind.__mro__ for value in vars(base).values())
+    return any(value.__class__ is _LinkOptions and value.follow for value in values)
+
+
+def _ignore(_actor: Actor, _message: LinkChanged) -> None:
+    """Handle the notice for a kind that needs only the new attribute."""
 
 
 def _messages_of(annotation: Any) -> tuple[Any, ...]:
@@ -265,7 +290,7 @@ def describe(kind: type[Actor]) -> Description:
             links[name] = found_link
         else:
             settings[name] = Setting(name, annotation, default)
-    handled = [handler.message for handler in kind._handlers.values()]
+    handled = [handler.message for handler in kind._handlers.values() if handler.message is not LinkChanged]
     messages = {message.__name__: message for message in handled if not message.wire.startswith(BUILT_IN)}
     kind._description = about = Description(settings, links, messages, topics)
     return about
@@ -351,6 +376,8 @@ class Actor:
                     )
                 own[handler.message] = handler
         handlers.update(own)
+        if LinkChanged not in handlers and _has_following_link(cls):
+            handlers[LinkChanged] = Handler(_ignore, SYNC, LinkChanged, decoder(LinkChanged), False)
         cls._own_handlers, cls._handlers = own, handlers
         cls._wires = {handler.message.wire: handler for handler in handlers.values()}
         if len(cls._wires) < len(handlers):

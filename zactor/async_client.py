@@ -209,14 +209,15 @@ class AsyncClient:
     def subscribe(self, node: str, kind: type[M], key: str = "*") -> AsyncSubscription[M]:
         """Get what a node, or all its replicas, publish: `async for reading in client.subscribe("sensor", Reading)`.
 
-        `key` is a pattern such as `room.*`. It goes on when the node or the topology is restarted. Raises `Forbidden`
-        without the right `watch`, and `UserError`: for a node that does not publish these messages, in the loop.
+        `key` is a pattern such as `room.*`. It goes on when the node or the topology is restarted, and follows the
+        replicas of the node. Raises `Forbidden` without the right `watch`, and `UserError`: for a node that does not
+        publish these messages, in the loop.
         """
         joined = self._here_and_now()
         names = [name for name in joined.book.nodes if _is_of(name, node)] or [self._name(node)]
         for name in names:
             joined.check("watch", name)
-        subscription = AsyncSubscription(names, kind, key)
+        subscription = AsyncSubscription(names, kind, key, node)
         subscription._join(joined.kernel)
         self._subscriptions.add(subscription)
         return subscription
@@ -333,6 +334,13 @@ class AsyncClient:
             self._join(content)
         else:
             self._joined.use(content)
+        self._follow_replicas(content)
+
+    def _follow_replicas(self, book: Book) -> None:
+        """Let subscriptions follow the replicas of their nodes, as far as this program may watch them."""
+        for subscription in self._subscriptions:
+            names = [name for name in book.nodes if name == subscription._node or _is_of(name, subscription._node)]
+            subscription._follow([name for name in names if book.rights is None or book.rights.allow("watch", name)])
 
     def _join(self, book: Book) -> None:
         old, self._joined = self._joined, Joined(book, self._hear)

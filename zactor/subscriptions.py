@@ -30,7 +30,7 @@ _numbers = itertools.count(1)
 class AsyncSubscription(Generic[M]):
     """Published messages as an async iterator. It ends with `close` or with its client, and when it is let go of."""
 
-    def __init__(self, publishers: list[str], kind: type[M], key: str) -> None:
+    def __init__(self, publishers: list[str], kind: type[M], key: str, node: str = "") -> None:
         given: object = kind
         if not (isinstance(given, type) and issubclass(given, Message)):
             raise TypeError(f"{kind!r} is no class of messages; name one, as in subscribe('sensor', Reading)")
@@ -39,8 +39,10 @@ class AsyncSubscription(Generic[M]):
         if key != "*" and not hasattr(kind, "key"):
             raise UserError(f"{kind.__name__} has no field `key`, so nothing is like {key!r}")
         self._publishers, self._holder = publishers, _holder_of(given)
+        self._node = node  # the name that the program gave: the subscription follows its replicas
         self._interests = (Interest(key=key, message=kind.__name__),)
-        self._feeds: list[Feed] = []
+        self._feeds: dict[str, Feed] = {}  # by publisher
+        self._cell: Any = None
         self._earlier: deque[M] = deque()  # unread messages of the run before
         self._missed_earlier = 0
         self._news = asyncio.Event()
@@ -49,11 +51,11 @@ class AsyncSubscription(Generic[M]):
     @property
     def missed(self) -> int:
         """The number of messages that came and were dropped, since too many were unread."""
-        return self._missed_earlier + sum(feed.dropped for feed in self._feeds)
+        return self._missed_earlier + sum(feed.dropped for feed in self._feeds.values())
 
     async def ready(self) -> None:
         """Wait until all publishers know of it. Raises `UserError` if one does not publish these messages."""
-        while not self._has_ended and any(feed.refusal is None for feed in self._feeds):
+        while not self._has_ended and any(feed.refusal is None for feed in self._feeds.values()):
             await self._wait()
         self._check()
 
@@ -82,7 +84,7 @@ class AsyncSubscription(Generic[M]):
     def _take(self, count_max: int) -> list[M]:
         if self._earlier:
             return [self._earlier.popleft() for _ in range(min(count_max, len(self._earlier)))]
-        cell = self._feeds[0].cell
+        cell = self._cell
         mail = [cell.mailbox.popleft() for _ in range(min(count_max, len(cell.mailbox)))]
         cell.kernel.free(cell, sum(each.size for each in mail))
         cell.kernel.handled += len(mail)
@@ -94,7 +96,7 @@ class AsyncSubscription(Generic[M]):
         await self._news.wait()
 
     def _check(self) -> None:
-        for feed in self._feeds:
+        for feed in self._feeds.values():
             if feed.refusal:
                 raise UserError(feed.refusal)
 
@@ -102,15 +104,29 @@ class AsyncSubscription(Generic[M]):
         """Subscribe in the kernel of a run: the first one, or the next."""
         if self._has_ended:
             return
-        if self._feeds:
+        if self._cell is not None:
             self._missed_earlier = self.missed + len(self._earlier)
-            self._earlier = deque(mail.message for mail in self._feeds[0].cell.mailbox)
+            self._earlier = deque(mail.message for mail in self._cell.mailbox)
             self._leave.detach()
-        cell = kernel.life.add(f"{kernel.process}/{next(_numbers)}", self._holder).cell
-        self._feeds = [kernel.subscribing.subscribe(cell, name, self._interests) for name in self._publishers]
-        for feed in self._feeds:
-            feed.news = self._news.set
-        self._leave: Any = weakref.finalize(self, _leave, asyncio.get_running_loop(), cell)
+        self._cell = kernel.life.add(f"{kernel.process}/{next(_numbers)}", self._holder).cell
+        self._feeds = {}
+        self._follow(self._publishers)
+        self._leave: Any = weakref.finalize(self, _leave, asyncio.get_running_loop(), self._cell)
+
+    def _follow(self, publishers: list[str]) -> None:
+        """Subscribe at the replicas that the node has now. While it has none, wait for those that it had."""
+        if self._has_ended or not publishers:
+            return
+        subscribing = self._cell.kernel.subscribing
+        self._publishers = publishers
+        for name in sorted(self._feeds.keys() - publishers):
+            self._missed_earlier += self._feeds.pop(name).dropped
+            subscribing.unsubscribe(self._cell, name)
+            self._news.set()
+        for name in publishers:
+            if name not in self._feeds:
+                feed = self._feeds[name] = subscribing.subscribe(self._cell, name, self._interests)
+                feed.news = self._news.set
 
 
 def _leave(loop: asyncio.AbstractEventLoop, cell: Cell) -> None:

@@ -164,6 +164,11 @@ class DurableShell:
         self._finish()
         self._kernel.log("info", self.cell, "state_restored", {})
 
+    def relink(self, role: str, value: Any) -> None:
+        """Give the actor a link that follows, with its new targets."""
+        self._given[role] = value
+        self._attributes.give(role, value)
+
     def stop(self, because: str) -> None:
         """Fail the asks that wait for the disk, and count the messages for plain actors that now never leave."""
         for mail, function, values in (deed for deeds in (*self._unsynced, self._held) for deed in deeds):

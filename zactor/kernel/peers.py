@@ -44,6 +44,7 @@ from zactor.kernel.wire import (
 from zactor.message import UNDECODABLE, Opaque, decoder
 
 if TYPE_CHECKING:
+    from zactor.kernel.following import FollowedLinks
     from zactor.kernel.scheduler import Kernel
 
 CLIENTS_MAX = 1_100
@@ -108,8 +109,8 @@ class Peers:
         self._late_ns = 0  # how late the last one was
 
     # --- the book
-    def on_book(self, nodes: dict[str, str], entries: dict[str, Entry]) -> None:
-        """Use the launcher's book: the process of each node, and the state of each process."""
+    def on_book(self, nodes: dict[str, str], entries: dict[str, Entry], links: FollowedLinks | None = None) -> None:
+        """Use the launcher's book: the process of each node, the state of each process, and the links that follow."""
         for process in [name for name in self.links if name not in entries and not name.startswith("@")]:
             self.lose(self.links[process], f"{process} is no part of the topology any more", final=True)
             del self.links[process]  # refs may keep it
@@ -127,6 +128,8 @@ class Peers:
                 self._kernel.life.end(None, because)
         self._kernel.publishing.on_book()
         self._kernel.subscribing.renew()
+        if links:
+            self._kernel.following.on_book(links)
         early, self._early = self._early, {}
         for source, hello in early.values():
             self._on_hello(source, hello, is_late=True)

@@ -22,13 +22,14 @@ from typing import Any, Literal
 from msgspec import Raw
 
 from zactor import hlc
-from zactor.actor import SYNC, Actor
+from zactor.actor import SYNC, Actor, LinkChanged
 from zactor.clock import Clock
 from zactor.door import Later
 from zactor.errors import ActorStopped, AskTimeout, Overloaded, Unhandled
 from zactor.kernel import asks, retries
 from zactor.kernel.cell import NOTHING, Cell, Mail, RemoteAsk, Task, Wait, sender_name, without_ask
 from zactor.kernel.cycles import Cycles
+from zactor.kernel.following import Following
 from zactor.kernel.inspection import SLOW_NS, Slow, inspect, inspect_for
 from zactor.kernel.ledger import Ledger
 from zactor.kernel.life import Life
@@ -81,6 +82,7 @@ class Kernel:
         "dead",
         "disconnected",
         "fatal",
+        "following",
         "fresh",
         "handled",
         "held_bytes",
@@ -160,6 +162,7 @@ class Kernel:
         self.publishing = Publishing(self)
         self.subscribing = Subscribing(self)
         self.life = Life(self)
+        self.following = Following(self)
         self.waits = Waits(self)
         self.cycles = Cycles(self)
         self.watching = Watching(self)
@@ -498,6 +501,8 @@ class Kernel:
             self.handled += 1
             cell.handled += 1
             try:
+                if mail.message.__class__ is LinkChanged:
+                    mail.message = self.following.apply(cell, mail.message)
                 call(self, cell, cell.handlers[mail.message.__class__], mail)
             except Exception as error:
                 self.life.failed(cell, mail, error, "handler")

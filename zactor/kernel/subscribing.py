@@ -54,6 +54,7 @@ class Subscribing:
     def __init__(self, kernel: Kernel) -> None:
         self._kernel = kernel
         self.feeds: dict[tuple[str, str], Feed] = {}  # by publisher and subscriber
+        self._publishers: dict[str, dict[str, None]] = {}  # by subscriber
         self._is_due = False
 
     def subscribe(self, cell: Cell, publisher: str, interests: Interests) -> Feed:
@@ -61,15 +62,23 @@ class Subscribing:
         self._kernel.ledger.is_on = True
         feed = self.feeds.setdefault((publisher, cell.name), Feed(cell, interests))
         feed.interests, feed.process = interests, ""
+        self._publishers.setdefault(cell.name, {})[publisher] = None
         self._announce(publisher, feed)
         return feed
 
     def stopped(self, cell: Cell) -> None:
         """End the subscriptions of an actor."""
-        for publisher, name in [pair for pair in self.feeds if pair[1] == cell.name]:
-            feed = self.feeds.pop((publisher, name))
-            self._report(publisher, feed)
-            self._tell(feed.process, publisher, name, (), 0)
+        for publisher in list(self._publishers.get(cell.name, ())):
+            self.unsubscribe(cell, publisher)
+
+    def unsubscribe(self, cell: Cell, publisher: str) -> None:
+        """End the subscription of an actor at one publisher."""
+        feed = self.feeds.pop((publisher, cell.name))
+        del self._publishers[cell.name][publisher]
+        if not self._publishers[cell.name]:
+            del self._publishers[cell.name]
+        self._report(publisher, feed)
+        self._tell(feed.process, publisher, cell.name, (), 0)
 
     def renew(self) -> None:
         """Subscribe wherever a publisher does not know of it: after a new book, and in a new session."""

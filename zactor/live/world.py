@@ -84,6 +84,8 @@ class Book(msgspec.Struct, frozen=True):
     """The messages that those processes may have lost with others, by the other process."""
     durable: tuple[str, ...] = ()
     """The durable nodes, which clients ask in a session."""
+    links: dict[str, dict[str, tuple[str, ...]]] = {}
+    """The targets of the links that follow replicas, by node and role: see `zactor.topology.following`."""
 
 
 def own_generators() -> None:
@@ -181,7 +183,7 @@ class LiveWorld:
             process: Entry(entry.incarnation, entry.endpoint is not None, entry.gone)
             for process, entry in book.processes.items()
         }
-        self.kernel.peers.on_book(book.nodes, entries)
+        self.kernel.peers.on_book(book.nodes, entries, book.links)
         self.sockets.admit(book.programs)
         self._reception.use(book)
 

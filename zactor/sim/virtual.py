@@ -46,6 +46,7 @@ class Virtual(Heap):
         self.listen: list[Callable[[Log], None]] = []
         self.lives: list[tuple[str, str, str]] = []
         self.stand_ins: StandIns = {}
+        self.links: dict[str, dict[str, tuple[str, ...]]] = {}  # those that follow, for the next book
         self._numbers: dict[str, int] = {}
         self._paused: dict[str, list[Callable[[], None]]] = {}  # events that wait for a paused process
 
@@ -79,7 +80,7 @@ class Virtual(Heap):
         entries = {process: Entry(world.incarnation, world.up) for process, world in members.items()}
         for process, world in self.processes.items():
             if world.up:
-                self._happen(process, partial(world.kernel.peers.on_book, nodes, entries))
+                self._happen(process, partial(world.kernel.peers.on_book, nodes, entries, dict(self.links)))
 
     def kill(self, process: str) -> None:
         """End a process between two events, as `kill -9` does. Its disk stays."""

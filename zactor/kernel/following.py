@@ -1,0 +1,93 @@
+"""Links that follow the replicas of their targets: the book changes them, and their actors are told.
+
+Invariant: the attribute of a running actor changes only when it takes its `LinkChanged`. That notice is an input like a
+timer, so a recording has it, and a replay changes the link at the same point. A new object begins with the newest link.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any, TypeAlias
+
+from zactor.actor import LinkChanged, describe
+from zactor.kernel.cell import Cell, Mail
+from zactor.message import Ref
+
+if TYPE_CHECKING:
+    from zactor.kernel.scheduler import Kernel
+
+FollowedLinks: TypeAlias = Mapping[str, Mapping[str, Sequence[str]]]
+"""The targets of links that follow, by node and role. All replicas of a node share one entry."""
+
+
+class Following:
+    """Changes the links of one kernel's nodes."""
+
+    def __init__(self, kernel: Kernel) -> None:
+        self._kernel = kernel
+
+    def on_book(self, links: FollowedLinks) -> None:
+        """Give the nodes here the links of a book. A link that the book does not name stays as it is."""
+        for cell in list(self._kernel.cells.values()):
+            if cell.linked is None:
+                continue
+            for role, names in links.get(cell.name.partition("/")[0], {}).items():
+                link = describe(cell.kind).links.get(role)
+                if link is not None and link.follow:
+                    has_itself = any(ref.name == cell.name for ref in _refs(cell.given.get(role)))
+                    self.change(cell.name, role, [name for name in names if has_itself or name != cell.name])
+
+    def change(self, name: str, role: str, names: Sequence[str]) -> None:
+        """Let the link of a node lead to these actors. Raises TypeError if the link does not follow."""
+        kernel = self._kernel
+        cell = kernel.cells[name]
+        link = describe(cell.kind).links[role]
+        if not link.follow:
+            raise TypeError(f"{cell.kind.__name__}.{role} does not follow; declare it with link(follow=True)")
+        before = {ref.name: ref for ref in _refs(cell.given.get(role))}
+        if list(before) == list(names) or not (names or link.many or link.optional):
+            return
+        # A new replica overflows as the other replicas of its node do.
+        drops = {each.partition("/")[0]: ref.drop for each, ref in before.items()}
+        refs = tuple(
+            before.get(each) or kernel.ref(each, drop=drops.get(each.partition("/")[0], link.drop)) for each in names
+        )
+        cell.given = cell.given | {role: _value(cell, role, refs)}
+        cell.linked = tuple(dict.fromkeys((*(cell.linked or ()), *names)))
+        if cell.actor is None:
+            return
+        added, staying = [each for each in names if each not in before], set(names)
+        for process in sorted({kernel.peers.process_of(each) for each in added}):
+            kernel.peers.greet(process)
+        notice = LinkChanged(
+            link=role,
+            targets=tuple(map(Ref, names)),
+            added=tuple(map(Ref, added)),
+            removed=tuple(Ref(each) for each in before if each not in staying),
+            dropping=tuple(ref.name for ref in refs if ref.drop),
+        )
+        kernel.push_due(cell, Mail(notice, 0, 0, 0, 0, name))
+
+    def apply(self, cell: Cell, notice: LinkChanged) -> LinkChanged:
+        """Change the attribute of an actor that takes a notice now. Return the notice with the refs of the link."""
+        dropping = set(notice.dropping)
+        refs = {ref.name: self._kernel.ref(ref.name, drop=ref.name in dropping) for ref in notice.targets}
+        targets = tuple(refs.values())
+        value = _value(cell, notice.link, targets)
+        if cell.durable is None:
+            setattr(cell.actor, notice.link, value)
+        else:
+            cell.durable.relink(notice.link, value)
+        added = tuple(refs[ref.name] for ref in notice.added)
+        return LinkChanged(
+            link=notice.link, targets=targets, added=added, removed=notice.removed, dropping=notice.dropping
+        )
+
+
+def _refs(value: Any) -> tuple[Ref[Any], ...]:
+    return (value,) if isinstance(value, Ref) else tuple(value or ())
+
+
+def _value(cell: Cell, role: str, refs: tuple[Ref[Any], ...]) -> Any:
+    """Return the value of a link's attribute: all refs, the only one, or None."""
+    return refs if describe(cell.kind).links[role].many else next(iter(refs), None)
