@@ -22,9 +22,11 @@ from zactor.errors import UserError
 from zactor.registry import did_you_mean, is_file, names_class
 from zactor.text import text_of
 from zactor.topology import source
+from zactor.topology.blanking import LINE_END, Written
 from zactor.topology.diagnostics import Position, Report, join, word
 from zactor.topology.source import Tree
 from zactor.units import format_size
+from zactor.values.secret import BLANK
 
 FILE_SIZE_MAX = 1 << 20
 """Largest file of a topology, in bytes. The largest that people wrote by hand are a hundredth of it."""
@@ -45,6 +47,8 @@ _encode = msgspec.json.Encoder(decimal_format="number").encode
 
 _OWN = ("include", "vars")
 """Keys that are handled here, and not by `read`."""
+
+_AFTER_TARGET = re.compile(r"[:\s]+(.+)")
 
 _REFERENCE = re.compile(r"\$(\$)?\{([^}]*)\}")
 
@@ -123,9 +127,15 @@ class Composer:
         target, equals, text = line.partition("=")
         node, *steps = target.split(".")
         if not equals or not node or not all(steps):
+            rest = _AFTER_TARGET.search(line)
+            if rest is not None:  # a value, perhaps a secret one, behind another sign than `=`
+                self._report.add_value(at.file, Written((), (at.line, rest.start(1) + 1), (at.line, LINE_END)))
+                line = line[: rest.start(1)] + BLANK
             self._report.add(at, "", f"expected NODE.SETTING=VALUE or VARIABLE=VALUE, found {word(line)}")
             return tree
-        value = self._value(text, at._replace(column=len(target) + 2))
+        path = ("nodes", node, "settings", *steps) if steps else ("vars", node)
+        self._report.add_value(at.file, Written(path, (at.line, len(target) + 2), (at.line, LINE_END)))
+        value = self._value(text, at._replace(column=len(target) + 2), path)
         if value is None:
             return tree
         if not steps:
@@ -140,12 +150,12 @@ class Composer:
             hint = did_you_mean(node, nodes) or f" The nodes are: {', '.join(nodes)}."
             self._report.add(at, "", f"there is no node {word(node)}.", hint)
             return tree
-        return _replaced(tree, ["nodes", node, "settings", *steps], value, at)
+        return _replaced(tree, list(path), value, at)
 
-    def _value(self, text: str, at: Position) -> Tree | None:
+    def _value(self, text: str, at: Position, path: tuple[str, ...]) -> Tree | None:
         if text[:1] in ("[", "{", '"', "'"):
-            return source.parse(text, self._report, at.file, at)
-        return source.scalar(text, self._report, at)
+            return source.parse(text, self._report, at.file, at, path)
+        return source.scalar(text, self._report, at, path)
 
     # --- vars
     def _filled(self, tree: Tree, variables: dict[str, Tree], path: str) -> Tree:
@@ -276,6 +286,18 @@ def _moved(tree: Tree, folder: Path) -> Tree:
             return msgspec.structs.replace(each, value=path if path.startswith(".") else f"./{path}")
         return each
 
+    def moved_file(each: Tree) -> Tree:
+        if isinstance(each.value, list):
+            return msgspec.structs.replace(each, value=[moved_file(item) for item in each.value])
+        if isinstance(each.value, str) and each.value[:1] not in ("", "/", "~"):
+            return msgspec.structs.replace(each, value=os.path.normpath(folder / each.value))
+        return each
+
+    places = [[group, name, "env_file"] for group in ("nodes", "processes") for name in _mapping(tree, group) or {}]
+    for place in (["env_file"], ["files"], *places):
+        named = tree.follow(*place)
+        if named is not None:
+            tree = _replaced(tree, place, moved_file(named), named.at)
     for name in _mapping(tree, "nodes") or {}:
         kind = tree.follow("nodes", name, "kind")
         if kind is not None:

@@ -1,12 +1,13 @@
 """Diagnostics: all mistakes of a topology's file at once, each with its line and a caret under the place.
 
 The stages that read a file add to one `Report`; only its owner raises. For each place and path only the first mistake
-is kept, since later ones are mostly its consequences.
+is kept, since later ones are mostly its consequences. A line is quoted without the secrets that stand in it.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Collection
 from typing import NamedTuple
 
 import msgspec
@@ -15,6 +16,7 @@ from zactor.errors import UserError
 from zactor.text import WORD_LENGTH_MAX as WORD_LENGTH_MAX
 from zactor.text import join as join
 from zactor.text import word as word
+from zactor.topology.blanking import Blanking, Span, Written, blank
 
 SHOWN_LENGTH_MAX = 100
 """Most characters of a source line that are shown. Of a longer line, those around the place are shown."""
@@ -31,7 +33,10 @@ class Position(NamedTuple):
 
 
 class Diagnostic(msgspec.Struct, frozen=True):
-    """One mistake. `path` leads to the key (`nodes.kv.kind`), `source` is the text of the line."""
+    """One mistake. `path` leads to the key (`nodes.kv.kind`), `source` is the text of the line.
+
+    `caret` is the column in `source`, if blanked secrets have moved it.
+    """
 
     file: str
     line: int
@@ -40,6 +45,7 @@ class Diagnostic(msgspec.Struct, frozen=True):
     message: str
     hint: str = ""
     source: str = ""
+    caret: int = 0
 
     def __str__(self) -> str:
         path = f"{self.path}: " if self.path else ""
@@ -47,7 +53,7 @@ class Diagnostic(msgspec.Struct, frozen=True):
         if not self.source.strip():
             return head
         shown = "".join(character if character.isprintable() else " " for character in self.source)
-        column = self.column - 1
+        column = (self.caret or self.column) - 1
         first = max(0, min(column, len(shown)) - SHOWN_LENGTH_MAX // 2) if len(shown) > SHOWN_LENGTH_MAX else 0
         shown = shown[first : first + SHOWN_LENGTH_MAX]
         # The indent of the line is not needed here, and would push the caret to the right.
@@ -71,22 +77,35 @@ class Report:
         self.file = file
         self._lines: dict[str, list[str]] = {}
         self._found: dict[tuple[Position, str], Diagnostic] = {}
+        self._written: dict[str, list[Written]] = {}
+        self._blanking = Blanking()
         self.add_source("", text)
 
     def add_source(self, name: str, text: str) -> None:
         """Add the text of another file, in which a `Position` can be."""
         self._lines[name] = _LINE_BREAK.split(text)
 
+    def add_value(self, file: str, value: Written) -> None:
+        """Note where a value stands, so that it can be blanked if it turns out to be secret."""
+        self._written.setdefault(file, []).append(value)
+
+    def hide_settings(self, node: str, names: Collection[str] | None) -> None:
+        """Blank these settings of a node in all quoted lines. None: all of them, since its kind is unknown."""
+        self._blanking.hide_settings(node, names)
+
     @property
     def count(self) -> int:
         """The number of mistakes so far."""
         return len(self._found)
 
+    def line(self, at: Position) -> str:
+        """Return the text of the line in which a place is."""
+        lines = self._lines[at.file]
+        return lines[at.line - 1] if at.line <= len(lines) else ""
+
     def add(self, at: Position, path: str, message: str, hint: str = "") -> None:
         """Add a mistake. `hint` ends the sentence: it begins with a space, or is empty."""
-        lines = self._lines[at.file]
-        line = lines[at.line - 1] if at.line <= len(lines) else ""
-        diagnostic = Diagnostic(at.file or self.file, at.line, at.column, path, message, hint, line)
+        diagnostic = Diagnostic(at.file or self.file, at.line, at.column, path, message, hint, self.line(at))
         self._found.setdefault((at, path), diagnostic)
 
     def raise_if_any(self) -> None:
@@ -94,4 +113,14 @@ class Report:
         if self._found:
             files = list(self._lines)
             places = sorted(self._found, key=lambda place: (files.index(place[0].file), *place))
-            raise TopologyError(tuple(self._found[place] for place in places))
+            secrets = {file: self._blanking.spans(written) for file, written in self._written.items()}
+            raise TopologyError(
+                tuple(_blanked(self._found[at, path], secrets.get(at.file, {}).get(at.line, [])) for at, path in places)
+            )
+
+
+def _blanked(diagnostic: Diagnostic, spans: list[Span]) -> Diagnostic:
+    if not spans:
+        return diagnostic
+    source, caret = blank(diagnostic.source, spans, diagnostic.column)
+    return msgspec.structs.replace(diagnostic, source=source, caret=caret)

@@ -26,7 +26,9 @@ from ruamel.yaml.events import (
 )
 from ruamel.yaml.reader import ReaderError
 
+from zactor.topology.blanking import Written, guess_values, is_private
 from zactor.topology.diagnostics import Position, Report, join, word
+from zactor.values.secret import BLANK
 from zactor.values.words import number
 
 DEPTH_MAX = 32
@@ -88,24 +90,37 @@ class Tree(msgspec.Struct, eq=False):
         return self.value
 
 
-def parse(text: str, report: Report, file: str = "", start: Position | None = None) -> Tree | None:
+def parse(
+    text: str, report: Report, file: str = "", start: Position | None = None, path: tuple[str, ...] = ()
+) -> Tree | None:
     """Return the tree of a text, or None if it is no YAML. Mistakes go to the report.
 
     `file` is the file's name in each `Position`; `start` is the place of the text in it, if not the beginning.
+    `path` has the keys of a text that is only a part of a topology.
     """
     start = start or Position(1, 1, file)
-    builder = _Builder(report, start)
-    for event in _events(text, report, start, lambda: builder.at):
+    builder = _Builder(report, start, path)
+
+    def blank_line(at: Position) -> None:
+        for value in guess_values(report.line(at), at.line, builder.path):
+            report.add_value(at.file, value)
+
+    def give_up(at: Position | None, message: str) -> None:
+        report.add(at or builder.at, "", message)
+        blank_line(at or builder.at)
+
+    for event in _events(text, start, give_up):
         if not builder.take(event):
+            blank_line(builder.at)  # the rest of it was not read
             return None
     if builder.root is None and not report.count:
         report.add(builder.at, "", "the file is empty; expected a mapping with name and nodes")
     return builder.root
 
 
-def scalar(text: str, report: Report, at: Position) -> Tree:
+def scalar(text: str, report: Report, at: Position, path: tuple[str, ...] = ()) -> Tree:
     """Return the value of a single plain word or text, with the meaning that it has in a file."""
-    return Tree(_Builder(report, at).meaning(text), at)
+    return Tree(_Builder(report, at, path).meaning(text), at)
 
 
 class _Open:
@@ -129,7 +144,8 @@ class _Open:
 class _Builder:
     """Makes a tree from events, without recursion."""
 
-    def __init__(self, report: Report, start: Position) -> None:
+    def __init__(self, report: Report, start: Position, path: tuple[str, ...]) -> None:
+        self._above = path
         self.root: Tree | None = None
         self.at = start
         self._report = report
@@ -138,13 +154,20 @@ class _Builder:
         self._anchors: dict[str, Tree] = {}
         self._documents = 0
 
+    @property
+    def path(self) -> tuple[str | int, ...]:
+        """The keys that lead to the value that is being read."""
+        return (*self._above, *(collection.step() for collection in self._open))
+
     def take(self, event: Any) -> bool:
         """Add an event. Return whether to continue."""
         self.at = _at(event.start_mark, self._start_at)
         if isinstance(event, DocumentStartEvent):
             return self._document(event)
         if isinstance(event, ScalarEvent | SequenceStartEvent | MappingStartEvent) and event.tag is not None:
-            self._complain(f"tags are not allowed here, found {word(event.tag)}")
+            self._complain(f"tags are not allowed here, found {self._word(event.tag)}")
+        if isinstance(event, ScalarEvent | AliasEvent) and not self._wants_key():
+            self._note(event)
         if isinstance(event, ScalarEvent):
             return self._scalar(event)
         if isinstance(event, AliasEvent):
@@ -154,6 +177,14 @@ class _Builder:
         if isinstance(event, SequenceEndEvent | MappingEndEvent):
             return self._end()
         return True
+
+    def _note(self, event: ScalarEvent | AliasEvent) -> None:
+        end = _at(event.end_mark, self._start_at)
+        self._report.add_value(self.at.file, Written(self.path or ("",), self.at[:2], end[:2]))
+
+    def _word(self, text: str) -> str:
+        """Return how a message names a text. A password without quotes may look like a tag or an alias."""
+        return f"{BLANK} (write a text in quotes)" if is_private(self.path[:-1]) else word(text)
 
     def _complain(self, message: str) -> None:
         path = ""
@@ -211,7 +242,7 @@ class _Builder:
         if _INTEGER.fullmatch(text):
             if len(text) <= DIGITS_MAX:
                 return int(text, 0 if text[:2] in ("0o", "0x") else 10)
-            self._complain(f"{word(text)} is too long for a number; quote it if it is text")
+            self._complain(f"{self._word(text)} is too long for a number; quote it if it is text")
         return number(text) if _FLOAT.fullmatch(text) else text
 
     def _alias(self, anchor: str) -> bool:
@@ -220,7 +251,7 @@ class _Builder:
             return False
         known = self._anchors.get(anchor)
         if known is None:
-            self._complain(f"there is no finished anchor {word(anchor)} before this alias")
+            self._complain(f"there is no finished anchor {self._word(anchor)} before this alias")
             return False
         return self._add(known, None)
 
@@ -262,20 +293,20 @@ class _Builder:
         return True
 
 
-def _events(text: str, report: Report, start: Position, here: Callable[[], Position]) -> Iterator[Any]:
-    """Yield the events of a text. Where it is no longer YAML, report that and stop."""
+def _events(text: str, start: Position, give_up: Callable[[Position | None, str], None]) -> Iterator[Any]:
+    """Yield the events of a text. Where it is no longer YAML, give up, with the place if it is known."""
     try:
         yield from YAML(typ="safe", pure=True).parse(text)
     except ReaderError as error:
-        report.add(_position(text, error.position, start), "", f"the character {error.character:#04x} is not allowed")
+        give_up(_position(text, error.position, start), f"the character {error.character:#04x} is not allowed")
     except MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
-        at = here() if mark is None else _at(mark, start)
+        at = None if mark is None else _at(mark, start)
         context = f"{error.context}: " if error.context else ""
-        report.add(at, "", f"this is not YAML: {context}{error.problem}")
+        give_up(at, f"this is not YAML: {context}{error.problem}")
     except (YAMLError, ValueError, OverflowError) as error:
         # The last two: an escape such as "\U00110000", which chr() refuses inside the scanner.
-        report.add(here(), "", f"this is not YAML: {error}")
+        give_up(None, f"this is not YAML: {error}")
 
 
 def _at(mark: Any, start: Position) -> Position:
