@@ -30,13 +30,21 @@ from zactor.sim.heap import Heap
 from zactor.sim.runner import Plan, Result
 from zactor.sim.shrink import shrink
 from zactor.topology.model import Topology
-from zactor.topology.trials import FAULTS, Fault
+from zactor.topology.trials import Fault
 
 SEED = 1
 
 LOOPS = Path(__file__).with_name("loops.py")
 
 FAULTS_MIN, FAULTS_LEFT_MAX = 200, 15
+
+SEEDS_MAX = 100
+"""The seeds in which the planted mistake must show. About one in six shows it."""
+
+SURVIVED = (
+    "kill power blink pause partition cut slow lose double reorder slow_disk full_disk fail_sync misdirect step drift"
+)
+"""The faults after which a careful register goes on. `stop` is none: clients would wait for ever for the only one."""
 
 
 def _history(*, clients: int, lost: float) -> list[Operation]:
@@ -102,8 +110,7 @@ def _loop(python: object, engine: str, seconds: int) -> Measure:
 
 def shrinking() -> Row:
     """A register that forgets what a power failure takes from it, under so many faults that nobody would look."""
-    topology = stage.topology(faults="", register="careless: true")
-    plan, result = _failure(topology)
+    topology, plan, result = planted_failure()
 
     async def measure() -> float:
         """Seconds until the smallest failure is found. Raises RuntimeError when it is not small."""
@@ -117,20 +124,21 @@ def shrinking() -> Row:
     return Row(f"shrink {len(plan.faults)} faults to at most {FAULTS_LEFT_MAX}", "s", measure, bar=Bar(ours=60))
 
 
-def _failure(topology: Topology) -> tuple[Plan, Result]:
-    """The first seed in which it is noticed."""
-    for seed in itertools.count(SEED):
+def planted_failure() -> tuple[Topology, Plan, Result]:
+    """The first seed in which the careless register is noticed. Raises RuntimeError if there is none."""
+    topology = stage.topology(faults="", register="careless: true", limit=str(FAULTS_MIN))
+    for seed in range(SEED, SEED + SEEDS_MAX):
         plan = runner.plan_of(topology, seed)
         plan = msgspec.structs.replace(plan, faults=_many_faults(plan))
         result = runner.run(topology, plan)
         if result.verdict == "violation":
-            return plan, result
-    raise AssertionError("it counts for ever")
+            return topology, plan, result
+    raise RuntimeError(f"{SEEDS_MAX} seeds do not find the planted mistake; the last one is {result.verdict}")
 
 
 def _many_faults(plan: Plan) -> tuple[Fault, ...]:
     """Several schedules at once, of everything that the register could survive if it were careful."""
-    kinds = [kind for kind in FAULTS if kind not in ("refuse", "rot")]
+    kinds = SURVIVED.split()
     clients = [f"@client-{number}" for number in plan.clients]
     faults: list[Fault] = []
     for number in itertools.count(SEED):
