@@ -19,6 +19,7 @@ from typer.exceptions import TyperException
 
 from zactor.ending import end_after
 from zactor.errors import AskTimeout, Refused, UserError, ZactorError
+from zactor.platforms import require_linux
 from zactor.version import VERSION
 
 _VERBS = {
@@ -69,6 +70,9 @@ _GROUPS = {
     "Test with faults": "sim chaos fault judge",
 }
 """The headings of `--help`. A verb that is in no group stands under the first one; verbs of kinds come last."""
+
+_STARTING = ("up", "chaos")
+"""Verbs that start processes, and so need Linux."""
 
 COMPLETE = "ZACTOR_COMPLETE"
 """In the environment when a shell's completion calls; see `zactor.cli.completion`."""
@@ -200,6 +204,11 @@ def complete(words: list[str]) -> int:
 
 def run(arguments: list[str]) -> int:
     """Run one command line; returns its exit code."""
+    if arguments and arguments[0] in _STARTING and "--help" not in arguments:
+        try:
+            require_linux()  # before the imports below, which Windows cannot do
+        except UserError as problem:
+            return _say(str(problem), 1)
     from zactor.cli.common import DEADLINE, FAILED, INTERRUPTED, NOT_RUNNING, OK, USAGE, what_to_do
     from zactor.launchers.folders import AlreadyRunning, Late, NotRunning, Unreachable, command_name
     from zactor.topology.diagnostics import TopologyError
