@@ -31,6 +31,7 @@ from zactor.cli.runs import fetch_hosts, home_and_run
 from zactor.cli.screen import BOLD, CYAN, DIM, GREEN, RED, YELLOW, has_colours
 from zactor.debug.runlog import Log, time_ns
 from zactor.errors import UserError
+from zactor.kernel.events import STAMPS
 from zactor.live.logs import PRINTED
 from zactor.text import harmless
 from zactor.units import parse_duration
@@ -112,7 +113,7 @@ def moment_ns(written: str, step_ns: int = 1_000_000) -> int:
     return round(found.timestamp() * (10**9 // step_ns)) * step_ns
 
 
-HIDDEN = ("hlc", "process", "cause", "message_id", "true_ns")
+HIDDEN = STAMPS | {"process", "true_ns"}
 """Fields that only `--json` shows."""
 
 LEVEL_STYLES = {"debug": DIM, "info": GREEN, "warning": YELLOW, "error": RED}

@@ -10,10 +10,11 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from zactor.cli.common import with_units
+from zactor.kernel.events import STAMPS
 from zactor.sim.world import Log
 from zactor.workload import ANSWERED, FAILED, INVOKED, UNKNOWN
 
-LEFT_OUT = frozenset({"hlc", "message_id", "cause", "traceback"})
+LEFT_OUT = STAMPS | {"traceback"}
 
 
 class StoryPrinter:

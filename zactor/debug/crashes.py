@@ -241,7 +241,7 @@ def _event(line: bytes) -> Event:
 
 
 def _logged(event: Event) -> str:
-    unshown = ("level", "hlc", "node", "process", "event", "cause", "traceback", "true_ns")
+    unshown = ("level", "hlc", "node", "process", "event", "cause", "root_id", "traceback", "true_ns")
     fields = " ".join(f"{key}={to_json(value)[:500]}" for key, value in event.items() if key not in unshown)
     return f"{event.get('node') or event.get('process')}  {event.get('level')}  {event.get('event')}  {fields}"
 

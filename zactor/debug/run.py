@@ -34,7 +34,7 @@ READERS = 4
 UNDER_WAY_NS = 10**9
 """A message that left less than this before the end of its target's recording may still arrive."""
 
-_OWN = ("level", "node", "process", "event", "message_id", "hlc", "cause")
+_OWN = ("level", "node", "process", "event", "message_id", "hlc", "cause", "root_id")
 """The fields that zactor adds to a log event."""
 
 

@@ -16,6 +16,7 @@ from zactor.debug.story import Fed, Turn
 from zactor.debug.values import FUNCTIONS, operation_digest
 from zactor.errors import UserError
 from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait
+from zactor.kernel.events import STAMPS
 from zactor.message import Opaque, Ref, format_id
 from zactor.world import Operation
 
@@ -159,4 +160,4 @@ class WhatIf(Replay):
             self._note(" ".join(["logs", event, *shown]))
 
 
-_UNSHOWN = ("hlc", "message_id", "cause", "traceback")
+_UNSHOWN = STAMPS | {"traceback"}

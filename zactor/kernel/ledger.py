@@ -2,15 +2,19 @@
 
 It sums them by reason, message, sender and target, and logs each sum as a `dead_letters` event. Invariant: after
 `flush`, the log has as many dead letters as the kernel has counted. So `lost` and `ps` agree.
+
+A message for a durable actor that its sender sends again is no loss. It is counted as `TAKEN_BACK`, and never logged.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 
+from zactor.kernel.cell import RemoteAsk, Wait, chain_of
 from zactor.kernel.lane import Lane
-from zactor.kernel.wire import targets_of
+from zactor.kernel.mailroom import TAKEN_BACK
+from zactor.kernel.wire import AGAIN, FIRST, TOLD, Chain, IsDurable, Letter, lane_of, targets_of
 from zactor.layouts import MARK
 from zactor.message import format_id
 
@@ -21,6 +25,30 @@ SUMS_MAX = 100
 """Most sums between two flushes. Further dead letters are summed by their reason alone."""
 
 OTHERS = "(others)"
+
+_AWAY = ("peer lost", "stopped", "unknown")
+_REPEATED_AFTER = {FIRST: _AWAY, AGAIN: _AWAY, TOLD: (*_AWAY, "full", "expired")}
+"""The reasons after which a numbered ask is sent again, by its sort. A client gives up at its deadline."""
+
+
+def reason_of(reason: str, wire: str, ask: Wait | RemoteAsk | Letter | None) -> str:
+    """Return the reason under which an undelivered message is counted: `TAKEN_BACK` if its sender sends it again."""
+    if ask is None:
+        return reason
+    if wire == IsDurable.wire:
+        return TAKEN_BACK
+    numbers: Chain = (ask.ask.chain if ask.ask else ()) if isinstance(ask, Letter) else chain_of(ask)[:-1]
+    return TAKEN_BACK if len(numbers) == 2 and reason in _REPEATED_AFTER.get(numbers[1][0], ()) else reason
+
+
+def sent_again(asks: Iterable[Wait], lanes: Sequence[Lane]) -> int:
+    """Return how many of these asks were under way in the lanes of a lost session, and will be sent again."""
+    count = 0
+    for ask in asks:
+        lane = lanes[lane_of(ask.message)]
+        if ask.message is not None and lane.arrived < ask.id <= lane.asked:
+            count += reason_of("peer lost", ask.message.wire, ask) == TAKEN_BACK
+    return count
 
 
 class Ledger:
@@ -35,7 +63,7 @@ class Ledger:
     def add(self, reason: str, kind: str, sender: str, target: str, number: int, count: int = 1) -> None:
         """Count dead letters. `number` is the id of the last one."""
         self._kernel.dead[reason] += count
-        if self.is_on:
+        if self.is_on and reason != TAKEN_BACK:
             key = reason, kind, sender, target
             if key not in self._sums and len(self._sums) >= SUMS_MAX:
                 key = reason, OTHERS, OTHERS, OTHERS
@@ -49,9 +77,10 @@ class Ledger:
         self._kernel.unsent += count
         for lane in lanes:
             for kind, target, sender, letter in lane.abandon():
+                counted = reason_of(reason, kind, letter)
                 for name in targets_of(target):
                     self._kernel.unsent -= 1 + letter.count
-                    self.add(reason, kind, sender, name, letter.id + letter.count, 1 + letter.count)
+                    self.add(counted, kind, sender, name, letter.id + letter.count, 1 + letter.count)
         self.flush()
 
     def flush(self) -> None:

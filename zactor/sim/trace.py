@@ -19,8 +19,8 @@ _encode = lenient(msgspec.msgpack.Encoder(enc_hook=repr, order="deterministic").
 
 PASS, TIMER, DISK, LOG, FAULT, BOOK, MAIL = range(7)
 
-UNSTABLE = frozenset({"traceback"})
-"""Fields of log events that differ between versions of Python."""
+UNSTABLE = frozenset({"traceback", "root_id"})
+"""Fields of log events that differ between versions of Python, or of zactor."""
 
 
 class Trace:

@@ -15,6 +15,7 @@ import msgspec
 
 from zactor.actor import Down, Up
 from zactor.kernel.cell import Cell, Mail, sender_name
+from zactor.kernel.events import STAMPS
 from zactor.kernel.wire import unsplit
 from zactor.message import Message, Opaque, bulk_fields, decoder
 from zactor.sim.world import Log
@@ -34,7 +35,7 @@ LINE_LENGTH_MAX = 160
 LOGS_MAX = 100_000
 """Log events that are kept for `logged`."""
 
-_HIDDEN = frozenset({"hlc", "message_id", "cause", "root", "traceback"})
+_HIDDEN = STAMPS | {"root", "traceback"}
 
 
 class _Event(msgspec.Struct):

@@ -1,0 +1,103 @@
+"""Masks the texts of secrets in the log of a process: libraries get them revealed, and log them in URLs and errors.
+
+A process knows the secrets in the settings of its nodes, and the last ones that were revealed in it. It finds each as
+it is, as `repr` writes it, and quoted for a URL.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator, Mapping
+from typing import Any
+from urllib.parse import quote, quote_plus
+
+import msgspec
+
+from zactor.values.secret import BLANK, MARK, Secret, hidden, is_secret
+from zactor.values.shapes import is_model, is_struct, names_of
+
+LENGTH_MIN = 4
+"""A shorter secret is not masked: it would be found in words and numbers all over a log."""
+
+REVEALED_MAX = 32
+"""Revealed secrets that are remembered. Each costs every event a search."""
+
+_KEPT = frozenset({"level", "node", "process", "message_id", "cause", "root_id"})
+"""Fields that zactor writes itself, and by which commands find events."""
+
+_lock = threading.Lock()
+_of_settings: dict[str, frozenset[str]] = {}
+_revealed: dict[str, frozenset[str]] = {}
+_forms: list[str] = [MARK]  # the longest first, since one may be a part of another
+
+
+def hide_settings(settings: Mapping[str, Any]) -> None:
+    """Mask the secrets in the settings of a node, as long as this process lives."""
+    found = [text for text in _secrets_in(settings) if len(text) >= LENGTH_MIN]
+    if found:
+        with _lock:
+            _of_settings.update({text: _forms_of(text) for text in found})
+            _renew()
+
+
+def hide(text: str) -> None:
+    """Mask a secret that was revealed."""
+    if len(text) >= LENGTH_MIN and text not in _of_settings and text not in _revealed:
+        with _lock:
+            _revealed[text] = _forms_of(text)
+            if len(_revealed) > REVEALED_MAX:
+                del _revealed[next(iter(_revealed))]
+            _renew()
+
+
+def masked_text(text: str) -> str:
+    """Return a text with `***` in place of each known secret."""
+    for form in _forms:
+        if form in text:
+            text = hidden(text) if form is MARK else text.replace(form, BLANK)
+    return text
+
+
+def masked_line(line: bytes) -> bytes:
+    """Return an event, which is encoded as JSON, with `***` in place of each known secret."""
+    if len(_forms) == 1 and line.isascii():
+        return line
+    text = line.decode()
+    if "\\" not in text and not any(form in text for form in _forms):  # an escape may be within a secret
+        return line
+    event = msgspec.json.decode(line)
+    return msgspec.json.encode({name: value if name in _KEPT else _masked(value) for name, value in event.items()})
+
+
+def _masked(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {masked_text(key): _masked(item) for key, item in value.items()}
+    if isinstance(value, list):
+        return [_masked(item) for item in value]
+    return masked_text(value) if isinstance(value, str) else value
+
+
+def _forms_of(text: str) -> frozenset[str]:
+    content = text.encode("utf-8", "surrogatepass")
+    return frozenset({text, repr(text)[1:-1], quote(content), quote(content, safe=""), quote_plus(content)})
+
+
+def _renew() -> None:
+    global _forms
+    _forms = [MARK, *sorted(frozenset().union(*_of_settings.values(), *_revealed.values()), key=len, reverse=True)]
+
+
+def _secrets_in(value: Any) -> Iterator[str]:
+    kind = value.__class__
+    if is_secret(kind):
+        revealed = value.reveal() if kind is Secret else value.get_secret_value()
+        yield revealed.decode(errors="replace") if isinstance(revealed, bytes) else str(revealed)
+    elif isinstance(value, Mapping):
+        yield from _secrets_in(list(value.values()))
+    elif isinstance(value, list | tuple | set | frozenset):
+        for item in value:
+            yield from _secrets_in(item)
+    elif is_model(kind):
+        yield from _secrets_in(vars(value))
+    elif is_struct(kind):
+        yield from _secrets_in([getattr(value, name) for name, _ in names_of(kind)])
