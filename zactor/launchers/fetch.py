@@ -12,17 +12,16 @@ import contextlib
 import fcntl
 import hashlib
 import os
-import subprocess
 import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from tempfile import TemporaryFile
 from typing import IO
 
 import msgspec
 
 from zactor.errors import UserError
+from zactor.launchers import ssh
 from zactor.launchers.hand import FILES
 from zactor.launchers.way import words_for
 from zactor.topology.model import Host, Topology
@@ -35,11 +34,15 @@ OWN = "@launcher"
 
 
 class Request(msgspec.Struct, frozen=True):
-    """A run, the checksums of the blocks of its files that are here, and whether only its logs are wanted."""
+    """A run, the checksums of the blocks of its files that are here, and whether only its logs are wanted.
+
+    `folder` identifies the requester's folder of the run: an ssh may lead back to it.
+    """
 
     run: str
     known: dict[str, list[str]]
     only_logs: bool = False
+    folder: str = ""
 
 
 class Part(msgspec.Struct, frozen=True):
@@ -60,6 +63,8 @@ def answer(folder: Path, request: bytes, out: IO[bytes]) -> None:
     wanted = _request(request)
     if Path(wanted.run).name != wanted.run:
         raise UserError(f"{wanted.run!r} is no run")
+    if wanted.folder and wanted.folder == _identity(folder / "runs" / wanted.run):
+        return
     for path in sorted(_files(folder / "runs" / wanted.run, wanted.only_logs)):
         known = wanted.known.get(path.name, [])
         size = path.stat().st_size
@@ -102,17 +107,17 @@ def _alone(run: Path) -> Iterator[None]:
 
 def _fetch_from(words: list[str], run: Path, host: str, known: dict[str, list[str]], only_logs: bool = False) -> str:
     """Fetch the files of one host. Return why that failed, or ""."""
-    request = Request(run.name, {_there(name, host): blocks for name, blocks in known.items()}, only_logs)
-    with TemporaryFile() as asked:  # a pipe would break when the other side ends before it has read all
-        asked.write(msgspec.json.encode(request) + b"\n")
-        asked.seek(0)
-        try:
-            process = subprocess.Popen(words, stdin=asked, stdout=subprocess.PIPE, stderr=subprocess.PIPE)  # noqa: S603
-        except OSError as problem:
-            return f"{words[0]} cannot be run: {problem.strerror}"
+    there = {_there(name, host): blocks for name, blocks in known.items()}
+    try:
+        process = ssh.connect(words)
+    except UserError as problem:
+        return str(problem)
     with process:
+        assert process.stdin is not None
         assert process.stdout is not None
         assert process.stderr is not None
+        with contextlib.suppress(BrokenPipeError), process.stdin:  # the other side says why it has ended
+            process.stdin.write(msgspec.json.encode(Request(run.name, there, only_logs, _identity(run))) + b"\n")
         try:
             for line in process.stdout:
                 part = _part(line)
@@ -144,6 +149,15 @@ def _here(name: str, host: str) -> str:
 def _there(name: str, host: str) -> str:
     """Return the name on a host for a file here."""
     return name.replace(f"{OWN}.{host}.", f"{OWN}.")
+
+
+def _identity(folder: Path) -> str:
+    """Return a text that no other folder on any computer has; "" if it is missing."""
+    try:
+        found = folder.stat()
+        return f"{Path('/proc/sys/kernel/random/boot_id').read_text().strip()} {found.st_dev} {found.st_ino}"
+    except OSError:
+        return ""
 
 
 def _files(folder: Path, only_logs: bool) -> list[Path]:

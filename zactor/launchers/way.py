@@ -8,27 +8,29 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import io
+import ipaddress
 import os
-import shlex
-import signal
 import socket
 import sys
 import time
-from collections.abc import Callable
+import weakref
+from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
 import msgspec
 
 from zactor.errors import UserError
-from zactor.launchers import relay
+from zactor.launchers import relay, ssh
 from zactor.launchers.desk import Greet, Met, Order, Word
 from zactor.launchers.hand import LINE_BYTES_MAX
 from zactor.launchers.session import Garbled, Session
+from zactor.launchers.ssh import CONNECT_S, NoAnswer, Tries
+from zactor.launchers.ssh import FIRST as FIRST
+from zactor.launchers.ssh import SSH as SSH
 from zactor.live.unixpath import reachable
 from zactor.topology.model import Host
 from zactor.values.words import encode
-
-SSH = "ssh"
 
 BEAT_S = 0.5
 """Seconds between two lines to a hand, by which each side knows that the other is there."""
@@ -44,34 +46,39 @@ PODS = "pods"
 Route = list[str] | Path
 """The command that connects to a hand, or a socket file that leads to it."""
 
-CONNECT_S = 10.0
-"""Seconds for a host to answer at all."""
+LAST_WORDS_S = 1.0
+"""Seconds to wait for the end of ssh's standard error, which a master connection or a proxy may keep open."""
 
-FIRST = """import sys
-here = sys.executable
-if sys.version_info < (3, 11):
-    sys.exit("zactor needs Python 3.11 or newer; %s is %d.%d" % ((here,) + sys.version_info[:2]))
-try:
-    from zactor.launchers.hand import main
-except ImportError as problem:
-    sys.exit("%s cannot run zactor: %s; install it there, or name another python for this host" % (here, problem))
-main()
-"""
-"""The first lines to a host, which every version of Python understands."""
+TURN_S = 3.0
+"""Most seconds for which a login makes others wait. A host that is off must not hold up those that are on."""
+
+_logins: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, asyncio.Semaphore] = weakref.WeakKeyDictionary()
 
 _met = msgspec.json.Decoder(Met).decode
 _word = msgspec.json.Decoder(Word).decode
 
 
 def is_here(address: str) -> bool:
-    """Return whether an address belongs to this computer."""
+    """Return whether an interface of this computer has an address.
+
+    It asks the routing table, and sends nothing. To bind is no proof: with `ip_nonlocal_bind` any address can be bound.
+    """
     try:
-        family, kind, protocol, _, place = socket.getaddrinfo(address, 0, type=socket.SOCK_STREAM)[0]
+        family, kind, protocol, _, place = socket.getaddrinfo(address, 9, type=socket.SOCK_DGRAM)[0]
+        if ipaddress.ip_address(place[0]).is_loopback:
+            return True
         with socket.socket(family, kind, protocol) as tried:
-            tried.bind(place)
+            if family == socket.AF_INET:  # IPv4 has no route from an address that is not its own
+                tried.bind((place[0], 0))
+            tried.connect(place)
+            return bool(tried.getsockname()[0] == place[0])  # IPv6 prefers the destination as source (RFC 6724, 5)
     except OSError:
         return False
-    return True
+
+
+def is_this_computer(host: Host) -> bool:
+    """Return whether a host is reached without ssh. With the key `ssh` it may be another user or a container."""
+    return not host.ssh and not host.pod and is_here(host.address)
 
 
 def socket_of(home: Path, pod: str, purpose: str = "") -> Path:
@@ -92,58 +99,71 @@ def words_for(host: Host, topology: str, own: Path, *more: str) -> list[str]:
     """
     if host.pod:
         return [sys.executable, "-I", "-S", relay.__file__, str(socket_of(own / topology, host.pod, *more))]
-    if is_here(host.address):
+    if is_this_computer(host):
         return [sys.executable, "-P", "-m", "zactor.launchers.hand", topology, host.folder or str(own), *more]
-    # If zactor is in the same place there as here, its Python need not be named.
-    python = shlex.quote(host.python or sys.executable)
-    chosen = f"p={python}" if host.python else f"p={python}; [ -x $p ] || p=python3"
-    words = " ".join(map(shlex.quote, (FIRST, topology, host.folder, *more)))
-    script = f'{chosen}; PYTHONSAFEPATH=1 exec "$p" -c {words}'
-    packed = ["-C"] if more else []
-    return [SSH, "-T", *packed, "-o", "BatchMode=yes", "-o", "ConnectTimeout=5", "--", host.ssh or host.address, script]
+    return ssh.command(host, (topology, host.folder, *more), packed=bool(more))
 
 
 class Stream:
     """One connection to a hand. Raises `UserError` when it fails or has ended."""
 
-    def __init__(
-        self,
-        host: str,
-        reader: asyncio.StreamReader,
-        writer: asyncio.StreamWriter,
-        process: asyncio.subprocess.Process | None = None,
-    ) -> None:
+    def __init__(self, host: str, reader: asyncio.StreamReader, writer: asyncio.WriteTransport) -> None:
         self._host = host
-        self._process = process
         self._out, self._in = writer, reader
-        self._errors = asyncio.get_running_loop().create_task(_last_words(None if process is None else process.stderr))
+        self._process: asyncio.subprocess.Process | None = None
+        self._pipes: list[asyncio.BaseTransport] = []
+        self._errors = LastWords()
+        self._has_shell = False  # whether the output of a login shell is still to come
 
     @classmethod
     async def open(cls, name: str, words: Route) -> Stream:
         """Begin to connect."""
+        loop, reader = asyncio.get_running_loop(), asyncio.StreamReader(LINE_BYTES_MAX)
         if isinstance(words, Path):
             try:
-                return cls(name, *await asyncio.open_unix_connection(reachable(words), limit=LINE_BYTES_MAX))
+                protocol = asyncio.StreamReaderProtocol(reader)
+                return cls(name, reader, (await loop.create_unix_connection(lambda: protocol, reachable(words)))[0])
             except OSError:
                 raise UserError(relay.NO_POD) from None
-        pipe = asyncio.subprocess.PIPE
-        try:
-            process = await asyncio.create_subprocess_exec(
-                *words, stdin=pipe, stdout=pipe, stderr=pipe, limit=LINE_BYTES_MAX, start_new_session=True
-            )
-        except OSError as problem:
-            raise UserError(f"host {name}: {words[0]} cannot be run: {problem.strerror}") from None
-        assert process.stdin is not None
-        assert process.stdout is not None
-        return cls(name, process.stdout, process.stdin, process)
+        # With pipes of its own asyncio would see the end of ssh only when they close, and a master keeps them open.
+        with contextlib.ExitStack() as theirs, contextlib.ExitStack() as ours:
+            (stdin, to_it), (from_it, stdout), (errors, stderr) = _pipe(), _pipe(), _pipe()
+            for end, own in ((stdin, to_it), (stdout, from_it), (stderr, errors)):
+                theirs.push(end)
+                ours.push(own)
+            stream = cls(name, reader, (await loop.connect_write_pipe(asyncio.BaseProtocol, to_it))[0])
+            ours.callback(stream._close_pipes)
+            for hearer, end in ((asyncio.StreamReaderProtocol(reader), from_it), (stream._errors, errors)):
+                stream._pipes.append((await loop.connect_read_pipe(lambda: hearer, end))[0])  # noqa: B023 - used at once
+            try:
+                stream._process = await asyncio.create_subprocess_exec(
+                    *words, stdin=stdin, stdout=stdout, stderr=stderr, start_new_session=True
+                )
+            except OSError as problem:
+                raise UserError(f"{words[0]} cannot be run: {problem.strerror}") from None
+            ours.pop_all()
+        stream._has_shell = words[0] == SSH
+        return stream
 
     async def greet(self, greet: Greet) -> Met:
         """Send the greeting, and wait for the hand's answer."""
+        if self._has_shell:
+            await self._skip_shell()
         self.write(encode(greet) + b"\n")
+        line = await self.line(CONNECT_S)
         try:
-            return _met(await self.line(CONNECT_S))
-        except msgspec.MsgspecError as problem:
-            raise UserError(f"host {self._host} answers something else than a hand: {problem}") from None
+            return _met(line)
+        except msgspec.MsgspecError:
+            raise UserError(f"something else than a hand answers: {line[:200].decode(errors='replace')!r}") from None
+
+    async def _skip_shell(self) -> None:
+        printed, deadline_s = b"", time.monotonic() + CONNECT_S
+        try:
+            while (line := await self.line(deadline_s - time.monotonic())) != ssh.MARK:
+                printed = line if line.strip() else printed
+        except NoAnswer as problem:
+            raise ssh.silent(CONNECT_S, printed) if problem.said is None else self._errors.ended(printed) from None
+        self._has_shell = False
 
     def write(self, line: bytes) -> None:
         """Write a line, unless the connection has ended."""
@@ -156,34 +176,78 @@ class Stream:
             async with asyncio.timeout(within_s):
                 line = await self._in.readline()
         except TimeoutError:
-            raise UserError(f"no answer for {within_s:g} s") from None
+            raise ssh.silent(within_s) from None
         except ConnectionError:
             line = b""
         except ValueError:
             raise UserError(f"a line of more than {LINE_BYTES_MAX >> 20} MiB came") from None
-        if not line:
-            said = (await self._errors).decode(errors="replace").strip().splitlines()
-            raise UserError(said[-1] if said else "the connection has ended")
-        return line
+        if line:
+            return line
+        if self._process is not None:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(LAST_WORDS_S):
+                    await self._errors.closed.wait()
+        raise self._errors.ended()
 
     async def close(self) -> None:
         """End the connection. Processes on the host go on."""
-        self._out.close()
-        self._errors.cancel()
         if self._process is None:
+            self._out.close()
             return
+        self._close_pipes()
         if self._process.returncode is None:
-            with contextlib.suppress(ProcessLookupError):  # `Process.kill` may reap the process, as only asyncio should
-                os.kill(self._process.pid, signal.SIGKILL)
+            ssh.kill(self._process.pid)  # `Process.kill` may reap the process, as only asyncio should
         await self._process.wait()
 
+    def _close_pipes(self) -> None:
+        if not self._out.is_closing():
+            self._out.abort()
+        for pipe in self._pipes:
+            pipe.close()
 
-async def _last_words(stream: asyncio.StreamReader | None) -> bytes:
-    """Return the end of a stream's content, after the stream is closed."""
-    said = b""
-    while stream is not None and (part := await stream.read(1 << 16)):
-        said = (said + part)[-(1 << 16) :]
-    return said
+
+class LastWords(asyncio.Protocol):
+    """Keeps the end of a program's standard error."""
+
+    def __init__(self) -> None:
+        self._said = b""
+        self.closed = asyncio.Event()
+
+    def data_received(self, data: bytes) -> None:
+        """Keep the last 64 KiB."""
+        self._said = (self._said + data)[-(1 << 16) :]
+
+    def connection_lost(self, _problem: Exception | None) -> None:
+        """Note that no more will come."""
+        self.closed.set()
+
+    def ended(self, printed: bytes = b"") -> NoAnswer:
+        """Return the error for the end of the program."""
+        return ssh.ended(self._said, printed)
+
+
+def _pipe() -> tuple[io.FileIO, io.FileIO]:
+    read_end, write_end = os.pipe()
+    return io.FileIO(read_end, "r"), io.FileIO(write_end, "w")
+
+
+@contextlib.asynccontextmanager
+async def _greeted(name: str, words: Route, greet: Greet) -> AsyncIterator[tuple[Stream, Met]]:
+    """Connect to a hand when few enough other logins are under way, and yield its answer."""
+    loop = asyncio.get_running_loop()
+    with contextlib.ExitStack() as turn:
+        if not isinstance(words, Path) and words[0] == SSH:
+            logins = _logins.setdefault(loop, asyncio.Semaphore(ssh.LOGINS_MAX))
+            await logins.acquire()
+            turn.callback(logins.release)
+            turn.callback(loop.call_later(TURN_S, turn.close).cancel)
+        stream = await Stream.open(name, words)
+        try:
+            met = await stream.greet(greet)
+            turn.close()
+            yield stream, met
+        finally:
+            await stream.close()
 
 
 class Way:
@@ -206,7 +270,9 @@ class Way:
         """The reason why its hand no longer obeys this launcher."""
         self.code: set[str] = set()
         """The names of the sets of sources that its hand has, or was sent."""
-        self._words = words
+        self._socket = words if isinstance(words, Path) else None
+        self._tries = Tries([str(words)] if isinstance(words, Path) else words)
+        self._hurried = asyncio.Event()
         self._greet = greet
         self._hear = hear
         self._changed = changed
@@ -241,6 +307,10 @@ class Way:
             self._news.clear()
             await self._news.wait()
 
+    def hurry(self) -> None:
+        """End the pause before the next try, since a user has given a command and may have repaired the host."""
+        self._hurried.set()
+
     def close(self) -> None:
         """Disconnect. The hand goes on."""
         self._keeper.cancel()
@@ -251,21 +321,30 @@ class Way:
         await asyncio.wait((self._keeper,))
 
     async def _keep(self) -> None:
+        is_first = True
         while not self.refused:
+            pause_s = None
+            greet = msgspec.structs.replace(self._greet, heard=self._session.heard)
             try:
-                stream = await Stream.open(self.name, self._words)
-                try:
-                    await self._use(stream)
-                finally:
-                    self._stream = None
-                    await stream.close()
+                async with _greeted(self.name, self._socket or self._tries.words, greet) as (stream, met):
+                    self._tries.worked()
+                    is_first = False
+                    try:
+                        await self._use(stream, met)
+                    finally:
+                        self._stream = None
             except (UserError, Garbled, msgspec.MsgspecError) as problem:
-                self._note(str(problem))
-            await asyncio.sleep(POD_AGAIN_S if isinstance(self._words, Path) else AGAIN_S)
+                pause_s = self._tries.failed(problem) if isinstance(problem, NoAnswer) else None
+                # A busy sshd that turns away the first login is no host that is away.
+                if not (is_first and pause_s and pause_s < ssh.REFUSED_S):
+                    self._note(str(problem))
+            self._hurried.clear()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(pause_s or (POD_AGAIN_S if self._socket else AGAIN_S)):
+                    await self._hurried.wait()
 
-    async def _use(self, stream: Stream) -> None:
+    async def _use(self, stream: Stream, met: Met) -> None:
         """Use one connection until it ends, which raises `UserError`."""
-        met = await stream.greet(msgspec.structs.replace(self._greet, heard=self._session.heard))
         if met.refused:
             self.refused = met.refused
             raise UserError(met.refused)
@@ -310,16 +389,20 @@ async def look(name: str, words: Route, greet: Greet) -> tuple[Met, float]:
 
     Raises `UserError` with what ssh or Python said.
     """
-    stream = await Stream.open(name, words)
+    tries = Tries([str(words)] if isinstance(words, Path) else words)
     try:
-        await stream.greet(greet)  # the host has to start Python first
-        before_ns = time.time_ns()
-        met = await stream.greet(greet)
-        after_ns = time.time_ns()
+        while True:
+            try:
+                # The first greeting tells nothing of the clock: the host has to start Python for it.
+                async with _greeted(name, words if isinstance(words, Path) else tries.words, greet) as (stream, _):
+                    before_ns = time.time_ns()
+                    met = await stream.greet(greet)
+                    after_ns = time.time_ns()
+                break
+            except NoAnswer as problem:
+                await asyncio.sleep(tries.again_s(problem))
     except UserError as problem:
         raise UserError(f"host {name} ({'pod' if isinstance(words, Path) else words[0]}): {problem}") from None
-    finally:
-        await stream.close()
     ahead_ns = met.wall_ns - (before_ns + after_ns) // 2
     doubt_ns = (after_ns - before_ns) // 2
     return met, max(0, abs(ahead_ns) - doubt_ns) / 1e9 * (1 if ahead_ns > 0 else -1)

@@ -1,0 +1,226 @@
+"""The use of ssh: the command that starts a hand on a host, and when to try it again.
+
+sshd gives a command to the user's login shell, which may be fish or tcsh, and may print before it runs it. So the
+command has one form that all shells read alike, and the host prints `MARK` before it says anything else.
+"""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import os
+import random
+import re
+import select
+import signal
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Sequence
+
+from zactor.errors import UserError
+from zactor.topology.model import Host
+
+SSH = "ssh"
+
+MARK = b"zactor-hand-begins\n"
+
+CONNECT_S = 10.0
+"""Seconds for a host to answer at all."""
+
+LOGINS_MAX = 8
+"""Most logins at a time. From 10 on, sshd turns some away (`MaxStartups`), and all hosts may have one bastion."""
+
+CROWDED_TRIES_MAX = 5
+CROWDED_S = 0.5
+"""Tries at an sshd that turns connections away, and about the seconds before the second one."""
+
+REFUSED_S, REFUSED_S_MAX = 5.0, 300.0
+"""The first and the longest pause after a refused login. sshd shuts out a computer that fails more often than once in
+5 s (`PerSourcePenalties`), and fail2ban one that fails five times in ten minutes."""
+
+OPTIONS = (
+    "BatchMode=yes",
+    "ConnectTimeout=5",
+    "ServerAliveInterval=5",
+    "ControlMaster=no",  # a master of ours would outlive the connection that it serves
+    "ClearAllForwardings=yes",
+    "RemoteCommand=none",
+)
+"""Options that win over the user's `~/.ssh/config`."""
+
+FIRST = f"""import sys
+sys.stdout.write("\\n" + {MARK.decode()!r})
+sys.stdout.flush()
+here = sys.executable
+if sys.version_info < (3, 11):
+    sys.exit("zactor needs Python 3.11 or newer; %s is %d.%d" % ((here,) + sys.version_info[:2]))
+try:
+    from zactor.launchers.hand import main
+except ImportError as problem:
+    sys.exit("%s cannot run zactor: %s; install it there, or name another python for this host" % (here, problem))
+main()
+"""
+"""The first lines to a host, which every version of Python understands."""
+
+_DECODE = "import sys; sys.path[:] = filter(None, sys.path); import base64; exec(base64.b64decode(sys.argv.pop(1)))"
+"""Runs `FIRST` without the home folder in the path, as `-P` would in a newer Python."""
+
+_REFUSED = re.compile(r"Permission denied \(|Too many authentication failures|Host key verification failed")
+_CROWDED = re.compile(r"_exchange_identification|Connection (closed|reset) by \S+ port|during banner exchange")
+
+_logins = threading.BoundedSemaphore(LOGINS_MAX)
+
+
+class NoAnswer(UserError):
+    """A connection has failed or ended. `said` is all that it wrote to standard error; None if it fell silent."""
+
+    def __init__(self, text: str, said: str | None = "") -> None:
+        super().__init__(text)
+        self.said = said
+
+
+def command(host: Host, arguments: Sequence[str], *, packed: bool = False) -> list[str]:
+    """Return the ssh that runs the hand's program on a host with these arguments."""
+    tilde = re.match(r"(~[\w.-]*/)?(.*)", host.python or sys.executable, re.DOTALL)
+    assert tilde is not None
+    chosen = f"p={tilde[1] or ''}{_word(tilde[2])}"
+    if not host.python:  # if zactor is in the same place there as here, its Python need not be named
+        chosen += '; [ -x "$p" ] || p=python3'
+    words = " ".join(map(_word, (base64.b64encode(FIRST.encode()).decode(), *arguments)))
+    script = f"""exec sh -c '{chosen}; exec "$p" -c "{_DECODE}" {words}'"""
+    options = [word for option in OPTIONS for word in ("-o", option)]
+    return [SSH, "-T", "-x", *(["-C"] if packed else []), *options, "--", host.ssh or host.address, script]
+
+
+def _word(text: str) -> str:
+    """Return a word for sh without any character that a login shell changes within single quotes."""
+    if re.fullmatch(r"[\w./+=-]+", text, re.ASCII):
+        return text
+    return '"$(printf "' + "".join(f"\\{byte:03o}" for byte in os.fsencode(text)) + '")"' if text else '""'
+
+
+class Tries:
+    """The tries to connect to one host: the command of the next one, and the pause before it.
+
+    The user's master connection (`ControlMaster`) is used, since it may be the only way to log in. When the network
+    drops it without a word, it is silent for many minutes. So the try after a silence goes past it.
+    """
+
+    def __init__(self, words: Sequence[str]) -> None:
+        self._words = list(words)
+        self._is_direct = False
+        self._refusals = self._crowds = self._silences = 0
+
+    @property
+    def words(self) -> list[str]:
+        """The command of the next try."""
+        program, *rest = self._words
+        return [program, *(["-o", "ControlPath=none"] if self._is_direct else []), *rest]
+
+    def worked(self) -> None:
+        """Note that the host has answered."""
+        self._refusals = self._crowds = self._silences = 0
+
+    def failed(self, problem: NoAnswer) -> float | None:
+        """Note a failure. Return the seconds until the next try; None if it need not wait longer than usual."""
+        if self._words[0] != SSH:
+            return None
+        if problem.said is None:
+            self._is_direct = True
+            self._silences += 1
+            return 0.0 if self._silences == 1 else None
+        if _REFUSED.search(problem.said):
+            self._is_direct = False
+            self._refusals += 1
+            return min(REFUSED_S_MAX, REFUSED_S * 2.0 ** min(self._refusals - 1, 10))
+        if _CROWDED.search(problem.said) and self._crowds + 1 < CROWDED_TRIES_MAX:
+            self._crowds += 1
+            return CROWDED_S * self._crowds * random.uniform(0.5, 1.5)  # noqa: S311 - jitter
+        return None
+
+    def again_s(self, problem: NoAnswer) -> float:
+        """Return the pause of a command that waits for the host. Raises the problem if another try is of no use."""
+        pause_s = self.failed(problem)
+        if pause_s is None or self._refusals:
+            raise problem
+        return pause_s
+
+
+def ended(said: bytes, printed: bytes = b"") -> NoAnswer:
+    """Return the error for a connection that has ended, from its standard error and what its shell has printed."""
+    text = said.decode(errors="replace").strip()
+    lines = text.splitlines()
+    # ssh ends with a line about the connection, also where a jump host or a key is the cause.
+    reason = next((line for line in lines if _REFUSED.search(line)), lines[-1] if lines else "the connection has ended")
+    return NoAnswer(reason + ("" if lines else _shown(printed)), text)
+
+
+def silent(within_s: float, printed: bytes = b"") -> NoAnswer:
+    """Return the error for a connection that says nothing."""
+    return NoAnswer(f"no answer for {within_s:g} s{_shown(printed)}", None)
+
+
+def _shown(printed: bytes) -> str:
+    lines = printed.decode(errors="replace").strip().splitlines()
+    return f"; its shell printed {lines[-1][-200:]!r}, and did not run the command" if lines else ""
+
+
+def kill(pid: int) -> None:
+    """Kill an ssh that has a session of its own and was not waited for, with its `ProxyCommand`."""
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(pid, signal.SIGKILL)
+
+
+def connect(words: Sequence[str]) -> subprocess.Popen[bytes]:
+    """Start a command that leads to a hand. Return it with three pipes, when the host's shell is past.
+
+    Raises `UserError` with what ssh said.
+    """
+    tries = Tries(words)
+    while True:
+        try:
+            with _logins:
+                return _started(tries.words)
+        except NoAnswer as problem:
+            time.sleep(tries.again_s(problem))
+
+
+def _started(words: list[str]) -> subprocess.Popen[bytes]:
+    pipe, is_ssh = subprocess.PIPE, words[0] == SSH
+    try:
+        process = subprocess.Popen(words, stdin=pipe, stdout=pipe, stderr=pipe)  # noqa: S603 - ssh, or ourselves
+    except OSError as problem:
+        raise UserError(f"{words[0]} cannot be run: {problem.strerror}") from None
+    try:
+        if is_ssh:
+            _skip_shell(process)
+    except BaseException:
+        with process:
+            process.kill()
+        raise
+    return process
+
+
+def _skip_shell(process: subprocess.Popen[bytes]) -> None:
+    """Read up to the mark and no further."""
+    assert process.stdout is not None
+    assert process.stderr is not None
+    out, errors = process.stdout.fileno(), process.stderr.fileno()
+    heard = {out: bytearray(), errors: bytearray()}
+    waiting = select.poll()
+    for stream in heard:
+        waiting.register(stream, select.POLLIN)
+    streams, deadline_s = set(heard), time.monotonic() + CONNECT_S
+    while not heard[out].endswith(MARK):
+        ready = waiting.poll(max(0.0, deadline_s - time.monotonic()) * 1000) if streams else []
+        if not ready or time.monotonic() > deadline_s:
+            printed = bytes(heard[out])
+            raise silent(CONNECT_S, printed) if out in streams else ended(bytes(heard[errors]), printed)
+        for stream, _ in ready:
+            part = os.read(stream, 1 if stream == out else 1 << 16)
+            heard[stream] += part
+            if not part:
+                streams.remove(stream)
+                waiting.unregister(stream)
