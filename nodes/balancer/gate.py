@@ -12,12 +12,12 @@ from collections.abc import Sequence
 from itertools import count
 from typing import TYPE_CHECKING, NamedTuple
 
-from zactor.errors import ActorFailed, Failure, TooLarge
+from zactor.errors import ActorFailed, AskTimeout, Failure, Overloaded, TooLarge
 from zactor.message import MESSAGE_SIZE_MAX, Message, Opaque
 
 from .core import Balancer
 from .dialects import BARE, ERROR, ClientDialect, Frames, Said, WorkerDialect, envelope_size, learn
-from .messages import NoService, lost
+from .messages import NoService, WorkerLost, lost
 from .workers import Request, Worker
 
 if TYPE_CHECKING:
@@ -35,6 +35,9 @@ doubled."""
 
 MMI = "mmi."
 """The prefix of services that the balancer offers itself (8/MMI)."""
+
+OWN_ERRORS = (AskTimeout, NoService, Overloaded, TooLarge, WorkerLost)
+"""The balancer's own refusals. A client of Majordomo would take one for its answer; without it, it asks again."""
 
 Address = tuple[bytes, ...]
 """A return address: a connection, and the envelope that leads on from there."""
@@ -154,8 +157,8 @@ class Gate:
         self._said.append([*asker.address, *asker.dialect.answer(asker.service, body)])
 
     def fail(self, asker: Asker, error: Failure) -> None:
-        """Tell a client why there is no answer. Only log it if the client would take an error for its answer."""
-        if asker.dialect.has_errors:
+        """Tell a client why there is no answer. One of Majordomo hears only what a worker has answered or raised."""
+        if asker.dialect.has_errors or not isinstance(error, OWN_ERRORS):
             self.reply(asker, [ERROR, error.wire.encode(), str(error).encode()])
             return
         self.untold += 1

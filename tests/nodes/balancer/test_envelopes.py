@@ -12,7 +12,8 @@ from nodes.balancer.actor import Broker
 from nodes.balancer.gate import BEAT_S, BEATS_MISSED_MAX
 from nodes.balancer.messages import Report, Status
 from nodes.balancer.workers import MEASURED
-from zactor.actor import on
+from zactor.actor import Actor, on
+from zactor.errors import Refused
 from zactor.message import Message
 from zactor.testing import Stage
 
@@ -259,3 +260,39 @@ def test_services_that_nobody_offers_or_wants_are_forgotten(outside: Outside) ->
 
     assert outside.say(b"c", b"", b"tea") == []
     assert outside.say(b"w", b"READY")[0][-1] == b"tea"
+
+
+class Cook(Message[str]):
+    dish: str
+
+
+class Kitchen(Actor):
+    @on
+    def cook(self, message: Cook) -> str:
+        raise Refused("closed") if message.dish == "tea" else ValueError("burnt")
+
+
+@pytest.mark.parametrize("head", [(b"", OLD), (NEW, b"\1")], ids=["0.1", "0.2"])
+@pytest.mark.parametrize(
+    ("dish", "name", "text"), [("tea", b"Refused", b"closed"), ("toast", b"ActorFailed", b"burnt")]
+)
+def test_a_client_of_majordomo_hears_what_an_actor_refuses_or_raises(virtual, head, dish, name, text):
+    outside = Outside(virtual, workers=[virtual.add("kitchen", Kitchen)])
+
+    said = outside.say(b"c", *head, Cook.wire.encode(), msgspec.msgpack.encode([dish])) + outside.hear(1)
+
+    ((*_, error, said_name, said_text),) = said
+    assert error == b"!error"
+    assert name in said_name
+    assert text in said_text
+
+
+def test_a_client_of_majordomo_hears_the_error_that_a_worker_outside_answers(outside):
+    outside.say(b"w", b"", WORKER, READY, b"cook")
+    ((_, _, _, _, tag, _, _),) = outside.say(b"c", b"", OLD, b"cook", b"tea")
+
+    ((*head, name, text),) = outside.say(b"w", b"", WORKER, ANSWER, tag, b"", b"!error", b"Closed", b"at night")
+
+    assert head == [b"c", b"", OLD, b"cook", b"!error"]
+    assert b"ActorFailed" in name
+    assert text.endswith(b"Closed: at night")
