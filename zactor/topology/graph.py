@@ -6,8 +6,10 @@ links, and the boxes of a layer are in the order of their neighbours.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from html import escape
+from itertools import chain
 from typing import NamedTuple
 
 from zactor.topology.model import Node, Topology
@@ -51,23 +53,19 @@ def edges(topology: Topology) -> list[Edge]:
 def as_text(topology: Topology) -> str:
     """Return a line for each node, and below it a line for each of its links."""
     width = max(len(_label(node)) for node in topology.nodes.values())
-    lines = []
-    for node in topology.nodes.values():
-        lines.append(f"{_label(node):{width}}  {_kind(node, topology)}")
-        lines += [
-            f"  {each.role} {'=>' if each.is_topic else '->'} {each.target}{_bracketed(each)}"
-            for each in edges(topology)
-            if each.source == node.name
-        ]
-    return "\n".join(lines) + "\n"
+    kinds = _kinds(topology)
+    lines = {name: [f"{_label(node):{width}}  {kinds[name]}\n"] for name, node in topology.nodes.items()}
+    for each in edges(topology):
+        lines[each.source].append(f"  {each.role} {'=>' if each.is_topic else '->'} {each.target}{_bracketed(each)}\n")
+    return "".join(chain.from_iterable(lines.values()))
 
 
 def as_mermaid(topology: Topology) -> str:
     """Return a Mermaid flowchart for Markdown."""
     numbers = {name: f"n{number}" for number, name in enumerate(topology.nodes)}
-    lines = ["flowchart LR"]
+    lines, kinds = ["flowchart LR"], _kinds(topology)
     for node in topology.nodes.values():
-        text = f"{escape(_label(node))}<br/><small>{escape(_kind(node, topology))}</small>"
+        text = f"{escape(_label(node))}<br/><small>{escape(kinds[node.name])}</small>"
         lines.append(f'  {numbers[node.name]}["{text}"]')
     for each in edges(topology):
         label = escape(each.role + _bracketed(each))
@@ -78,7 +76,8 @@ def as_mermaid(topology: Topology) -> str:
 
 def as_svg(topology: Topology) -> str:
     """Return a complete SVG picture."""
-    boxes = _boxes(topology)
+    kinds = _kinds(topology)
+    boxes = _boxes(topology, kinds)
     width = max(box.x + box.width for box in boxes.values()) + MARGIN
     height = max(box.y for box in boxes.values()) + BOX_HEIGHT + MARGIN + GAP
     size = f'viewBox="0 0 {width} {height}" width="{width}" height="{height}"'
@@ -89,7 +88,7 @@ def as_svg(topology: Topology) -> str:
         _ARROW,
     ]
     parts += [_line(boxes[each.source], boxes[each.target], each) for each in edges(topology)]
-    parts += [_box(boxes[node.name], _label(node), _kind(node, topology)) for node in topology.nodes.values()]
+    parts += [_box(boxes[node.name], _label(node), kinds[node.name]) for node in topology.nodes.values()]
     return "\n".join([*parts, "</svg>"]) + "\n"
 
 
@@ -114,14 +113,14 @@ class Box(NamedTuple):
     width: int
 
 
-def _boxes(topology: Topology) -> dict[str, Box]:
+def _boxes(topology: Topology, kinds: dict[str, str]) -> dict[str, Box]:
     boxes: dict[str, Box] = {}
     x = MARGIN
     layers = _layers(topology)
     tallest = max(map(len, layers))
     for layer in layers:
         nodes = [topology.nodes[name] for name in layer]
-        widest = max(max(len(_label(node)), len(_kind(node, topology))) for node in nodes)
+        widest = max(max(len(_label(node)), len(kinds[node.name])) for node in nodes)
         width = widest * LETTER_WIDTH + 2 * MARGIN
         y = MARGIN + GAP + (tallest - len(layer)) * (BOX_HEIGHT + GAP) // 2
         for name in layer:
@@ -134,8 +133,11 @@ def _boxes(topology: Topology) -> dict[str, Box]:
 def _layers(topology: Topology) -> list[list[str]]:
     """Return the names in layers. Each node stands right of all that link to it; a cycle is cut at its last link."""
     targets: dict[str, list[str]] = {name: [] for name in topology.nodes}
+    sources: dict[str, list[str]] = {name: [] for name in topology.nodes}
     for source, target, *_ in edges(topology):
         targets[source].append(target)
+        if sources[target][-1:] != [source]:
+            sources[target].append(source)
     order = _after_their_targets(targets)
     place = {name: index for index, name in enumerate(reversed(order))}
     depth = dict.fromkeys(targets, 0)
@@ -146,7 +148,6 @@ def _layers(topology: Topology) -> list[list[str]]:
     layers: list[list[str]] = [[] for _ in range(max(depth.values()) + 1)]
     for name in targets:
         layers[depth[name]].append(name)
-    sources = {name: [each for each in targets if name in targets[each]] for name in targets}
     for sweep in range(SWEEPS):
         rank = {name: index / len(layer) for layer in layers for index, name in enumerate(layer)}
         near = targets if sweep % 2 else sources
@@ -212,13 +213,15 @@ def _label(node: Node) -> str:
     return node.name if node.replicas is None else f"{node.name} x{node.replicas}"
 
 
-def _kind(node: Node, topology: Topology) -> str:
-    """Return the node's kind, and the hosts on which it runs."""
+def _kinds(topology: Topology) -> dict[str, str]:
+    """Return the kind of each node, with the hosts on which it runs."""
     if not topology.hosts:
-        return node.kind
-    names = node.instances()
-    hosts = [process.host for process in topology.processes for each in process.instances if each.name in names]
-    return f"{node.kind} on {', '.join(dict.fromkeys(hosts))}"
+        return {name: node.kind for name, node in topology.nodes.items()}
+    hosts: defaultdict[str, dict[str, None]] = defaultdict(dict)
+    for process in topology.processes:
+        for instance in process.instances:
+            hosts[instance.node][process.host] = None
+    return {name: f"{node.kind} on {', '.join(hosts[name])}" for name, node in topology.nodes.items()}
 
 
 def _bracketed(edge: Edge) -> str:

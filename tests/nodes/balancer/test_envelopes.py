@@ -262,10 +262,6 @@ def test_services_that_nobody_offers_or_wants_are_forgotten(outside: Outside) ->
     assert outside.say(b"w", b"READY")[0][-1] == b"tea"
 
 
-class Cook(Message[str]):
-    dish: str
-
-
 class Kitchen(Actor):
     @on
     def cook(self, message: Cook) -> str:
