@@ -54,6 +54,11 @@ class Attributes:
         """Leave the object only what it was given, and these defaults."""
         self._actor.__dict__ = {name: _own(value) for name, value in (defaults | self._fixed).items()}
 
+    def give(self, name: str, value: Any) -> None:
+        """Replace a link by what the topology says now, unless the actor has made it a part of its state."""
+        if name in self._fixed:
+            self._fixed[name] = vars(self._actor)[name] = value
+
     def load(self, source: Entries) -> None:
         """Set the attributes that `source` has; the others stay. Raises ValueError."""
         rows = rows_by_table(source)

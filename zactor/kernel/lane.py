@@ -181,6 +181,7 @@ class Lane:
     __slots__ = (
         "_closed_bytes",
         "_closed_messages",
+        "arrived",
         "asked",
         "batch",
         "controls",
@@ -216,9 +217,10 @@ class Lane:
         self._closed_bytes = 0
         self.last_ask = 0  # the id of the last ask that was posted
         self.asked = 0  # the id of the last ask that was sent
+        self.arrived = 0  # the id of the last ask that was acknowledged
         self.renewed_ns = 0  # the last search for asks that nobody waits for
         self.sequence = 0
-        self.unacknowledged: deque[tuple[int, int, int]] = deque()  # (sequence, bytes, messages)
+        self.unacknowledged: deque[tuple[int, int, int, int]] = deque()  # (sequence, bytes, messages, last ask)
         self.unacknowledged_bytes = 0
         self.received = 0
         self.granted = 0  # the last acknowledged frame; it is held back while this process holds too much
@@ -367,4 +369,5 @@ class Lane:
         """Note that the other side has received all frames up to `sequence`."""
         unacknowledged = self.unacknowledged
         while unacknowledged and unacknowledged[0][0] <= sequence:
-            self.unacknowledged_bytes -= unacknowledged.popleft()[1]
+            _, size, _, self.arrived = unacknowledged.popleft()
+            self.unacknowledged_bytes -= size

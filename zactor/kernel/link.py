@@ -561,7 +561,7 @@ class Link:
                     lane.keep(leaving)
                     break
                 lane.sequence, lane.asked = sequence, last_ask
-                lane.unacknowledged.append((sequence, size, messages))
+                lane.unacknowledged.append((sequence, size, messages, last_ask))
                 lane.unacknowledged_bytes += size
                 if lane is bulk:
                     bulk.acknowledge(self._acknowledged[BULK])

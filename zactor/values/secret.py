@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 import typing
+from collections.abc import Callable
 from typing import Any, ClassVar
 
 from zactor.values.shapes import hints_of, is_model, is_struct, names_of
@@ -34,6 +35,9 @@ class Secret:
     blanks_used: ClassVar[int] = 0
     """The number of times that a blanked secret was revealed or compared. Only a replay has such secrets."""
 
+    on_reveal: ClassVar[Callable[[str], None]] = staticmethod(lambda _text: None)
+    """Called with each text that is revealed. A live process then masks it in its log."""
+
     def __init__(self, text: str) -> None:
         if not isinstance(text, str):
             raise TypeError(f"a Secret holds a text, not a {type(text).__name__}")
@@ -42,9 +46,13 @@ class Secret:
         self._marked = text if _MARKED.fullmatch(text) else f"{MARK}{padded.hex()}."
 
     def reveal(self) -> str:
-        """Return the text. It is an ordinary text from then on, which nothing blanks. In a replay it is `***`."""
+        """Return the text. Only the log of this process masks it from then on. In a replay it is `***`."""
         digits = self._digits()
-        return BLANK if digits[0] == "*" else bytes.fromhex(digits).rstrip(b"\xff").decode("utf-8", "surrogatepass")
+        if digits[0] == "*":
+            return BLANK
+        text = bytes.fromhex(digits).rstrip(b"\xff").decode("utf-8", "surrogatepass")
+        Secret.on_reveal(text)
+        return text
 
     def _digits(self) -> str:
         Secret.blanks_used += self._marked[-2] == "*"
@@ -62,7 +70,7 @@ class Secret:
         return hash(self._digits())
 
     def __bool__(self) -> bool:
-        return bool(self.reveal())
+        return self._digits()[:2] != "ff"
 
     @classmethod
     def __get_pydantic_core_schema__(cls, *_values: Any) -> Any:
