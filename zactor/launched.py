@@ -25,6 +25,7 @@ from zactor.errors import UserError
 from zactor.launchers.folders import AlreadyRunning, Home, command_name, home_of
 from zactor.launchers.launcher import Launcher, occupied
 from zactor.launchers.processes import STARTUP_S, StartFailed
+from zactor.platforms import require_linux
 from zactor.topology import build, model, read
 
 _log = logging.getLogger("zactor.launch")
@@ -53,6 +54,7 @@ def launch(
     What restarts or is given up is logged as a warning of `zactor.launch`. Raises `UserError` with all that is wrong
     with the topology; and when it is entered `StartFailed`, and `AlreadyRunning` for one that somebody else runs.
     """
+    require_linux()
     if isinstance(overrides, str):
         raise UserError(f"overrides is a list of words, such as overrides=[{overrides!r}]")
     with _reading:

@@ -115,10 +115,13 @@ def _banner(topology: Topology, pids: dict[str, int | None], started_s: float) -
     wide = max(len(name) for name, _, _ in rows)
     wide_kind = max(len(kind) for _, kind, _ in rows)
     for name, kind, process in rows:
-        where = f"pid {pids.get(process)}" + ("" if process == name else f", process {process}")
+        where = (f"pid {pids[process]}" if pids.get(process) else "away") + (
+            "" if process == name else f", process {process}"
+        )
         _say(f"  {name.ljust(wide)}  {kind.ljust(wide_kind)}  {where}")
-    count = len(rows)
-    _say(f"ready: {count} {'node' if count == 1 else 'nodes'} in {time.monotonic() - started_s:.2f} s")
+    count = sum(bool(pids.get(process)) for _, _, process in rows)
+    away = f"; {len(rows) - count} away" if count < len(rows) else ""
+    _say(f"ready: {count} {'node' if count == 1 else 'nodes'} in {time.monotonic() - started_s:.2f} s{away}")
     if topology.try_:
         _say("try:")
         for command in topology.try_:

@@ -19,6 +19,7 @@ from zactor.live.faults import ProcessFault
 from zactor.live.host import Assignment, NodeProcess, Report
 from zactor.live.image import ImageStep
 from zactor.live.main import EXIT_ENDED, EXIT_USAGE
+from zactor.live.stamps import Expected
 from zactor.live.world import Book
 from zactor.text import readable
 from zactor.topology.model import Instance
@@ -97,9 +98,10 @@ class InlineProcess:
         if self._host is not None:
             self._host.use_book(book)
 
-    def start_node(self, instance: Instance) -> None:
+    def start_node(self, instance: Instance, expected: dict[str, Expected] | None = None) -> None:
         """Start one more node in it."""
         if self._host is not None:
+            del expected
             self._host.start_node(instance)
 
     def stop_node(self, name: str, because: str) -> None:

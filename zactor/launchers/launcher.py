@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import secrets
 import shutil
 from collections.abc import Coroutine, Iterator
 from typing import Any
@@ -22,6 +23,7 @@ from zactor.launchers.local import Engine, Local
 from zactor.launchers.prepared import Prepared
 from zactor.launchers.processes import Tell
 from zactor.launchers.run import Run
+from zactor.live.world import Book
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
 
@@ -100,7 +102,10 @@ class Launcher:
         newest = found.newest
         if newest is None or newest.book is None:
             self.run.curve, self.run.programs = self._home.curve(), programs.read(self._home)
-            await self.run.start(startup_s)
+            if found.away:  # only with `take`: the processes of those hosts start when they answer
+                await self.run.resume(Book(0, self.run.id, {}, {}, key=secrets.token_hex(16)), startup_s)
+            else:
+                await self.run.start(startup_s)
         else:
             self.run.curve, self.run.programs = self._home.curve(newest.book.curve), newest.book.programs
             programs.write(self._home, newest.book.programs)

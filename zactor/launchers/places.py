@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import os
 import struct
-import subprocess
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
@@ -19,6 +18,7 @@ from typing import IO, Protocol, Self
 import msgspec
 
 from zactor.errors import UserError
+from zactor.launchers import ssh
 from zactor.launchers.folders import Home
 from zactor.launchers.hand import STATE_MODE
 from zactor.launchers.saves import Replacement
@@ -149,8 +149,10 @@ class There:
         self._first: bytes | None = None  # the host's first answer
 
     def __enter__(self) -> Self:
-        pipe = subprocess.PIPE
-        self._process = subprocess.Popen(self._words, stdin=pipe, stdout=pipe, stderr=pipe)  # noqa: S603 - ourselves
+        try:
+            self._process = ssh.connect(self._words)
+        except UserError as problem:
+            raise UserError(f"host {self._name}: {problem}") from None
         assert self._process.stdin is not None
         assert self._process.stdout is not None
         assert self._process.stderr is not None

@@ -130,6 +130,14 @@ class Disk:
         self._timed(began_s)
         return is_done
 
+    def forget(self, node: str) -> None:
+        """Close the files of a node that does not run, and of its children, where the folder has been replaced."""
+        if node not in self._folders:
+            return
+        for name, folder in list(self._folders.items()):
+            if f"{name}/".startswith(f"{node}/") and not (folder.busy or folder.queue) and folder.is_replaced():
+                self._folders.pop(name).close()
+
     def _open(self, folder: str, path: Path) -> None:
         """Prepare a folder before its first use."""
         self._prepare(folder, path)
@@ -481,6 +489,15 @@ class Folder:
         handle = self._files.pop(file, None)
         if handle is not None:
             os.close(handle)
+
+    def is_replaced(self) -> bool:
+        """Return whether the folder is gone, or an open file is not the one that has its name."""
+        try:
+            self.path.stat()
+            files = self._files.items()
+            return not all(os.path.samestat(os.fstat(handle), os.stat(self.path / file)) for file, handle in files)
+        except OSError:
+            return True
 
     def close(self) -> None:
         """Close all files."""

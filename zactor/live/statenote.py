@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from zactor.durable import make_folders, sync
+import msgspec
+
+from zactor.durable import make_folders, sync, write_whole
 from zactor.errors import UserError
 from zactor.live.disk import Folder
+from zactor.setbacks import SETBACK, Setback
 from zactor.statefolder import STATE_FORMAT, STATE_NOTE, StateNote, carry_out, noting, parse_note
 
 
@@ -73,6 +76,11 @@ def prepare_folder(folder: Path, node: str, kind: str, cluster: str) -> None:
         carry_out(noting(node, StateNote(STATE_FORMAT, node, kind, cluster)), files.perform)
     finally:
         files.close()
+
+
+def leave_setback(folder: Path, setback: Setback) -> None:
+    """Leave a setback in a node's state folder, for its actor's next start. Raises OSError."""
+    write_whole(folder / SETBACK, msgspec.json.encode(setback), mode=0o600)
 
 
 def cluster_of(state: Path) -> str | None:

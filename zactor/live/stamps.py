@@ -1,0 +1,231 @@
+"""Stamps tell the last state folder of a node from an older copy, and from none.
+
+A process writes a rising number into each state folder when it opens it and when it stops, and reports the number after
+the sync. So the launcher never knows a higher stamp than the disk has. The process keeps the file open: a folder that
+is removed or replaced meanwhile has another inode. A copy that is made and put back between two stamps, while no
+process and no launcher of that run is there, cannot be noticed.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Literal, NamedTuple
+
+import msgspec
+
+from zactor.durable import sync
+from zactor.errors import UserError
+from zactor.live.statenote import leave_setback, prepare_folder
+from zactor.setbacks import Setback
+from zactor.statefolder import STATE_NOTE, durable_folder
+from zactor.topology.model import Instance
+
+STAMP = "@stamp"
+DIGITS = 20
+"""A stamp has a fixed length, so that a full disk can take the next one, and one sector holds it."""
+
+LOOKS_MAX = 200
+"""Most folders that are checked in one look, which takes half a millisecond then."""
+
+CLOSE_S = 0.3
+"""Seconds for the stamps of a process that stops. Further folders keep the stamp of the start."""
+
+
+class Expected(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The launcher's record of a state: its folder, with at least this stamp.
+
+    `inode`: that of the stamp in a process that did not stop in order. `repairs`: the node may start without the state.
+    """
+
+    folder: str
+    stamp: int = 0
+    inode: int = 0
+    repairs: bool = False
+
+
+class Stamped(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A stamp that is on the disk. `inode` is 0 when the folder is not used any more; `setback` is what was found."""
+
+    folder: str
+    stamp: int
+    inode: int = 0
+    setback: str = ""
+
+
+class StateMissing(UserError):
+    """A node is not started, since its state is lost or older than its launcher knows it to be."""
+
+
+class _Held(NamedTuple):
+    handle: int
+    inode: int
+
+
+def read_stamp(folder: Path) -> int:
+    """Return the stamp of a folder, or 0."""
+    try:
+        return int((folder / STAMP).read_bytes()[:DIGITS])
+    except (FileNotFoundError, NotADirectoryError, ValueError):
+        return 0
+
+
+def has_content(folder: Path) -> bool:
+    """Return whether a folder has a note, a stamp or files. Folders alone may be those of replicas."""
+    try:
+        return (folder / STATE_NOTE).exists() or any(not each.is_dir() for each in folder.iterdir())
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+
+
+def moment(stamp: int) -> str:
+    """Return a stamp as the time that it stands for."""
+    return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(stamp // 10**9))
+
+
+def trouble_text(cause: str, where: object, found: int, expected: int) -> str:
+    """Describe a state that is `lost` or `older`, for a sentence that begins with "its state"."""
+    if cause == "lost":
+        return f"is missing in {where}"
+    if found >= expected:
+        return f"in {where} was replaced by a copy while it was in use"
+    return f"in {where} is an older copy{f' of {moment(found)}' if found else ''}; it last ran {moment(expected)}"
+
+
+def mend_text(names: str, cause: str, up: str = "zactor up") -> str:
+    """Say what can be done about nodes whose state is `lost` or `older`."""
+    adopt = f"; or go on with this copy: {up} --adopt-state {names}" if cause == "older" else ""
+    return f"put the folder back, or restore a save{adopt}; or start empty: {up} --discard-state {names}"
+
+
+class Stamps:
+    """The state folders of one process. `expected` is by node, and by folder for the process's own journals.
+
+    `report` may be called in any thread. `forget` closes the open files of a folder.
+    """
+
+    def __init__(
+        self,
+        state: Path,
+        process: str,
+        cluster: str,
+        expected: Mapping[str, Expected],
+        report: Callable[[Stamped], None],
+        forget: Callable[[str], None] = lambda _folder: None,
+    ) -> None:
+        self._state = state
+        self._journals = durable_folder(process)
+        self._cluster = cluster
+        self._report = report
+        self._forget = forget
+        self.expected = dict(expected)
+        self._held: dict[str, _Held] = {}
+        self._watched: deque[str] = deque()
+        self._lock = threading.Lock()
+
+    def admit(self, instance: Instance) -> None:
+        """Check the state of a node that is about to start, and stamp it. Raises `StateMissing` and OSError."""
+        name = instance.name
+        setback: Literal["", "lost", "older"] = ""
+        folder = self._journals if instance.durable else name
+        expected = self.expected.get(name)
+        if instance.durable and folder not in self._held and folder in self.expected:
+            self._check(name, self.expected[folder])
+        if expected is not None and expected.folder not in self._held:
+            setback = self._check(name, expected)
+        if expected is not None and instance.durable and expected.folder != name:
+            self._check_listed(name, expected)
+        if not instance.durable:
+            self._forget(folder)  # files from before its last stop may be those of another folder
+        if setback:
+            prepare_folder(self._state / folder, name, instance.kind, self._cluster)
+            leave_setback(self._state / folder, Setback(setback, time.time_ns()))
+        if has_content(self._state / folder):
+            self.hold(folder, setback)
+
+    def _check(self, name: str, expected: Expected) -> Literal["", "lost", "older"]:
+        path = self._state / expected.folder
+        found = read_stamp(path)
+        is_replaced = bool(expected.inode) and _inode(path / STAMP) != expected.inode
+        if not has_content(path):
+            cause: Literal["lost", "older"] = "lost"
+        elif found < expected.stamp or is_replaced:
+            cause = "older"
+        else:
+            return ""
+        if not expected.repairs:
+            text = trouble_text(cause, path, found, expected.stamp)
+            raise StateMissing(f"the state of {name} {text}; {mend_text(name, cause)}")
+        return cause
+
+    def _check_listed(self, name: str, expected: Expected) -> None:
+        from zactor.live.homefiles import is_listed  # a process without durable actors never loads it
+
+        if not is_listed(self._state, expected.folder, name):
+            where = self._state / expected.folder
+            raise StateMissing(f"the state of {name} is missing in {where}; {mend_text(name, 'lost')}")
+
+    def hold(self, folder: str, setback: str = "") -> None:
+        """Stamp a folder that is used from now on, in any thread. On a full disk it stays without a stamp."""
+        with self._lock, contextlib.suppress(OSError):
+            if folder in self._held:
+                return
+            path = self._state / folder
+            is_new = not (path / STAMP).exists()
+            handle = os.open(path / STAMP, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+            self._held[folder] = held = _Held(handle, os.fstat(handle).st_ino)
+            self._watched.append(folder)
+            stamp = self._write(folder, handle)
+            if is_new:
+                sync(path)
+            self._report(Stamped(folder, stamp, held.inode, setback))
+
+    def _write(self, folder: str, handle: int) -> int:
+        before = os.pread(handle, DIGITS, 0)
+        known = self.expected.get(folder, Expected(folder)).stamp
+        stamp = max(time.time_ns(), known + 1, int(before) + 1 if before.isdigit() else 0)
+        os.pwrite(handle, b"%0*d\n" % (DIGITS, stamp), 0)
+        os.fsync(handle)
+        return stamp
+
+    def release(self, folder: str) -> None:
+        """Stamp a folder that is not used any more. If it was replaced, the copy is older from now on."""
+        with self._lock:
+            held = self._held.pop(folder, None)
+            if held is None:
+                return
+            self._watched.remove(folder)
+            with contextlib.suppress(OSError):
+                self._report(Stamped(folder, self._write(folder, held.handle)))
+            os.close(held.handle)
+
+    def look(self) -> str:
+        """Return why the process has to end, or "": a folder in use is not in its place any more."""
+        with self._lock:
+            for _ in range(min(LOOKS_MAX, len(self._watched))):
+                folder = self._watched[0]
+                self._watched.rotate(-1)
+                if _inode(self._state / folder / STAMP) != self._held[folder].inode:
+                    return f"the state in {self._state / folder} was removed or replaced while it was in use"
+        return ""
+
+    def close(self) -> None:
+        """Stamp all folders for the last time, after the last write."""
+        deadline_s = time.monotonic() + CLOSE_S
+        while self._watched and time.monotonic() < deadline_s:
+            self.release(self._watched[0])
+        while self._held:
+            os.close(self._held.popitem()[1].handle)
+        self._watched.clear()
+
+
+def _inode(path: Path) -> int:
+    try:
+        return path.stat().st_ino
+    except OSError:
+        return 0
