@@ -308,6 +308,13 @@ _NOTHING = cast("Generator[Any, None, None]", iter(()))
 _SENT = _Sent()
 
 
+class _OwnLog:
+    """`Actor.log`: like a property, but an attribute of the object may replace it."""
+
+    def __get__(self, actor: Any, kind: type | None = None) -> Log:
+        return cast("Log", self) if actor is None else Log(actor._cell)
+
+
 def _tell_far(sender: Any, target: Ref[Any], message: Message[Any]) -> bool:
     """The short way to another process; see `Link.tell`. Returns whether it was open."""
     kernel, peer = sender.kernel, target.peer
@@ -394,7 +401,8 @@ class Actor:
     def misplaced(cls, placed: Placed) -> Iterable[tuple[str, str]]:  # noqa: ARG003
         """Find mistakes in a node whose settings and links fit one by one: the name of one, and what is expected.
 
-        Asked when a topology is read, so that its author sees the line.
+        Asked when a topology is read, so that its author sees the line. Check the limits of settings here, and not in
+        `on_start`: then `zactor check` finds them.
         """
         return ()
 
@@ -625,10 +633,8 @@ class Actor:
         time: Time = cell.time
         return time
 
-    @property
-    def log(self) -> Log:
-        """The log of this actor."""
-        return Log(self._cell)
+    log = _OwnLog()
+    """The log of this actor. `self.log = self.log.bind(shop=1)` adds fields to all its events."""
 
     def call(self, function: Callable[P, Coroutine[Any, Any, A]], *values: P.args, **none: P.kwargs) -> Awaitable[A]:
         """Run a coroutine function of an asyncio library and wait for its result, an encodable value."""

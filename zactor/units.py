@@ -1,6 +1,6 @@
 """Sizes and durations as people write them: `2GiB` and `100ms` in files and commands, integers in code.
 
-An actor annotates a setting with `ByteSize` or `Duration` and computes with plain integers (bytes,
+An actor annotates a setting with `ByteSize` or `Duration` and computes with integers (bytes,
 nanoseconds); who reads a topology finds the `Unit` in the annotation and lets it parse what was written.
 A size may be a bare number, since bytes are the only thing it could mean; a duration may not, since `5` means
 seconds to one reader and milliseconds to the next.
@@ -11,6 +11,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
+from datetime import timedelta
 from fractions import Fraction
 from typing import Annotated, Any, NamedTuple, TypeAlias
 
@@ -56,6 +57,50 @@ _LOCAL = re.compile(r"tcp://(127(\.[0-9]{1,3}){3}|localhost|\[::1\]):([0-9]{1,5}
 
 # At most 19 digits on either side: more cannot fit, and int() is quadratic in the length of its text.
 _QUANTITY = re.compile(r"([0-9]{1,19}(?:\.[0-9]{1,19})?) ?([A-Za-zµ]+)")
+
+
+class Nanoseconds(int):
+    """The value of a `Duration` setting: an `int`, which timers and timeouts take for nanoseconds, not for seconds.
+
+    Sums, differences and whole multiples are `Nanoseconds`, too. All other results are plain numbers.
+    """
+
+    __slots__ = ()
+
+    def __add__(self, other: int) -> int:
+        total = int.__add__(self, other)
+        return Nanoseconds(total) if other.__class__ is Nanoseconds else total
+
+    def __sub__(self, other: int) -> int:
+        rest = int.__sub__(self, other)
+        return Nanoseconds(rest) if other.__class__ is Nanoseconds else rest
+
+    def __mul__(self, other: int) -> int:
+        product = int.__mul__(self, other)
+        return Nanoseconds(product) if other.__class__ is int else product
+
+    __rmul__ = __mul__
+
+
+TimeSpan: TypeAlias = float | timedelta
+"""A time for a timer or a timeout: seconds, a `timedelta`, or the value of a `Duration` setting."""
+
+
+def to_ns(span: TimeSpan) -> int:
+    """Return a time in nanoseconds. Its type says what it is, never its size. Raises TypeError and ValueError."""
+    if span.__class__ is Nanoseconds:
+        return int(span)
+    if isinstance(span, timedelta):
+        return ((span.days * 86_400 + span.seconds) * 10**6 + span.microseconds) * 1000
+    try:
+        return int(span * 1e9)
+    except TypeError:
+        raise TypeError(f"expected seconds as a number, a timedelta or a Duration setting, found {span!r}") from None
+
+
+def to_seconds(span: TimeSpan) -> float:
+    """Return a time in seconds."""
+    return to_ns(span) / 1e9 if isinstance(span, Nanoseconds | timedelta) else span
 
 
 def _parse(text: str, units: dict[str, int], forms: str) -> int:

@@ -8,7 +8,7 @@ from zactor.durability.entries import NUMBER, TIMER, Entries, name_of
 from zactor.durability.messages import Due
 from zactor.hlc import WALL_MASK
 from zactor.kernel.cell import Cell
-from zactor.message import Message
+from zactor.message import Message, Opaque
 
 SPAN_NS_MAX = 1 << 62
 """The longest timer, of 146 years: its time has to fit into 64 bits."""
@@ -53,6 +53,16 @@ class Timers:
         """Have the kernel bring `Due` after that time."""
         due = Due(message=name_of(self._entries.values[f"{TIMER}{number}"][2]), timer=number)
         self.tokens[number] = self._cell.kernel.waits.after(self._cell, span_ns, due)
+
+    def message_of(self, due: Message[Any]) -> Opaque | None:
+        """Return the message of the timer for which a `Due` comes. None: it is no `Due`, or was cancelled."""
+        timer = self._entries.values.get(f"{TIMER}{due.timer}") if isinstance(due, Due) else None
+        return None if timer is None else self._entries.opaque(timer[2])
+
+    def replace(self, due: Due, message: Message[Any]) -> None:
+        """Give a timer another message, for a replay with other values."""
+        timer = self._entries.values[f"{TIMER}{due.timer}"]
+        self._entries.put(f"{TIMER}{due.timer}", (*timer[:2], self._entries.message(message), *timer[3:]))
 
     def resume(self) -> None:
         """Go on with the timers of the entries. A clock that was set back makes none longer than it was."""

@@ -23,6 +23,7 @@ from zactor.errors import ActorStopped, ConnectionLost
 from zactor.hlc import merge
 from zactor.kernel.cell import Mail, Wait
 from zactor.kernel.lane import Lane, greeting
+from zactor.kernel.ledger import reason_of
 from zactor.kernel.link import CLOSED, GAP, GREETING, OLD, Event, Link, Lost, Say, Us
 from zactor.kernel.mailroom import PROCESS_BYTES
 from zactor.kernel.rights import Rights
@@ -531,7 +532,8 @@ class Peers:
                 continue
             for kind, target, sender, letter in lane.renew(left_ns):
                 message = Opaque(name=kind, body=letter.body)
-                kernel.dead_letter(reason, Mail(message, letter.id, letter.cause, letter.root, 0, sender), target)
+                mail = Mail(message, letter.id, letter.cause, letter.root, 0, sender)
+                kernel.dead_letter(reason_of(reason, kind, letter), mail, target)
 
     def _asks_of(self, link: Link) -> list[Wait]:
         """Return the asks that wait for an answer from that process."""

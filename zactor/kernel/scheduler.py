@@ -17,7 +17,7 @@ from __future__ import annotations
 import random
 from collections import Counter, deque
 from collections.abc import Callable
-from typing import Any, Literal
+from typing import Any
 
 from msgspec import Raw
 
@@ -26,12 +26,12 @@ from zactor.actor import SYNC, Actor, LinkChanged
 from zactor.clock import Clock
 from zactor.door import Later
 from zactor.errors import ActorStopped, AskTimeout, Overloaded, Unhandled
-from zactor.kernel import asks, retries
+from zactor.kernel import asks, events, retries
 from zactor.kernel.cell import NOTHING, Cell, Mail, RemoteAsk, Task, Wait, sender_name, without_ask
 from zactor.kernel.cycles import Cycles
 from zactor.kernel.following import Following
 from zactor.kernel.inspection import SLOW_NS, Slow, inspect, inspect_for
-from zactor.kernel.ledger import Ledger
+from zactor.kernel.ledger import Ledger, reason_of
 from zactor.kernel.life import Life
 from zactor.kernel.link import Us
 from zactor.kernel.mailroom import PROCESS_BYTES, TAKEN_BACK, Mailroom
@@ -198,6 +198,7 @@ class Kernel:
     answer, later, answer_later, dropped = asks.answer, asks.later, asks.answer_later, asks.dropped
     settle, cancel_ask, given_up = asks.settle, asks.cancel_ask, asks.given_up
     ask_again = retries.ask_again
+    log = events.log
 
     # --- sending
     def next_id(self) -> int:
@@ -552,8 +553,8 @@ class Kernel:
             self.tap.dropped(mail.id, target, 1)
         count, message = self.dead[reason] + 1, mail.message
         name = message.name.rpartition(".")[2] if isinstance(message, Opaque) else type(message).__name__
-        if reason == TAKEN_BACK:
-            self.dead[reason] = count
+        if reason_of(reason, getattr(message, "wire", ""), mail.ask) == TAKEN_BACK:
+            self.dead[TAKEN_BACK] += 1
         elif count > LOUD_DEAD_LETTERS and count & (count - 1):
             self.ledger.add(reason, name, sender_name(mail) or "", target, mail.id)
         else:
@@ -579,25 +580,6 @@ class Kernel:
             else:
                 assert isinstance(ask, RemoteAsk)
                 self.mailroom.answer(None, ask, None, failure)
-
-    def log(
-        self,
-        level: Literal["debug", "info", "warning", "error"],
-        cell: Cell,
-        event: str,
-        fields: dict[str, Any],
-    ) -> None:
-        """Write a log event with the message being handled, its cause, and the HLC stamp."""
-        if level == "debug" and not self.log_debug:
-            return
-        if self.tap is not None and level != "debug":  # a replay can also show events below the log level
-            self.output(cell, "log", (level, event))
-        current = self.current
-        stamped: dict[str, Any] = {"hlc": self.hlc}
-        if current.id:
-            stamped["message_id"] = format_id(current.id)
-            stamped["cause"] = format_id(current.cause) if current.cause else None
-        self.world.log(level, cell.name, event, stamped | fields)
 
     def output(self, cell: Cell, kind: str, values: Any) -> None:
         """Show the tap a digest of an actor's output: CRC32C of its encoded form."""

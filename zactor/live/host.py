@@ -23,7 +23,7 @@ from zactor.kernel.mailroom import TAKEN_BACK
 from zactor.kernel.rights import Rights
 from zactor.kernel.versions import layouts_of
 from zactor.layouts import Layout
-from zactor.live import addresses
+from zactor.live import addresses, masking
 from zactor.live.faults import ProcessFault
 from zactor.live.image import ImageStep
 from zactor.live.lookout import LOOK_S, Lookout
@@ -81,6 +81,10 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True):
     """The address of the `Listeners` that keep its listening sockets."""
     failed: tuple[int, ...] = ()
     """The last incarnations in which the process, or one of its nodes, has failed."""
+    environment: dict[str, str] = {}
+    """The variables of `env` and `env_file`. Their values may be secret."""
+    directory: str = ""
+    """The working directory of the process, if it is not that of its launcher."""
 
 
 class Command(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -127,6 +131,9 @@ class NodeProcess:
     """The nodes of one process. Raises UserError for a kind, a setting or a state folder that is wrong."""
 
     def __init__(self, assignment: Assignment, report: Callable[[Report], None]) -> None:
+        os.environ.update(assignment.environment)  # before a kind is imported
+        if assignment.directory:
+            os.chdir(assignment.directory)
         own_generators()
         self._assignment = assignment
         self._report = report
@@ -197,6 +204,7 @@ class NodeProcess:
         self._instances[instance.name] = instance
         self.world.folder = Path(instance.folder)
         cell = self.world.kernel.cells[instance.name]
+        masking.hide_settings(cell.given)
         cell.recorded = instance.record != "off"
         if cell.recorded:
             self._layouts |= layouts_of(cell.kind)

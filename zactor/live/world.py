@@ -163,6 +163,11 @@ class LiveWorld:
         if log is not None:
             printed.listen(self)
 
+    @property
+    def lines(self) -> Lines | None:
+        """The log of this process, while it has one."""
+        return None if self._closed else self._lines
+
     def bind(self, endpoint: str) -> str:
         """Bind the inbox. Return the endpoint to which others connect."""
         return self.sockets.bind(endpoint)

@@ -152,6 +152,8 @@ def _culprit(frame: FrameType | None) -> str | None:
     """Return the place in foreign code that made the call, directly or through Python's library; None if zactor did."""
     while frame is not None:
         file = frame.f_code.co_filename
+        if frame.f_globals.get("__name__", "").partition(".")[0] in ("logging", "structlog"):
+            return None  # the time of a log event reaches no actor
         if _is_foreign(file):
             return f"{file}:{frame.f_lineno}"
         if file.startswith((_OWN, "<frozen importlib")):  # an import opens files, under pytest by `open`
