@@ -106,7 +106,7 @@ def mend_text(names: str, cause: str, up: str = "zactor up") -> str:
 class Stamps:
     """The state folders of one process. `expected` is by node, and by folder for the process's own journals.
 
-    `report` may be called in any thread. `forget` closes the open files of a folder.
+    `report` may be called in any thread.
     """
 
     def __init__(
@@ -116,13 +116,13 @@ class Stamps:
         cluster: str,
         expected: Mapping[str, Expected],
         report: Callable[[Stamped], None],
-        forget: Callable[[str], None] = lambda _folder: None,
     ) -> None:
         self._state = state
         self._journals = durable_folder(process)
         self._cluster = cluster
         self._report = report
-        self._forget = forget
+        self.forget: Callable[[str], None] = lambda _folder: None
+        """Closes the open files of a folder that was replaced."""
         self.expected = dict(expected)
         self._held: dict[str, _Held] = {}
         self._watched: deque[str] = deque()
@@ -141,7 +141,7 @@ class Stamps:
         if expected is not None and instance.durable and expected.folder != name:
             self._check_listed(name, expected)
         if not instance.durable:
-            self._forget(folder)  # files from before its last stop may be those of another folder
+            self.forget(folder)  # files from before its last stop may be those of another folder
         if setback:
             prepare_folder(self._state / folder, name, instance.kind, self._cluster)
             leave_setback(self._state / folder, Setback(setback, time.time_ns()))
