@@ -7,6 +7,7 @@ import contextlib
 import gc
 import os
 import signal
+import threading
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -27,6 +28,7 @@ from zactor.live import addresses, masking
 from zactor.live.faults import ProcessFault
 from zactor.live.image import ImageStep
 from zactor.live.lookout import LOOK_S, Lookout
+from zactor.live.stamps import Expected, Stamped, Stamps, StateMissing
 from zactor.live.statenote import check_note, inherit, prepare_folder
 from zactor.live.world import Book, LiveWorld, own_generators
 from zactor.message import MESSAGE_SIZE_MAX
@@ -85,6 +87,8 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True):
     """The variables of `env` and `env_file`. Their values may be secret."""
     directory: str = ""
     """The working directory of the process, if it is not that of its launcher."""
+    expected: dict[str, Expected] = {}
+    """The launcher's record of the states of its nodes."""
 
 
 class Command(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -101,6 +105,7 @@ class Command(msgspec.Struct, frozen=True, omit_defaults=True):
     number: int = 0
     because: str = ""
     image: ImageStep | None = None
+    expected: dict[str, Expected] = {}  # with `start_node`
 
 
 class Report(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -121,6 +126,7 @@ class Report(msgspec.Struct, frozen=True, omit_defaults=True):
     dead_letters: dict[str, int] = {}
     """For `losses`: the dead letters so far by reason. `lost` has what may be lost with each other process."""
     lost: dict[str, int] = {}
+    stamped: Stamped | None = None  # for `stamp`
 
     def line(self) -> bytes:
         """Return one line of JSON, short enough for readers with a limit."""
@@ -147,16 +153,20 @@ class NodeProcess:
         self._loop = asyncio.get_running_loop()
         self._layouts: dict[str, Layout] = {}  # of their messages
         self._image = 0  # the number of the last one in which it took part
-        for instance in assignment.instances:
-            self._check_state(instance)
-        journals = durable_folder(assignment.process)
-        check_note(Path(assignment.state, journals), journals, DURABLE, assignment.cluster)
+        self._thread = threading.get_ident()
+        self._missing = ""  # why the first node has no state
+        state, journals = Path(assignment.state), durable_folder(assignment.process)
+        check_note(state / journals, journals, DURABLE, assignment.cluster)
+        self._stamps = Stamps(state, assignment.process, assignment.cluster, assignment.expected, self._stamped)
+        instances = [each for each in assignment.instances if self._has_state(each)]
+        if self._missing and not instances:
+            raise StateMissing(self._missing)
         self.world = LiveWorld(
             assignment.process,
             number=assignment.number,
             incarnation=assignment.incarnation,
             run=assignment.run,
-            state=Path(assignment.state),
+            state=state,
             log=Path(assignment.log),
             prepare=self._prepare,
             image_lost=self._lose_image,
@@ -164,13 +174,15 @@ class NodeProcess:
             peer_timeout_ns=assignment.peer_timeout_ns,
             curve=assignment.curve,
         )
+        assert self.world.disk is not None, "a process has one"
+        self._stamps.forget = self.world.disk.forget
         self.world.listeners = assignment.listeners
         self.world.kernel.observer = self._observe
         if assignment.image:
             self.use_image(ImageStep("join", assignment.image))
         if assignment.faults:
             self.world.use_faults(assignment.faults, "they were on before it was started")
-        for instance in assignment.instances:
+        for instance in instances:
             self._add(instance)
         self._record()
         self._losses = Report("losses")
@@ -182,6 +194,8 @@ class NodeProcess:
         self._looking = self._loop.call_later(LOOK_S, self._look)
         self.world.kernel.ledger.flush()
         self._lookout.look(self._instances, self._keeping)
+        if because := self._stamps.look():
+            self.world.kernel.life.end(None, because)
         self._report_crash()
 
     def _report_crash(self) -> None:
@@ -237,12 +251,32 @@ class NodeProcess:
         """Return facts for the head of a recording, which a replay needs: run, nodes, layouts of their messages."""
         return {"run": self._assignment.run, "instances": list(self._instances.values()), "layouts": self._layouts}
 
+    def _has_state(self, instance: Instance) -> bool:
+        """Check the state of a node. One whose state is missing stays stopped, and the others of its process go on."""
+        try:
+            self._check_state(instance)
+        except StateMissing as problem:
+            self._missing = self._missing or str(problem)
+            if len(self._assignment.instances) > 1:
+                self._report(Report("life", node=instance.name, state="stopped", because=str(problem)))
+            return False
+        return True
+
+    def _stamped(self, stamped: Stamped) -> None:
+        """Report a stamp, from any thread."""
+        if threading.get_ident() == self._thread:
+            self._report(Report("stamp", stamped=stamped))
+            return
+        with contextlib.suppress(RuntimeError):  # the loop is closed: the process ends
+            self._loop.call_soon_threadsafe(self._stamped, stamped)
+
     def _check_state(self, instance: Instance) -> None:
         state = Path(self._assignment.state)
         if registry.find(instance.kind, Path(instance.folder)).inherits:
             inherit(state, instance.name, instance.kind, self._assignment.cluster)
         folder = state / instance.name
         check_note(folder, instance.name, instance.kind, self._assignment.cluster)
+        self._stamps.admit(instance)
         if folder.exists() or instance.durable:
             self._keeping.add(instance.name)
 
@@ -250,8 +284,10 @@ class NodeProcess:
         """Create a folder before its first use. This is called in any thread."""
         if folder in self._instances:
             prepare_folder(path, folder, self._instances[folder].kind, self._assignment.cluster)
+            self._stamps.hold(folder)
         elif folder == durable_folder(self._assignment.process):
             prepare_folder(path, folder, DURABLE, self._assignment.cluster)
+            self._stamps.hold(folder)
         else:  # a folder of an actor that a node has spawned
             make_folders(path)
         with contextlib.suppress(RuntimeError):  # the loop is closed: the process ends
@@ -272,6 +308,8 @@ class NodeProcess:
             self.failure = because
             self._ended.set()
         if node in self._instances:
+            if state == "stopped":
+                self._stamps.release(node)
             self._report(Report("life", node=node, state=state, because=because, keeps=node in self._keeping))
         if state == "stopped" and not any(name in self.world.kernel.cells for name in self._instances):
             self._ended.set()
@@ -292,12 +330,13 @@ class NodeProcess:
             self._started = True
             self.world.kernel.life.start()
 
-    def start_node(self, instance: Instance) -> None:
+    def start_node(self, instance: Instance, expected: dict[str, Expected] | None = None) -> None:
         """Start a new or a stopped node while the others go on. Its mistakes are reported."""
+        self._stamps.expected |= expected or {}
         try:
             self._check_state(instance)
             self._add(instance)
-        except (UserError, TypeError, ValueError) as problem:
+        except (UserError, TypeError, ValueError, OSError) as problem:
             self._report(Report("life", node=instance.name, state="stopped", because=str(problem), keeps=True))
             return
         if self._started:
@@ -353,6 +392,7 @@ class NodeProcess:
         """Free everything, without goodbyes: for others this is a crash, unless `stop` came before."""
         self._looking.cancel()
         await self.world.close()
+        self._stamps.close()
         if self._recorder is not None:
             self._recorder.close()
 

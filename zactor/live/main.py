@@ -87,7 +87,7 @@ class Pipes:
             if command.book is not None:
                 host.use_book(command.book)
             if command.start_node is not None:
-                host.start_node(command.start_node)
+                host.start_node(command.start_node, command.expected)
             if command.stop_node:
                 host.stop_node(command.stop_node, command.because)
             if command.number:
