@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+import traceback
 from collections.abc import Awaitable, Sequence
 from typing import Any, Generic, Literal, NamedTuple, TypeVar
 
@@ -325,16 +327,77 @@ class Log:
 
     def debug(self, event: str, **fields: Any) -> None:
         """Log an event for the author of a kind; not kept unless asked for."""
-        self._cell.kernel.log("debug", self._cell, event, fields)
+        self._cell.kernel.log("debug", self._cell, event, fields, True)
 
     def info(self, event: str, **fields: Any) -> None:
         """Log a change that a reader of the logs wants to see."""
-        self._cell.kernel.log("info", self._cell, event, fields)
+        self._cell.kernel.log("info", self._cell, event, fields, True)
 
     def warning(self, event: str, **fields: Any) -> None:
         """Log a problem that somebody should look at."""
-        self._cell.kernel.log("warning", self._cell, event, fields)
+        self._cell.kernel.log("warning", self._cell, event, fields, True)
 
     def error(self, event: str, **fields: Any) -> None:
         """Log a failure."""
-        self._cell.kernel.log("error", self._cell, event, fields)
+        self._cell.kernel.log("error", self._cell, event, fields, True)
+
+    def exception(self, event: str, **fields: Any) -> None:
+        """Log a failure with the exception that is being handled, as the fields `error` and `traceback`."""
+        self.error(event, **{"exc_info": True} | fields)
+
+    def bind(self, **fields: Any) -> BoundLog:
+        """Return a log that adds these fields to each of its events: `log = self.log.bind(order=17)`."""
+        return BoundLog(self._cell, fields)
+
+
+class BoundLog(Log):
+    """A log that adds `fields` to each of its events. Those of an event win."""
+
+    __slots__ = ("fields",)
+
+    def __init__(self, cell: Any, fields: dict[str, Any]) -> None:
+        super().__init__(cell)
+        self.fields = fields
+
+    def __repr__(self) -> str:
+        return f"BoundLog({self.fields})"
+
+    def debug(self, event: str, **fields: Any) -> None:
+        """Log an event for the author of a kind; not kept unless asked for."""
+        super().debug(event, **self.fields | fields)
+
+    def info(self, event: str, **fields: Any) -> None:
+        """Log a change that a reader of the logs wants to see."""
+        super().info(event, **self.fields | fields)
+
+    def warning(self, event: str, **fields: Any) -> None:
+        """Log a problem that somebody should look at."""
+        super().warning(event, **self.fields | fields)
+
+    def error(self, event: str, **fields: Any) -> None:
+        """Log a failure."""
+        super().error(event, **self.fields | fields)
+
+    def bind(self, **fields: Any) -> BoundLog:
+        """Return a log with these fields, too."""
+        return BoundLog(self._cell, self.fields | fields)
+
+    def unbind(self, *names: str) -> BoundLog:
+        """Return a log without these fields."""
+        return BoundLog(self._cell, {name: value for name, value in self.fields.items() if name not in names})
+
+
+def with_traceback(fields: dict[str, Any]) -> dict[str, Any]:
+    """Return the fields of an event with `error` and `traceback` in place of `exc_info`.
+
+    That is an exception, the result of `sys.exc_info()`, or True for the exception that is being handled.
+    """
+    fields = dict(fields)
+    given = fields.pop("exc_info")
+    error = given[1] if isinstance(given, tuple) and given[1:] else given
+    if not isinstance(error, BaseException):
+        error = sys.exception() if error else None
+    if error is None:
+        return fields
+    summary = traceback.format_exception_only(error)[0].strip()
+    return fields | {"error": fields.get("error", summary), "traceback": "".join(traceback.format_exception(error))}

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import fnmatch
-import functools
 import sys
 import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
 from datetime import time as clock
-from typing import Annotated, Any
+from pathlib import Path
+from typing import Annotated
 
+import msgspec
 import typer
-from structlog.dev import Column, ConsoleRenderer, KeyValueColumnFormatter, LogLevelColumnFormatter
 
 from zactor.cli.common import (
     DirOption,
@@ -21,26 +22,32 @@ from zactor.cli.common import (
     SinceOption,
     TopologyOption,
     UntilOption,
-    clock_of,
-    print_json,
     say,
-    to_json,
-    with_units,
 )
+from zactor.cli.loglines import HIDDEN, node_of, text_of
+from zactor.cli.loglines import show_event as show_event
 from zactor.cli.runs import fetch_hosts, home_and_run
-from zactor.cli.screen import BOLD, CYAN, DIM, GREEN, RED, YELLOW, has_colours
-from zactor.debug.runlog import Log, time_ns
+from zactor.cli.screen import has_colours
+from zactor.debug.runlog import Event, Log, time_ns
+from zactor.debug.where import Condition, check_fields, paths_in
 from zactor.errors import UserError
-from zactor.kernel.events import STAMPS
-from zactor.live.logs import PRINTED
-from zactor.text import harmless
+from zactor.kernel.events import LEVELS
+from zactor.launchers.folders import command_name
+from zactor.message import parse_id
+from zactor.text import did_you_mean
 from zactor.units import parse_duration
 
 app = typer.Typer()
 
 FOLLOW_S = 0.1
 
-LEVELS = ("debug", "info", "warning", "error")
+NAMES_COMPARED = 2_000
+"""Most names of events among which a similar one is looked for: each message of `logging` is a name."""
+
+WhereOption = Annotated[
+    list[str] | None,
+    typer.Option("--where", metavar="FIELD=VALUE", help="Only those with this value in a field; can be repeated."),
+]
 
 
 @app.command()
@@ -54,26 +61,35 @@ def logs(
     follow: Annotated[bool, typer.Option("-f", "--follow", help="Go on as lines are written.")] = False,
     as_json: JsonOption = False,
     folder: DirOption = None,
+    names: Annotated[
+        list[str] | None,
+        typer.Option("--event", metavar="NAME", help="Only events of this name, or like peer_*; can be repeated."),
+    ] = None,
+    fields: WhereOption = None,
+    grep: Annotated[
+        str | None, typer.Option("--grep", metavar="TEXT", help="Only events with this text in a name or a field.")
+    ] = None,
+    trace: Annotated[
+        str | None,
+        typer.Option("--trace", metavar="ID", help="Only events of this message, its effects and its causes."),
+    ] = None,
 ) -> None:
     """Show what the nodes of a run have logged and printed."""
     if level not in LEVELS:
         raise UserError(f"--level takes {', '.join(LEVELS)}, not {level!r}")
-    home, where = home_and_run(topology, folder, run, only_logs=True)
-    wanted = LEVELS[LEVELS.index(level) :]
+    conditions = [Condition(each) for each in fields or ()]
+    number = None if trace is None else parse_id(trace)
+    home, where = home_and_run(topology, folder, run, only_logs=number is None)
+    tests = [each.holds for each in conditions] + _tests(node, level, span_of(since, until), names or (), grep)
+    request = None if number is None else _OfRequest(where, number)
+    needles = [] if request else _needles(conditions, names or ())
+    screen = _Screen(as_json)
     with Log(where) as log:
-        first_ns, last_ns = span_of(since, until)
-        day = datetime.now().date()  # of the line before
         while True:
-            for event in log.read(is_last=not follow):
-                at_ns = time_ns(event)
-                if not first_ns <= at_ns <= last_ns or event.get("level", level) not in wanted:
-                    continue
-                if node is not None and not fnmatch.fnmatch(_node_of(event), node):
-                    continue
-                if not as_json and (today := datetime.fromtimestamp(at_ns / 1e9).date()) != day:
-                    day = today
-                    sys.stdout.write(f"--- {day}\n")
-                show_event(event, as_json)
+            events: Iterable[Event] = log.read(is_last=not follow, needles=needles)
+            for test in tests if request is None else (request.has, *tests):
+                events = filter(test, events)
+            sys.stdout.writelines(screen.lines(events))
             if not follow:
                 break
             sys.stdout.flush()
@@ -82,6 +98,102 @@ def logs(
                 fetch_hosts(home, where, only_logs=True)
         for name in log.unfinished():
             say(f"{where / name}: its last line is not finished, and was left out")
+    if request is not None:
+        request.say_what_is_left()
+    if not screen.has_shown:
+        _explain_nothing(where, conditions, names or ())
+
+
+def _tests(
+    node: str | None, level: str, span: tuple[int, int], names: Sequence[str], grep: str | None
+) -> list[Callable[[Event], bool]]:
+    """Return a test for each option that is given, the cheap ones first."""
+    wanted, patterns = LEVELS[LEVELS.index(level) :], [name for name in names if "*" in name]
+
+    def has_name(event: Event) -> bool:
+        name = event.get("event")
+        return name in names or any(fnmatch.fnmatchcase(str(name), pattern) for pattern in patterns)
+
+    tests: list[tuple[object, Callable[[Event], bool]]] = [
+        (names, has_name),
+        (level != LEVELS[0], lambda event: event.get("level", level) in wanted),
+        (span != (0, sys.maxsize), lambda event: span[0] <= time_ns(event) <= span[1]),
+        (node is not None, lambda event: fnmatch.fnmatch(node_of(event), node or "")),
+        (grep, lambda event: (grep or "") in _searched(event)),
+    ]
+    return [test for is_given, test in tests if is_given]
+
+
+def _searched(event: Event) -> str:
+    """Return the text in which `--grep` looks: as a line shows it, and with each text of a field as it is."""
+    texts = [value for key, value in event.items() if value.__class__ is str and key not in HIDDEN]
+    return "\n".join([text_of(event).partition("] ")[2], *texts])
+
+
+def _needles(conditions: Sequence[Condition], names: Sequence[str]) -> list[bytes]:
+    """Return bytes of which each wanted line has one, so that others need not be decoded."""
+    words = [each.partition("*")[0] for each in names] or [each.field.partition(".")[0] for each in conditions[:1]]
+    return (
+        [f'"{each}'.encode() for each in words] if all(each.isascii() and each.isidentifier() for each in words) else []
+    )
+
+
+class _Screen:
+    """Makes the lines of events. For people, a line says when a new day begins."""
+
+    def __init__(self, as_json: bool) -> None:
+        self.has_shown = False
+        self._as_json, self._is_coloured = as_json, has_colours()
+        self._day, self._second = datetime.now().date(), 0  # of the line before
+
+    def lines(self, events: Iterable[Event]) -> Iterator[str]:
+        for event in events:
+            self.has_shown, at_ns = True, time_ns(event)
+            if self._as_json:
+                yield msgspec.json.encode({"at_ns": at_ns} | event).decode() + "\n"
+                continue
+            if at_ns // 10**9 != self._second:
+                self._second = at_ns // 10**9
+                if (day := datetime.fromtimestamp(self._second).date()) != self._day:
+                    self._day = day
+                    yield f"--- {day}\n"
+            yield text_of(event, self._is_coloured)
+
+
+class _OfRequest:
+    """Selects the events of `--trace`, and counts those of the same root that it leaves out."""
+
+    def __init__(self, where: Path, number: int) -> None:
+        from zactor.debug.requests import Request  # slow to import
+
+        self._request, self._beside = Request(where, number), 0
+
+    def has(self, event: Event) -> bool:
+        has = self._request.has(event)
+        self._beside += not has and self._request.is_beside(event)
+        return has
+
+    def say_what_is_left(self) -> None:
+        if self._beside:
+            root, events = self._request.root, "event" if self._beside == 1 else "events"
+            say(f"it came of {root}, which has {self._beside:,} more {events}: {command_name()} logs --trace {root}")
+
+
+def _explain_nothing(where: Path, conditions: Sequence[Condition], names: Sequence[str]) -> None:
+    """Raise `UserError` for a field that no event has, and suggest a name for an event that may be misspelt."""
+    with Log(where) as log:
+        missing = {each.field for each in conditions}
+        known_fields: set[str] = set()
+        known_names: set[str] = set()
+        for event in log.read(is_last=True) if missing or names else ():
+            known_names.add(str(event.get("event")))
+            known_fields.update(paths_in(event) if any("." in each for each in missing) else event)
+            if not names and missing <= known_fields:
+                return
+    check_fields(conditions, known_fields, f"no event of {where.name} has a")
+    for name in names:
+        if name not in known_names and (hint := did_you_mean(name, sorted(known_names)[:NAMES_COMPARED])):
+            say(f"there is no event {name!r} in {where.name}.{hint}")
 
 
 def span_of(since: str | None, until: str | None) -> tuple[int, int]:
@@ -111,61 +223,3 @@ def moment_ns(written: str, step_ns: int = 1_000_000) -> int:
         forms = "a time such as 10:15:00 or 2026-11-23T10:15:00, or 5m for five minutes ago"
         raise UserError(f"expected {forms}, found {written!r}") from None
     return round(found.timestamp() * (10**9 // step_ns)) * step_ns
-
-
-HIDDEN = STAMPS | {"process", "true_ns"}
-"""Fields that only `--json` shows."""
-
-LEVEL_STYLES = {"debug": DIM, "info": GREEN, "warning": YELLOW, "error": RED}
-
-
-@functools.cache
-def _renderer() -> ConsoleRenderer:
-    """Time, node, level, event, fields; in colour on a terminal, unless `NO_COLOR` is set."""
-    colour = has_colours()
-
-    def style(code: str) -> str:
-        return code if colour else ""
-
-    def column(code: str, width: int = 0) -> KeyValueColumnFormatter:
-        return KeyValueColumnFormatter(
-            None, style(code), style("\033[0m"), value_repr=lambda value: harmless(str(value)), width=width
-        )
-
-    fields = KeyValueColumnFormatter(style(CYAN), "", style("\033[0m"), value_repr=_plain)
-    levels = {level: style(code) for level, code in LEVEL_STYLES.items()}
-    columns = [
-        Column("", fields),
-        Column("clock", column(DIM)),
-        Column("node", column("", width=12)),
-        Column("level", LogLevelColumnFormatter(levels, reset_style=style("\033[0m"))),
-        Column("event", column(BOLD)),
-    ]
-    return ConsoleRenderer(columns=columns, sort_keys=False)
-
-
-def _node_of(event: dict[str, Any]) -> str:
-    """The node that logged an event, or the process where no node did."""
-    return event.get("node") or event.get("process") or ""
-
-
-def show_event(event: dict[str, Any], as_json: bool) -> None:
-    """Write one event of a log, as a line for people or as JSON."""
-    if as_json:
-        print_json({"at_ns": time_ns(event)} | event)
-        return
-    shown = {key: value for key, value in event.items() if key not in HIDDEN}
-    shown |= {"clock": clock_of(time_ns(event)), "node": _node_of(event)}
-    if event.get("event") == PRINTED:
-        shown.pop("goes_on", None)
-        shown["event"] = shown.pop("text", "")
-    traceback = shown.pop("traceback", None)
-    sys.stdout.write(_renderer()(None, "", with_units(shown)).rstrip() + "\n")
-    if traceback:
-        sys.stdout.write("".join(f"    {harmless(line)}\n" for line in str(traceback).splitlines()))
-
-
-def _plain(value: Any) -> str:
-    if isinstance(value, str) and value and not any(letter in value for letter in ' "=\n'):
-        return harmless(value)
-    return harmless(to_json(value))

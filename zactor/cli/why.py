@@ -14,7 +14,7 @@ import typer
 
 from zactor.cli.client import TopologyClient
 from zactor.cli.common import DirOption, JsonOption, RunOption, TopologyOption, clock_of, print_json, say, shown
-from zactor.cli.logs import show_event
+from zactor.cli.loglines import show_event
 from zactor.cli.ps import states
 from zactor.cli.runs import fetch_hosts, home_and_run, nodes_of
 from zactor.debug.crashes import Reports

@@ -37,7 +37,8 @@ assert module.checksum(b"123456789", 0, False) == module.checksum(b"123456789", 
 
 def compiled_path(folder: Path = SOURCE.parent, name: str = NAMES[0]) -> Path:
     """The path of the file that is compiled from this source for this Python; it may not be there."""
-    return folder / f"{name}-{zlib.crc32(SOURCE.with_stem(name).read_bytes()):08x}{EXTENSION_SUFFIXES[0]}"
+    sources = b"".join(SOURCE.with_stem(each).read_bytes() for each in sorted({NAMES[0], name}))  # all include the tape
+    return folder / f"{name}-{zlib.crc32(sources):08x}{EXTENSION_SUFFIXES[0]}"
 
 
 def build(folder: Path = SOURCE.parent, flags: tuple[str, ...] = FLAGS, name: str = NAMES[0]) -> Path:

@@ -118,14 +118,13 @@ class Memory:
 
     def write(self, path: Path) -> None:
         """Write it to a file, in one segment. Raises `DiskFull`."""
-        records = self.records[1:]
-        room = _START.size + sum(HEADER.size + len(each) for each in records) + len(END)
-        sink = Mapped(path, 0, room + mmap.PAGESIZE & -mmap.PAGESIZE)
+        records = b"".join(HEADER.pack(_checksum(each, 0), len(each)) + each for each in self.records[1:])
+        size = _START.size + len(records) + len(END) + mmap.PAGESIZE & -mmap.PAGESIZE
         try:
-            for each in records:
-                sink.append(each)
-        finally:
-            sink.close()
+            with open(_create(path), "wb") as file:
+                file.writelines((_start_of(0, size), records))
+        except OSError as error:
+            raise DiskFull(f"{error.strerror}") from error
 
     def read(self) -> Recording:
         """The recording so far."""
@@ -205,8 +204,7 @@ class Mapped:
         self._map, self._ordinal, self._ready = place, ordinal, 0
         self._tape.move(place, _START.size, _START.size, ordinal)
         place[_START.size : _START.size + 8] = END
-        start = _START.pack(MAGIC, ordinal, self.segment_bytes, 0)[:-4]
-        place[: _START.size] = start + _checksum(start).to_bytes(4, "little")
+        place[: _START.size] = _start_of(ordinal, self.segment_bytes)
         self.on_segment()
 
     def _grow(self, offset: int) -> mmap.mmap:
@@ -232,6 +230,11 @@ class Mapped:
         os.close(self._handle)
         self._map = None
         self._tape.close()
+
+
+def _start_of(ordinal: int, size: int) -> bytes:
+    start = _START.pack(MAGIC, ordinal, size, 0)[:-4]
+    return start + _checksum(start).to_bytes(4, "little")
 
 
 def _create(path: Path) -> int:

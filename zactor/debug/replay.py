@@ -27,7 +27,7 @@ from zactor.debug.recording import NothingRecorded, Recording
 from zactor.debug.story import ANSWERS, Doubt, Fed, Known, Story, Turn
 from zactor.debug.values import FUNCTIONS, Lost, Unfrozen, Unkept, checksum_of, find_class, operation_digest, thaw
 from zactor.errors import ActorFailed, Failure, UserError
-from zactor.kernel import Kernel
+from zactor.kernel import Kernel, events
 from zactor.kernel.cell import NOTHING, Cell, Mail, RemoteAsk, Wait
 from zactor.kernel.tap import digest_of
 from zactor.kernel.versions import read_answer
@@ -196,6 +196,7 @@ class Replay:
         self._answers: dict[str, deque[Any]] = {}
         self._due = deque(sorted(story.sent))
         self._caught: Differs | None = None
+        self._logged: tuple[str, str] = ("", "")
         self._world = _World(on_log)
         self._kernel = kernel = Kernel(self._world, process="replay")
         kernel.log_debug = True
@@ -248,7 +249,7 @@ class Replay:
         kernel.publishing.spread = self._publish
         kernel.mailroom.answer = self._answer
         kernel.mailroom.take_back = lambda cell, wait: self._output(cell, "take_back", wait.id)
-        kernel.output = self._output
+        kernel.output, kernel.log = self._output, self._log_event
         kernel.life._spawn = lambda cell: Ref(cell.name)
         kernel.waits.cancel_timer = lambda _cell, _token: self._told("timer_cancelled")[0]
         self._create = create = kernel.life._create
@@ -284,7 +285,7 @@ class Replay:
     def mail(self, *_values: Any) -> None:
         pass
 
-    taken = output = received = sent = dropped = flush = mail
+    taken = received = sent = dropped = flush = mail
 
     def settled(self, _cell: Cell, count: int) -> int:
         return count
@@ -693,6 +694,13 @@ class Replay:
             if not (lacks and problem.parts[1].startswith("operation")):
                 raise
             self._unknown += 1
+
+    def _log_event(self, level: Any, cell: Cell, event: str, *values: Any) -> None:
+        self._logged = level, event
+        events.log(self._kernel, level, cell, event, *values)
+
+    def output(self, cell: Cell, kind: str, _digest: int) -> None:
+        self._output(cell, kind, self._logged)
 
     def _output(self, _cell: Cell, kind: str, values: Any) -> None:
         self._compare_digest(kind, digest_of(values), values)

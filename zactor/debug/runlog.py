@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import heapq
 import os
-from collections.abc import Iterator
+import re
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, BinaryIO, Self
 
@@ -46,10 +47,11 @@ class Log:
         for tail in self._tails.values():
             tail.file.close()
 
-    def read(self, *, is_last: bool = False) -> Iterator[Event]:
+    def read(self, *, is_last: bool = False, needles: Sequence[bytes] = ()) -> Iterator[Event]:
         """The events so far, oldest first; a second call has those that came since.
 
-        With `is_last`, text that was printed without a line's end is an event, too.
+        With `is_last`, text that was printed without a line's end is an event, too. With `needles`, only lines that
+        have one of these are read.
         """
         # The rotated file comes first: the last stamp there may be the first one of the new file, too.
         for path in sorted(self._folder.glob("*.jsonl"), key=lambda path: (".older." not in path.name, path.name)):
@@ -62,7 +64,7 @@ class Log:
                 file.close()
             else:
                 self._tails[number] = _Tail(path.name, file)
-        return heapq.merge(*(tail.read(is_last) for tail in self._tails.values()), key=stamp_of)
+        return heapq.merge(*(tail.read(is_last, needles) for tail in self._tails.values()), key=stamp_of)
 
     def unfinished(self) -> list[str]:
         """The files that end within a line."""
@@ -78,13 +80,16 @@ class _Tail:
         self.rest = b""  # the beginning of a line
         self._stamp = 0
 
-    def read(self, is_last: bool) -> Iterator[Event]:
+    def read(self, is_last: bool, needles: Sequence[bytes]) -> Iterator[Event]:
+        find = re.compile(b"|".join(map(re.escape, needles))).search if needles else None
         for line in self.file:
             whole = self.rest + line
             if not line.endswith(b"\n"):
                 self.rest = whole
                 break
             self.rest = b""
+            if find is not None and find(whole) is None:
+                continue
             # A line that is no event has no time: it goes after the line before it.
             event = _event(whole) or {
                 "level": "error",
@@ -101,9 +106,11 @@ class _Tail:
 
 def _event(line: bytes) -> Event | None:
     """The event in a line, also in one that ends within what was printed; None if there is none."""
-    for whole in (line, line.rstrip(b"\n") + b'"}'):
-        try:
-            return _decode(whole)
-        except msgspec.MsgspecError:
-            pass
-    return None
+    try:
+        return _decode(line)
+    except (msgspec.MsgspecError, UnicodeError):
+        pass
+    try:
+        return _decode(line.rstrip(b"\n") + b'"}')
+    except (msgspec.MsgspecError, UnicodeError):
+        return None

@@ -8,6 +8,7 @@ from __future__ import annotations
 import functools
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeAlias
 
+from zactor.door import with_traceback
 from zactor.kernel.cell import Cell, Mail
 from zactor.kernel.tap import digest_of
 from zactor.message import format_id
@@ -44,6 +45,8 @@ def log(kernel: Kernel, level: Level, cell: Cell, event: str, fields: dict[str, 
     """Write a log event with its stamps. `is_own`: the actor logs it by `self.log`, and not the kernel."""
     if level == "debug" and not kernel.log_debug:
         return
+    if "exc_info" in fields:
+        fields = with_traceback(fields)
     through = outlet if is_own else None
     if through is not None and through.took(level, cell, event, fields):
         return

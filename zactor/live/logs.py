@@ -12,10 +12,12 @@ from typing import Any
 
 import msgspec
 
+from zactor.live.masking import masked_line, masked_text
 from zactor.text import readable
 from zactor.values.words import lenient, plain_or
 
-_encode = lenient(msgspec.json.Encoder(enc_hook=plain_or(repr)).encode)
+_strict = msgspec.json.Encoder(enc_hook=plain_or(repr)).encode
+_encode = lenient(_strict)
 
 PENDING_BYTES_MAX = 1 << 20
 """Bytes of events that are written before the pass ends, when there are very many."""
@@ -75,9 +77,12 @@ class Lines:
     def add(self, event: dict[str, Any]) -> None:
         """Keep an event for the next write. A value that JSON cannot have is kept as its text."""
         try:
-            line = _encode(event)
-        except Exception:  # a list that contains itself, or an object whose repr fails
-            line = _encode({key: _text(value) for key, value in event.items()})
+            line = _strict(event)
+            if line.count(b"null") > (event.get("cause", "") is None):  # it may stand for a number that JSON lacks
+                line = _encode(event)
+        except Exception:
+            line = _somehow(event)
+        line = masked_line(line)
         with self._lock:
             if self._speaker is not None:
                 self._end_text(goes_on=True)
@@ -90,7 +95,7 @@ class Lines:
         A line without an end continues with the next text of the same node and level. Only the end of a line is kept
         for the next write. That halves the cost of a `print`; an event without its end can still be read.
         """
-        speaker = event["node"], event["level"]
+        speaker, text = (event["node"], event["level"]), masked_text(text)
         with self._lock:
             if self._speaker is not None and self._speaker != speaker:
                 self._end_text(goes_on=True)
@@ -123,7 +128,7 @@ class Lines:
 
     def _begin_text(self, speaker: tuple[str, str], event: dict[str, Any]) -> None:
         self._speaker, self._spoken = speaker, 0
-        self._pending.append(_encode(event)[:-1] + b',"text":"')
+        self._pending.append(_strict(event)[:-1] + b',"text":"')
 
     def _end_text(self, goes_on: bool = False) -> None:
         self._speaker = None
@@ -203,6 +208,13 @@ class Lines:
             self.flush()
             os.close(self._handle)
             self._handle = -1  # a thread that still prints must not write to another file
+
+
+def _somehow(event: dict[str, Any]) -> bytes:
+    try:
+        return _encode(event)
+    except Exception:  # a list that contains itself, or an object whose repr fails
+        return _encode({key: _text(value) for key, value in event.items()})
 
 
 def _text(value: Any) -> Any:

@@ -1,8 +1,8 @@
 """Printed output: text that nodes write to standard output and standard error goes into the run's log.
 
-Each line is an event with its time and its node: the one whose turn it is, or for which the thread or the coroutine
-works. Output without a known node has the name of the process alone. Output that does not pass through Python (of C
-libraries, of programs that an actor started, of a crash) is handled by `zactor.launchers.output`.
+Each line is an event with its time, its node and its message (`speakers.py`). Output without a known node has the name
+of the process alone. Output that does not pass through Python (of C libraries, of programs that an actor started, of a
+crash) is handled by `zactor.launchers.output`.
 """
 
 from __future__ import annotations
@@ -11,44 +11,17 @@ import builtins
 import io
 import os
 import sys
-import threading
-import weakref
-from contextvars import Context, ContextVar, copy_context
 from typing import TYPE_CHECKING, Any, TextIO, cast
+
+from zactor.debug.capture.listeners import is_echo
+from zactor.live import speakers
+from zactor.live.speakers import context_of as context_of
 
 if TYPE_CHECKING:
     from zactor.live.world import LiveWorld
 
 STREAMS = {"stdout": "info", "stderr": "warning"}
 """The streams, and the levels of their lines in the log."""
-
-_worlds: list[weakref.ref[LiveWorld]] = []
-"""The worlds whose nodes run in this process: one, or with `inline` one for each process of the topology."""
-
-_works_for: ContextVar[tuple[LiveWorld, str] | None] = ContextVar("works_for", default=None)
-"""The node for which a coroutine or a thread works, with its world."""
-
-os.register_at_fork(after_in_child=_worlds.clear)  # a fork has no log: it prints to the descriptors below
-
-
-def context_of(world: LiveWorld) -> Context:
-    """Return a context for a coroutine or a thread that the current actor starts. It names the node."""
-    context = copy_context()
-    if world.kernel.turning is not None:
-        context.run(_works_for.set, (world, world.kernel.turning.name))
-    return context
-
-
-def speaker() -> tuple[LiveWorld, str] | None:
-    """Return the node that prints now, with its world, as far as that is known."""
-    known = _works_for.get()
-    if known is not None and _worlds:
-        return known
-    for reference in _worlds:
-        world = reference()
-        if world is not None and world.kernel.turning is not None and threading.get_ident() == world.thread:
-            return world, world.kernel.turning.name
-    return None
 
 
 class _Sink(io.RawIOBase):
@@ -60,8 +33,8 @@ class _Sink(io.RawIOBase):
 
     def write(self, part: Any) -> int:
         whole = bytes(part)
-        world, node = speaker() or (_worlds[0]() if _worlds else None, "")
-        if world is None or not world.say(self._level, node, str(whole, "utf-8", "backslashreplace")):
+        speaker = speakers.speaker() or speakers.process_itself()
+        if speaker is None or not speaker.say(self._level, str(whole, "utf-8", "backslashreplace")):
             done = 0
             while done < len(whole):
                 done += os.write(self._number, whole[done:])
@@ -97,8 +70,8 @@ class Beside:
 
     def write(self, text: str) -> int:
         """Write to the stream, and to the log if a node does it."""
-        known = speaker()
-        if known is not None and known[0].say(self._level, known[1], text) and _is_unread:
+        speaker = speakers.speaker()
+        if speaker is not None and (is_echo.get() or speaker.say(self._level, text)) and _is_unread:
             return len(text)
         return self._stream.write(text)
 
@@ -107,6 +80,12 @@ class Beside:
 
 
 _is_unread = False
+
+
+def speaker() -> tuple[LiveWorld, str] | None:
+    """Return the node that prints now, with its world, as far as that is known."""
+    known = speakers.speaker()
+    return None if known is None else (known.world, known.node)
 
 
 def nobody_reads() -> None:
@@ -118,6 +97,7 @@ def nobody_reads() -> None:
 def take_over() -> None:
     """Send all printed output of this process to the log, from its start until it is closed."""
     builtins.print = _print
+    speakers.take_over()
     for number, (name, level) in enumerate(STREAMS.items(), 1):
         stream = io.TextIOWrapper(cast("Any", _Sink(number, level)), "utf-8", "backslashreplace", write_through=True)
         setattr(sys, name, stream)
@@ -129,12 +109,12 @@ def listen(world: LiveWorld) -> None:
         stream = getattr(sys, name)
         if not isinstance(stream, Beside) and not isinstance(getattr(stream, "buffer", None), _Sink):
             setattr(sys, name, Beside(stream, level))
-    _worlds.append(weakref.ref(world, _worlds.remove))
+    speakers.listen(world)
 
 
 def leave(world: LiveWorld) -> None:
     """Undo `listen` for a world."""
-    _worlds[:] = [each for each in _worlds if each() is not world]
-    for name in STREAMS if not _worlds else ():
+    speakers.leave(world)
+    for name in () if speakers.worlds else STREAMS:
         if isinstance(stream := getattr(sys, name), Beside):  # else another stream has replaced it
             setattr(sys, name, stream._stream)

@@ -1,0 +1,65 @@
+"""Captures what libraries and users' code log by `logging` and by structlog: each call becomes one event of a node.
+
+Users' configuration stays theirs. No handler is added, so `logging.basicConfig` works, and structlog is neither
+imported nor configured. An event takes the place of what they would write to standard output or standard error; their
+files and other handlers get all that they would get without zactor.
+
+`listeners.py` says where events go, `records.py` hooks into `logging`, `chains.py` into structlog, and `fields.py`
+makes the event. The hooks stay in a process once they are set, and do nothing while nobody listens.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from typing import Any
+
+from zactor.debug.capture import chains, listeners, records
+from zactor.debug.capture.listeners import Listener
+from zactor.kernel import events
+from zactor.kernel.cell import Cell
+
+
+class _Outlet:
+    """The `zactor.kernel.events.Outlet` of a process in which a listener takes the events of real threads."""
+
+    def __init__(self, listener: Listener) -> None:
+        self._beside = listener.beside
+        self.processed = chains.processed
+
+    def took(self, level: str, cell: Cell, event: str, fields: dict[str, Any]) -> bool:
+        write = self._beside(cell)
+        if write is not None and (processed := chains.processed(level, cell.name, event, fields)) is not None:
+            write(level, *processed)
+        return write is not None
+
+
+def listen(listener: Listener) -> None:
+    """Give events to a listener from now on."""
+    records.hook()
+    chains.hook()
+    if listener not in listeners.present:
+        listeners.present.append(listener)
+    _renew()
+
+
+def leave(listener: Listener) -> None:
+    """Undo `listen`."""
+    if listener in listeners.present:
+        listeners.present.remove(listener)
+    _renew()
+
+
+@contextlib.contextmanager
+def listening(listener: Listener) -> Iterator[None]:
+    """Give events to a listener within a `with`."""
+    listen(listener)
+    try:
+        yield
+    finally:
+        leave(listener)
+
+
+def _renew() -> None:
+    records.lower_level(bool(listeners.present))
+    events.outlet = next((_Outlet(each) for each in listeners.present if not each.is_simulated), None)

@@ -1,0 +1,221 @@
+"""Captures the events of structlog at the end of their chain of processors, before they are rendered.
+
+structlog takes 100 ms to import. So the hook is set when somebody else imports it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import functools
+import importlib.util
+import logging
+import sys
+from collections.abc import Callable, Iterator
+from contextvars import ContextVar
+from importlib.machinery import ModuleSpec
+from types import FrameType, FunctionType, ModuleType
+from typing import Any
+
+from zactor.debug.capture import listeners
+from zactor.debug.capture.fields import Fields, as_rendered, event_of, number_of
+from zactor.debug.capture.listeners import Write
+
+Processor = Callable[[Any, str, Fields], Any]
+
+_structlog: Any = None
+_unwanted: list[Processor] = []  # the time stamp of structlog's defaults: an event has its own
+
+_rendered: ContextVar[tuple[Any, Fields] | None] = ContextVar("rendered", default=None)
+"""The last text that structlog has given to `logging`, and the fields from which it was made."""
+
+
+@functools.cache
+def hook() -> None:
+    """Hook into structlog: now, or when it is imported."""
+    if "structlog" in sys.modules:
+        _hook(sys.modules["structlog"])
+    else:
+        sys.meta_path.insert(0, _AfterImport())
+
+
+class _AfterImport:
+    """A finder of modules that has `_hook` called when structlog is imported."""
+
+    def __init__(self) -> None:
+        self._is_looking = False
+
+    def find_spec(self, name: str, *_: Any) -> ModuleSpec | None:
+        if name != "structlog" or self._is_looking:
+            return None
+        self._is_looking = True
+        try:
+            spec: Any = importlib.util.find_spec(name)
+        finally:
+            self._is_looking = False
+        if spec is not None:
+            execute = spec.loader.exec_module
+
+            def execute_and_hook(module: ModuleType) -> None:
+                execute(module)
+                if module.__name__ == name:  # the loader of an archive serves all modules in it
+                    _hook(module)
+
+            spec.loader.exec_module = execute_and_hook
+        found: ModuleSpec | None = spec
+        return found
+
+
+def _hook(structlog: Any) -> None:
+    global _structlog
+    _structlog = structlog
+    if not structlog.is_configured():
+        stamper = structlog.processors.TimeStamper
+        _unwanted[:] = [each for each in structlog.get_config()["processors"] if isinstance(each, stamper)]
+    base = structlog.BoundLoggerBase
+    # Processors look for the caller of a logger behind the frames whose module has the name of structlog.
+    disguise = {"__name__": "structlog.zactor", "_with_our_end": _with_our_end, "_original": base._process_event}
+    base._process_event = FunctionType(_process_event.__code__, disguise)
+    for factory in (structlog.PrintLoggerFactory, structlog.WriteLoggerFactory):
+        factory.__call__ = _naming(factory.__call__)
+
+
+_original: Any = None
+
+
+def _process_event(logger: Any, method_name: str, event: Any, event_kw: Fields) -> Any:
+    return _original(_with_our_end(logger), method_name, event, event_kw)
+
+
+def _naming(make: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap a factory of loggers that drops the name in `get_logger(name)`."""
+
+    @functools.wraps(make)
+    def make_with_name(factory: Any, *values: Any) -> Any:
+        logger = make(factory, *values)
+        if values and isinstance(values[0], str):
+            logger.name = values[0]
+        return logger
+
+    return make_with_name
+
+
+def _with_our_end(bound: Any) -> Any:
+    """Return a bound logger whose chain ends in `_end`, if the caller is a part of a node."""
+    found = listeners.find()
+    if found is None:
+        return bound
+    *processors, last = list(bound._processors) or [lambda _logger, _method, fields: fields]
+    if not found[1]:
+        processors = [each for each in processors if each not in _unwanted]
+    return _structlog.BoundLoggerBase(
+        bound._logger, [*processors, functools.partial(_end, last, *found)], bound._context
+    )
+
+
+def _end(last: Processor, write: Write, echoes: bool, logger: Any, method: str, fields: Fields) -> Any:
+    """Be the last processor: write the event, and call the one that was last if anybody needs its text."""
+    is_console = listeners.is_console(getattr(logger, "_file", logger))
+    if is_console and not echoes and isinstance(last, _structlog.dev.ConsoleRenderer):
+        rendered = None  # it would take longer than all else
+    else:
+        rendered = last(logger, method, dict(fields))
+    name = fields.get("event", "")
+    if not _is_renderer(last):
+        fields = as_rendered(fields, rendered, str(name))
+    if isinstance(logger, logging.Logger | logging.LoggerAdapter):  # its levels and handlers decide
+        _rendered.set((rendered, fields))
+        return rendered
+    if echoes and not _structlog.is_configured():
+        fields.pop("timestamp", None)
+    write(*event_of(number_of(method), {"logger": getattr(logger, "name", None) or _callers_module()} | fields, name))
+    if not is_console:
+        return rendered
+    if echoes and isinstance(rendered, str | bytes):
+        with listeners.echoing():
+            getattr(logger, method)(rendered)
+    raise _structlog.DropEvent
+
+
+def _is_renderer(processor: Any) -> bool:
+    """Return whether a processor is one of those with which structlog ends a chain. They change no field."""
+    kind = processor if hasattr(processor, "__qualname__") else processor.__class__
+    words = ("Renderer", "render_to", "wrap_for", "LogCapture")
+    return kind.__module__.startswith("structlog.") and any(word in kind.__qualname__ for word in words)
+
+
+def _caller() -> FrameType:
+    """Return the innermost frame that is no part of structlog or of the way of an event through zactor."""
+    frame = sys._getframe()
+    passed = ("structlog", __package__ or "", "zactor.kernel.events", "zactor.door")
+    while frame.f_back is not None and frame.f_globals.get("__name__", "").startswith(passed):
+        frame = frame.f_back
+    return frame
+
+
+def _callers_module() -> str:
+    return str(_caller().f_globals.get("__name__", ""))
+
+
+def before_rendering(text: Any) -> Fields | None:
+    """Return the fields from which structlog has just rendered the text of a record, if it has."""
+    last = _rendered.get()
+    return last[1] if last is not None and last[0] is text else None
+
+
+def through_formatter(record: logging.LogRecord, formatter: Any) -> Fields | None:
+    """Return the fields of a record after the processors of structlog's formatter. None for other formatters."""
+    if _structlog is None or not isinstance(formatter, _structlog.stdlib.ProcessorFormatter):
+        return None
+    found: Fields = {}
+
+    def end(logger: Any, method: str, fields: Fields) -> str:
+        shown = _finished(last, logger, method, fields)
+        found.update({key: shown[key] for key in shown if key not in ("_record", "_from_structlog")})
+        return ""
+
+    *processors, last = formatter.processors
+    twin = copy.copy(formatter)
+    twin.processors = (*processors, end)
+    twin.format(record)
+    return found
+
+
+def _finished(last: Processor, logger: Any, method: str, fields: Fields) -> Fields:
+    if _is_renderer(last):
+        return fields
+    return as_rendered(fields, last(logger, method, dict(fields)), str(fields.get("event", "")))
+
+
+def processed(level: str, node: str, event: str, fields: Fields) -> tuple[str, Fields] | None:
+    """Return name and fields of an event of `self.log` after the processors of users. None: one has dropped it."""
+    if _structlog is None or not _structlog.is_configured():
+        return event, fields
+    config = _structlog.get_config()
+    processors = [each for each in config["processors"] if each not in _unwanted]
+    found = fields | {"event": event}
+    try:
+        logger = config["logger_factory"](node)
+        with _called_from(_caller()):
+            for processor in processors[:-1]:
+                found = processor(logger, level, found)
+            for last in processors[-1:]:
+                found = _finished(last, logger, level, found)
+        own = {key: found.pop(key) for key in fields if key in found}  # `self.log` may use zactor's names
+        _, name, added = event_of(number_of(level), found, event)
+    except _structlog.DropEvent:
+        return None
+    except Exception as error:  # the fields are left out: the processor may be the one that hides passwords
+        return event, {"log_error": repr(error)}
+    return name, own | added
+
+
+@contextlib.contextmanager
+def _called_from(frame: FrameType) -> Iterator[None]:
+    """Let processors take a frame for the caller of the logger, in the way of structlog's own async methods."""
+    variable = getattr(_structlog.contextvars, "_ASYNC_CALLING_STACK", None) or ContextVar("unused")
+    token = variable.set(frame)
+    try:
+        yield
+    finally:
+        variable.reset(token)

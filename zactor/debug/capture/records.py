@@ -1,0 +1,142 @@
+"""Captures the records of `logging`. The log of a node is as a handler of the root logger, at the level INFO.
+
+A handler of users that writes to the console takes its place: its level, filters and formatter decide about the event.
+Invariant: other handlers get the same records as in a script.
+"""
+
+from __future__ import annotations
+
+import functools
+import logging
+import os
+from collections.abc import Iterator
+from contextvars import ContextVar
+from typing import Any
+
+from zactor.debug.capture import chains, listeners
+from zactor.debug.capture.fields import Fields, as_rendered, event_of
+from zactor.debug.capture.listeners import Write
+
+_OF_ALL_RECORDS = frozenset({*vars(logging.makeLogRecord({})), "message", "asctime", "taskName"})
+
+
+class _Default(int):
+    """A level that zactor has set, and no user."""
+
+
+_INFO = _Default(logging.INFO)
+
+
+class _Delivery:
+    """A record on its way through the handlers. `is_extra`: a script would have dropped it for its level."""
+
+    def __init__(self, record: logging.LogRecord, write: Write, *, echoes: bool, is_extra: bool) -> None:
+        self.record, self.echoes, self.is_extra = record, echoes, is_extra
+        self._write: Write | None = write
+
+    def take(self, record: logging.LogRecord, formatter: logging.Formatter | None) -> None:
+        """Write the event, unless that is done."""
+        write, self._write = self._write, None
+        if write is None:
+            return
+        try:
+            fields = _fields_of(record, formatter)
+        except Exception as error:  # values that do not fit their text, or a formatter that fails
+            fields = {"event": record.msg if isinstance(record.msg, str) else "", "log_error": repr(error)}
+        write(*event_of(record.levelno, {"logger": record.name} | fields, record.msg if fields else ""))
+
+
+_delivery: ContextVar[_Delivery | None] = ContextVar("delivery", default=None)
+_has_queues = False
+
+
+def lower_level(is_wanted: bool) -> None:
+    """Let records of the level INFO be made if users have set no level, or take that back."""
+    root = logging.getLogger()
+    if is_wanted and root.level == logging.WARNING and not any(map(_writes_to_console, root.handlers)):
+        root.setLevel(_INFO)
+    elif not is_wanted and root.level is _INFO:
+        root.setLevel(logging.WARNING)
+
+
+@functools.cache
+def hook() -> None:
+    """Wrap the two methods by which a record reaches a handler."""
+    call_handlers, handle = logging.Logger.callHandlers, logging.Handler.handle
+
+    def deliver(logger: logging.Logger, record: logging.LogRecord) -> None:
+        is_extra = record.levelno < logging.WARNING and logger.getEffectiveLevel() is _INFO
+        found = listeners.find()
+        if found is None:
+            if not is_extra:
+                call_handlers(logger, record)
+            return
+        delivery = _Delivery(record, found[0], echoes=found[1], is_extra=is_extra)
+        is_ours = _reaches_the_log(logger)
+        token = _delivery.set(delivery)
+        try:
+            call_handlers(logger, record)
+        finally:
+            _delivery.reset(token)
+        if is_ours:
+            delivery.take(record, None)
+
+    def take_or_handle(handler: logging.Handler, record: logging.LogRecord) -> Any:
+        delivery = _delivery.get()
+        if not _writes_to_console(handler):
+            return handle(handler, record) if delivery is None or not delivery.is_extra else False
+        if delivery is None or delivery.record is not record:
+            found = listeners.find()
+            if found is None or found[1]:
+                return handle(handler, record)
+            if _has_queues and record.process == os.getpid():
+                return True  # it became an event when it went into the queue
+            delivery = _Delivery(record, found[0], echoes=False, is_extra=False)
+        passed: Any = handler.filter(record)
+        if passed:
+            record = passed if isinstance(passed, logging.LogRecord) else record
+            delivery.take(record, handler.formatter)
+            if delivery.echoes and not delivery.is_extra:
+                with listeners.echoing():
+                    handler.emit(record)
+        return passed
+
+    logging.Logger.callHandlers = deliver  # type: ignore[method-assign, assignment]
+    logging.Handler.handle = take_or_handle  # type: ignore[method-assign, assignment]
+
+
+def _writes_to_console(handler: logging.Handler) -> bool:
+    if isinstance(handler, logging.StreamHandler):
+        return listeners.is_console(handler.stream)
+    return listeners.is_console(getattr(getattr(handler, "console", None), "file", handler))  # that of rich
+
+
+def _reaches_the_log(logger: logging.Logger) -> bool:
+    """Return whether the records of a logger become events also if no handler for the console takes them."""
+    global _has_queues
+    path = list(_up_from(logger))
+    if any(hasattr(handler, "queue") or hasattr(handler, "target") for each in path for handler in each.handlers):
+        _has_queues = True  # nobody knows where they lead
+        return True
+    return path[-1].parent is None and not any(map(_writes_to_console, path[-1].handlers))
+
+
+def _up_from(logger: logging.Logger | None) -> Iterator[logging.Logger]:
+    while logger is not None:
+        yield logger
+        logger = logger.parent if logger.propagate else None
+
+
+def _fields_of(record: logging.LogRecord, formatter: logging.Formatter | None) -> Fields:
+    if formatter is not None and (processed := chains.through_formatter(record, formatter)) is not None:
+        return processed
+    fields = {key: value for key, value in vars(record).items() if key not in _OF_ALL_RECORDS and key[:1] != "_"}
+    fields |= {key: getattr(record, key) for key in ("exc_info", "stack_info") if getattr(record, key)}
+    of_structlog = record.msg if isinstance(record.msg, dict) else chains.before_rendering(record.msg)
+    fields |= {"event": record.getMessage()} if of_structlog is None else of_structlog
+    if "exception" in fields:
+        fields.pop("exc_info", None)
+    if formatter is None or formatter.__class__ is logging.Formatter:
+        return fields
+    error = record.exc_info[1] if record.exc_info else None
+    return as_rendered(fields, formatter.format(record), record.getMessage(), str(error or ""))

@@ -1,0 +1,82 @@
+"""Finds the log events of one request: those of a message, of all that came of it, and of what led to it.
+
+An event names its message, the cause of that, and their root. So a whole request is found in the log alone. For a part
+of one, the recordings have the messages between, during which nothing was logged.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from pathlib import Path
+
+from zactor.debug.runlog import Event, Log
+from zactor.debug.trace import CAUSES_MAX, Traces
+from zactor.errors import UserError
+from zactor.message import format_id, parse_id
+
+
+class Request:
+    """The messages around one. Raises `UserError` if neither the log nor a recording has its id."""
+
+    def __init__(self, folder: Path, number: int) -> None:
+        self._id = format_id(number)
+        recordings = list(folder.glob("*.rec"))
+        traces = Traces(recordings) if recordings else None
+        with Log(folder) as log:
+            mentions = log.read(is_last=True, needles=[f'"{self._id}"'.encode()])
+            logged = next((root for event in mentions for *ids, root in _links(event) if number in (*ids, root)), 0)
+        root = logged or (traces and traces.root_of(number))
+        if not root:
+            raise UserError(
+                f"--trace {self._id}: there is no such message in {folder.name}; `logs --json` and `trace` show ids"
+            )
+        self.root = format_id(root)
+        self._causes: set[str] = set()
+        self._effects = {self._id}
+        if logged == number:
+            return
+        causes = {} if traces is None else traces.causes(root)
+        with Log(folder) as log:
+            for event in log.read(is_last=True, needles=[f'"{self.root}"'.encode()]):
+                causes |= {each: cause for each, cause, of in _links(event) if of == root}
+        self._follow(causes, number)
+
+    def _follow(self, causes: dict[int, int], number: int) -> None:
+        effects: dict[int, list[int]] = {}
+        for effect, cause in causes.items():
+            effects.setdefault(cause, []).append(effect)
+        waiting = [number]
+        while waiting:
+            below = effects.pop(waiting.pop(), [])
+            self._effects.update(map(format_id, below))
+            waiting += below
+        self._causes.add(self.root)
+        for _ in range(CAUSES_MAX):
+            if number := causes.get(number, 0):
+                self._causes.add(format_id(number))
+
+    def has(self, event: Event) -> bool:
+        """Return whether an event belongs to the request. Give it all events in their order, also later ones."""
+        is_dead = event.get("event") == "dead_letter"
+        own, root = (event.get("id"), event.get("root")) if is_dead else (event.get("message_id"), event.get("root_id"))
+        if not isinstance(own, str):
+            return False
+        if root == self._id or own in self._effects or own in self._causes:
+            return True
+        if str(event.get("cause")) in self._effects:  # it was sent after the recordings were read
+            self._effects.add(own)
+            return True
+        return False
+
+    def is_beside(self, event: Event) -> bool:
+        """Return whether an event that it does not have comes of the same root."""
+        return event.get("root_id") == self.root
+
+
+def _links(event: Event) -> Iterator[tuple[int, int, int]]:
+    """Yield id, cause and root of the message that an event names, if it does."""
+    names = ("id", "cause", "root") if event.get("event") == "dead_letter" else ("message_id", "cause", "root_id")
+    with contextlib.suppress(UserError, KeyError, TypeError):  # an older event, or an actor's own fields
+        own, cause, root = (event[name] for name in names)
+        yield parse_id(own), parse_id(cause) if cause else 0, parse_id(root)

@@ -1,0 +1,107 @@
+"""Conditions of `--where FIELD=VALUE`, for the fields of log events and of messages.
+
+A value is written as people see it: `17` finds the number and the text, `true` finds True. `customer.id` is a field
+within a field, and a list fits if one of its items does.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import datetime
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from decimal import Decimal, InvalidOperation
+from typing import Any
+
+import msgspec
+
+from zactor.errors import UserError
+from zactor.text import did_you_mean, word
+
+FIELDS_SHOWN = 20
+"""Most names of fields that an error lists."""
+
+_WORDS = {"true": True, "false": False, "null": None, "none": None}
+
+_NOTHING = object()
+
+
+class Condition:
+    """One `FIELD=VALUE`. Raises `UserError` for a text of another form."""
+
+    def __init__(self, written: str) -> None:
+        field, equals, self._text = written.partition("=")
+        self.field = field.strip()
+        if not equals or not self.field or self.field[-1] in "!<>" or self._text[:1] == "=":
+            raise UserError(f"--where takes FIELD=VALUE, such as order=17, found {word(written)}")
+        self._texts = {self._text}
+        self._json: Any = _NOTHING
+        with contextlib.suppress(msgspec.MsgspecError, UnicodeError):
+            self._json = msgspec.json.decode(self._text)
+        if isinstance(self._json, str):  # with the quotes in which a log shows it
+            self._texts.add(self._json)
+        self._word = _WORDS.get(self._text.lower(), _NOTHING)
+        self._number: Any = _NOTHING
+        with contextlib.suppress(InvalidOperation):
+            number = Decimal(self._text)
+            self._number = number if number.is_finite() else _NOTHING
+
+    def __str__(self) -> str:
+        return f"{self.field}={self._text}"
+
+    def holds(self, fields: Mapping[str, Any]) -> bool:
+        """Return whether the field is there, and has the value."""
+        value = fields.get(self.field, _NOTHING)
+        if value is not _NOTHING:
+            return self._fits(value)
+        return "." in self.field and any(map(self._fits, _values_at(fields, self.field)))
+
+    def _fits(self, value: Any) -> bool:
+        kind = value.__class__
+        if kind is str:
+            return value in self._texts
+        if kind is int or kind is Decimal:
+            return bool(value == self._number)
+        if kind is bool or value is None:
+            return value is self._word
+        if kind is float:
+            return self._number is not _NOTHING and value == float(self._number)
+        if kind is list or kind is dict:
+            return value == self._json or (kind is list and any(map(self._fits, value)))
+        if isinstance(value, datetime.date | datetime.time):
+            with contextlib.suppress(ValueError):
+                return bool(value == kind.fromisoformat(self._text))
+        return (value.decode(errors="replace") if kind is bytes else str(value)) in self._texts
+
+
+def _values_at(value: Any, path: str) -> Iterator[Any]:
+    if isinstance(value, list):
+        for item in value:
+            yield from _values_at(item, path)
+    elif isinstance(value, Mapping):
+        for key, item in value.items():
+            if str(key) == path:
+                yield item
+            elif path.startswith(f"{key}."):
+                yield from _values_at(item, path.removeprefix(f"{key}."))
+
+
+def paths_in(value: Any, above: str = "") -> Iterator[str]:
+    """Yield the names by which conditions reach the fields of a value, also those within others."""
+    if isinstance(value, list):
+        for item in value:
+            yield from paths_in(item, above)
+    elif isinstance(value, Mapping):
+        for key, item in value.items():
+            yield f"{above}{key}"
+            if isinstance(item, list | dict):
+                yield from paths_in(item, f"{above}{key}.")
+
+
+def check_fields(conditions: Sequence[Condition], known: Collection[str], owner: str) -> None:
+    """Raise `UserError` for a condition whose field is not known. `owner` begins the sentence: `no event has a`."""
+    for each in conditions:
+        if each.field not in known:
+            names = sorted(known)
+            listed = ", ".join(names[:FIELDS_SHOWN]) + ", ..." * (len(names) > FIELDS_SHOWN)
+            hint = did_you_mean(each.field, names) or f" The fields are: {listed or 'none'}."
+            raise UserError(f"--where {each}: {owner} field {word(each.field)}.{hint}")
