@@ -16,12 +16,16 @@ from zactor.launchers.changes import Change, new
 from zactor.launchers.control import Apply, Fault, Heal, Nodes, Plan, ask_launcher
 from zactor.launchers.folders import Home, Lock, Unreachable, command_name
 from zactor.launchers.member import Outcome
+from zactor.launchers.memory import NO_CONSENT, Consent
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
 
 
-def change_running(topology: Topology, home: Home, lock: Lock, timeout_s: float) -> int:
+def change_running(
+    topology: Topology, home: Home, lock: Lock, timeout_s: float, *, consent: Consent = NO_CONSENT
+) -> int:
     """Have a launcher run this topology from here on. Returns an exit code when that is done."""
+    del consent
     started_s = time.monotonic()
     planned: list[Change] = []
     wanted: list[Change] = []
@@ -47,8 +51,11 @@ def change_running(topology: Topology, home: Home, lock: Lock, timeout_s: float)
     return exit_code(outcome)
 
 
-def show_changes(topology: Topology, home: Home, lock: Lock | None, timeout_s: float) -> int:
+def show_changes(
+    topology: Topology, home: Home, lock: Lock | None, timeout_s: float, *, consent: Consent = NO_CONSENT
+) -> int:
     """Show what `up` would do, and do nothing."""
+    del consent
     changes: list[Change] = []
     if lock is None:
         changes = [new(process, instance.name) for process in topology.processes for instance in process.instances]

@@ -22,6 +22,7 @@ from zactor.launchers.changes import Change
 from zactor.launchers.folders import Home, command_name
 from zactor.launchers.hosts import ALONE_S
 from zactor.launchers.launcher import Launcher, occupied
+from zactor.launchers.memory import NO_CONSENT, Consent
 from zactor.launchers.prepared import Prepared
 from zactor.launchers.processes import StartFailed
 from zactor.launchers.systemd import notify
@@ -77,11 +78,13 @@ def run_up(
     left: Left | None = None,
     *,
     yes: bool = False,
+    consent: Consent = NO_CONSENT,
 ) -> int:
     """Bring a topology up, and keep it up. Returns an exit code when it is down again.
 
     `left`: what another launcher has left on its hosts, to go on with; `yes`: and then to change to this topology.
     """
+    del consent
     wanted = topology if yes else None
     if left is not None:
         topology = left.topology

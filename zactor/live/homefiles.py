@@ -94,14 +94,15 @@ def read_states(state: Path, homes: Mapping[str, Listed]) -> States:
     return {name: read(home.folder)[name] for name, home in homes.items()}
 
 
-def write_home(state: Path, states: States, left: tuple[str, ...] = (), above: int = 0) -> str:
+def write_home(state: Path, states: States, left: tuple[str, ...] = (), *, above: int = 0, generation: int = 0) -> str:
     """Make a new home for these states, in which the actors `left` have none. Return its state folder. Raises OSError.
 
-    Its generation is the time, so that it also wins when a save joins the homes of several hosts.
+    Its generation is the time unless it is given, so that it also wins when a save joins the homes of several hosts.
     """
     before = listed(state)
     names = [*states, *left]
-    generation = max(time.time_ns(), above + 1, *(before[name].generation + 1 for name in names if name in before))
+    above = max([above, *(before[name].generation for name in names if name in before)])
+    generation = generation or max(time.time_ns(), above + 1)
     part, folder = state / DURABLE / "@moved.part", f"{DURABLE}/{MOVED}{generation:x}{os.urandom(2).hex()}"
     shutil.rmtree(part, ignore_errors=True)
     make_folders(part)

@@ -136,9 +136,9 @@ class Stamps:
         expected = self.expected.get(name)
         if instance.durable and folder not in self._held and folder in self.expected:
             self._check(name, self.expected[folder])
-        if expected is not None and expected.folder not in self._held:
+        if expected is not None and expected.folder not in self._held and (expected.stamp or not instance.durable):
             setback = self._check(name, expected)
-        if expected is not None and instance.durable and expected.folder != name:
+        if expected is not None and instance.durable:
             self._check_listed(name, expected)
         if not instance.durable:
             self.forget(folder)  # files from before its last stop may be those of another folder

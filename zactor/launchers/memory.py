@@ -1,0 +1,132 @@
+"""The memory of a topology: which nodes have state, where it lies, and how new it is at least.
+
+It is the file `memory.json` in the topology's folder, beside `state/`, so that it outlives the loss of that. It may lag
+behind the disks, and is never ahead of them: a record is written after its state, and a stamp after its sync.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from zactor.durable import sync, write_whole
+from zactor.errors import UserError
+from zactor.launchers.folders import Home
+from zactor.statefolder import DURABLE
+from zactor.topology.model import Host, Process, Topology
+from zactor.values.words import encode
+from zactor.version import VERSION
+
+MEMORY = "memory.json"
+
+FORMAT = 1
+"""The version of the format. Newer ones are refused."""
+
+
+class Consent(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The nodes of `up --discard-state` and `up --adopt-state`, as names and patterns."""
+
+    discard: tuple[str, ...] = ()
+    adopt: tuple[str, ...] = ()
+
+
+NO_CONSENT = Consent()
+
+
+class Place(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A folder with state: that of a host with its name in the file, or without one the topology's own folder."""
+
+    name: str = ""
+    host: Host | None = None
+
+    @property
+    def key(self) -> str:
+        """A text that stays the same as long as the folder is written in the same way."""
+        return "" if self.host is None else f"{self.host.address}:{self.host.folder}"
+
+    def __str__(self) -> str:
+        if self.host is None:
+            return "the topology's own folder"
+        return f"host {self.name} ({self.key.removesuffix(':')})"
+
+
+def place_of(process: Process, topology: Topology) -> Place:
+    """Return the place in which a process keeps the state of its nodes."""
+    return Place(process.host, topology.hosts[process.host]) if process.host else Place()
+
+
+class Record(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The state of one node: its place, its folder there, and the kind that wrote it.
+
+    `is_active`: the node was in the last topology. `is_released`: its kind has let it go, so nobody misses this state.
+    `becomes`: the new name, from the beginning of a rename to its end.
+    """
+
+    place: Place
+    folder: str
+    kind: str
+    is_active: bool = True
+    is_released: bool = False
+    becomes: str = ""
+
+    @property
+    def is_durable(self) -> bool:
+        """Whether the state lies in the journals of durable actors."""
+        return self.folder.startswith(f"{DURABLE}/")
+
+    @property
+    def key(self) -> str:
+        """The key of its folder's stamp. Durable nodes of one process share it."""
+        return f"{self.place.key} {self.folder}"
+
+
+class Memory(msgspec.Struct, kw_only=True):
+    """The records by node, and the last stamps of their folders.
+
+    `last` is the part of the last topology that kinds are asked about (`resizes.circles_of`); it may hold secrets.
+    """
+
+    format: int = FORMAT
+    zactor: str = VERSION
+    records: dict[str, Record] = {}
+    stamps: dict[str, int] = {}
+    last: Topology | None = None
+
+    def stamp_of(self, record: Record) -> int:
+        """Return the stamp that the folder of a record has at least."""
+        return self.stamps.get(record.key, 0)
+
+    def copy(self) -> Memory:
+        """Return a copy that another thread can read."""
+        return Memory(records=dict(self.records), stamps=dict(self.stamps), last=self.last)
+
+
+def read_memory(home: Home, file: str = MEMORY) -> Memory | None:
+    """Return the memory of a topology, or None. Raises `UserError` for one that is damaged or of a newer zactor."""
+    path = home.folder / file
+    try:
+        about: Any = msgspec.json.decode(path.read_bytes())
+        if isinstance(about, dict) and isinstance(about.get("format"), int) and about["format"] > FORMAT:
+            wrote = f"zactor {about.get('zactor')} wrote it in format {about['format']}"
+            raise UserError(f"{path}: {wrote}, and this one reads {FORMAT}; use that version")
+        return msgspec.structs.replace(msgspec.convert(about, Memory), zactor=VERSION)
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+    except (msgspec.MsgspecError, UnicodeDecodeError) as problem:
+        mend = "remove it, and the state that is there is adopted"
+        raise UserError(f"{path}, which says where the state of the nodes is, is damaged: {problem}; {mend}") from None
+
+
+def write_memory(home: Home, memory: Memory, file: str = MEMORY) -> None:
+    """Write the memory durably, without the stamps that no record needs. Raises OSError."""
+    used = {record.key for record in memory.records.values()}
+    stamps = {key: stamp for key, stamp in memory.stamps.items() if key in used}
+    write_whole(home.folder / file, encode(msgspec.structs.replace(memory, stamps=stamps)), mode=0o600)
+
+
+def forget(home: Home) -> None:
+    """Remove the memory of a topology, so that the next `up` adopts whatever state is there. Raises OSError."""
+    if (home.folder / MEMORY).exists():
+        (home.folder / MEMORY).unlink()
+        sync(home.folder)

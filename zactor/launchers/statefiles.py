@@ -1,0 +1,283 @@
+"""The states of single nodes in a topology's folder on this computer: survey, discard, rename, export and import.
+
+Their nodes do not run meanwhile. Each operation can be interrupted and done again. A state that is in the way is never
+overwritten: it goes to `aside/`. The folder of a node without replicas may hold the folders of its former replicas,
+which are not part of it.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import time
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from zactor.durability.batches import States
+from zactor.durable import make_folders, sync, sync_all, write_whole
+from zactor.errors import UserError
+from zactor.launchers.folders import HandHome, Home
+from zactor.live import homefiles
+from zactor.live.image import IMAGES, PIECE_SIZE
+from zactor.live.stamps import has_content, read_stamp
+from zactor.live.statenote import leave_setback, read_note
+from zactor.message import encode
+from zactor.setbacks import Setback
+from zactor.statefolder import DURABLE, STATE_FORMAT, STATE_NOTE, StateNote
+
+MOVING, ARRIVING, LEAVING = "@renaming", "@arriving", "@leaving"
+"""Folders in the state for a node's files while it is renamed, comes from another place, or is removed."""
+
+ASIDE = "aside"
+
+Files = Iterator[tuple[str, Iterable[bytes]]]
+
+
+class Found(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The state of one node as a survey finds it. `order` is higher for a later state of the same node.
+
+    `is_empty`: it has only zactor's own files.
+    """
+
+    folder: str
+    kind: str = ""
+    order: int = 0
+    is_empty: bool = False
+
+
+class Survey(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The states in one place by node, and the stamps by folder. No other place has the same `identity`.
+
+    `runs`: a hand has processes there. `damaged`: homes of durable actors whose lists cannot be read.
+    """
+
+    path: str
+    identity: str = ""
+    cluster: str = ""
+    runs: bool = False
+    plain: dict[str, Found] = {}
+    durable: dict[str, Found] = {}
+    stamps: dict[str, int] = {}
+    damaged: tuple[str, ...] = ()
+
+
+def states_in(state: Path) -> Survey:
+    """Return the states below a state folder. Raises `UserError` for those of a newer zactor."""
+    plain = {}
+    for top in _folders(state):
+        for folder in (top, *(each for each in _folders(top) if _is_a_replica(each))):
+            if has_content(folder):
+                name, note = str(folder.relative_to(state)), read_note(folder)
+                is_empty = all(each.name[0] == "@" for each in _own(folder, name))
+                plain[name] = Found(name, "" if note is None else note.kind, read_stamp(folder), is_empty)
+    homes = [f"{DURABLE}/{each.name}" for each in _folders(state / DURABLE)]
+    listed = homefiles.listed(state)
+    return Survey(
+        str(state),
+        plain=plain,
+        durable={name: Found(home.folder, "", home.generation) for name, home in listed.items() if not home.has_left},
+        stamps={folder: read_stamp(state / folder) for folder in (*plain, *homes)},
+        damaged=tuple(folder for folder in homes if homefiles.is_damaged(state, folder)),
+    )
+
+
+class StateFiles:
+    """The operations on one place. They raise OSError, `Corrupt` and `UserError`."""
+
+    def __init__(self, home: Home) -> None:
+        self._home = home
+        self._state = home.state
+
+    def survey(self) -> Survey:
+        """Return the states that are here."""
+        hand = HandHome(self._home.folder, self._home.name).running()
+        about = {"identity": _identity(self._home.folder), "runs": hand is not None and bool(hand.run)}
+        return msgspec.structs.replace(states_in(self._state), cluster=self._home.known_cluster(), **about)
+
+    def discard(self, names: Sequence[str]) -> None:
+        """Remove the states of these nodes."""
+        listed = homefiles.listed(self._state)
+        if left := tuple(name for name in names if name in listed and not listed[name].has_left):
+            homefiles.write_home(self._state, {}, left)
+        for name in names:
+            self._take(name, self._state / LEAVING)
+            _remove(self._state / LEAVING)
+
+    def leave(self, name: str, generation: int) -> None:
+        """Remove a state that another place has now: a durable one in that generation, or with 0 a folder."""
+        if generation:
+            homefiles.write_home(self._state, {}, (name,), generation=generation - 1)
+        else:
+            self._take(name, self._state / LEAVING)
+            _remove(self._state / LEAVING)
+
+    def rename(self, old: str, note: StateNote) -> None:
+        """Give the folder of a node to the node of a note, which may be the same one with another kind."""
+        part = self._state / f"{MOVING}.{note.node.replace('/', '.')}"
+        if old != note.node:
+            self._take(old, part)
+            if part.exists():
+                self._give(part, note)
+        else:
+            write_whole(self._state / old / STATE_NOTE, msgspec.json.encode(note), mode=0o600)
+
+    def rename_durable(self, names: Mapping[str, str], actors: Sequence[str]) -> dict[str, str]:
+        """Rename durable actors, also in the books of `actors`, which live here. Return the homes of the renamed."""
+        listed = homefiles.listed(self._state)
+        here = {name: listed[name] for name in actors if name in listed and not listed[name].has_left}
+        changed: States = {}
+        for name, entries in homefiles.read_states(self._state, here).items():
+            after = homefiles.renamed(entries, names)
+            if name in names or after != entries:
+                changed[names.get(name, name)] = after
+        if changed:
+            self._shadow([names[name] for name in here if name in names])
+            homefiles.write_home(self._state, changed, tuple(name for name in here if name in names))
+        listed = homefiles.listed(self._state)
+        return {name: listed[names[name]].folder for name in actors if names.get(name) in listed}
+
+    def mark(self, names: Sequence[str], setback: Setback) -> None:
+        """Leave a setback for these nodes."""
+        for name in names:
+            leave_setback(self._state / name, setback)
+
+    def export(self, name: str, *, is_durable: bool) -> Files:
+        """Yield the files of a node's state. That of a durable node is one file."""
+        if is_durable:
+            home = homefiles.listed(self._state).get(name)
+            if home is None or home.has_left:
+                raise UserError(f"the state of {name} is missing in {self._state / DURABLE}")
+            yield DURABLE, [encode((home.generation, homefiles.read_states(self._state, {name: home})[name]))]
+            return
+        folder = self._state / name
+        waiting = _own(folder, name)
+        while waiting:
+            path = waiting.pop()
+            if not path.is_dir():
+                with path.open("rb", buffering=0) as file:
+                    yield str(path.relative_to(folder)), iter(partial(file.read, PIECE_SIZE), b"")
+            elif path.name != IMAGES:
+                waiting += path.iterdir()
+
+    def receive(self, note: StateNote, files: Files) -> Found:
+        """Take the files of `export` as the state of a note's node. It appears when all are on the disk."""
+        self._home.make()
+        self._home.cluster(note.cluster)
+        part = self._state / ARRIVING
+        _remove(part)
+        make_folders(part)
+        durable = b""
+        for path, pieces in files:
+            if path == DURABLE:
+                durable = b"".join(pieces)
+                continue
+            if not (part / path).resolve().is_relative_to(part.resolve()):
+                raise UserError(f"{path!r} leads out of the state of {note.node}")
+            (part / path).parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            with open(part / path, "wb", opener=partial(os.open, mode=0o600)) as file:
+                file.writelines(pieces)
+        if durable:
+            part.rmdir()
+            return self._receive_durable(note.node, durable)
+        sync_all(part)
+        self._give(part, note)
+        return Found(note.node)
+
+    def _receive_durable(self, name: str, content: bytes) -> Found:
+        generation, entries = msgspec.msgpack.decode(content)
+        self._shadow([name])
+        # One generation stays free, by which the former place lists the actor as gone.
+        folder = homefiles.write_home(self._state, {name: entries}, above=generation + 1)
+        return Found(folder, order=homefiles.listed(self._state)[name].generation)
+
+    def _take(self, name: str, part: Path) -> None:
+        """Move the files of a node into a folder. The note goes last, since it shows that more is to be moved."""
+        folder = self._state / name
+        if not has_content(folder):
+            return
+        entries = _own(folder, name)
+        if len(entries) == len(os.listdir(folder)) and not part.exists() and not folder.is_mount():
+            folder.rename(part)
+        else:
+            _move(entries, part)
+        sync(folder.parent)
+        sync(self._state)
+
+    def _give(self, part: Path, note: StateNote) -> None:
+        """Make the files in a folder those of a node."""
+        folder = self._state / note.node
+        if (folder / STATE_NOTE).exists():
+            self._take(note.node, self._aside(note.node))
+        write_whole(part / STATE_NOTE, msgspec.json.encode(note), mode=0o600)
+        if folder.exists():
+            _move(list(part.iterdir()), folder)
+            _remove(part)
+        else:
+            make_folders(folder.parent)
+            part.rename(folder)
+        sync(folder.parent)
+        sync(self._state)
+
+    def _shadow(self, names: Sequence[str]) -> None:
+        """Keep a copy of the durable states of these names, which are about to be replaced."""
+        listed = homefiles.listed(self._state)
+        homes = {name: listed[name] for name in names if name in listed and not listed[name].has_left}
+        if homes:
+            homefiles.write_home(self._aside(next(iter(homes))), homefiles.read_states(self._state, homes))
+
+    def _aside(self, name: str) -> Path:
+        make_folders(self._home.folder / ASIDE)
+        return self._home.folder / ASIDE / f"{name.replace('/', '.')}.{time.time_ns()}"
+
+
+def note_for(node: str, kind: str, cluster: str) -> StateNote:
+    """Return the note for a node's folder."""
+    return StateNote(STATE_FORMAT, node, kind, cluster)
+
+
+def _folders(parent: Path) -> list[Path]:
+    try:
+        return sorted(each for each in parent.iterdir() if each.name[0] != "@" and each.is_dir())
+    except FileNotFoundError:
+        return []
+
+
+def _is_a_replica(path: Path) -> bool:
+    """Return whether this is the folder of a replica, and not one that a node has filled itself."""
+    return path.name.isdecimal() and ((path / STATE_NOTE).exists() or not has_content(path.parent))
+
+
+def _own(folder: Path, name: str) -> list[Path]:
+    """Return the entries of a node's folder, without the folders of replicas."""
+    return [each for each in folder.iterdir() if "/" in name or not _is_a_replica(each)]
+
+
+def _move(entries: list[Path], folder: Path) -> None:
+    make_folders(folder)
+    for entry in entries:
+        if (folder / entry.name).exists():
+            raise UserError(f"{entry} cannot be moved to {folder}, which has one of that name; move that one away")
+    notes = [entry for entry in entries if entry.name == STATE_NOTE]
+    for group in ([entry for entry in entries if entry.name != STATE_NOTE], notes):
+        for entry in group:
+            shutil.move(entry, folder / entry.name)
+        sync(folder)
+
+
+def _remove(path: Path) -> None:
+    """Remove a folder if it is there. Of a link to a folder only the link goes."""
+    if path.is_symlink():
+        path.unlink()
+    elif path.exists():
+        shutil.rmtree(path)
+
+
+def _identity(folder: Path) -> str:
+    try:
+        status = folder.stat()
+        return f"{Path('/proc/sys/kernel/random/boot_id').read_text().strip()} {status.st_dev} {status.st_ino}"
+    except OSError:
+        return ""

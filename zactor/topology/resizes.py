@@ -1,0 +1,151 @@
+"""The actors that come and go between two topologies, for the kinds that are asked about them (`zactor.resizing`).
+
+Pure. The *circle* of a node is its replicas and the targets of their links.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from zactor.topology.links import expand
+from zactor.topology.model import CLOCK, Instance, Node, Process, Topology
+
+
+class Resize(NamedTuple):
+    """The actors that leave the circle of one node, and those that enter it."""
+
+    going: tuple[str, ...]
+    coming: tuple[str, ...]
+
+
+def placed(topology: Topology) -> dict[str, tuple[Process, Instance]]:
+    """Return each instance with its process, by its name."""
+    return {instance.name: (process, instance) for process in topology.processes for instance in process.instances}
+
+
+def predecessors(topology: Topology) -> Iterator[tuple[str, str]]:
+    """Yield each name under which an instance may have kept its state before, with the instance's name.
+
+    That is its name under `was`, and for a first replica the name without a number, or the other way round.
+    """
+    for node in topology.nodes.values():
+        for index, name in enumerate(node.instances()):
+            if index and not node.was:
+                break
+            for former in filter(None, (node.was, node.name)):
+                for each in (f"{former}/{index}", former)[: 1 if index else 2]:
+                    if each != name:
+                        yield each, name
+
+
+def can_be_renamed(node: Node, former: str) -> bool:
+    """Return whether a state of that name can become one of this node. Peers know each other by their names."""
+    return not node.repairs or (node.inherits and former == node.name)
+
+
+def resizes(before: Topology, after: Topology) -> dict[str, Resize]:
+    """Return the changes of the circles of those nodes that stay and whose kinds are asked. A rename is none."""
+    asked = [
+        name
+        for name, node in after.nodes.items()
+        if node.asked and name in before.nodes and before.nodes[name].kind == node.kind
+    ]
+    if not asked:
+        return {}
+    old, new = _circles(before, asked), _circles(after, asked)
+    had, has = placed(before), placed(after)
+    renames = {
+        former: name
+        for former, name in predecessors(after)
+        if former in had and former not in has and name not in had
+        if can_be_renamed(after.nodes[has[name][1].node], former)
+    }
+    found = {}
+    for name in asked:
+        kept = dict.fromkeys(renames.get(each, each) for each in old[name])
+        going = tuple(each for each in old[name] if renames.get(each, each) not in new[name])
+        coming = tuple(each for each in new[name] if each not in kept)
+        if going or coming:
+            found[name] = Resize(going, coming)
+    return found
+
+
+def _circles(topology: Topology, nodes: Collection[str]) -> dict[str, dict[str, None]]:
+    circles: dict[str, dict[str, None]] = {name: {} for name in nodes}
+    for _, instance in placed(topology).values():
+        if instance.node in circles:
+            circles[instance.node][instance.name] = None
+            for targets in instance.links.values():
+                circles[instance.node] |= dict.fromkeys(targets)
+    return circles
+
+
+def circles_of(topology: Topology) -> Topology:
+    """Return the part of a topology that `resizes` and `widened` need of it later."""
+    circles = _circles(topology, [name for name, node in topology.nodes.items() if node.asked])
+    names = {name for circle in circles.values() for name in circle}
+    processes = tuple(
+        replace(process, instances=instances)
+        for process in topology.processes
+        if (instances := tuple(each for each in process.instances if each.name in names))
+    )
+    kept = {name.partition("/")[0] for name in names}
+    nodes = {name: node for name, node in topology.nodes.items() if name in kept}
+    return Topology(topology.name, topology.file, topology.folder, nodes, processes, (), hosts=topology.hosts)
+
+
+def widened(base: Topology, other: Topology, guests: Collection[str], asked: Collection[str]) -> Topology:
+    """Return a topology for the time between two: `base` with the instances `guests` of `other`.
+
+    The links of the nodes `asked` lead to their targets in both. Nothing else of `base` changes.
+    """
+    there = placed(base).keys() | set(guests)
+    guest_nodes = {name.partition("/")[0] for name in guests} - {CLOCK}
+    nodes = dict(base.nodes)
+    for name in guest_nodes:
+        # A name without a number must go on meaning that one actor.
+        if name not in nodes or other.nodes[name].replicas is None:
+            nodes[name] = replace(other.nodes[name], links=_targets(name, there, other), was="")
+    joined = {name: _targets(name, there, base, other) for name in asked}
+    nodes |= {name: replace(nodes[name], links=links) for name, links in joined.items()}
+
+    def linked(instance: Instance) -> Instance:
+        links = {role: tuple(filter(there.__contains__, targets)) for role, targets in instance.links.items()}
+        for role, targets in joined.get(instance.node, {}).items():
+            links[role] = tuple(each for each in targets if each != instance.name or each in links.get(role, ()))
+        return replace(instance, links=links, folder=base.folder)
+
+    crews = {process.name: process for process in base.processes}
+    hosts = dict(base.hosts)
+    for process in other.processes:
+        instances = tuple(each for each in process.instances if each.name in guests)
+        if not instances:
+            continue
+        host = (process.host or next(iter(hosts))) if hosts else ""
+        if host and host not in hosts:
+            hosts[host] = other.hosts[host]
+        name = _crew_for(process.name, host, crews)
+        crew = crews.get(name) or replace(process, name=name, host=host, instances=())
+        crews[name] = replace(crew, instances=(*crew.instances, *instances))
+    processes = tuple(replace(each, instances=tuple(map(linked, each.instances))) for each in crews.values())
+    return replace(base, nodes=nodes, processes=processes, hosts=hosts)
+
+
+def _crew_for(name: str, host: str, crews: dict[str, Process]) -> str:
+    """Return the name of a process on that host for a guest."""
+    if list(crews) == ["inline"]:
+        return "inline"
+    return name if name not in crews or crews[name].host == host else f"{name}-guest"
+
+
+def _targets(name: str, there: Collection[str], *topologies: Topology) -> dict[str, tuple[str, ...]]:
+    """Return the targets of a node's links in all these topologies, one by one, as far as they are there."""
+    found: dict[str, dict[str, None]] = {}
+    for topology in topologies:
+        node = topology.nodes[name]
+        for role, targets in node.links.items():
+            found.setdefault(role, {}).update(dict.fromkeys(expand(targets, node, "", topology.nodes)))
+    return {role: tuple(each for each in targets if each in there) for role, targets in found.items()}
