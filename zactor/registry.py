@@ -14,6 +14,7 @@ stands alone, `shop.orders.worker` for one in a package. Where both can be meant
 from __future__ import annotations
 
 import ast
+import contextlib
 import functools
 import importlib
 import importlib.metadata
@@ -30,6 +31,7 @@ from typing import Annotated, Any, TypeAlias, TypeVar
 
 from zactor import shipped
 from zactor.actor import Actor, describe
+from zactor.apart import before_import
 from zactor.errors import UserError, other_plugin_name
 from zactor.statemachine import StateMachine
 from zactor.text import did_you_mean as did_you_mean
@@ -91,7 +93,7 @@ def name_of(kind: type[Actor], project: Path | None = None) -> str | None:
     if file is None or kind.__module__ == "__main__":
         return None
     path = Path(os.path.abspath(file))
-    if kind.__module__ not in _names(path, project if project in path.parents else None)[0]:
+    if kind.__module__ not in module_names(path, project if project in path.parents else None)[0]:
         return None
     if vars(module).get(kind.__name__) is not kind:  # it stands within another class, or a function
         return None
@@ -184,6 +186,9 @@ def load(where: str, base: Path | None) -> Any:
     if is_file(where):
         return _in_file(where, base, "class or function", callable)[0]
     module, _, attribute = where.partition(":")
+    package, plugin, *_ = [*module.split("."), ""]
+    if module not in sys.modules and package != "zactor" and not (package == SHIPPED and plugin in _shipped()):
+        before_import()
     return _guarded(f"{where} cannot be loaded", None, lambda: getattr(importlib.import_module(module), attribute))
 
 
@@ -209,10 +214,9 @@ def _announced(table: str, group: str) -> dict[str, str]:
     A package that cannot be imported has none; `broken` says why.
     """
     found: dict[str, str] = {}
-    unusable = broken()
     for plugin in _shipped():
-        if plugin not in unusable:
-            found |= getattr(importlib.import_module(f"{SHIPPED}.{plugin}"), table, {})
+        with contextlib.suppress(UserError):
+            found |= getattr(_shipped_module(plugin), table, {})
     for entry_point in _entry_points(group):
         found.setdefault(entry_point.name, entry_point.value)
     return found
@@ -245,13 +249,18 @@ def _packages_in(folders: tuple[tuple[str, int], ...]) -> tuple[str, ...]:
     return tuple([module.name for module in pkgutil.iter_modules([folder for folder, _ in folders]) if module.ispkg])
 
 
+def _shipped_module(plugin: str) -> ModuleType:
+    origin = f"{SHIPPED}.{plugin}"
+    return _guarded(f"{origin} cannot be imported", None, lambda: importlib.import_module(origin))
+
+
 def _tables(plugin: str) -> Iterable[tuple[str, Any]]:
     """Yield the packages that have kinds under a name, each with its KINDS."""
     if plugin in _shipped():
-        origin = f"{SHIPPED}.{plugin}"
-        module = _guarded(f"{origin} cannot be imported", None, lambda: importlib.import_module(origin))
-        yield origin, getattr(module, "KINDS", {})
+        yield f"{SHIPPED}.{plugin}", getattr(_shipped_module(plugin), "KINDS", {})
     for entry_point in (each for each in _entry_points(KINDS_GROUP) if each.name == plugin):
+        if entry_point.module not in sys.modules:
+            before_import()
         yield entry_point.value, _guarded(f"{entry_point.value} cannot be imported", None, entry_point.load)
 
 
@@ -353,7 +362,7 @@ def _load(path: Path, project: Path | None) -> ModuleType:
         raise UserError(f"{str(path)!r} cannot be a module: rename the file to letters, digits and _")
     known = _loaded.get(path)
     if known is None or sys.modules.get(known.__name__) is not known:
-        known = _loaded[path] = _find_or_import(path, *_names(path, project), project)
+        known = _loaded[path] = _find_or_import(path, *module_names(path, project), project)
     return known
 
 
@@ -362,6 +371,7 @@ def _find_or_import(path: Path, names: tuple[str, ...], root: Path, project: Pat
     for name in names:
         if (known := _imported(name, path)) is not None:
             return known
+    before_import()
     for folder in map(str, (path.parent, root, project or root)):
         if folder not in sys.path:
             # At the end: a neighbour of the file must not hide a module of Python.
@@ -377,7 +387,7 @@ def _find_or_import(path: Path, names: tuple[str, ...], root: Path, project: Pat
     return _guarded(what, root, lambda: _execute(free, path))
 
 
-def _names(path: Path, project: Path | None) -> tuple[tuple[str, ...], Path]:
+def module_names(path: Path, project: Path | None) -> tuple[tuple[str, ...], Path]:
     """Return the name of a file's module, then other possible names; and the folder where its packages are found.
 
     The module is in a package if a folder of the project above it is one, or if it has relative imports. The project's

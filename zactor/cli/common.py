@@ -8,7 +8,7 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
@@ -21,9 +21,15 @@ from zactor.topology.model import RECORDS, Topology
 from zactor.units import format_duration, format_size, parse_duration
 from zactor.values.words import to_json as to_json
 
+if TYPE_CHECKING:
+    from zactor.topology.loading import GivenTopology
+
 OK, FAILED, USAGE, VIOLATION, DIFFERS, NOT_RUNNING, DEADLINE, INTERRUPTED = 0, 1, 2, 3, 4, 5, 124, 130
 
 DEFAULT_FILE = Path("topology.yaml")
+
+STANDARD = Path("-")
+"""The name that means standard input or standard output, wherever a file is named."""
 
 UNITS: dict[str, Callable[[int], str]] = {"ns": format_duration, "bytes": format_size}
 
@@ -78,12 +84,25 @@ def home_for(topology: Topology, folder: Path | None) -> Home:
 
 
 def load_file(file: Path, *, inline: bool = False, overrides: Sequence[str] = ()) -> Topology:
-    """Load the topology of a file. Raises `UserError` with all its mistakes."""
-    from zactor.topology.read import load  # reading YAML takes a while to import, and most verbs do not
+    """Load the topology of a file, or of standard input for `-`. Raises `UserError` with all its mistakes.
+
+    Code of users is imported in a throwaway process; with `inline`, in this one.
+    """
+    return given_file(file, overrides).load(inline=inline)
+
+
+def given_file(file: Path, overrides: Sequence[str] = ()) -> GivenTopology:
+    """Read the text of a topology's file, and the overrides. Raises `UserError`."""
+    from zactor.topology.loading import GivenTopology  # reading YAML takes a while to import, and most verbs do not
 
     if file == DEFAULT_FILE and not file.exists():
         raise UserError(f"there is no {DEFAULT_FILE} in this folder; say which file is meant")
-    return load(file, inline=inline, overrides=overrides)
+    return GivenTopology.of(file, overrides)
+
+
+def home_of_file(file: Path, folder: Path | None) -> Home:
+    """Return the folder of the topology in a file. Only its name is read: no kind is imported, and no secret needed."""
+    return home_of(given_file(file).named(), folder)
 
 
 def recorded(topology: Topology, record: str | None) -> Topology:
@@ -122,7 +141,7 @@ def print_json(value: Any) -> None:
 
 def write_out(text: str, output: Path | None) -> None:
     """Write the output of a verb to the file of `-o`, or to standard output."""
-    if output is None:
+    if output is None or output == STANDARD:
         sys.stdout.write(text)
         return
     try:

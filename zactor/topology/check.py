@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +12,8 @@ from zactor import registry
 from zactor.actor import Actor, Placed, describe
 from zactor.errors import UserError
 from zactor.topology.diagnostics import Report, join
+from zactor.topology.environment import within
+from zactor.topology.facts import asked_of, secrets_of
 from zactor.topology.links import Links, expand
 from zactor.topology.model import Node
 from zactor.topology.settings import convert_settings
@@ -19,25 +22,40 @@ from zactor.topology.subscriptions import check_topics
 from zactor.values.words import digits_kept
 
 
-def check_nodes(nodes: dict[str, Node], counted: dict[str, Node], tree: Tree, folder: Path, report: Report) -> None:
-    """Report unknown kinds, and settings and links that do not fit.
+def find_kinds(
+    nodes: dict[str, Node], environments: Mapping[str, Mapping[str, str]], tree: Tree, folder: Path, report: Report
+) -> dict[str, type[Actor]]:
+    """Return the class of each node that has one, and report the others. `tree` is `nodes`.
 
-    `counted` are the nodes whose instances are known, so that links can be followed; `tree` is `nodes`. Both include
-    the links of a kind to its own replicas.
+    A file is imported with the environment of its first node.
     """
     kinds: dict[str, type[Actor]] = {}
     found: dict[str, type[Actor] | UserError] = {}
+    secrets: dict[str, tuple[str, ...] | None] = {}
     for node in nodes.values():
         if node.kind not in found:
             try:
-                found[node.kind] = registry.find(node.kind, folder)
+                with within(environments[node.name]):
+                    kind = found[node.kind] = registry.find(node.kind, folder)
+                secrets[node.kind] = secrets_of(kind)
             except UserError as error:
-                found[node.kind] = error
-        kind = found[node.kind]
-        if isinstance(kind, UserError):
-            report.add(tree.place(node.name, "kind"), join("nodes", node.name, "kind"), str(kind))
+                found[node.kind], secrets[node.kind] = error, None if registry.is_file(node.kind) else ()
+        report.hide_settings(node.name, secrets[node.kind])
+        if isinstance(each := found[node.kind], UserError):
+            report.add(tree.place(node.name, "kind"), join("nodes", node.name, "kind"), str(each))
         else:
-            kinds[node.name] = kind
+            kinds[node.name] = each
+    return kinds
+
+
+def check_nodes(
+    nodes: dict[str, Node], counted: dict[str, Node], kinds: dict[str, type[Actor]], tree: Tree, report: Report
+) -> dict[str, Placed]:
+    """Report settings and links that do not fit. If all fit, return the nodes in the form in which kinds check them.
+
+    `counted` are the nodes whose instances are known, so that links can be followed; `tree` is `nodes`. Both get the
+    links of a kind to its own replicas.
+    """
     for name, kind in kinds.items():
         own = {role: (name,) for role, link in describe(kind).links.items() if link.own}
         for known in (nodes, counted):
@@ -49,8 +67,11 @@ def check_nodes(nodes: dict[str, Node], counted: dict[str, Node], tree: Tree, fo
         check_settings(kind, nodes[name].settings, tree, (name, "settings"), "nodes", report)
         links.check(nodes[name])
         check_topics(nodes[name], counted, kinds, tree, report)
-    if report.count == before:
-        _check_placed({name: nodes[name] for name in kinds if name in counted}, kinds, tree, report)
+    if report.count > before:
+        return {}
+    placed = placed_nodes({name: nodes[name] for name in kinds if name in counted}, kinds)
+    _check_placed(placed, kinds, tree, report)
+    return placed
 
 
 def check_settings(
@@ -66,10 +87,10 @@ def check_settings(
         settings.update({name: digits_kept(value, types[name].type) for name, value in settings.items()})
 
 
-def _check_placed(nodes: dict[str, Node], kinds: dict[str, type[Actor]], tree: Tree, report: Report) -> None:
+def _check_placed(nodes: dict[str, Placed], kinds: dict[str, type[Actor]], tree: Tree, report: Report) -> None:
     """Ask kinds for mistakes in nodes whose settings and links fit."""
-    for name, node in placed_nodes(nodes, kinds).items():
-        for word, text in _misplaced(kinds[name], node):
+    for name, node in nodes.items():
+        for word, text in asked_of(kinds[name], "misplaced", node, list):
             path = (name, "links" if word in node.links else "settings", word)
             report.add(tree.place(*path), join("nodes", *path), text)
 
@@ -90,11 +111,3 @@ def _placed(node: Node, kind: type[Actor], nodes: dict[str, Node]) -> Placed:
     instances = node.instances()
     links = {role: expand(node.links.get(role, ()), node, instances[0], nodes) for role in about.links}
     return Placed(node.name, defaults | convert_settings(kind, node.settings)[0], links, {}, tuple(instances))
-
-
-def _misplaced(kind: type[Actor], node: Placed) -> list[tuple[str, str]]:
-    try:
-        return list(kind.misplaced(node))
-    except Exception as error:
-        text = f"{registry.place_of(error)}{type(error).__name__}: {error}"
-        raise UserError(f"{kind.__name__}.misplaced failed for {node.name!r}: {text}") from error

@@ -6,11 +6,8 @@ Kinds say how many actors they need (`Actor.needs`). A topology with one host ha
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from pathlib import Path
 
-from zactor import registry
 from zactor.actor import Need
-from zactor.topology.check import placed_nodes
 from zactor.topology.hosts import zone_of
 from zactor.topology.model import Host, Topology
 
@@ -25,10 +22,9 @@ def costs(topology: Topology) -> list[str]:
 
 def needs_of(topology: Topology) -> Iterator[tuple[str, Need]]:
     """Yield each group of actors of which some must run, with the first node that needs it."""
-    kinds = {name: registry.find(node.kind, Path(topology.folder)) for name, node in topology.nodes.items()}
     seen: set[frozenset[str]] = set()
-    for name, placed in placed_nodes(topology.nodes, kinds).items():
-        for need in kinds[name].needs(placed):
+    for name, node in topology.nodes.items():
+        for need in node.needs:
             if frozenset(need.actors) not in seen:
                 seen.add(frozenset(need.actors))
                 yield name, need

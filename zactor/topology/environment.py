@@ -6,19 +6,21 @@ earlier one. Values may be secret, so no message shows one.
 
 from __future__ import annotations
 
+import contextlib
 import io
 import os
 import re
-from collections.abc import Iterable, Mapping
+import sys
+from collections.abc import Iterable, Iterator, Mapping
 from decimal import Decimal
 from pathlib import Path
 
 import msgspec
 
 from zactor.errors import UserError
-from zactor.text import join, read_text, word
+from zactor.text import join, read_text, readable, word
 from zactor.topology.diagnostics import Report
-from zactor.topology.model import Env, Node, Process
+from zactor.topology.model import Env, Node, Process, path_in
 from zactor.topology.source import Tree
 from zactor.topology.values import Values
 
@@ -38,7 +40,7 @@ class EnvReader:
     def __init__(self, report: Report, folder: Path) -> None:
         self._report = report
         self._values = Values(report)
-        self.files = EnvFiles(folder)
+        self.environments = Environments(folder)
 
     def layer(self, entries: Mapping[str, Tree], path: str) -> Env:
         """Return the two keys of a topology, a process or a node."""
@@ -68,26 +70,41 @@ class EnvReader:
         files = []
         for name, entry, where in self._values.one_or_more(tree, path, "the name of a file"):
             try:
-                self.files.read(name)
+                self.environments.read(name)
                 files.append(name)
             except UserError as problem:
                 self._report.add(entry.at, where, str(problem))
         return tuple(files)
 
 
-class EnvFiles:
-    """The `env_file`s of a topology in a folder, as they are when each is first read."""
+class Environments:
+    """The `env_file`s of a topology in a folder, as they are when each is first read, and the command's variables.
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
+    `earlier` are those that another command took. They count where this command does not have them.
+    """
+
+    def __init__(self, folder: Path, earlier: Mapping[str, str] | None = None) -> None:
+        self.folder = folder
+        self.taken = dict(earlier or {})
+        self._own = dict(os.environ)  # before any import of a kind changes it
         self._read: dict[str, list[tuple[str, str, bool]]] = {}
+
+    def take(self, name: str) -> str | None:
+        """Return a variable of the command's environment, and note that the topology needs it."""
+        if name in self._own:
+            self.taken[name] = readable(self._own[name])
+        return self.taken.get(name)
+
+    def path_of(self, name: str) -> Path:
+        """Return the path of a file that the topology names."""
+        return path_in(self.folder, name)
 
     def environment(self, layers: Iterable[Env]) -> dict[str, str]:
         """Return the variables that these layers set. Raises `UserError` for a file that cannot be used."""
         found: dict[str, str] = {}
 
         def fill(reference: re.Match[str]) -> str:
-            return found.get(reference[1], os.environ.get(reference[1])) or reference[2] or ""
+            return (found[reference[1]] if reference[1] in found else self.take(reference[1])) or reference[2] or ""
 
         for layer in layers:
             for file in layer.files:
@@ -99,14 +116,14 @@ class EnvFiles:
     def read(self, name: str) -> list[tuple[str, str, bool]]:
         """Return each variable of a file: name, value, and whether it stands in single quotes. Raises `UserError`."""
         if name not in self._read:
-            self._read[name] = _parse(self._folder / os.path.expanduser(name))
+            self._read[name] = _parse(self.path_of(name))
         return self._read[name]
 
 
 def _parse(path: Path) -> list[tuple[str, str, bool]]:
     from dotenv.parser import parse_stream  # only topologies with such a file pay for this import
 
-    if not path.exists():
+    if not os.path.exists(path):
         raise UserError(f"there is no file {path}; create it, or correct the path, which is relative to the topology")
     variables = []
     for binding in parse_stream(io.StringIO(read_text(path, FILE_SIZE_MAX))):
@@ -132,8 +149,34 @@ def _wrong(name: str, value: str) -> str:
     return ""
 
 
+@contextlib.contextmanager
+def within(environment: Mapping[str, str]) -> Iterator[None]:
+    """Set these variables for a while: a file of a kind may need those of its node when it is imported."""
+    before = {name: os.environ.get(name) for name in environment}
+    os.environ.update(environment)
+    folders = [os.path.abspath(each) for each in environment.get("PYTHONPATH", "").split(os.pathsep) if each]
+    sys.path[:0] = [folder for folder in folders if folder not in sys.path]
+    try:
+        yield
+    finally:
+        for name, value in before.items():
+            if value is None:
+                os.environ.pop(name, None)
+            else:
+                os.environ[name] = value
+
+
+def shared(environments: Iterable[Mapping[str, str]]) -> tuple[dict[str, str], list[str]]:
+    """Merge the environments of processes that are to run in one. Return it, and the variables with several values."""
+    found: dict[str, str] = {}
+    differing = {
+        name: None for each in environments for name, value in each.items() if found.setdefault(name, value) != value
+    }
+    return {name: value for name, value in found.items() if name not in differing}, list(differing)
+
+
 def with_environments(
-    processes: Iterable[Process], top: Env, nodes: Mapping[str, Node], files: EnvFiles
+    processes: Iterable[Process], top: Env, nodes: Mapping[str, Node], files: Environments
 ) -> tuple[Process, ...]:
     """Give each process its layers and their variables. Its `env` has that of the process, if the file has one."""
 

@@ -2,24 +2,83 @@
 
 from __future__ import annotations
 
+import typing
+from collections.abc import Callable
+from pathlib import PurePath
+from typing import Any, TypeVar
+
 import msgspec
 
-from zactor.actor import HOST_ZONE, Actor, describe
+from zactor import registry
+from zactor.actor import HOST_ZONE, Actor, Placed, describe
+from zactor.errors import UserError
+from zactor.message import Opaque
 from zactor.topology.model import Node
 from zactor.values.secret import holds_secret
 
+T = TypeVar("T")
 
-def with_facts(node: Node, kind: type[Actor]) -> Node:
-    """Return a node with the facts of its kind."""
+
+def with_facts(nodes: dict[str, Node], kinds: dict[str, type[Actor]], placed: dict[str, Placed]) -> dict[str, Node]:
+    """Return correct nodes with the facts of their kinds. Raises `UserError` if a method of a kind fails."""
+    of_kind = {kind: _of_kind(kind) for kind in set(kinds.values())}
+    return {
+        name: msgspec.structs.replace(node, **of_kind[kinds[name]], **_of_node(kinds[name], placed[name]))
+        for name, node in nodes.items()
+    }
+
+
+def secrets_of(kind: type[Actor]) -> tuple[str, ...]:
+    """Return the settings whose types hold a secret."""
+    return tuple(name for name, setting in describe(kind).settings.items() if holds_secret(setting.type))
+
+
+def passes_on(kind: type[Actor]) -> tuple[str, ...]:
+    """Return the roles by which a kind passes on the messages that it does not decode."""
+    links = describe(kind).links.values() if Opaque in kind._handlers else ()
+    return tuple(link.name for link in links if Opaque in link.messages)
+
+
+def asked_of(kind: type[Actor], method: str, node: Placed, convert: Callable[[Any], T]) -> T:
+    """Call a class method of a kind for a node, and convert its result. Raises `UserError` with its line."""
+    try:
+        return convert(getattr(kind, method)(node))
+    except Exception as error:
+        text = f"{registry.place_of(error)}{type(error).__name__}: {error}"
+        raise UserError(f"{kind.__name__}.{method} failed for {node.name!r}: {text}") from error
+
+
+def _of_kind(kind: type[Actor]) -> dict[str, Any]:
     about = describe(kind)
     types = {name: setting.type for name, setting in about.settings.items()}
-    return msgspec.structs.replace(
-        node,
-        durable=msgspec.UNSET if kind._durability is None else kind._durability.version,
-        secrets=tuple(name for name, each in types.items() if holds_secret(each)),
-        follows=tuple(role for role, link in about.links.items() if getattr(link, "follow", False)),
-        zoned=tuple(name for name, each in types.items() if HOST_ZONE in getattr(each, "__metadata__", ())),
-        asked="zactor.MayGo" in kind._wires,
-        repairs=getattr(kind, "repairs_itself", False) is True and "repairs_itself" not in types,
-        inherits=bool(kind.inherits),
-    )
+
+    def declared(name: str) -> Any:
+        return None if name in types else getattr(kind, name, None)
+
+    return {
+        "durable": msgspec.UNSET if kind._durability is None else kind._durability.version,
+        "secrets": secrets_of(kind),
+        "follows": tuple(role for role, link in about.links.items() if link.follow),
+        "zoned": tuple(name for name, each in types.items() if HOST_ZONE in getattr(each, "__metadata__", ())),
+        "asked": "zactor.MayGo" in kind._wires,
+        "repairs": declared("repairs_itself") is True,
+        "inherits": bool(kind.inherits),
+        "paths": tuple(name for name, each in types.items() if _holds_path(each)),
+        "secret_files": declared("secret_files") if isinstance(declared("secret_files"), tuple) else (),
+        "passes_on": passes_on(kind),
+    }
+
+
+def _of_node(kind: type[Actor], node: Placed) -> dict[str, Any]:
+    listen = node.settings.get("listen")
+    return {
+        "listen": listen if isinstance(listen, str) else "",
+        "room_bytes": asked_of(kind, "room_on_disk", node, int),
+        "needs": asked_of(kind, "needs", node, tuple),
+    }
+
+
+def _holds_path(annotation: Any) -> bool:
+    if isinstance(annotation, type) and issubclass(annotation, PurePath):
+        return True
+    return any(map(_holds_path, typing.get_args(annotation)))

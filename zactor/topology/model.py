@@ -6,10 +6,12 @@ of instances. An **instance** is one actor of a node: `store/0` of three, or `gr
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any, Literal
 
 import msgspec
 
+from zactor.actor import Need
 from zactor.supervision import SECOND_NS, Supervision
 from zactor.topics import Interests, Keep
 from zactor.topology.trials import Fault, Trial
@@ -83,6 +85,14 @@ class Env(msgspec.Struct, frozen=True, omit_defaults=True):
     files: tuple[str, ...] = ()
 
 
+class SecretSource(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The origin of a secret: a variable, or a file that the topology names. `path` begins with the setting."""
+
+    path: tuple[str | int, ...]
+    variable: str = ""
+    file: str = ""
+
+
 class Node(msgspec.Struct, frozen=True):
     """A node as it was written. `replicas` is None for a node with a single instance without a number.
 
@@ -122,6 +132,19 @@ class Node(msgspec.Struct, frozen=True):
     """Whether a replica that has lost its state gets it back from its peers."""
     inherits: bool = False
     """`Actor.inherits` of its kind."""
+    paths: tuple[str, ...] = ()
+    """The settings whose types hold a `pathlib` path."""
+    secret_files: tuple[str, ...] = ()
+    """The settings that name a file with secrets, as its kind declares them."""
+    passes_on: tuple[str, ...] = ()
+    """The roles by which it passes on the messages that it does not decode."""
+    listen: str = ""
+    """The value of its setting `listen`, if it has one."""
+    room_bytes: int = 0
+    """`Actor.room_on_disk` of each replica."""
+    needs: tuple[Need, ...] = ()
+    sources: tuple[SecretSource, ...] = ()
+    """The origins of the secrets in `settings` that do not stand in the topology."""
 
     def instances(self) -> list[str]:
         """Return the names of its instances: `store/0`, `store/1`, or only `greeter`."""
@@ -244,6 +267,19 @@ class Topology(msgspec.Struct, frozen=True):
     env: Env = Env()
     files: tuple[str, ...] = ()
     """The data files, folders and patterns that are shipped to hosts and pods, relative to `folder`."""
+    taken: dict[str, str] = {}
+    """The variables of the command's environment that secrets and `env_file`s refer to. The values may be secret."""
+
+    @property
+    def variables(self) -> tuple[str, ...]:
+        """The names of the variables that are needed to read this topology again."""
+        return tuple(self.taken)
+
+    @property
+    def secret_sources(self) -> tuple[str, ...]:
+        """The absolute paths of the files from which secrets came."""
+        files = {each.file: None for node in self.nodes.values() for each in node.sources if each.file}
+        return tuple(str(path_in(self.folder, file)) for file in files)
 
     def recorded(self, record: Record) -> Topology:
         """Return the same topology with all its nodes recorded in that way."""
@@ -256,3 +292,8 @@ class Topology(msgspec.Struct, frozen=True):
             for process in self.processes
         )
         return msgspec.structs.replace(self, nodes=nodes, processes=processes)
+
+
+def path_in(folder: str | Path, name: str) -> Path:
+    """Return the path of a file that a topology in this folder names. `~/` is the user's home."""
+    return Path.home() / name[2:] if name.startswith("~/") else Path(folder, name)

@@ -15,12 +15,12 @@ from typing import Any
 import msgspec
 
 from zactor import registry
-from zactor.actor import describe
+from zactor.actor import Actor, describe
 from zactor.errors import UserError
 from zactor.topology import check, placement
 from zactor.topology.compose import Composer, Overrides, as_one, overrides_from, read_text
 from zactor.topology.diagnostics import Position, Report, join, word
-from zactor.topology.environment import EnvFiles, EnvReader, check_alone, with_environments
+from zactor.topology.environment import Environments, EnvReader, check_alone, shared, with_environments
 from zactor.topology.facts import with_facts
 from zactor.topology.hosts import HostReader, check_hosts, on_hosts
 from zactor.topology.links import complaint
@@ -47,6 +47,7 @@ from zactor.topology.model import (
 )
 from zactor.topology.placement import Group
 from zactor.topology.resources import read_resources
+from zactor.topology.secrets import SecretReader
 from zactor.topology.source import Tree
 from zactor.topology.subscriptions import read_keep, read_subscribe
 from zactor.topology.trial_reader import TrialReader
@@ -80,74 +81,107 @@ def load(path: Path, *, inline: bool = False, overrides: Sequence[str] = ()) -> 
     """Return the checked and placed topology of a file; `inline` puts every instance into one process.
 
     `overrides` are words such as `store.capacity=1GiB`; those of the environment come before them. The kinds that
-    it names are imported. Raises `TopologyError` with all that is wrong, and a plain `UserError` when the file is
-    missing, cannot be read, is no UTF-8 or exceeds `compose.FILE_SIZE_MAX`.
+    it names are imported here; commands use `loading.py`. Raises `TopologyError` with all that is wrong, and a plain
+    `UserError` when the file is missing, cannot be read, is no UTF-8 or exceeds `compose.FILE_SIZE_MAX`.
     """
     return read(read_text(path), path, inline=inline, overrides=overrides_from(overrides))
 
 
-def read(text: str, path: Path, *, inline: bool = False, overrides: Overrides | None = None) -> Topology:
-    """Read a topology as `load` does, from the text of that file. The environment has no effect."""
+def read(
+    text: str, path: Path, *, inline: bool = False, overrides: Overrides | None = None, piped: str = ""
+) -> Topology:
+    """Read a topology as `load` does, from the text of that file. `piped` is the secret of an override with `@-`."""
     report = Report(str(path), text)
-    tree = Composer(report).compose(text, path, overrides or {})
-    if tree is None:
-        report.raise_if_any()
-    assert tree is not None, "a text without a tree was complained of"
+    tree = composed(text, path, overrides or {}, report)
     folder = Path(os.path.abspath(path)).parent
     written = _Reader(report, folder).topology(tree)
-    counted = {name: node for name, node in written.nodes.items() if name not in written.uncounted}
-    node_tree = tree.get("nodes")
-    if node_tree is not None:
-        check.check_nodes(written.nodes, counted, node_tree, folder, report)
+    nodes, node_tree = written.nodes, tree.get("nodes") or tree
+    counted = {name: node for name, node in nodes.items() if name not in written.uncounted}
     homes = placement.check_groups(written.groups, counted, tree, report)
     if not inline:
-        placement.check_count(written.groups, written.nodes, homes, tree, report)
-    clock = _clock(tree, counted, written.nodes, folder, report)
-    trials = TrialReader(report, counted, written.nodes, folder, written.hosts)
+        placement.check_count(written.groups, nodes, homes, tree, report)
+    environments = _environments(written, homes)
+    kinds = check.find_kinds(nodes, environments, node_tree, folder, report)
+    secrets = SecretReader(report, written.environments, overrides or {}, piped)
+    for name, kind in kinds.items():
+        settings = (nodes[name].settings, node_tree.follow(name, "settings"), join("nodes", name, "settings"))
+        if sources := secrets.fill(kind, *settings, environments[name]):
+            nodes[name] = msgspec.structs.replace(nodes[name], sources=sources)
+    placed = check.check_nodes(nodes, counted, kinds, node_tree, report)
+    clock = _clock(tree, counted, nodes, folder, report)
+    trials = TrialReader(report, counted, nodes, folder, written.hosts)
     nemesis = trials.nemesis(written.nemesis) if written.nemesis is not None else ()
     trial = trials.trial(written.sim) if written.sim is not None else None
     report.raise_if_any()
-    for name, node in written.nodes.items():
-        written.nodes[name] = with_facts(node, registry.find(node.kind, folder))
-    hosts = {} if inline else written.hosts
+    nodes |= with_facts(nodes, kinds, placed)
     if inline:
-        processes = placement.place_inline(written.nodes, str(folder), written.transport)
-        layers = (written.env, *(each.env for each in [*written.groups, *written.nodes.values()]))
-        layers = tuple(layer for layer in layers if layer != Env())
-        environment = written.env_files.environment(layers)
-        processes = (msgspec.structs.replace(processes[0], env=layers, environment=environment),)
+        processes = _inline(written, environments, folder)
     else:
-        processes = _placed(written, homes, folder, tree, report)
-    processes = placement.with_clocks(processes, clock, written.nodes)
+        processes = _placed(written, kinds, homes, folder, tree, report)
     return Topology(
         name=written.name,
         file=str(path),
         folder=str(folder),
-        nodes=written.nodes,
-        processes=processes,
+        nodes=nodes,
+        processes=placement.with_clocks(processes, clock, nodes),
         try_=written.try_,
         peer_timeout_ns=written.peer_timeout_ns,
         sim=trial,
         nemesis=nemesis,
         text=as_one(text, tree, overrides or {}),
         clock=clock,
-        hosts=hosts,
+        hosts={} if inline else written.hosts,
         transport=written.transport,
         env=written.env,
         files=written.files,
+        taken=written.environments.taken,
     )
 
 
-def _placed(written: _Written, homes: dict[str, str], folder: Path, tree: Tree, report: Report) -> tuple[Process, ...]:
+def composed(text: str, path: Path, overrides: Overrides, report: Report) -> Tree:
+    """Return the tree of a text with its includes, variables and overrides. Raises `TopologyError` if it is no YAML."""
+    tree = Composer(report).compose(text, path, overrides)
+    if tree is None:
+        report.raise_if_any()
+    assert tree is not None, "a text without a tree was complained of"
+    return tree
+
+
+def _environments(written: _Written, homes: dict[str, str]) -> dict[str, dict[str, str]]:
+    """Return for each node the variables that the process of its first instance gets."""
+    groups = {group.name: group.env for group in written.groups}
+    found = {}
+    for name, node in written.nodes.items():
+        home = homes.get(name if node.replicas is None else f"{name}/0", "")
+        found[name] = written.environments.environment((written.env, groups.get(home, Env()), node.env))
+    return found
+
+
+def _inline(written: _Written, environments: dict[str, dict[str, str]], folder: Path) -> tuple[Process, ...]:
+    """Return one process with all instances. Raises `UserError` if they need different values of a variable."""
+    [process] = placement.place_inline(written.nodes, str(folder), written.transport)
+    own = [each.env for each in written.groups] + [each.env for each in written.nodes.values()]
+    layers = tuple(layer for layer in (written.env, *own) if layer != Env())
+    environment, differing = shared(environments.values())
+    if differing:
+        raise UserError(
+            f"the nodes of {written.name} have different values of {', '.join(differing)}, and one process has only "
+            "one environment; give them the same value, or do not run them inline"
+        )
+    return (msgspec.structs.replace(process, env=layers, environment=environment),)
+
+
+def _placed(
+    written: _Written, kinds: dict[str, type[Actor]], homes: dict[str, str], folder: Path, tree: Tree, report: Report
+) -> tuple[Process, ...]:
     """Return the processes of a correct file, on their hosts. Raises `TopologyError` if the hosts do not fit."""
     processes = placement.place(written.nodes, written.groups, homes, str(folder), written.transport)
     check_alone(processes, written.nodes, tree, report)
-    processes = with_environments(processes, written.env, written.nodes, written.env_files)
+    processes = with_environments(processes, written.env, written.nodes, written.environments)
     for process in (each for each in processes if len(each.instances) > 1):
-        for kind in dict.fromkeys(each.kind for each in process.instances):
-            if registry.find(kind, folder).needs_own_process:
-                path = ("processes", process.name, "nodes")
-                report.add(tree.place(*path), join(*path), f"a node of kind {kind} needs a process of its own")
+        for instance in (each for each in process.instances if kinds[each.node].needs_own_process):
+            path = ("processes", process.name, "nodes")
+            report.add(tree.place(*path), join(*path), f"a node of kind {instance.kind} needs a process of its own")
     report.raise_if_any()
     if not written.hosts:
         return processes
@@ -210,7 +244,7 @@ class _Written(msgspec.Struct, frozen=True):
     hosts: dict[str, Host]
     transport: Transport
     env: Env
-    env_files: EnvFiles
+    environments: Environments
     files: tuple[str, ...]
 
 
@@ -268,7 +302,7 @@ class _Reader:
             hosts=hosts,
             transport=transport,
             env=self._env.layer(entries, ""),
-            env_files=self._env.files,
+            environments=self._env.environments,
             files=tuple(name for name, _, _ in files),
         )
 

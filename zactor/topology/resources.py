@@ -4,11 +4,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from pathlib import Path
 
-from zactor import registry
 from zactor.errors import UserError
-from zactor.topology.check import placed_nodes
 from zactor.topology.diagnostics import Report, join, word
 from zactor.topology.model import Process, Resources, Topology
 from zactor.topology.source import Tree
@@ -55,12 +52,10 @@ def _size(text: str) -> int:
 
 def resources_of(topology: Topology, processes: Iterable[Process]) -> Resources:
     """Add up what the actors of some processes ask for. Memory is a limit, so it counts only if all of them name it."""
-    kinds = {name: registry.find(node.kind, Path(topology.folder)) for name, node in topology.nodes.items()}
-    placed = placed_nodes(topology.nodes, kinds)
     names = [each.node for process in processes for each in process.instances if each.node in topology.nodes]
     asked = [topology.nodes[name].resources for name in names]
     unnamed = [name for name, each in zip(names, asked, strict=True) if not each.disk_bytes]
-    disk = sum(kinds[name].room_on_disk(placed[name]) for name in unnamed) + (DISK_BYTES if unnamed else 0)
+    disk = sum(topology.nodes[name].room_bytes for name in unnamed) + (DISK_BYTES if unnamed else 0)
     return Resources(
         millicores=sum(each.millicores for each in asked),
         memory_bytes=sum(each.memory_bytes for each in asked) if all(each.memory_bytes for each in asked) else 0,

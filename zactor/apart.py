@@ -1,0 +1,249 @@
+"""Runs the work that needs code of users in a throwaway process, so that its import does not touch the command.
+
+A file may print, set variables, start threads and programs, and open ports when it is imported. `apart` first tries the
+work here, since the kinds that ship with zactor do none of this. When the registry is about to import other code, the
+work is given up, and begun again in a fork. Only its result or its error comes back, as JSON.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import select
+import signal
+import socket
+import sys
+import threading
+import traceback
+from collections.abc import Callable, Iterator
+from contextvars import ContextVar
+from typing import Any, NoReturn, TypeVar, get_type_hints
+
+import msgspec
+
+from zactor.errors import Refused, UserError, ZactorError
+from zactor.text import readable
+from zactor.values.words import encode
+
+T = TypeVar("T")
+
+LOOK_S = 0.05
+"""Seconds between two looks at a silent throwaway process: a program that it started may keep its pipes open."""
+
+PRINTED_BYTES_MAX = 2000
+"""The end of its printed output that is shown when a throwaway process ends without a result."""
+
+_may_import: ContextVar[bool] = ContextVar("may_import", default=True)
+_is_throwaway = False
+
+
+class ForeignCode(BaseException):
+    """The work needs code that does not ship with zactor. No handler of ordinary errors may catch this."""
+
+
+class _Outcome(msgspec.Struct):
+    """The result of the work, or else its error: the name of the class, and the text."""
+
+    result: msgspec.Raw = msgspec.Raw(b"null")
+    error: str = ""
+    text: str = ""
+
+
+_ERRORS: dict[str, type[Exception]] = {each.__name__: each for each in (UserError, Refused, ZactorError)}
+
+
+def apart(function: Callable[..., T], *arguments: Any) -> T:
+    """Return `function(*arguments)`, without importing code of users into this process.
+
+    The function may be called twice, so it must change nothing before its first import. Its result must fit its return
+    annotation as JSON. What it prints is discarded. Its errors come back as `UserError`, `Refused` or `ZactorError`.
+    """
+    if _is_throwaway:
+        return function(*arguments)
+    with contextlib.suppress(ForeignCode), only_shipped():
+        return function(*arguments)
+    outcome = _in_a_fork(lambda: function(*arguments), is_offline=False)
+    if os.strerror(errno.EADDRINUSE).lower() in (outcome.text + bytes(outcome.result).decode()).lower():
+        # A library in C has opened a port that the running node holds. In an empty network all ports are free.
+        with contextlib.suppress(UserError):
+            outcome = _in_a_fork(lambda: function(*arguments), is_offline=True)
+    if outcome.error:
+        raise _ERRORS[outcome.error](outcome.text)
+    result: T = msgspec.json.decode(outcome.result, type=get_type_hints(function)["return"])
+    return result
+
+
+@contextlib.contextmanager
+def only_shipped() -> Iterator[None]:
+    """Raise `ForeignCode` in this block before the registry imports code that does not ship with zactor."""
+    before = _may_import.set(False)
+    try:
+        yield
+    finally:
+        _may_import.reset(before)
+
+
+def before_import() -> None:
+    """Announce an import of code that does not ship with zactor. Raises `ForeignCode` within `only_shipped`."""
+    if not _may_import.get():
+        raise ForeignCode
+
+
+@contextlib.contextmanager
+def quietly() -> Iterator[None]:
+    """Discard what is printed in this block, and let the sockets that it binds take free ports of this computer.
+
+    It is for the imports of commands that run the code themselves, such as `sim` and `replay`.
+    """
+    with open(os.devnull, "wb") as nothing, _printing_into(nothing.fileno()), _free_ports():
+        yield
+
+
+@contextlib.contextmanager
+def _printing_into(handle: int) -> Iterator[None]:
+    _flush()
+    before = {stream: os.dup(stream) for stream in (1, 2)}
+    try:
+        for stream in before:
+            os.dup2(handle, stream)
+        yield
+    finally:
+        _flush()
+        for stream, copy in before.items():
+            os.dup2(copy, stream)
+            os.close(copy)
+
+
+def _flush() -> None:
+    for stream in (sys.stdout, sys.stderr):
+        with contextlib.suppress(OSError, ValueError, AttributeError):  # nobody reads it, or there is none
+            stream.flush()
+
+
+@contextlib.contextmanager
+def _free_ports() -> Iterator[None]:
+    """Give each socket that binds a fixed port a free one: the node may hold that port, or need it in a moment."""
+    bind = socket.socket.bind
+
+    def bind_any(self: socket.socket, address: Any) -> None:
+        if self.family == socket.AF_INET and address[1]:
+            address = ("127.0.0.1", 0)
+        elif self.family == socket.AF_INET6 and address[1]:
+            address = ("::1", 0)
+        bind(self, address)
+
+    socket.socket.bind = bind_any  # type: ignore[method-assign,assignment]
+    try:
+        yield
+    finally:
+        socket.socket.bind = bind  # type: ignore[method-assign]
+
+
+def _in_a_fork(work: Callable[[], object], *, is_offline: bool) -> _Outcome:
+    """Do the work in a fork, and end it with all that it has started. Raises `UserError` if it gives no outcome."""
+    _flush()
+    (outcome, outcome_end), (printed, printed_end), (alive_end, alive) = os.pipe(), os.pipe(), os.pipe()
+    try:
+        child = os.fork()
+    except OSError as problem:
+        raise UserError(f"no process can be started to import the kinds: {problem.strerror}") from None
+    for handle in (outcome, printed, alive) if child == 0 else (outcome_end, printed_end, alive_end):
+        os.close(handle)
+    if child == 0:
+        _work(work, outcome_end, printed_end, alive_end, is_offline=is_offline)
+    try:
+        line, last_words = _hear(child, outcome, printed)
+    finally:
+        for kill in (os.kill, os.killpg):  # it is not reaped yet, so the number is still its own
+            with contextlib.suppress(ProcessLookupError, PermissionError):
+                kill(child, signal.SIGKILL)
+        code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+        for handle in (outcome, printed, alive):
+            os.close(handle)
+    if not line.endswith(b"\n"):
+        how = f"was killed by signal {-code}" if code < 0 else f"ended with exit {code}"
+        said = f"; it printed:\n{last_words.decode(errors='replace').strip()}" if last_words.strip() else ""
+        raise UserError(f"the process that imported the kinds {how}; try to import their files in Python{said}")
+    return msgspec.json.decode(line, type=_Outcome)
+
+
+def _hear(child: int, outcome: int, printed: int) -> tuple[bytes, bytes]:
+    """Return the line with the outcome of a throwaway process, as far as it came, and the end of its output."""
+    line, last_words = bytearray(), b""
+    pipes = select.poll()
+    for handle in (outcome, printed):
+        pipes.register(handle, select.POLLIN)
+    is_open = {outcome, printed}
+    while not line.endswith(b"\n"):
+        has_ended = _has_ended(child) if hasattr(os, "waitid") else not is_open
+        ready = [handle for handle, _ in pipes.poll(0 if has_ended else LOOK_S * 1000)]
+        for handle in ready:
+            part = os.read(handle, 1 << 20)
+            if not part:
+                pipes.unregister(handle)
+                is_open.remove(handle)
+            elif handle == outcome:
+                line += part
+            else:
+                last_words = (last_words + part)[-PRINTED_BYTES_MAX:]
+        if has_ended and outcome not in ready:
+            break
+    return bytes(line), last_words
+
+
+def _has_ended(child: int) -> bool:
+    return os.waitid(os.P_PID, child, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None
+
+
+def _work(work: Callable[[], object], outcome: int, printed: int, alive: int, *, is_offline: bool) -> NoReturn:
+    """Be the throwaway process. No exit function runs: it might remove a file that the running node has made."""
+    global _is_throwaway
+    try:
+        _is_throwaway = True
+        os.setsid()
+        os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+        for stream in (1, 2):
+            os.dup2(printed, stream)
+        if is_offline:
+            _leave_the_network()
+        threading.Thread(target=_end_with_parent, args=(alive,), daemon=True).start()
+        with _free_ports(), open(outcome, "wb") as pipe:
+            pipe.write(msgspec.json.encode(_outcome_of(work)) + b"\n")
+    except BaseException:
+        traceback.print_exc()
+    finally:
+        os._exit(1)
+
+
+def _outcome_of(work: Callable[[], object]) -> _Outcome:
+    try:
+        return _Outcome(msgspec.Raw(encode(work())))
+    except ZactorError as error:
+        name = next(name for name, kind in _ERRORS.items() if isinstance(error, kind))
+        return _Outcome(error=name, text=readable(str(error)))
+
+
+def _end_with_parent(alive: int) -> None:
+    with contextlib.suppress(OSError):  # the imported code has closed the pipe
+        os.read(alive, 1)
+        os.killpg(0, signal.SIGKILL)
+
+
+def _leave_the_network() -> None:
+    """Enter a network of this process's own, which has only a loopback device. Raises where that is not allowed."""
+    import ctypes
+    import fcntl
+    import struct
+
+    new_user, new_network, set_flags, is_up = 0x10000000, 0x40000000, 0x8914, 1  # sched.h, sockios.h, if.h
+    user, group = os.geteuid(), os.getegid()
+    unshare = ctypes.CDLL(None, use_errno=True).unshare
+    if unshare(new_network) != 0:
+        if unshare(new_user | new_network) != 0:
+            raise OSError(ctypes.get_errno(), "this system gives no process a network of its own")
+        for name, text in (("uid_map", f"{user} {user} 1"), ("setgroups", "deny"), ("gid_map", f"{group} {group} 1")):
+            with open(f"/proc/self/{name}", "w") as file:
+                file.write(text)
+    with socket.socket() as device:
+        fcntl.ioctl(device, set_flags, struct.pack("16sH22x", b"lo", is_up))

@@ -1,0 +1,170 @@
+"""Secrets that do not stand in a topology: `{env: NAME}`, `{file: PATH}`, and `@PATH` in an override.
+
+They are read where the command runs. The model has their values, as if they were written; the text of the topology
+keeps the references. No message here shows a value.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import typing
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+from zactor.actor import Actor, describe
+from zactor.errors import UserError
+from zactor.text import decode_text, join, read_text
+from zactor.topology.compose import Overrides
+from zactor.topology.diagnostics import Position, Report
+from zactor.topology.environment import Environments
+from zactor.topology.model import SecretSource
+from zactor.topology.source import Tree
+from zactor.values.secret import holds_secret, is_secret
+from zactor.values.shapes import arms_of, bare, hints_of, is_model, is_struct
+
+SIZE_MAX = 1 << 20
+"""Largest file of a secret, in bytes."""
+
+Steps = tuple[str | int, ...]
+
+
+class SecretReader:
+    """Finds the references to secrets in settings, and reads the secrets. `piped` is the text of standard input."""
+
+    def __init__(self, report: Report, environments: Environments, overrides: Overrides, piped: str = "") -> None:
+        self._report = report
+        self._environments = environments
+        self._overrides = overrides
+        self._piped = piped
+        self._unquoted = {line.partition("=")[2] for lines in overrides.values() for line in lines}
+
+    def fill(
+        self, kind: type[Actor], settings: dict[str, Any], tree: Tree | None, path: str, environment: Mapping[str, str]
+    ) -> tuple[SecretSource, ...]:
+        """Put the values of secrets into settings, in place of their references. Return the sources.
+
+        `tree` has the same settings with their places. A secret that cannot be read is reported.
+        """
+        sources = []
+        for name, setting in describe(kind).settings.items():
+            written = None if tree is None or name not in settings else tree.get(name)
+            if written is None or not holds_secret(setting.type):
+                continue
+            for steps, found in _secrets_in(setting.type, written, (name,)):
+                try:
+                    source = self._source(found, steps)
+                    value = self._literal(found) if source is None else self._read(source, environment)
+                    sources += [source] if source else []
+                except UserError as problem:
+                    self._report.add(found.at, join(path, *steps), str(problem))
+                    value = ""
+                settings[name] = with_value(settings[name], steps[1:], value)
+        return tuple(sources)
+
+    def _read(self, source: SecretSource, environment: Mapping[str, str]) -> str:
+        return secret_from(source, self._environments, environment)
+
+    def _is_marked(self, tree: Tree) -> bool:
+        """Return whether a value is an override that begins with `@`, and has no quotes."""
+        return isinstance(tree.value, str) and tree.value[:1] == "@" and tree.value in self._unquoted
+
+    def _literal(self, tree: Tree) -> Any:
+        if not self._is_marked(tree):
+            return tree.plain()
+        return _without_line_end(self._piped, "standard input") if tree.value == "@-" else str(tree.value)[1:]
+
+    def _source(self, tree: Tree, steps: Steps) -> SecretSource | None:
+        """Return the source that a value names, or None for a secret that is written out. Raises `UserError`."""
+        if self._is_marked(tree) and tree.value != "@-" and not str(tree.value).startswith("@@"):
+            name = self._from_folder(str(tree.value)[1:], Path())
+            tree.value = {"file": Tree(name, tree.at)}  # the text of the topology keeps this reference
+            return SecretSource(steps, file=name)
+        if not isinstance(tree.value, dict):
+            return None
+        way, named = next(iter(tree.value.items()), ("", tree))
+        if len(tree.value) != 1 or way not in ("env", "file") or not isinstance(named.value, str) or not named.value:
+            raise UserError("expected a secret: {env: NAME}, {file: PATH}, or a text")
+        if way == "env":
+            return SecretSource(steps, variable=named.value)
+        if named.at.file:
+            named.value = self._from_folder(named.value, self._base(named.at))
+            named.at = Position(1, 1)  # an alias may lead here again, and the path must not be moved twice
+        return SecretSource(steps, file=named.value)
+
+    def _base(self, at: Position) -> Path:
+        """Return the folder of the file in which a value stands, or the current one for an override."""
+        return Path() if at.file in self._overrides else Path(at.file).parent
+
+    def _from_folder(self, name: str, base: Path) -> str:
+        """Return a path as it is seen from the topology's folder."""
+        if name.startswith(("/", "~")):
+            return name
+        return os.path.relpath(os.path.abspath(base / name), self._environments.folder)
+
+
+def piped_secret(overrides: Overrides) -> str:
+    """Read standard input if an override ends in `=@-`. Raises `UserError`."""
+    if not any(line.partition("=")[2] == "@-" for lines in overrides.values() for line in lines):
+        return ""
+    return decode_text(sys.stdin.buffer.read(SIZE_MAX))
+
+
+def secret_from(source: SecretSource, environments: Environments, environment: Mapping[str, str]) -> str:
+    """Read a secret. `environment` is what `env` and `env_file` give to its node. Raises `UserError`."""
+    if source.file:
+        path = environments.path_of(source.file)
+        return _without_line_end(read_text(path, SIZE_MAX), str(path))
+    name = source.variable
+    value = environment[name] if name in environment else environments.take(name)
+    if not value:
+        state = "not set" if value is None else "empty"
+        raise UserError(f"the environment variable {name} is {state}; export it, or put it into an env_file")
+    return value
+
+
+def _without_line_end(text: str, name: str) -> str:
+    if not text.rstrip("\r\n"):
+        raise UserError(f"{name} is empty; expected the secret")
+    return text.rstrip("\r\n")
+
+
+def with_value(whole: Any, steps: Steps, value: Any) -> Any:
+    """Return a copy of lists and mappings with another value at a path."""
+    if not steps:
+        return value
+    copy = whole.copy()
+    copy[steps[0]] = with_value(whole[steps[0]], steps[1:], value)
+    return copy
+
+
+def _secrets_in(annotation: Any, tree: Tree, steps: Steps) -> Iterator[tuple[Steps, Tree]]:
+    """Yield the values within a setting whose type is a secret, with their paths."""
+    arms = [bare(arm) for arm in arms_of(bare(annotation))]
+    if any(map(is_secret, arms)):
+        is_reference = isinstance(tree.value, dict) and tree.value.keys() in ({"env"}, {"file"})
+        if is_reference or isinstance(tree.value, str) or all(is_secret(arm) or arm is type(None) for arm in arms):
+            yield steps, tree
+            return
+    inner = dict(enumerate(tree.value)) if isinstance(tree.value, list) else tree.value
+    parts: Mapping[Any, Tree] = inner if isinstance(inner, dict) else {}
+    for step, part in parts.items():
+        types = (_type_at(arm, step) for arm in arms)
+        if (found := next((each for each in types if holds_secret(each)), None)) is not None:
+            yield from _secrets_in(found, part, (*steps, step))
+
+
+def _type_at(kind: Any, step: str | int) -> Any:
+    """Return the type of a field, an item or an entry of a type, or None."""
+    own, arguments = typing.get_origin(kind) or kind, typing.get_args(kind)
+    if is_model(own):
+        fields = own.model_fields.items()
+        return next((each.annotation for name, each in fields if step in (name, each.validation_alias)), None)
+    if is_struct(own) or typing.is_typeddict(own):
+        return hints_of(own).get(str(step))
+    if isinstance(step, str):
+        return arguments[1] if len(arguments) == 2 and isinstance(own, type) and issubclass(own, Mapping) else None
+    if own is tuple and arguments[-1:] != (Ellipsis,):
+        return arguments[step] if step < len(arguments) else None
+    return arguments[0] if arguments else None
