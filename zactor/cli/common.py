@@ -6,7 +6,7 @@ import asyncio
 import signal
 import sys
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -63,6 +63,12 @@ UntilOption = Annotated[str | None, typer.Option("--until", metavar="TIME", help
 TimeoutOption = Annotated[
     str, typer.Option("--timeout", metavar="DURATION", help="Give up after this long, such as 500ms.")
 ]
+StopTimeoutOption = Annotated[
+    str | None,
+    typer.Option("--timeout", metavar="DURATION", help="Give up after this long; default: 30s, more for slow stops."),
+]
+
+DEFAULT_TIMEOUT = "30s"
 
 
 def what_to_do(problem: AlreadyRunning) -> str:
@@ -117,6 +123,14 @@ def recorded(topology: Topology, record: str | None) -> Topology:
 def seconds(written: str) -> float:
     """A duration from the command line."""
     return parse_duration(written) / 1e9
+
+
+def with_stops(timeout_s: float, running: Topology, names: Collection[str] | None = None) -> float:
+    """Return the default time of a command that may stop these nodes, or all: their `stop_timeout`s fit into it."""
+    from zactor.topology.stopping import stop_seconds
+
+    chosen = [each for each in running.processes if names is None or any(one.name in names for one in each.instances)]
+    return max(timeout_s, timeout_s / 2 + stop_seconds(chosen))
 
 
 def catch_signals(caught: Callable[[int], None]) -> None:

@@ -2,25 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 from typing import Annotated
 
 import typer
+from msgspec.structs import replace
 
 from zactor.cli.change import ask_launcher_of, exit_code
 from zactor.cli.common import (
+    DEFAULT_TIMEOUT,
     DirOption,
+    StopTimeoutOption,
     TimeoutOption,
     TopologyOption,
     find_running,
     say,
     seconds,
+    with_stops,
 )
+from zactor.cli.environment import renewed, warn_of_launcher, warn_of_shared
 from zactor.cli.versions import check_states, warn
 from zactor.errors import UserError
 from zactor.launchers.control import Nodes, Verb, chosen
+from zactor.launchers.folders import Home, Lock
+from zactor.topology.model import Topology
 
 app = typer.Typer()
 
@@ -42,7 +48,7 @@ def start(
 
 @app.command()
 def stop(
-    nodes: NodesArgument, timeout: TimeoutOption = "30s", topology: TopologyOption = None, folder: DirOption = None
+    nodes: NodesArgument, timeout: StopTimeoutOption = None, topology: TopologyOption = None, folder: DirOption = None
 ) -> None:
     """Stop nodes in order.
 
@@ -53,11 +59,12 @@ def stop(
 
 @app.command()
 def restart(
-    nodes: NodesArgument, timeout: TimeoutOption = "30s", topology: TopologyOption = None, folder: DirOption = None
+    nodes: NodesArgument, timeout: StopTimeoutOption = None, topology: TopologyOption = None, folder: DirOption = None
 ) -> None:
     """Stop nodes in order and start them again.
 
-    Their code is loaded anew, unless others go on in the same process: then they restart inside it.
+    Their code, env_file and secrets are read anew. If others go on in the same process, they restart inside it, with
+    the code and the environment that it has.
     """
     _operate("restart", nodes, timeout, topology, folder)
 
@@ -73,20 +80,33 @@ def kill(
     _operate("kill", nodes, timeout, topology, folder)
 
 
-def _operate(verb: Verb, nodes: list[str], timeout: str, topology: str | None, folder: Path | None) -> None:
-    timeout_s = seconds(timeout)
+def _operate(verb: Verb, nodes: list[str], timeout: str | None, topology: str | None, folder: Path | None) -> None:
+    timeout_s = seconds(timeout or DEFAULT_TIMEOUT)
     home, lock = find_running(topology, folder)
-    if verb == "restart":
-        running = home.read_run(lock.run)
-        names = [instance.name for process in running.processes for instance in process.instances]
-        meant: Collection[str] = ()
-        with suppress(UserError):  # the launcher says it
-            meant = chosen(nodes, names)
+    running, meant = _meant(home, lock, nodes)
+    request = Nodes(verb, tuple(nodes), timeout_s)
+    if running is not None and meant:
+        if verb in ("stop", "restart") and timeout is None:
+            request = replace(request, timeout_s=with_stops(timeout_s, running, meant))
+        if verb in ("start", "restart") and (changed := renewed(running, meant)):
+            request = replace(request, renewed=changed)
+            warn_of_shared(running, changed)
+        if verb in ("start", "restart"):
+            warn_of_launcher(lock, running)
+        if verb == "restart":
             warn(home, running, meant)
-        check_states(home, running, meant, timeout_s)
-    outcome = ask_launcher_of(home, lock, Nodes(verb, tuple(nodes), timeout_s))
+            check_states(home, running, meant, timeout_s)
+    outcome = ask_launcher_of(home, lock, request)
     for node, word in outcome.done.items():
         typer.echo(f"{node}: {word}")
-    for node, because in outcome.failed.items():
+    for node, because in (outcome.unfinished() | outcome.failed).items():
         say(f"{node}: {because}")
     raise typer.Exit(exit_code(outcome))
+
+
+def _meant(home: Home, lock: Lock, nodes: list[str]) -> tuple[Topology | None, set[str]]:
+    """Return the topology that runs, and the instances that some words mean. The launcher says what is wrong."""
+    with suppress(FileNotFoundError, UserError):  # it has just been started; a word means no node
+        running = home.read_run(lock.run)
+        return running, set(chosen(nodes, [each.name for process in running.processes for each in process.instances]))
+    return None, set()

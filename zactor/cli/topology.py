@@ -14,15 +14,18 @@ import typer
 
 from zactor.cli.common import (
     DEFAULT_FILE,
+    DEFAULT_TIMEOUT,
     FAILED,
     DirOption,
     JsonOption,
     OutputOption,
     RecordOption,
-    TimeoutOption,
+    StopTimeoutOption,
     TopologyOption,
     find_running,
+    given_file,
     home_for,
+    home_of_file,
     load_file,
     print_json,
     print_table,
@@ -30,6 +33,7 @@ from zactor.cli.common import (
     say,
     seconds,
     shown,
+    with_stops,
     write_out,
 )
 from zactor.errors import UserError
@@ -40,6 +44,7 @@ from zactor.topology.model import Topology
 app = typer.Typer()
 
 DOWN_S = 10.0
+"""Seconds for a launcher to end, beside the time that the stop of its processes may take."""
 
 FileArgument = Annotated[Path, typer.Argument(metavar="FILE", help="The topology.")]
 
@@ -68,7 +73,7 @@ def up(
     ] = False,
     yes: Annotated[bool, typer.Option("--yes", help="With --take: apply the file, also if nothing runs.")] = False,
     pods: Annotated[bool, typer.Option("--pods", help="With --take: as the launcher pod in Kubernetes.")] = False,
-    timeout: TimeoutOption = "30s",
+    timeout: StopTimeoutOption = None,
     folder: DirOption = None,
 ) -> None:
     """Start a topology, or apply the file's changes to the one that runs.
@@ -83,17 +88,19 @@ def up(
         run_launcher(file)
         return
     from zactor.cli.change import change_running, show_changes
+    from zactor.cli.environment import check_launcher, warn_of_launcher
     from zactor.cli.metrics import bound
     from zactor.cli.up import part, run_up
     from zactor.launchers.prepared import Prepared
 
-    startup_s = seconds(timeout)
+    startup_s = seconds(timeout or DEFAULT_TIMEOUT)
+    given = given_file(file, set_ or ())  # before a detached launcher gives up standard input
     apart = part() if detach and not dry_run else None
     if isinstance(apart, int):
         raise typer.Exit(apart)
-    # Before any code of users is loaded. It gets ready while the topology is read.
+    # It gets ready while the topology is read.
     prepared = None if dry_run or inline else Prepared.forked()
-    topology = load_file(file, inline=inline, overrides=set_ or ())
+    topology = given.load(inline=inline)
     topology = msgspec.structs.replace(recorded(topology, record), metrics=metrics)
     home = home_for(topology, folder)
     lock = home.running()
@@ -102,11 +109,16 @@ def up(
 
         left = find_left(topology, home, may_start=yes)
         raise typer.Exit(run_up(topology, home, prepared, apart, startup_s, left, yes=yes))
+    if lock is not None:
+        check_launcher(home, lock, topology)
     if dry_run:
         raise typer.Exit(show_changes(topology, home, lock, startup_s))
     if lock is not None and metrics is not None:
         raise UserError(f"--metrics is for a launch, and {topology.name} is running already; bring it down first")
     if lock is not None:
+        warn_of_launcher(lock, topology)
+        if timeout is None and (before := _running(home, lock)) is not None:
+            startup_s = with_stops(startup_s, before)
         raise typer.Exit(change_running(topology, home, lock, startup_s))
     if metrics is not None:
         bound(metrics).close()  # before anything is begun
@@ -127,10 +139,10 @@ def down(
     try:
         home, lock = find_running(topology, folder)
     except NotRunning:
-        found = stopped_topology(topology) if delete_state else None
-        if found is None:
+        path = Path(topology or DEFAULT_FILE)
+        if not delete_state or not path.is_file():
             raise
-        home_found = home_for(found, folder)
+        home_found = home_of_file(path, folder)
         confirm_removal(home_found, yes=yes)
         _delete_state(home_found)
         return
@@ -141,13 +153,37 @@ def down(
         _end_on_hosts(on_hosts, home, delete_state)
         return
     away = _away(home, lock)
-    if not _stopped(home, lock):
-        say(f"{home.name} (pid {lock.pid}) is still running after {DOWN_S:g} s")
+    patience_s = _patience_s(_running(home, lock))
+    if not _stopped(home, lock, patience_s):
+        say(f"{home.name} (pid {lock.pid}) is still running after {patience_s:g} s")
         raise typer.Exit(FAILED)
     typer.echo(f"{home.name}: stopped")
+    were_killed = _say_cut_short(home, lock)
     if delete_state:
         _delete_state(home)
     _say_away(away)
+    if were_killed:
+        raise typer.Exit(FAILED)
+
+
+def _patience_s(topology: Topology | None) -> float:
+    """Return the seconds that `down` waits for the end of a topology."""
+    from zactor.topology.stopping import stop_seconds
+
+    return DOWN_S + (0.0 if topology is None else stop_seconds(topology.processes))
+
+
+def _say_cut_short(home: Home, lock: Lock) -> bool:
+    """Name the nodes of a run that did not stop in time. Return whether one had to be killed."""
+    from zactor.launchers.member import STOPPED_FILE, Outcome
+
+    try:
+        outcome = msgspec.json.decode((home.run_folder(lock.run) / STOPPED_FILE).read_bytes(), type=Outcome)
+    except FileNotFoundError:
+        return False
+    for node, because in outcome.cut_short.items():
+        say(f"{node}: {because}")
+    return bool(outcome.killed())
 
 
 class _Known(msgspec.Struct):
@@ -156,13 +192,18 @@ class _Known(msgspec.Struct):
     away: dict[str, str] = {}
 
 
+def _running(home: Home, lock: Lock) -> Topology | None:
+    """Return the topology that runs, or None if it has just been started."""
+    try:
+        return home.read_run(lock.run)
+    except FileNotFoundError:
+        return None
+
+
 def _with_hosts(home: Home, lock: Lock) -> Topology | None:
     """The topology that runs, if it has hosts."""
-    try:
-        found = home.read_run(lock.run)
-    except FileNotFoundError:  # it has just been started
-        return None
-    return found if found.hosts else None
+    found = _running(home, lock)
+    return found if found is not None and found.hosts else None
 
 
 def _end_on_hosts(topology: Topology, home: Home, delete_state: bool) -> None:
@@ -170,7 +211,7 @@ def _end_on_hosts(topology: Topology, home: Home, delete_state: bool) -> None:
     from zactor.cli.take import end_all
 
     away = end_all(topology, home, forget=delete_state)
-    _is_free(home, time.monotonic() + DOWN_S)
+    _is_free(home, time.monotonic() + _patience_s(topology))
     typer.echo(f"{home.name}: stopped{', and its state removed' if delete_state else ''}")
     _say_away(away, "; do this again when it is back")
 
@@ -189,14 +230,14 @@ def _say_away(away: dict[str, str], mend: str = ": what runs there ends when it 
         raise typer.Exit(FAILED)
 
 
-def _stopped(home: Home, lock: Lock) -> bool:
+def _stopped(home: Home, lock: Lock, patience_s: float) -> bool:
     """Stop a launcher, and wait until it has let go of its topology and, where the system can tell, has ended.
 
     A program that launched it goes on, and is not waited for.
     """
     from zactor.launchers.control import ask_down
 
-    deadline_s = time.monotonic() + DOWN_S
+    deadline_s = time.monotonic() + patience_s
     launcher = None
     try:
         launcher = ask_down(home)
@@ -305,9 +346,10 @@ def graph(
 
 def _check_determinism(topology: Topology) -> None:
     """Show what its kinds obviously reach for past their door, and give up then."""
+    from zactor.apart import apart
     from zactor.sim.determinism import escapes_of
 
-    found = escapes_of(topology)
+    found = apart(escapes_of, topology)
     for each in found:
         sys.stderr.write(f"{msgspec.structs.replace(each, file=shown(Path(each.file)))}\n")
     if found:

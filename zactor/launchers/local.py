@@ -17,12 +17,13 @@ from typing import NamedTuple, Protocol
 import msgspec
 
 from zactor.launchers.output import Output
-from zactor.launchers.prepared import Gone, Prepared, end_child, spawn
+from zactor.launchers.prepared import Gone, Prepared, Variables, end_child, read_at_start, spawn
 from zactor.live.faults import ProcessFault
 from zactor.live.host import Assignment, Command, Report, encode_line
 from zactor.live.image import ImageStep
 from zactor.live.leftovers import MARK, Pidfd, end_leftovers
 from zactor.live.listeners import Listeners
+from zactor.live.stamps import Expected
 from zactor.live.world import Book
 from zactor.topology.model import Instance, Topology
 
@@ -48,8 +49,8 @@ class Handle(Protocol):
     def push(self, book: Book) -> None:
         """Send it a book."""
 
-    def start_node(self, instance: Instance) -> None:
-        """Start one more node in it."""
+    def start_node(self, instance: Instance, expected: dict[str, Expected] | None = None) -> None:
+        """Start one more node in it. `expected` is what the launcher's record knows of its state."""
 
     def stop_node(self, name: str, because: str) -> None:
         """Stop one of its nodes."""
@@ -86,9 +87,9 @@ class Told(Handle, Protocol):
         """Send it a book."""
         self.tell(Command(book=book))
 
-    def start_node(self, instance: Instance) -> None:
+    def start_node(self, instance: Instance, expected: dict[str, Expected] | None = None) -> None:
         """Start one more node in it."""
-        self.tell(Command(start_node=instance))
+        self.tell(Command(start_node=instance, expected=expected or {}))
 
     def stop_node(self, name: str, because: str) -> None:
         """Stop one of its nodes."""
@@ -162,11 +163,12 @@ class Engine:
 class Local(Engine):
     """Starts processes on this computer, in sessions of their own, so that only the launcher gets Ctrl-C.
 
-    They are forked from a prepared process, which is created for the first of them unless it is given.
+    They are forked from a prepared process, which is created for the first of them unless it is given. Processes whose
+    environment has other variables for the start of Python have another prepared process.
     """
 
     def __init__(self, prepared: Prepared | None = None) -> None:
-        self._prepared = prepared
+        self._prepared: dict[Variables, Prepared] = {} if prepared is None else {frozenset(): prepared}
         self._listeners: Listeners | None = None
         self._turn = asyncio.Lock()
         self._marks = (f"{secrets.token_hex(8)}.{number}." for number in itertools.count(1))
@@ -184,7 +186,7 @@ class Local(Engine):
             with stdin, stdout:
                 async with self._turn:
                     streams = [each.fileno() for each in (stdin, stdout, written)]
-                    pid = await self._start(assignment.process, mark, streams)
+                    pid = await self._start(assignment.process, read_at_start(assignment.environment), mark, streams)
             writer, _ = await asyncio.get_running_loop().connect_write_pipe(asyncio.BaseProtocol, commands)
         except BaseException:  # perhaps it is no longer wanted
             if pid:
@@ -216,14 +218,15 @@ class Local(Engine):
                 ended, self._ended = self._ended, {}
                 await asyncio.to_thread(end_leftovers, ended)
 
-    async def _start(self, process: str, mark: str, streams: Sequence[int]) -> int:
-        if self._prepared is None or self._prepared.is_outdated():
-            self._prepared = Prepared.spawned()
+    async def _start(self, process: str, variables: Variables, mark: str, streams: Sequence[int]) -> int:
+        if variables not in self._prepared or self._prepared[variables].is_outdated():
+            self._prepared[variables] = Prepared.spawned(variables)
         try:
-            return await self._prepared.start(process, mark, streams)
+            return await self._prepared[variables].start(process, mark, streams)
         except Gone:
             self.close()  # the next one has a new environment
-            return spawn("zactor.live.main", [process, str(os.getpid())], streams, os.environ | {MARK: mark})
+            environment = os.environ | dict(variables) | {MARK: mark}
+            return spawn("zactor.live.main", [process, str(os.getpid())], streams, environment)
         except asyncio.CancelledError:
             self.close()  # a late answer would be taken for that to the next request
             raise
@@ -234,10 +237,9 @@ class Local(Engine):
             await self._listeners.close()
 
     def close(self) -> None:
-        """End the prepared process. Those that were forked from it go on."""
-        if self._prepared is not None:
-            self._prepared.close()
-            self._prepared = None
+        """End the prepared processes. Those that were forked from them go on."""
+        while self._prepared:
+            self._prepared.popitem()[1].close()
 
 
 def _pipe() -> tuple[io.FileIO, io.FileIO]:

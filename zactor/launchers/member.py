@@ -6,7 +6,8 @@ A node is **wanted** unless somebody stopped it. A restarted process has only it
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+import signal
+from collections.abc import Collection, Mapping
 
 import msgspec
 
@@ -16,25 +17,48 @@ from zactor.live.host import Report
 from zactor.live.world import BookEntry
 from zactor.supervision import Restarts, Supervision
 from zactor.topology.model import Instance, Process
+from zactor.topology.stopping import ENDING_S
+from zactor.units import format_duration
+
+STOP_S = 1.5
+"""Seconds for a process to stop before it is killed, if none of its nodes can be at work."""
+
+STOPPED_FILE = "stopped.json"
+"""A file in a run's folder, for `down`: the `Outcome` of the run's end, if the stop of a node was cut short."""
+
+KILLED, UNFINISHED = "killed: ", "unfinished: "
+"""The beginnings of the reasons that a node reports if its process cut off its stop, or if it left work undone."""
 
 
 class Outcome(msgspec.Struct):
     """The outcome of a request for nodes: for each a word such as `stopped`, or the reason of the failure.
 
-    `late`: something failed because the time was over.
+    `late`: something failed because the time was over. `cut_short`: the nodes that did not stop in time, and how. A
+    command goes on with them, and in the end counts those as failed that were killed.
     """
 
     done: dict[str, str] = {}
     failed: dict[str, str] = {}
     late: bool = False
+    cut_short: dict[str, str] = {}
+
+    def killed(self) -> dict[str, str]:
+        """Return the nodes that had to be killed, and why."""
+        return {name: text for name, text in self.cut_short.items() if not text.startswith(UNFINISHED)}
+
+    def unfinished(self) -> dict[str, str]:
+        """Return the nodes that stopped by themselves with work left, and what that was."""
+        return {name: text for name, text in self.cut_short.items() if text.startswith(UNFINISHED)}
 
     def and_then(self, other: Outcome) -> Outcome:
         """Combine the failures of two steps."""
-        return Outcome({}, self.failed | other.failed, self.late or other.late)
+        return Outcome({}, self.killed() | self.failed | other.failed, self.late or other.late, self.cut_short)
 
     def with_words(self, words: Mapping[str, str]) -> Outcome:
-        """Set the word for each node that did not fail."""
-        self.done = {name: word for name, word in words.items() if name not in self.failed}
+        """Set the word for each node that did not fail, or only had to be killed."""
+        killed = self.killed()
+        self.failed = killed | self.failed
+        self.done = {name: word for name, word in words.items() if self.failed.get(name) == killed.get(name)}
         return self
 
 
@@ -52,6 +76,8 @@ class NodeState(msgspec.Struct):
     error: str = ""
     """The last error of its actor; if that had none, the last failure of its process."""
     is_own_error: bool = False
+    cut_short: str = ""
+    """How its last stop was cut short, if it was."""
 
     @property
     def runs(self) -> bool:
@@ -72,6 +98,8 @@ class LaunchedProcess:
         self.gone: str | None = None  # why it is not restarted
         self.because: str | None = None  # its last words before its end
         self.ending: str | None = None  # the reason why it was told to stop
+        self.overdue: asyncio.TimerHandle | None = None  # for its kill, after it was told to stop
+        self.progress_s = 0.0  # the loop's time when it was told to stop, or a node of it has last stopped
         self.returns = False  # it was told to stop, and will be restarted
         self.proven = False  # all its nodes were ready since it was started by a command
         self.restarts = Restarts()
@@ -92,14 +120,22 @@ class LaunchedProcess:
         """Return the nodes for its next incarnation."""
         return tuple(node.instance for node in self.nodes.values() if node.wanted)
 
+    def runs_only(self, names: Collection[str]) -> bool:
+        """Return whether no other nodes than these run in it, so that it begins anew when these do."""
+        return all(name in names for name, node in self.nodes.items() if node.runs)
+
     def inside(self) -> tuple[ProcessFault, ...]:
         """Return the faults that its next incarnation will have, too."""
         return tuple(fault for fault in self.faults.values() if fault.do != "pause")
 
     def at_rest(self) -> bool:
         """Return whether it can take commands: it is neither being started nor about to end."""
-        ends = self.handle is not None and all(node.state == "stopped" for node in self.nodes.values())
+        ends = self.handle is not None and self.are_stopped()
         return self.launching is None and self.ending is None and not ends
+
+    def are_stopped(self) -> bool:
+        """Return whether all its nodes have stopped. They stop in their order, so the search begins at the end."""
+        return all(node.state == "stopped" for node in reversed(self.nodes.values()))
 
     def can_start(self, name: str) -> bool:
         """Return whether a node has stopped and can be started, inside its process or with it."""
@@ -156,10 +192,32 @@ class LaunchedProcess:
             if node.wanted:
                 node.state, node.because = "created", ""
 
+    def patience_s(self) -> float:
+        """Return the seconds in which it has to end, after it was told to stop or a node of it has stopped."""
+        is_paused = any(fault.do == "pause" for fault in self.faults.values())
+        if self.endpoint is None or is_paused:  # its nodes have not begun, or cannot go on
+            return STOP_S
+        return ENDING_S + self.process.stop_timeout_ns / 1e9
+
+    def cut_off(self, code: int) -> None:
+        """Note the nodes that were still stopping when the process ended with this exit code."""
+        for node in self.nodes.values():
+            if node.state not in ("created", "stopped", "failed"):
+                is_late = -code in (signal.SIGKILL, signal.SIGALRM)
+                node.cut_short = (
+                    _too_late(node.instance) if is_late else f"its process ended during its stop ({how(code)})"
+                )
+
     def life(self, name: str, state: str, because: str) -> None:
         """Note the state that a node reported."""
         node = self.nodes[name]
         node.state = state
+        if state != "stopped":
+            node.cut_short = ""
+        elif because.startswith(KILLED):
+            node.cut_short = _too_late(node.instance)
+        elif because.startswith(UNFINISHED):
+            node.cut_short = node.cut_short or because
         if state in ("restarting", "failed"):
             node.error, node.is_own_error = f"{name}: {because}" if state == "restarting" else because, True
             self._note_failure()
@@ -169,7 +227,9 @@ class LaunchedProcess:
                 node.because = because
         elif state == "ready":
             self.because = None
-            self.proven = self.proven or all(each.state == "ready" for each in self.nodes.values() if each.wanted)
+            # From the end, since nodes become ready in their order: the first that is not ends the search.
+            others = reversed(self.nodes.values())
+            self.proven = self.proven or all(each.state == "ready" for each in others if each.wanted)
 
     def crash(self, because: str) -> None:
         """Note that the current incarnation has ended by a failure."""
@@ -185,6 +245,9 @@ class LaunchedProcess:
     def end(self, because: str) -> None:
         """Note that the current incarnation has ended."""
         self.has_crashed = self.ending is None
+        if self.overdue is not None:
+            self.overdue.cancel()
+            self.overdue = None
         self.handle = self.found = self.endpoint = self.ending = self.because = None
         self.faults = {fault.number: fault for fault in self.inside()}
         self.did = self.told  # the next incarnation starts with them
@@ -192,6 +255,16 @@ class LaunchedProcess:
             if node.state != "stopped":
                 node.state = "stopped"
                 node.because = because if node.wanted else node.because
+
+
+def how(code: int) -> str:
+    """Describe the end of a process by its exit code."""
+    return f"killed by signal {-code}" if code < 0 else f"exit {code}"
+
+
+def _too_late(instance: Instance) -> str:
+    limit = format_duration(instance.stop_timeout_ns)
+    return f"it was killed, since it did not stop in time; if it needs more than {limit}, raise its stop_timeout"
 
 
 Member = LaunchedProcess  # the former name, which programs may import

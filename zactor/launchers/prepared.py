@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import os
+import re
 import resource
 import signal
 import socket
@@ -12,7 +13,7 @@ import subprocess
 import sys
 import threading
 import weakref
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 
 from zactor.live import prepared
@@ -22,6 +23,10 @@ _SET_CHILD_SUBREAPER, _GET_CHILD_SUBREAPER = 36, 37  # prctl(2)
 
 _LIMITS = tuple(sorted({value for name, value in vars(resource).items() if name.startswith("RLIMIT_")}))
 
+_READ_AT_START = re.compile(r"(PYTHON|LD_|MALLOC_|GLIBC_|LC_|LANG|ZACTOR_|MSGPACK_|OPENSSL_).*|TZ|TZDIR|TMPDIR|HOME")
+"""Variables that the loader, the C library, Python or zactor's imports read only once, so a fork cannot change them."""
+
+Variables = frozenset[tuple[str, str]]
 
 LATE_ANSWER_S = 2.0
 """How long a start that was cancelled waits for its process, in order to end it."""
@@ -57,13 +62,13 @@ class Prepared:
         return cls(here, pid, source)
 
     @classmethod
-    def spawned(cls) -> Prepared:
-        """Start a new Python for it, for a program with threads or code of its own."""
+    def spawned(cls, variables: Iterable[tuple[str, str]] = ()) -> Prepared:
+        """Start a new Python for it: for a program with threads or code of its own, or with these variables."""
         here, there = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         source = _source()  # taken before the import, so that later changes count as outdated
         with there:
             streams = (there.fileno(), subprocess.DEVNULL, subprocess.DEVNULL)
-            pid = spawn(prepared.__name__, [str(os.getpid()), prepared.ROOM], streams, os.environ)
+            pid = spawn(prepared.__name__, [str(os.getpid()), prepared.ROOM], streams, os.environ | dict(variables))
         return cls(here, pid, source)
 
     def is_outdated(self) -> bool:
@@ -107,6 +112,11 @@ class Prepared:
         finally:
             loop.remove_reader(channel.fileno())
             channel.close()
+
+
+def read_at_start(environment: Mapping[str, str]) -> Variables:
+    """Return the variables that a prepared process must have from its start. A fork sets all others itself."""
+    return frozenset(each for each in environment.items() if _READ_AT_START.fullmatch(each[0]))
 
 
 def spawn(module: str, words: Sequence[str], streams: Sequence[int], environment: Mapping[str, str]) -> int:

@@ -26,27 +26,30 @@ from zactor.launchers.faults import Faults
 from zactor.launchers.folders import Home
 from zactor.launchers.images import Images
 from zactor.launchers.local import HOST_LOST, Engine
-from zactor.launchers.member import LaunchedProcess, NodeState
+from zactor.launchers.member import STOP_S as STOP_S
+from zactor.launchers.member import STOPPED_FILE, LaunchedProcess, NodeState, Outcome, how
 from zactor.launchers.programs import Programs, kinds_of
 from zactor.launchers.reporter import Reporter
 from zactor.launchers.runfiles import RunFiles
+from zactor.launchers.stops import Stops
 from zactor.live.host import Assignment, Report
 from zactor.live.logs import Lines
 from zactor.live.world import Book, BookEntry
 from zactor.supervision import Restarts
-from zactor.topology.model import Topology
+from zactor.topology.following import followed_links
+from zactor.topology.model import Process, Topology
 
 STARTUP_S = 30.0
 """Seconds for every node to be ready, by default."""
-
-STOP_S = 1.5
-"""Seconds for a process to stop before it is killed."""
 
 HEARD_S = 2.0
 """Seconds for hosts to confirm a change that concerns all of them. A slower host still gets it later."""
 
 ROOM_S = 1.0
 """Seconds between two checks of a full disk, for processes that failed too often because of it."""
+
+SLOW_LOOK_S = 0.001
+"""Seconds of a look at all nodes above which the launcher pauses before the next, to spend only a tenth on looking."""
 
 ERROR_LENGTH_MAX = 200
 """Most characters of a node's last error in the book, which all processes get."""
@@ -83,6 +86,7 @@ class Processes:
         self._files = RunFiles(home.run_folder(run), self._on_files)
         self._reporter = Reporter(home.run_folder(run), self._on_unreported)
         self._version = 0
+        self._changes_count = 0  # of `_publish_soon`, in this pass of the loop
         self._key = secrets.token_hex(16)
         self.first_version = 0
         """A number below the versions of this launcher's books, and above those of all earlier launchers."""
@@ -90,6 +94,8 @@ class Processes:
         """The secret key of the topology, if it has hosts."""
         self.programs: Programs = {}
         """The programs that may join from other computers."""
+        self.killed: dict[str, str] = {}
+        """The nodes that had to be killed when the topology went down, and why."""
         self._away: dict[str, str] = {}
         self._ready = False
         self._dead_letters: Counter[str] = Counter()  # of incarnations that have ended
@@ -100,6 +106,7 @@ class Processes:
         self._members = {process.name: LaunchedProcess(process) for process in topology.processes}
         self._rng = random.Random()  # noqa: S311 - jitter
         self._faults = Faults(self._until, self._tell, self.say)
+        self._stops = Stops(self._until, self._is_away, self._kill)
         self.images = Images(home.state, lambda: self._members.values(), self._until, lambda: self._away)
 
     @property
@@ -124,7 +131,7 @@ class Processes:
                     await self._until(lambda: self._broken() or all(each.endpoint for each in self._members.values()))
                     if not self._broken():
                         self._publish()
-                    await self._until(lambda: self._broken() or not self._missing(self.nodes))
+                    await self._until(lambda: self._broken() or self._are_ready())
             except TimeoutError:
                 missing = "; ".join(self._missing(self.nodes).values())
                 raise StartFailed(f"not ready after {startup_s:g} s: {missing}") from None
@@ -189,7 +196,8 @@ class Processes:
             if member.gone is not None:
                 found[name] = member.gone
                 continue
-            found |= {node: because for node in member.nodes if (because := member.failure(node)) is not None}
+            stopped = (node for node, state in member.nodes.items() if state.state == "stopped")
+            found |= {node: because for node in stopped if (because := member.failure(node)) is not None}
         return found
 
     async def ended(self) -> None:
@@ -205,16 +213,19 @@ class Processes:
         """Stop all processes. Those that do not stop in time are killed."""
         self._stopping = True
         self._faults.end_all(self._members.values(), "the topology goes down")
+        running = [name for name, node in self.nodes.items() if node.state != "stopped"]
         for member in self._members.values():
             await self._call_off(member)
-            if member.handle is not None:
-                member.handle.stop("the topology goes down")
-        try:
-            async with asyncio.timeout(STOP_S):
-                await self._gone()
-        except TimeoutError:
-            self.kill()
-            await self._gone()
+        for member in self._members.values():
+            self._tell_to_stop(member, "the topology goes down")
+        await self._gone()
+        await self._stops.close()
+        outcome = Outcome(cut_short=self._cut_short(running))
+        self.killed = outcome.killed()
+        for name, because in outcome.cut_short.items():
+            self._tell("node", name, "stopped", because)
+        if outcome.cut_short:
+            self._files.write(STOPPED_FILE, outcome)
         await self._engine.end()
         if not self._engine.away():
             self._engine.close()
@@ -238,6 +249,32 @@ class Processes:
         self._engine.close()
         self._files.close()
         self._lines.close()
+
+    def _tell_to_stop(self, member: LaunchedProcess, because: str) -> None:
+        """Tell a process to stop when it is its turn, and kill it when the `stop_timeout` of its nodes is over."""
+        self._stops.add(member, because)
+
+    def _cut_short(self, names: Iterable[str]) -> dict[str, str]:
+        """Return those of these nodes whose stop was cut short, and how."""
+        nodes = self.nodes
+        return {name: nodes[name].cut_short for name in names if nodes[name].cut_short}
+
+    def _renew(self, renewed: Iterable[Process]) -> None:
+        """Use the environments and secrets of these processes and instances from their next start on."""
+        for process in renewed:
+            if (member := self._members.get(process.name)) is not None:
+                settings = {each.name: each.settings for each in process.instances}
+                instances = tuple(
+                    msgspec.structs.replace(each, settings=settings.get(each.name, each.settings))
+                    for each in member.process.instances
+                )
+                environment = process.environment if member.runs_only(settings) else member.process.environment
+                member.install(msgspec.structs.replace(member.process, instances=instances, environment=environment))
+        processes = tuple(self._members[each.name].process for each in self._topology.processes)
+        if processes != self._topology.processes:
+            self._topology = msgspec.structs.replace(self._topology, processes=processes)
+            self._engine.use(self._topology)
+            self._files.write("run.json", self._topology)
 
     async def _gone(self) -> None:
         await self._until(lambda: all(each.handle is None or self._is_away(each) for each in self._members.values()))
@@ -272,13 +309,21 @@ class Processes:
 
     # --- processes
     async def _until(self, condition: Callable[[], object]) -> None:
-        while not condition():
+        while True:
+            began_s = time.thread_time()
+            if condition():
+                return
             self._changed.clear()
+            if (spent_s := time.thread_time() - began_s) > SLOW_LOOK_S:  # many nodes: handle their reports in batches
+                await asyncio.sleep(10 * spent_s)
             await self._changed.wait()
 
     def _homes(self, names: Iterable[str]) -> dict[str, LaunchedProcess]:
         homes = {name: member for member in self._members.values() for name in member.nodes}
         return {name: homes[name] for name in names}
+
+    def _are_ready(self) -> bool:
+        return all(node.state == "ready" for member in self._members.values() for node in member.nodes.values())
 
     def _missing(self, names: Iterable[str]) -> dict[str, str]:
         """Return the named nodes that are not ready yet, and what each of them waits for."""
@@ -345,6 +390,7 @@ class Processes:
             failed=member.failed,
             image=self.images.number,
             programs=dict(self.programs),
+            environment=process.environment,
         )
 
     def _forget_timer(self, member: LaunchedProcess) -> None:
@@ -386,6 +432,8 @@ class Processes:
         if before == report.state == "ready":
             return  # it now has a state folder
         member.life(report.node, report.state, report.because)
+        if report.state == "stopped":
+            member.progress_s = asyncio.get_running_loop().time()
         if not self._version or self._stopping or member.ending is not None:
             return
         if (before, report.state) != ("created", "ready"):
@@ -393,8 +441,20 @@ class Processes:
             self._tell("node", report.node, report.state, report.because)
         elif member.has_crashed:
             self._tell("node", report.node, "ready", "it is back")
-        if report.state == "stopped" and member.at_rest():
-            self._publish()  # its process goes on without it
+        if report.state == "stopped" and member.at_rest():  # its process goes on without it
+            self._publish_soon()
+
+    def _publish_soon(self) -> None:
+        """Publish a book now, and one more for all the further changes of this pass of the loop."""
+        self._changes_count += 1
+        if self._changes_count == 1:
+            self._publish()
+            asyncio.get_running_loop().call_soon(self._publish_rest)
+
+    def _publish_rest(self) -> None:
+        count, self._changes_count = self._changes_count, 0
+        if count > 1 and not self._stopping:
+            self._publish()
 
     def _on_exit(self, member: LaunchedProcess, incarnation: int, code: int) -> None:
         if incarnation == member.incarnation:
@@ -406,8 +466,9 @@ class Processes:
         elif code == HOST_LOST:
             self._lose(member)
         else:
-            how = f"killed by signal {-code}" if code < 0 else f"exit {code}"
-            self._over(member, f"{member.because} ({how})" if member.because else how, clean=code == 0)
+            if code != 0 and (self._stopping or member.ending is not None):
+                member.cut_off(code)
+            self._over(member, f"{member.because} ({how(code)})" if member.because else how(code), clean=code == 0)
         self._changed.set()
 
     def _lose(self, member: LaunchedProcess) -> None:
@@ -485,6 +546,7 @@ class Processes:
         errors = {name: node.error[:ERROR_LENGTH_MAX] for name, node in self.nodes.items() if node.error}
         past: dict[str, Any] = {"errors": errors, "dead_letters": dict(self._dead_letters), "lost": dict(self._lost)}
         past["durable"] = tuple(name for name, node in self.nodes.items() if node.instance.durable)
+        past["links"] = followed_links(self._topology)
         book = Book(version, self.id, nodes, entries, stopped, *keys, self._away, programs, kinds, **past)
         for member in self._members.values():
             if member.handle is not None:

@@ -17,7 +17,6 @@ import ctypes
 import errno
 import gc
 import os
-import resource
 import signal
 import socket
 import sys
@@ -52,8 +51,11 @@ def forget_all_but(channel: socket.socket) -> None:
     with open(os.devnull, "r+b", buffering=0) as nothing:
         for stream in range(STREAMS):
             os.dup2(nothing.fileno(), stream)
-    os.closerange(STREAMS, channel.fileno())
-    os.closerange(channel.fileno() + 1, resource.getrlimit(resource.RLIMIT_NOFILE)[0])
+    # Not `os.closerange`: where Python has no close_range(2), it tries each number up to the limit, which may be 2**30.
+    for handle in map(int, os.listdir("/proc/self/fd")):
+        if handle >= STREAMS and handle != channel.fileno():
+            with contextlib.suppress(OSError):  # that of the listing itself is closed already
+                os.close(handle)
     os.setsid()
     if not sys.flags.safe_path:
         del sys.path[0]  # the folder of the command

@@ -1,0 +1,111 @@
+"""The environment of nodes that a command starts again: what it reads anew, and what stays as `up` left it."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Collection
+from pathlib import Path
+
+import msgspec
+
+from zactor.cli.common import say
+from zactor.errors import UserError
+from zactor.launchers.folders import Home, Lock, command_name
+from zactor.topology.model import STOP_TIMEOUT_NS, Instance, Process, Topology
+
+NAMES_MAX = 5
+"""Most variables that a warning names."""
+
+_OF_A_SESSION = re.compile(
+    r"_|PWD|OLDPWD|SHLVL|SHELL|COLUMNS|LINES|DISPLAY|WINDOW(ID)?|STY|MAIL|PS[0-4]|(NO|FORCE)_COLOR|INVOCATION_ID"
+    r"|JOURNAL_STREAM|NOTIFY_SOCKET|(LS_|COLOR|TERM|TMUX|SSH_|XDG_|DBUS_|GPG_|SUDO_|BASH_|HIST|LESS|VSCODE_|VTE_|GNOME_"
+    r"|KONSOLE_|KITTY_|WAYLAND_|WT_|WSL|SYSTEMD_|DIRENV_|PYTEST_|ZACTOR_).*"
+)
+"""Variables that shells, terminals and service managers set by themselves. A difference in them is nobody's wish."""
+
+
+def renewed(topology: Topology, names: Collection[str]) -> tuple[Process, ...]:
+    """Read the `env_file`s and secrets of some nodes again. Raises `UserError` if one cannot be read.
+
+    Returns the processes in which something has changed, each with only its named instances.
+    """
+    chosen = [
+        msgspec.structs.replace(process, instances=instances)
+        for process in topology.processes
+        if (instances := tuple(each for each in process.instances if each.name in names))
+    ]
+    has_files = any(layer.files for process in chosen for layer in process.env)
+    is_in_pods = any(host.pod for host in topology.hosts.values())  # each pod has them from the export
+    if is_in_pods or not (has_files or any(node.sources for node in topology.nodes.values())):
+        return ()
+    from zactor.topology.environment import Environments  # with the reader of YAML, which takes a while to import
+    from zactor.topology.placement import is_inline
+    from zactor.topology.secrets import secret_from, with_value
+
+    files = Environments(Path(topology.folder), topology.taken)
+
+    def with_secrets(instance: Instance, environment: dict[str, str]) -> Instance:
+        settings, node = instance.settings, topology.nodes.get(instance.node)
+        for source in node.sources if node is not None else ():
+            settings = with_value(settings, source.path, secret_from(source, files, environment))
+        return msgspec.structs.replace(instance, settings=settings)
+
+    def anew(process: Process) -> Process:
+        environment = files.environment(process.env) if not is_inline(topology) else process.environment
+        instances = tuple(with_secrets(each, environment) for each in process.instances)
+        return msgspec.structs.replace(process, instances=instances, environment=environment)
+
+    try:
+        return tuple(new for process in chosen if (new := anew(process)) != process)
+    except UserError as problem:
+        raise UserError(f"nothing was done: {problem}") from None
+
+
+def warn_of_shared(topology: Topology, changed: Collection[Process]) -> None:
+    """Warn of processes that keep their old environment, since other nodes go on in them."""
+    known = {process.name: process for process in topology.processes}
+    for process in (each for each in changed if each.environment != known[each.name].environment):
+        names = [each.name for each in known[process.name].instances]
+        if len(names) > len(process.instances):
+            say(
+                f"process {process.name} keeps its old environment, while other nodes go on in it; "
+                f"for the changed env_file: {command_name()} restart {' '.join(names)}"
+            )
+
+
+def warn_of_launcher(lock: Lock, topology: Topology) -> None:
+    """Warn of variables that this command has and the launcher lacks: nodes get the environment of the launcher."""
+    try:
+        entries = Path(f"/proc/{lock.pid}/environ").read_bytes().split(b"\0")
+    except OSError:  # it has ended, or belongs to another user
+        return
+    theirs = {name: value for name, _, value in (os.fsdecode(entry).partition("=") for entry in entries)}
+    named = {name for process in topology.processes for name in process.environment} | topology.taken.keys()
+    differing = [
+        name
+        for name, value in sorted(os.environ.items())
+        if theirs.get(name) != value and name not in named and not _OF_A_SESSION.fullmatch(name)
+    ]
+    if differing:
+        more = f" and {len(differing) - NAMES_MAX} more" if len(differing) > NAMES_MAX else ""
+        say(
+            f"nodes keep the environment with which {topology.name} was launched, so they do not get your "
+            f"{', '.join(differing[:NAMES_MAX])}{more}; use env or env_file in the topology, or bring it down and up"
+        )
+
+
+def check_launcher(home: Home, lock: Lock, wanted: Topology) -> None:
+    """Raise `UserError` if the launcher that runs is too old for a topology. It would pass over these keys."""
+    has_timeouts = any(node.stop_timeout_ns != STOP_TIMEOUT_NS for node in wanted.nodes.values())
+    if not has_timeouts and not any(process.environment for process in wanted.processes):
+        return
+    try:
+        keys = msgspec.json.decode((home.run_folder(lock.run) / "run.json").read_bytes(), type=dict[str, msgspec.Raw])
+    except FileNotFoundError:  # it has just been started
+        return
+    if "env" not in keys:
+        raise UserError(
+            f"{home.name} was launched by an older zactor, which knows no env, env_file and stop_timeout; "
+            f"bring it down first: {command_name()} down -t {home.name}"
+        )

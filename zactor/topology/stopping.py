@@ -1,0 +1,51 @@
+"""The order in which processes stop, and the time that this may take.
+
+A node that works off its mail may still send. So a process stops only after those whose nodes link or publish to it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from zactor.topology.model import Instance, Process
+
+ENDING_S = 2.5
+"""Seconds for a process to end after the `stop_timeout` of its nodes: for its goodbyes, files and exit functions."""
+
+
+def waves(receivers: Mapping[str, Iterable[str]]) -> list[list[str]]:
+    """Return one wave."""
+    return [list(receivers)]
+
+
+def waves_of(processes: Iterable[Process]) -> list[list[Process]]:
+    """Return processes in the groups in which they are told to stop, one group after the other."""
+    known = {process.name: process for process in processes}
+    homes = {each.name: name for name, process in known.items() for each in process.instances}
+    receivers = {name: _among(process.instances, homes) - {name} for name, process in known.items()}
+    return [[known[name] for name in wave] for wave in waves(receivers)]
+
+
+def stop_seconds(processes: Iterable[Process]) -> float:
+    """Return the longest time that an orderly stop of these processes can take, before the last one is killed."""
+    return sum(max(map(_seconds, wave), default=0.0) for wave in waves_of(processes))
+
+
+def _seconds(process: Process) -> float:
+    """Return the longest stop of one process, whose nodes stop in waves, too."""
+    known = {each.name: each for each in process.instances}
+    names = {name: name for name in known}
+    receivers = {name: _among([each], names) for name, each in known.items()}
+    timeouts_ns = (max((known[name].stop_timeout_ns for name in wave), default=0) for wave in waves(receivers))
+    return ENDING_S + sum(timeouts_ns) / 1e9
+
+
+def _among(senders: Iterable[Instance], homes: Mapping[str, str]) -> set[str]:
+    """Return the homes of the actors to which some instances send."""
+    return {homes[name] for each in senders for name in _receivers(each) if name in homes}
+
+
+def _receivers(instance: Instance) -> Iterator[str]:
+    for targets in instance.links.values():
+        yield from targets
+    yield from instance.topics.subscribers
