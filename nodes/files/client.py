@@ -370,6 +370,7 @@ class Reader:
         self, door: Door, names: Names, copies: Copies, path: str, content: Content, *, is_pinned: bool = True
     ) -> None:
         self.stat = content.stat
+        self.chunks = content.chunks
         self._door = door
         self._names = names
         self._copies = copies

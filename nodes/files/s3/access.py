@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import ssl
 from collections.abc import Callable
 from pathlib import Path
@@ -44,22 +45,28 @@ ANYBODY = AccessKey("")
 
 def read_keys(path: Path) -> dict[str, AccessKey]:
     """Read a file of keys. Raises `UserError`, whose text has no secret."""
-    text, form = (
-        read_text(path),
-        "expected lines such as NAME: {secret: SECRET, may: [read, list], below: BUCKET/FOLDER}",
-    )
-    if path.stat().st_mode & 0o077:
-        raise UserError(f"{path} has secrets, and others can open it: chmod 600 {path}")
+    text, status = read_text(path), path.stat()
+    # A Secret of Kubernetes belongs to root, and the user of a pod reads it by its group.
+    is_lent = status.st_uid == 0 != os.geteuid() or os.statvfs(path).f_flag & os.ST_RDONLY
+    if status.st_mode & (0o037 if is_lent else 0o077):
+        mend = f"chmod 600 {path}" + (", or mount it with defaultMode: 0400" if is_lent else "")
+        raise UserError(f"{path} has secrets, and others can open it: {mend}")
+    return keys_of(text, str(path))
+
+
+def keys_of(text: str, where: str) -> dict[str, AccessKey]:
+    """Read a table of keys. Raises `UserError`, whose text begins with `where` and has no secret."""
+    form = "expected lines such as NAME: {secret: SECRET, may: [read, list], below: BUCKET/FOLDER}"
     try:
         names = msgspec.convert(YAML(typ="base").load(text) or {}, dict[str, dict[str, object]])
         if any(entry.keys() - set(AccessKey.__struct_fields__) for entry in names.values()):
-            raise UserError(f"{path}: a key has an unknown field; {form}")  # its name may be half of a secret
+            raise UserError(f"{where}: a key has an unknown field; {form}")  # its name may be half of a secret
         return msgspec.convert(names, dict[Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9_.@-]+$")], AccessKey])
     except YAMLError as problem:
         line = getattr(getattr(problem, "problem_mark", None), "line", 0) + 1
-        raise UserError(f"{path}:{line}: this is no YAML, or a name stands twice; {form}") from None
+        raise UserError(f"{where}:{line}: this is no YAML, or a name stands twice; {form}") from None
     except msgspec.ValidationError as problem:
-        raise UserError(f"{path}: {problem}; {form}") from None
+        raise UserError(f"{where}: {problem}; {form}") from None
 
 
 def read_certificate(certificate: Path, private_key: Path) -> ssl.SSLContext:

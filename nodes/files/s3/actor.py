@@ -7,10 +7,10 @@ from pathlib import Path
 from typing import ClassVar
 
 from zactor.actor import Actor, Placed, on
-from zactor.errors import UserError
 from zactor.message import Message, Refs
 from zactor.replication.messages import EndSession, OpenSession, Query, Renew, Submit
 from zactor.units import Duration
+from zactor.values.secret import Secret
 
 from .settings import EXPIRE_AFTER_NS, LISTEN, DoorSettings
 
@@ -34,8 +34,10 @@ class Attend(Message[None]):
 class S3Door(Actor):
     """Serves a file system by the S3 protocol at `listen`. `files` is a link to its metadata server.
 
-    `keys`: a file with the keys of clients. `certificate` and `private_key`: files for TLS. Other computers are served
-    only with both. `expire_after`: how long an upload may go without a new part.
+    `keys`: a file with the keys of clients; or `key_table`, a secret with the text of such a file. `certificate` and
+    `private_key`: files for TLS. Other computers are served only with keys and TLS. `expire_after`: how long an upload
+    may go without a new part. `origins`: pages in browsers that may use it. `domains`: names of the door beside
+    `localhost`, before which clients put the bucket.
     """
 
     files: Refs[OpenSession | Submit | Query | Renew | EndSession]
@@ -44,27 +46,24 @@ class S3Door(Actor):
     certificate: Path | None = None
     private_key: Path | None = None
     expire_after: Duration = EXPIRE_AFTER_NS
+    key_table: Secret | None = None
+    origins: str | tuple[str, ...] = ()
+    domains: str | tuple[str, ...] = ()
 
     needs_own_process: ClassVar[bool] = True
+    secret_files: ClassVar[tuple[str, ...]] = ("keys", "certificate", "private_key")
 
     @classmethod
     def misplaced(cls, placed: Placed) -> Iterator[tuple[str, str]]:
-        """Refuse an address that is not safe."""
-        try:
-            DoorSettings(**placed.settings).address()
-        except UserError as problem:
-            yield "listen", str(problem)
-        if placed.settings["expire_after"] < 10**9:
-            yield "expire_after", "expected at least 1s"
+        """Refuse an address that is not safe, and other settings with which the door would not start."""
+        return DoorSettings(**placed.settings).mistakes()
 
     async def on_start(self) -> None:
         """Begin to serve. Raises `UserError`."""
         from .running import Running  # other nodes of the file system need none of it
 
         self._url, self._served, self._refused = "", 0, 0
-        self._running = Running(
-            DoorSettings(self.listen, self.keys, self.certificate, self.private_key, self.expire_after)
-        )
+        self._running = Running(DoorSettings(*(getattr(self, name) for name in DoorSettings.__struct_fields__)))
         self._url = await self.call(self._running.start, [each.name for each in self.files])
         self.log.info("door_opened", url=self._url)
         self.after(0.0, Attend())

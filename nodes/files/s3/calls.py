@@ -6,11 +6,12 @@ import re
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
-from . import buckets, multipart, objects
+from . import buckets, copies, deletes, multipart, objects, reads
 from .access import AccessKey, Right
+from .checksums import CHECKSUM, CHECKSUMS
+from .documents import OWNER_ID
 from .errors import S3Error
-from .head import Head
-from .payload import CHECKSUM, CHECKSUMS
+from .head import Head, check_version
 from .request import Request
 
 
@@ -42,14 +43,17 @@ CALLS = {
     "GET /BUCKET?list-type": Call(buckets.list_objects_v2, "list"),
     "GET /BUCKET?location": Call(buckets.get_bucket_location),
     "GET /BUCKET?versioning": Call(buckets.get_bucket_versioning),
+    "GET /BUCKET?versions": Call(buckets.list_object_versions, "list"),
     "GET /BUCKET?uploads": Call(multipart.list_multipart_uploads, "list"),
-    "POST /BUCKET?delete": Call(objects.delete_objects),
+    "POST /BUCKET?delete": Call(deletes.delete_objects),
     "PUT /BUCKET/KEY": Call(objects.put_object, "write"),
-    "COPY /BUCKET/KEY": Call(objects.copy_object, "write"),
-    "GET /BUCKET/KEY": Call(objects.get_object, "read"),
-    "GET /BUCKET/KEY?tagging": Call(objects.get_object_tagging, "read"),
-    "HEAD /BUCKET/KEY": Call(objects.head_object, "read"),
-    "DELETE /BUCKET/KEY": Call(objects.delete_object, "write"),
+    "COPY /BUCKET/KEY": Call(copies.copy_object, "write"),
+    "GET /BUCKET/KEY": Call(reads.get_object, "read"),
+    "GET /BUCKET/KEY?partNumber": Call(reads.get_object, "read"),
+    "GET /BUCKET/KEY?tagging": Call(reads.get_object_tagging, "read"),
+    "HEAD /BUCKET/KEY": Call(reads.head_object, "read"),
+    "HEAD /BUCKET/KEY?partNumber": Call(reads.head_object, "read"),
+    "DELETE /BUCKET/KEY": Call(deletes.delete_object, "write"),
     "POST /BUCKET/KEY?uploads": Call(multipart.create_multipart_upload, "write"),
     "PUT /BUCKET/KEY?partNumber&uploadId": Call(multipart.upload_part, "write"),
     "COPY /BUCKET/KEY?partNumber&uploadId": Call(multipart.upload_part_copy, "write"),
@@ -59,28 +63,74 @@ CALLS = {
 }
 """By method, target, and the parameters that choose a call. COPY is a PUT with a source."""
 
-_ARGUMENT = re.compile(
-    r"(?i:x-amz-.*)|x-id|AWSAccessKeyId|Expires|Signature|content-(type|md5)|response-.*"
-    r"|prefix|delimiter|encoding-type|fetch-owner|start-after|continuation-token|max-.*|.*marker"
+_NAMED = "acl attributes cors encryption legal-hold lifecycle logging policy retention tagging versioning website"
+_OTHERS = (
+    "abac accelerate analytics annotation default-storage-class delete intelligent-tiering inventory list-type "
+    "location metadataAnnotationTable metadataConfiguration metadataInventoryTable metadataJournalTable metadataTable "
+    "metrics notification object-lock ownershipControls part partNumber policyStatus publicAccessBlock renameObject "
+    "replication requestPayment restore select session torrent uploadId uploads versions"
 )
-"""Parameters that choose no call."""
+SUBRESOURCES = frozenset(f"{_NAMED} {_OTHERS}".split())
+"""The parameters that choose a call of S3. Parameters that no call knows are passed over, as AWS does."""
 
 _UNSERVED = re.compile(
-    r"x-amz-.*(server-side-encryption|object-lock|grant-|website-|write-offset|if-match-).*|x-amz-tagging"
+    r"x-amz-.*(server-side-encryption|object-lock|grant-|website-|write-offset|if-match-|rename-).*|x-amz-tagging"
 )
-_PRIVATE = ("", "private", "bucket-owner-full-control")
+_WHEN_ONLY = {
+    "x-amz-acl": ("private", "bucket-owner-full-control"),
+    "x-amz-bucket-namespace": ("global",),
+    "x-amz-bucket-object-lock-enabled": ("false",),
+    "x-amz-object-lock-legal-hold": ("off",),
+    "x-amz-server-side-encryption-bucket-key-enabled": ("false",),
+    "transfer-encoding": ("chunked",),
+}
+"""Headers that are served with these values alone."""
+
 _KNOWN_CHECKSUMS = (*CHECKSUMS, *(CHECKSUM + each for each in ("algorithm", "mode", "type")))
+_OBJECT_CALLS = {call.name for request, call in CALLS.items() if "/KEY" in request}
 
 
 def call_of(head: Head) -> Call:
     """Return the call of a request. Raises `S3Error`."""
-    method = "COPY" if head.method == "PUT" and objects.SOURCE in head.headers else head.method
-    choosing = "&".join(sorted(name for name in head.query if not _ARGUMENT.fullmatch(name)))
-    name = f"{method} {'/BUCKET/KEY' if head.key else '/BUCKET' if head.bucket else '/'}?{choosing}".removesuffix("?")
-    if name not in CALLS or head.method == "COPY":
-        raise S3Error("NotImplemented", f"{name} is not served here; `zactor help s3` lists the calls")
+    is_copy = head.method == "PUT" and objects.SOURCE in head.headers
+    target = "/BUCKET/KEY" if head.key else "/BUCKET" if head.bucket else "/"
+    choosing = "&".join(sorted(SUBRESOURCES.intersection(head.query))) if head.query else ""
+    call = CALLS.get(f"{'COPY' if is_copy else head.method} {target}{'?' if choosing else ''}{choosing}")
+    if call is None or head.method == "COPY":
+        raise _unserved(head, target, choosing)
+    if not head.key and head.query.get("x-id") in _OBJECT_CALLS:  # SDKs say which call they mean
+        raise S3Error("InvalidRequest", f"{head.query['x-id']} needs a bucket and a key; {buckets.ADDRESS_HINT}")
+    if "versionId" in head.query:
+        check_version(head.query["versionId"])
+    return call
+
+
+def _unserved(head: Head, target: str, choosing: str) -> S3Error:
+    """Return the error for a request that is no call of the table."""
+    name, kind = f"{head.method} {target}?{choosing}".removesuffix("?"), "Object" if head.key else "Bucket"
+    if name == "POST /BUCKET":
+        name = "PostObject, the upload by a form,"
+    elif not choosing:
+        resource = kind.upper() if head.bucket else "SERVICE"
+        error = S3Error("MethodNotAllowed", f"{name} is no call of S3", Method=head.method, ResourceType=resource)
+        error.headers["allow"] = "GET, HEAD, PUT, DELETE" if head.bucket else "GET"
+        return error
+    elif head.method == "PUT" and choosing in ("partNumber", "uploadId"):
+        return S3Error("InvalidArgument", "a part needs partNumber and uploadId", ArgumentName=choosing)
+    elif choosing in _NAMED.split():
+        name = f"{head.method.title()}{kind}{choosing.title().replace('-', '')} ({name})"
+    return S3Error("NotImplemented", f"{name} is not served here; `zactor help s3` lists the calls")
+
+
+def check_headers(head: Head) -> None:
+    """Raise `S3Error` for a header that asks for what the door does not do. Unknown ones are passed over."""
     for header, value in head.headers.items():
-        is_unknown = _UNSERVED.fullmatch(header) or (header.startswith(CHECKSUM) and header not in _KNOWN_CHECKSUMS)
-        if (is_unknown and value.lower() not in ("", "false")) or (header == "x-amz-acl" and value not in _PRIVATE):
-            raise S3Error("NotImplemented", f"the header {header} is not served here")
-    return CALLS[name]
+        if not value or not header.startswith(("x-amz-", "transfer-encoding")) or header.startswith(objects.META):
+            continue
+        if header in _WHEN_ONLY:
+            if value.lower() not in _WHEN_ONLY[header]:
+                raise S3Error("NotImplemented", f"the header {header}: {value[:50]} is not served here", Header=header)
+        elif _UNSERVED.fullmatch(header) or (header.startswith(CHECKSUM) and header not in _KNOWN_CHECKSUMS):
+            raise S3Error("NotImplemented", f"the header {header} is not served here", Header=header)
+        elif header.endswith("-expected-bucket-owner") and value != OWNER_ID:
+            raise S3Error("AccessDenied", f"{header}: the owner of all buckets here is {OWNER_ID}")

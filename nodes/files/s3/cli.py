@@ -19,6 +19,12 @@ def s3(
     keys: Annotated[Path | None, typer.Option(metavar="FILE", help="The keys of clients; default: any key.")] = None,
     certificate: Annotated[Path | None, typer.Option(metavar="FILE", help="Serve TLS with this certificate.")] = None,
     private_key: Annotated[Path | None, typer.Option(metavar="FILE", help="The key of the certificate.")] = None,
+    origin: Annotated[
+        list[str] | None, typer.Option(metavar="URL", help="Pages of this origin may use it; may be repeated.")
+    ] = None,
+    domain: Annotated[
+        list[str] | None, typer.Option(metavar="NAME", help="Serve BUCKET.NAME as that bucket; may be repeated.")
+    ] = None,
     topology: TopologyOption = None,
     folder: DirOption = None,
 ) -> None:
@@ -33,7 +39,8 @@ def s3(
     def log(_level: str, event: str, fields: dict[str, Any]) -> None:
         say(f"{event} {to_json(fields)}")
 
-    door = new_door(DoorSettings(listen, keys, certificate, private_key), Path(), log)
+    origins, domains = tuple(origin or ()), tuple(domain or ())
+    door = new_door(DoorSettings(listen, keys, certificate, private_key, origins=origins, domains=domains), Path(), log)
     home, _ = find_running(topology, folder)
     raise_limit()
     calm_allocator()

@@ -11,6 +11,11 @@ from xml.parsers import expat
 from .errors import S3Error
 
 NAMESPACE = "http://s3.amazonaws.com/doc/2006-03-01/"
+XML = "application/xml"
+
+OWNER_ID = "zactor"
+OWNER = f"<ID>{OWNER_ID}</ID><DisplayName>{OWNER_ID}</DisplayName>"
+"""The one owner of all buckets and objects."""
 
 ELEMENTS_MAX = 100_000
 """The list of 10,000 parts has at most 80,000."""
@@ -22,6 +27,11 @@ _ENTITIES = {"&": "&amp;", "<": "&lt;", ">": "&gt;", "\t": "&#9;", "\n": "&#10;"
 def escaped(text: str) -> str:
     """Return a text as XML has it. A character that XML cannot have is replaced."""
     return _SPECIAL.sub(lambda found: _ENTITIES.get(found[0], "\ufffd"), text)
+
+
+def can_show(text: str) -> bool:
+    """Return whether XML can have all characters of a text."""
+    return text.isprintable() or all(each in _ENTITIES for each in _SPECIAL.findall(text))
 
 
 def fields(**values: str | int | None) -> str:
@@ -41,9 +51,10 @@ def document(name: str, *inner: str) -> bytes:
     return f'<?xml version="1.0" encoding="UTF-8"?>\n<{name}{namespace}>{"".join(inner)}</{name}>'.encode()
 
 
-def error_document(error: S3Error) -> bytes:
+def error_document(error: S3Error, resource: str = "", request_id: str = "") -> bytes:
     """Return the document of an error."""
-    return document("Error", fields(Code=error.code, Message=str(error)))
+    where = fields(Resource=resource or None, RequestId=request_id or None, HostId=OWNER_ID)
+    return document("Error", fields(Code=error.code, Message=str(error), **error.details), where)
 
 
 def moment(time_ns: int) -> str:

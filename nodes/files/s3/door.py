@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import re
 import socket
 import ssl
 import time
@@ -16,14 +15,15 @@ from pathlib import Path
 from typing import Any
 
 from zactor.errors import Failure, Refused, UserError
+from zactor.httpserver import Exchange, HttpFault
 
 from ..client import FilesClient
-from . import multipart, signature
+from . import checksums, multipart, signature
 from .access import Watched, read_certificate, read_keys
-from .calls import CALLS, call_of
-from .connection import HttpServer
+from .calls import CALLS, call_of, check_headers
+from .connection import HttpServer, error_of_fault
 from .errors import STATUS, S3Error, error_of
-from .head import Head, head_of
+from .head import Head, head_of, headers_of, host_of
 from .request import LARGE_AT_ONCE, Request
 from .settings import DoorSettings, is_loopback
 
@@ -46,6 +46,7 @@ class Door:
         self.served = self.refused = 0
         self._settings, self._log = settings, log
         self._address = settings.address()
+        self._origins, self._domains, self._table = settings.pages(), settings.names(), settings.table()
         keys, certificate, private_key = (
             each and folder / each.expanduser() for each in (settings.keys, settings.certificate, settings.private_key)
         )
@@ -65,7 +66,8 @@ class Door:
                 because = os.strerror(problem.errno) if problem.errno and problem.errno > 0 else "no such host"
                 raise UserError(f"{self._settings.listen}: {because.lower()}; listen at another address") from None
             host = f"[{self._address[0]}]" if ":" in self._address[0] else self._address[0]
-            ready(f"{'http' if self._tls is None else 'https'}://{host}:{listener.getsockname()[1]}")
+            self._url = f"{'http' if self._tls is None else 'https'}://{host}:{listener.getsockname()[1]}"
+            ready(self._url)
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._watch())
                 group.create_task(self._expire())
@@ -87,52 +89,77 @@ class Door:
 
     # --- requests
     async def _answer(self, scope: Any, receive: Any, send: Any) -> None:
-        request = Request(self._files, self._turns, scope["state"]["transport"], receive, send)
-        about = {"method": scope["method"], "path": scope["path"][:200], "client": (scope["client"] or ("",))[0]}
+        request = Request(self._files, self._turns, Exchange(scope, receive, send), self._url)
+        about: dict[str, Any] = {}
         self.served += 1
         try:
-            head = request.head = head_of(scope["method"], scope["raw_path"], scope["query_string"], scope["headers"])
-            request.is_held_back = "expect" in head.headers
-            request.has_body = (
-                request.is_held_back
-                or "transfer-encoding" in head.headers
-                or head.headers.get("content-length", "0") != "0"
-            )
-            about["key"] = self._admit(request)
-            head.headers = signature.in_address(head) | head.headers
-            call = call_of(head)
-            call.check(request.access, head)
-            self._fail_if_wanted(call.name)
-            await call.serve(request)
+            await self._serve(request, scope, about)
             return
         except asyncio.CancelledError:  # the door ends, and uvicorn would print this as a mistake
             await asyncio.sleep(0)
             return
         except S3Error as problem:
             error = problem
+        except HttpFault as problem:
+            error = error_of_fault(problem)
         except Failure as problem:
             error = error_of(problem)
         except Exception:  # a mistake of ours ends one request, and not those of all clients
             about["traceback"] = traceback.format_exc()
             error = S3Error("InternalError", "the door has failed; its log says why")
+        if error.code in ("NoSuchBucket", "BucketNotEmpty", "BucketAlreadyExists") and hasattr(request, "head"):
+            error.details.setdefault("BucketName", request.head.bucket)
+        client = (scope["client"] or ("",))[0]
+        about |= {"method": scope["method"], "path": scope["path"][:200], "client": client, "request": request.id}
         self._note(error, about)
-        await request.refuse(error)
+        request.cors = self._origins.headers(headers_of(scope["headers"]))
+        await request.refuse(error, scope["raw_path"].decode("latin-1"))
+
+    async def _serve(self, request: Request, scope: Any, about: dict[str, Any]) -> None:
+        if scope["method"] == "OPTIONS":  # a browser asks without keys, and should see the error of the real request
+            asked = headers_of(scope["headers"])
+            await request.answer(200, self._origins.headers(asked) | self._origins.preflight(asked))
+            return
+        head = head_of(scope["method"], scope["raw_path"], scope["query_string"], scope["headers"], self._domains)
+        request.head, request.cors = head, self._origins.headers(head.headers)
+        call = call_of(head)  # first, since a call that is not served may be signed in a way that is not known here
+        about["key"] = self._admit(request)
+        if head.query and (presigned := signature.in_address(head)):
+            head.headers = checksums.without_guesses(presigned) | head.headers
+            call = call_of(head)
+        check_headers(head)
+        call.check(request.access, head)
+        if self._failures:
+            self._fail_if_wanted(call.name)
+        await call.serve(request)
 
     def _admit(self, request: Request) -> str:
         """Find out who asks, and return the name of the key. Raises `S3Error`."""
-        if self._keys is None:
-            _check_local(request.head)
+        if not self._settings.has_keys:
+            self._check_local(request.head)
             return ""
-        keys = self._keys.value
+        keys = self._table if self._keys is None else self._keys.value
 
         def secret_of(name: str) -> str:
             if name not in keys:
-                raise S3Error("InvalidAccessKeyId", "there is no key with this name")
+                raise S3Error("InvalidAccessKeyId", "there is no key with this name", AWSAccessKeyId=name)
             return keys[name].secret
 
         name, request.chain = signature.verified(request.head, secret_of, time.time())
         request.access = keys[name]
         return name
+
+    def _check_local(self, head: Head) -> None:
+        """Refuse what a foreign page makes a browser of this computer send, also by a name that leads to loopback."""
+        host = host_of(head.headers.get("host", "localhost"), self._domains)[1]
+        if host not in self._domains and not is_loopback(host):
+            text = (
+                "without keys this door serves programs that call it by 127.0.0.1, localhost, or one of its `domains`"
+            )
+            raise S3Error("AccessDenied", text)
+        is_page = "origin" in head.headers or head.headers.get("sec-fetch-site") == "cross-site"
+        if is_page and not self._origins.allows(head.headers.get("origin", "")):
+            raise S3Error("AccessDenied", "without keys this door serves only the pages of its `origins` (CORS)")
 
     def _fail_if_wanted(self, name: str) -> None:
         for call, (times, code) in self._failures.items():
@@ -170,10 +197,3 @@ class Door:
             except Failure as problem:
                 self._log("warning", "expiry_failed", {"because": str(problem)})
             await asyncio.sleep(min(EXPIRE_EVERY_S, after_ns / 4e9))
-
-
-def _check_local(head: Head) -> None:
-    """Refuse what a foreign page makes a browser of this computer send, also by a name that leads to loopback."""
-    host = re.sub(r":[0-9]*$", "", head.headers.get("host", "localhost")).strip("[]")
-    if not is_loopback(host.lower()) or "origin" in head.headers or head.headers.get("sec-fetch-site") == "cross-site":
-        raise S3Error("AccessDenied", "without keys this door serves programs that call it by 127.0.0.1 or localhost")

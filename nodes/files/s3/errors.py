@@ -8,16 +8,17 @@ from zactor.replication.messages import NoSpace
 from .. import messages as files
 
 _CODES = {
-    400: "AuthorizationHeaderMalformed BadDigest EntityTooLarge EntityTooSmall IncompleteBody InvalidArgument "
-    "InvalidBucketName InvalidDigest InvalidPart InvalidPartOrder InvalidRequest InvalidURI KeyTooLongError "
-    "MalformedXML MaxMessageLengthExceeded MetadataTooLarge RequestHeaderSectionTooLarge RequestTimeout "
-    "XAmzContentSHA256Mismatch",
-    403: "AccessDenied InvalidAccessKeyId RequestTimeTooSkewed SignatureDoesNotMatch",
-    404: "NoSuchBucket NoSuchKey NoSuchUpload",
-    409: "BucketAlreadyExists BucketNotEmpty KeyConflict",
+    400: "AuthorizationHeaderMalformed BadDigest BadRequest EntityTooLarge EntityTooSmall IncompleteBody "
+    "InvalidArgument InvalidBucketName InvalidDigest InvalidPart InvalidPartOrder InvalidRequest InvalidStorageClass "
+    "InvalidURI KeyTooLongError MalformedTrailerError MalformedXML MaxMessageLengthExceeded MetadataTooLarge "
+    "RequestHeaderSectionTooLarge RequestTimeout XAmzContentSHA256Mismatch",
+    403: "AccessDenied AccessForbidden InvalidAccessKeyId RequestTimeTooSkewed SignatureDoesNotMatch",
+    404: "NoSuchBucket NoSuchKey NoSuchUpload NoSuchVersion",
+    405: "MethodNotAllowed",
+    409: "BucketAlreadyExists BucketNotEmpty ConditionalRequestConflict KeyConflict",
     411: "MissingContentLength",
     412: "PreconditionFailed",
-    416: "InvalidRange",
+    416: "InvalidPartNumber InvalidRange",
     500: "InternalError",
     501: "NotImplemented",
     503: "ServiceUnavailable SlowDown",
@@ -44,16 +45,27 @@ _REFUSALS: dict[type[Failure], str] = {
 
 
 class S3Error(Exception):
-    """An error for the client: its code in S3, and words for people."""
+    """An error for the client: its code in S3, words for people, and the `details` that AWS sends with that code."""
 
-    def __init__(self, code: str, text: str) -> None:
+    def __init__(self, code: str, text: str, **details: str | int) -> None:
         super().__init__(text)
         self.code = code
         self.status = STATUS[code]
+        self.details = details
+        self.headers: dict[str, str] = {}
+
+
+def bad_argument(name: str, value: str, expected: str) -> S3Error:
+    """Return the error for a parameter or a header with a wrong value."""
+    text = f"{name}: expected {expected}, found {value[:30]!r}"
+    return S3Error("InvalidArgument", text, ArgumentName=name, ArgumentValue=value[:200])
 
 
 def error_of(failure: Failure) -> S3Error:
     """Return the error for a failure that its call has not expected. Clients repeat what is `ServiceUnavailable`."""
     code = _REFUSALS.get(type(failure), "ServiceUnavailable")
     hint = "; keys are paths here, so `a` cannot stand beside `a/b`" if code == "KeyConflict" else ""
-    return S3Error(code, f"{failure}{hint}")
+    error = S3Error(code, f"{failure}{hint}")
+    if code == "PreconditionFailed":
+        error.details["Condition"] = "If-None-Match" if isinstance(failure, files.AlreadyExists) else "If-Match"
+    return error

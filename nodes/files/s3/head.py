@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from email.utils import mktime_tz, parsedate_tz
+from functools import lru_cache
 from urllib.parse import parse_qsl, unquote
 
 import msgspec
@@ -13,16 +14,32 @@ from ..keyorder import KEY_SIZE_MAX
 from ..messages import BadPath
 from ..paths import split
 from ..spelling import spell
-from .errors import S3Error
+from .documents import can_show
+from .errors import S3Error, bad_argument
 
-_RANGE = re.compile(r"bytes=([0-9]{0,19})-([0-9]{0,19})")
+_RANGE = re.compile(r"(?i:bytes)=[ \t,]*([0-9]*)-([0-9]*)[ \t,]*")
 _NUMBER = re.compile(r"[0-9]{1,18}")
 _TOKEN = re.compile(r"[-!#$%&'*+.^_`|~0-9a-z]+")
 _CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 
+_NEW_BUCKET = re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
+_RESERVED = re.compile(
+    r"\.\.|\.-|-\.|^[0-9]+(\.[0-9]+){3}$|^(xn--|sthree-|amzn-s3-demo-)|(-s3alias|--ol-s3|\.mrap|--x-s3|--table-s3)$"
+)
+"""The rules of AWS for the names of general purpose buckets."""
+
+_MEANINGFUL = re.compile(
+    r"(?i:x-amz-.*)|AWSAccessKeyId|Expires|Signature|response-.*|max-.*|.*marker|partNumber|uploadId|versionId"
+    r"|prefix|delimiter|encoding-type|start-after|continuation-token"
+)
+"""Parameters whose value counts. Any other may stand twice in an address."""
+
 
 class Head(msgspec.Struct):
-    """A request without its body. `path` is as it was sent. Headers have small names, and a character for each byte."""
+    """A request without its body. `path` is as it was sent. Headers have small names, and a character for each byte.
+
+    `pairs`: all parameters, also those that stand twice. `is_hosted`: the bucket stood in the name of the host.
+    """
 
     method: str
     path: str
@@ -30,22 +47,45 @@ class Head(msgspec.Struct):
     headers: dict[str, str]
     bucket: str
     key: str
+    pairs: Sequence[tuple[str, str]] = ()
+    is_hosted: bool = False
 
 
-def head_of(method: str, path: bytes, query: bytes, lines: Iterable[tuple[bytes, bytes]]) -> Head:
-    """Read a head. Raises `S3Error`."""
+def headers_of(lines: Iterable[tuple[bytes, bytes]]) -> dict[str, str]:
+    """Read the headers of a request."""
     headers: dict[str, str] = {}
     for line in lines:
         name, value = line[0].decode("latin-1"), line[1].decode("latin-1")
         headers[name] = f"{headers[name]},{value}" if name in headers else value
+    return headers
+
+
+def head_of(
+    method: str, path: bytes, query: bytes, lines: Iterable[tuple[bytes, bytes]], domains: tuple[str, ...] = ()
+) -> Head:
+    """Read a head. `domains`: the names of the door, before which a bucket may stand. Raises `S3Error`."""
+    headers = headers_of(lines)
+    hosted = host_of(headers.get("host", ""), domains)[0]
     try:
         pairs = parse_qsl(query.decode(), keep_blank_values=True, errors="strict") if query else []
-        head = Head(method, path.decode(), dict(pairs), headers, *place_of(path.decode()))
+        place = place_of(f"/{hosted}{path.decode()}" if hosted else path.decode())
+        head = Head(method, path.decode(), dict(pairs), headers, *place, pairs, bool(hosted))
     except UnicodeDecodeError:
         raise S3Error("InvalidURI", "the address is not in UTF-8") from None
-    if len(head.query) < len(pairs):
-        raise S3Error("InvalidURI", "the address has a parameter twice")
+    for name, value in pairs if len(head.query) < len(pairs) else ():
+        if value != head.query[name] and _MEANINGFUL.fullmatch(name):
+            raise S3Error("InvalidURI", f"the address has the parameter {name} twice")
     return head
+
+
+@lru_cache(256)
+def host_of(header: str, domains: tuple[str, ...]) -> tuple[str, str]:
+    """Return the bucket in the header `Host`, or "", and the rest of the name. The longest of the domains counts."""
+    host = re.sub(r":[0-9]*$", "", header).strip("[]").lower().removesuffix(".")
+    for domain in () if host in domains else sorted(domains, key=len, reverse=True):
+        if host.endswith(f".{domain}"):
+            return host.removesuffix(f".{domain}"), domain
+    return "", host
 
 
 def place_of(path: str) -> tuple[str, str]:
@@ -55,9 +95,8 @@ def place_of(path: str) -> tuple[str, str]:
     except UnicodeDecodeError:
         raise S3Error("InvalidURI", "the address is not in UTF-8") from None
     if (bucket or key) and not is_bucket(bucket):
-        raise S3Error(
-            "InvalidBucketName", f"{bucket!r} is no bucket: a bucket is a folder in /, without a dot in front"
-        )
+        text = f"{bucket!r} is no bucket: a bucket is a folder in /, without a dot in front"
+        raise S3Error("InvalidBucketName", text, BucketName=bucket)
     return bucket, key
 
 
@@ -66,10 +105,27 @@ def is_bucket(name: str) -> bool:
     return name[:1] not in ("", ".") and name.isprintable()
 
 
+def check_new_bucket(name: str) -> None:
+    """Raise `S3Error` unless AWS would give a new bucket this name."""
+    if not _NEW_BUCKET.fullmatch(name):
+        raise S3Error("InvalidBucketName", "expected 3 to 63 small letters, digits, dots and dashes", BucketName=name)
+    if found := _RESERVED.search(name):
+        text = f"S3 allows no {found[0]!r} at this place in the name of a new bucket"
+        raise S3Error("InvalidBucketName", text, BucketName=name)
+
+
+def check_new_key(key: str) -> None:
+    """Raise `S3Error` for a key that a listing could not show."""
+    if not can_show(key):
+        text = "a listing is XML, and cannot show this key: it has a control character, U+FFFE or U+FFFF"
+        raise S3Error("InvalidArgument", text, ArgumentName="key")
+
+
 def path_of(bucket: str, key: str) -> str:
     """Return the path of a key, or of the folder for one that ends with a slash. Raises `S3Error`."""
     if len(key.encode()) > KEY_SIZE_MAX:
-        raise S3Error("KeyTooLongError", f"a key has at most {KEY_SIZE_MAX} bytes")
+        text = f"a key has at most {KEY_SIZE_MAX} bytes"
+        raise S3Error("KeyTooLongError", text, Size=len(key.encode()), MaxSizeAllowed=KEY_SIZE_MAX)
     path = f"/{bucket}/{key.removesuffix('/')}"
     try:
         split(path)
@@ -83,32 +139,52 @@ def path_of(bucket: str, key: str) -> str:
 def number_of(text: str, name: str) -> int:
     """Read a number that is not negative. Raises `S3Error`."""
     if not _NUMBER.fullmatch(text):
-        raise S3Error("InvalidArgument", f"{name}: expected a number, found {text[:30]!r}")
+        raise bad_argument(name, text, "a number")
     return int(text)
+
+
+def check_version(version: str) -> None:
+    """Raise `S3Error` unless this is `null`, the only version in a bucket without versions."""
+    if version != "null":
+        raise bad_argument("versionId", version, "null, since buckets have no versions here")
 
 
 def is_header(name: str, value: str) -> bool:
     """Return whether an answer can have this line."""
-    return bool(_TOKEN.fullmatch(name)) and not _CONTROL.search(value)
+    return _is_token(name) and (value.isprintable() or not _CONTROL.search(value))
+
+
+@lru_cache(256)
+def _is_token(name: str) -> bool:
+    return bool(_TOKEN.fullmatch(name))
 
 
 def range_of(text: str, size: int) -> tuple[int, int] | None:
-    """Return begin and end of a range; None for all, also where it cannot be understood. Raises `S3Error`."""
+    """Return begin and end of a range (RFC 9110 14.1.2). Raises `S3Error`.
+
+    None stands for all: also for several ranges, and for one that cannot be understood.
+    """
     matched = _RANGE.fullmatch(text)
     if matched is None or not any(matched.groups()):
         return None
-    first, last = matched.groups()
-    if first and last and int(first) > int(last):
+    # Positions may have any number of digits, and 30 of them are beyond every file.
+    first, last = (int(each.lstrip("0")[:30] or 0) if each else None for each in matched.groups())
+    if first is None and last and not size:  # the end of an empty file, for which Content-Range has no form
         return None
-    begin = int(first) if first else max(0, size - int(last))
+    if first is not None and last is not None and first > last:
+        return None
+    begin = max(0, size - (last or 0)) if first is None else first
     if begin >= size:
-        raise S3Error("InvalidRange", f"{text} is outside of {size} bytes")
-    return begin, min(size, int(last) + 1) if first and last else size
+        error = S3Error("InvalidRange", f"{text[:60]} is outside of {size} bytes", RangeRequested=text[:200])
+        error.details["ActualObjectSize"], error.headers["content-range"] = size, f"bytes */{size}"
+        raise error
+    return begin, size if first is None or last is None else min(size, last + 1)
 
 
-def matches(tags: str, etag: str) -> bool:
-    """Return whether a list of tags has this one, with or without quotes."""
-    return any(each.strip().removeprefix("W/").strip('"') in ("*", etag.strip('"')) for each in tags.split(","))
+def matches(tags: str, etag: str, *, weak: bool = False) -> bool:
+    """Return whether a list of tags has this one, with or without quotes. Only with `weak` does `W/"..."` count."""
+    each_tag = (each.strip().removeprefix("W/" if weak else "") for each in tags.split(","))
+    return any(each.strip('"') in ("*", etag.strip('"')) for each in each_tag)
 
 
 def is_wanted(headers: Mapping[str, str], etag: str, mtime_s: int, prefix: str = "") -> bool:
@@ -116,8 +192,9 @@ def is_wanted(headers: Mapping[str, str], etag: str, mtime_s: int, prefix: str =
     same, other = headers.get(f"{prefix}if-match"), headers.get(f"{prefix}if-none-match")
     until, since = (seconds_of(headers.get(f"{prefix}if-{each}-since", "")) for each in ("unmodified", "modified"))
     if not (matches(same, etag) if same is not None else until is None or mtime_s <= until):
-        raise S3Error("PreconditionFailed", "the object is not the one that the request names")
-    return not matches(other, etag) if other is not None else since is None or mtime_s > since
+        condition = prefix + ("If-Unmodified-Since" if same is None else "If-Match")
+        raise S3Error("PreconditionFailed", "the object is not the one that the request names", Condition=condition)
+    return not matches(other, etag, weak=True) if other is not None else since is None or mtime_s > since
 
 
 def seconds_of(date: str) -> int | None:

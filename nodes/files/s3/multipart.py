@@ -1,214 +1,322 @@
-"""Uploads in parts. All of an upload is in the file system, so any door can go on with it.
+"""The calls on uploads in parts. All of an upload is in the file system (`uploads`), so any door can go on with it.
 
-`/.s3/BUCKET/ID/about` has its key and headers as attributes, and `00001` beside it is the first part. Completing it
-composes the object of its parts in one change. The object keeps the id, by which a repeated completion is known.
+Completing it composes the object of its parts in one change. The object keeps the id, by which a repeated completion is
+known.
 """
 
 from __future__ import annotations
 
 import contextlib
 import hashlib
-import re
 import secrets
 import time
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Mapping, Sequence
 from xml.etree.ElementTree import Element
 
-from ..client import FilesClient
-from ..messages import PAGE_SIZE_MAX, NotFound
-from ..operations import Part, Remove, Stat
-from . import objects
-from .buckets import limit_of, shown
-from .documents import fields, group, moment
-from .errors import S3Error
-from .head import number_of, path_of, range_of
-from .objects import etag_of
-from .payload import CHECKSUMS, of_parts
+from ..messages import NotFound
+from ..operations import Part, Stat
+from . import checksums, copies, objects, uploads
+from .buckets import echoed, limit_of, shown
+from .checksums import ALGORITHM, CHECKSUM, CHECKSUMS, COMPOSITE, FULL_OBJECT, TYPE
+from .documents import OWNER, fields, group, moment
+from .errors import S3Error, bad_argument
+from .head import check_new_key, number_of, path_of, range_of
+from .objects import PARTS_MAX, checksums_of, etag_of, part_number
 from .request import Request
+from .uploads import ABOUT, UPLOADS
+from .uploads import expire as expire
 
-UPLOADS, ABOUT = "/.s3", "about"
-
-PARTS_MAX = 10_000
 PART_SIZE_MIN = 5 << 20
 
-_ID = re.compile(r"[0-9a-f]{32}")
+SIZE = "x-amz-mp-object-size"
+
+_PEOPLE = group("Initiator", OWNER) + group("Owner", OWNER)
 
 
 async def create_multipart_upload(request: Request) -> None:
     """Begin an upload. Its id begins with the time, so the uploads of one key are listed in order."""
     head, upload = request.head, f"{time.time_ns():016x}{secrets.token_hex(8)}"
-    path_of(head.bucket, f"{head.key}/")  # refuses the key of a folder, too
-    await objects.check_bucket(request, head.bucket)
-    attributes = objects.attributes_of(head.headers) | {"key": head.key.encode()}
-    await request.files.create(f"{UPLOADS}/{head.bucket}/{upload}/{ABOUT}", attributes=attributes, parents=True)
-    await request.report("InitiateMultipartUploadResult", fields(Bucket=head.bucket, Key=head.key, UploadId=upload))
+    path_of(head.bucket, head.key)
+    check_new_key(head.key)
+    if head.key.endswith("/"):
+        raise S3Error("InvalidArgument", objects.NO_CONTENT)
+    announced = checksums.announced(head.headers)
+    bucket = await objects.check_bucket(request, head.bucket)
+    own = {"key": head.key, "bucket": str(bucket.inode), **announced}
+    attributes = objects.attributes_of(head.headers) | {name: value.encode() for name, value in own.items()}
+    about = await request.files.create(f"{UPLOADS}/{head.bucket}/{upload}/{ABOUT}", attributes=attributes, parents=True)
+    result = fields(Bucket=head.bucket, Key=head.key, UploadId=upload)
+    await request.report("InitiateMultipartUploadResult", result, headers=_announced(about))
 
 
 @contextlib.asynccontextmanager
 async def _upload(request: Request) -> AsyncIterator[tuple[str, Stat]]:
     """Yield the folder of the request's upload, and its file `about`. Raises `S3Error`, also if it ends meanwhile."""
     head, upload = request.head, request.head.query["uploadId"]
-    folder = f"{UPLOADS}/{head.bucket}/{upload}"
-    with contextlib.suppress(NotFound):
-        if _ID.fullmatch(upload) and _key_of(about := await request.files.stat(f"{folder}/{ABOUT}")) == head.key:
+    folder, bucket = f"{UPLOADS}/{head.bucket}/{upload}", await objects.check_bucket(request, head.bucket)
+    about = await uploads.find(request.files, folder, bucket) if uploads.ID.fullmatch(upload) else None
+    if about is not None and uploads.key_of(about) == head.key:
+        with contextlib.suppress(NotFound):
             yield folder, about
             return
-    raise S3Error("NoSuchUpload", "there is no such upload: it was completed or aborted, or has expired")
+    text = "there is no such upload: it was completed or aborted, or has expired"
+    raise S3Error("NoSuchUpload", text, UploadId=upload)
 
 
-def _key_of(about: Stat) -> str:
-    return dict(about.attributes).get("key", b"").decode(errors="replace")
+def _announced(about: Stat) -> dict[str, str]:
+    """Return the headers with the algorithm and the type of an upload's checksum; none if it has none."""
+    found = {name: value.decode() for name, value in about.attributes if name in (ALGORITHM, TYPE)}
+    return {TYPE: checksums.types_of(checksums.header_of(found[ALGORITHM]))[0], **found} if found else {}
+
+
+def _wanted(about: Stat) -> list[str]:
+    """Return the checksum that each part of an upload gets, if there is one."""
+    return [checksums.header_of(value.decode()) for name, value in about.attributes if name == ALGORITHM]
+
+
+def _described(about: Stat) -> str:
+    """Return the elements by which listings describe an upload."""
+    announced, kind = _announced(about), objects.kept_of(about).get(objects.STORAGE_CLASS, objects.STANDARD)
+    summed = fields(ChecksumAlgorithm=announced.get(ALGORITHM), ChecksumType=announced.get(TYPE))
+    return _PEOPLE + fields(StorageClass=kind) + summed
 
 
 def _part_name(text: str) -> str:
-    number = number_of(text.strip(), "partNumber")
-    if not 1 <= number <= PARTS_MAX:
-        raise S3Error("InvalidArgument", f"partNumber: expected 1 to {PARTS_MAX}, found {number}")
-    return f"{number:05}"
+    return f"{part_number(text.strip()):05}"
 
 
+# --- parts
 async def upload_part(request: Request) -> None:
     """Store a part."""
-    async with _upload(request) as (folder, _):
-        await objects.store_body(request, f"{folder}/{_part_name(request.head.query['partNumber'])}", {})
+    name = _part_name(request.head.query["partNumber"])
+    async with _upload(request) as (folder, about):
+        stat = await objects.store_body(request, f"{folder}/{name}", {}, _wanted(about))
+    await request.answer(200, {"etag": etag_of(stat), **checksums_of(stat)})
 
 
 async def upload_part_copy(request: Request) -> None:
     """Store a range of an object as a part."""
     name, wanted = _part_name(request.head.query["partNumber"]), request.head.headers.get(f"{objects.SOURCE}-range")
-    async with _upload(request) as (folder, _), objects.source(request) as reader:
-        part = (0, reader.stat.size) if wanted is None else range_of(wanted, reader.stat.size)
+    await request.refuse_body()
+    async with _upload(request) as (folder, about), copies.source(request) as (found, reader):
+        part: tuple[int, int] | None = (0, found.size)
+        if wanted is not None:
+            part = None
+            with contextlib.suppress(S3Error):
+                part = range_of(wanted, found.size)
         if part is None or wanted not in (None, f"bytes={part[0]}-{part[1] - 1}"):
-            raise S3Error(
-                "InvalidArgument", f"expected bytes=FIRST-LAST within {reader.stat.size} bytes, found {wanted}"
-            )
-        result = await objects.store_copy(request, reader, part, f"{folder}/{name}", {})
-    await request.report("CopyPartResult", result)
+            raise bad_argument(f"{objects.SOURCE}-range", wanted or "", f"bytes=FIRST-LAST within {found.size} bytes")
+        stat = await copies.store_copy(request, reader, part, f"{folder}/{name}", {}, _wanted(about))
+    await request.report("CopyPartResult", copies.copy_result(stat))
 
 
+# --- the end of an upload
 async def complete_multipart_upload(request: Request) -> None:
-    """Make the object of its parts, unless this was done before."""
+    """Make the object of its parts, unless the same completion has done so before."""
     head, upload = request.head, request.head.query["uploadId"]
-    checksums = {name: head.headers.pop(name) for name in CHECKSUMS if name in head.headers}  # not of this body
-    asked = await request.document("CompleteMultipartUpload")
+    given = {name: head.headers.pop(name) for name in CHECKSUMS if name in head.headers}  # not of this body
+    asked = (await request.document("CompleteMultipartUpload")).findall("Part")
     try:
-        stat = await _compose(request, asked, checksums)
+        stat = await _compose(request, asked, given)
     except S3Error as error:
         try:
             stat = await objects.find(request, head.bucket, head.key)
         except S3Error:
             raise error from None
-        if not _ID.fullmatch(upload) or ("upload", upload.encode()) not in stat.attributes:
+        if ("upload", upload.encode()) not in stat.attributes or not _is_same(stat, asked, given, head.headers):
             raise
-    await _remove(request.files, f"{UPLOADS}/{head.bucket}/{upload}")
-    about = fields(Location=head.path, Bucket=head.bucket, Key=head.key, ETag=etag_of(stat))
-    await request.report("CompleteMultipartUploadResult", about)
+    await uploads.remove(request.files, f"{UPLOADS}/{head.bucket}/{upload}")
+    about, kept = fields(Location=request.url, Bucket=head.bucket, Key=head.key, ETag=etag_of(stat)), checksums_of(stat)
+    summed = checksums.as_fields(kept) + fields(ChecksumType=checksums.type_of(kept))
+    await request.report("CompleteMultipartUploadResult", about, summed)
 
 
-async def _compose(request: Request, asked: Element, checksums: Mapping[str, str]) -> Stat:
+def _is_same(stat: Stat, asked: Sequence[Element], given: Mapping[str, str], headers: Mapping[str, str]) -> bool:
+    """Return whether an object is the one that a repeated completion asks for."""
+    kept = checksums_of(stat)
+    try:
+        is_of_parts = _etag_of([_etag_in(each) for each in asked]) == etag_of(stat)
+    except ValueError:
+        return False
+    are_summed = all(value in (own := kept.get(name, value), own.partition("-")[0]) for name, value in given.items())
+    return is_of_parts and are_summed and headers.get(SIZE, str(stat.size)) == str(stat.size)
+
+
+def _etag_in(part: Element) -> str:
+    return part.findtext("ETag", "").strip('" \t\r\n')
+
+
+def _etag_of(parts: Sequence[str]) -> str:
+    return f'"{hashlib.md5(bytes.fromhex("".join(parts)), usedforsecurity=False).hexdigest()}-{len(parts)}"'
+
+
+async def _compose(request: Request, asked: Sequence[Element], given: Mapping[str, str]) -> Stat:
     head = request.head
     async with _upload(request) as (folder, about):
-        parts = _chosen(asked, {each.name: each async for each in request.files.list(folder)})
-        for name, given in checksums.items():
-            if given not in of_parts(name, [(dict(each.attributes).get(name, b""), each.size) for each in parts]):
-                raise S3Error("BadDigest", f"{name} does not fit the checksums with which the parts were put")
-        digests = bytes.fromhex("".join(etag_of(each)[1:33] for each in parts))
-        etag = f'"{hashlib.md5(digests, usedforsecurity=False).hexdigest()}-{len(parts)}"'
-        own = {"etag": etag.encode(), "upload": head.query["uploadId"].encode()}
+        parts = _chosen(asked, {each.name: each async for each in request.files.list(folder)}, head.query["uploadId"])
+        size = sum(each.size for each in parts)
+        if SIZE in head.headers and number_of(head.headers[SIZE], SIZE) != size:
+            raise S3Error("InvalidRequest", f"{SIZE} is {head.headers[SIZE]}, and the parts have {size} bytes")
+        wanted = [*given, *_wanted(about)]
+        sums = [await _sums_of(request, folder, *each, wanted) for each in zip(parts, asked, strict=True)]
+        own = {
+            "etag": _etag_of([etag_of(each)[1:33] for each in parts]),
+            "upload": head.query["uploadId"],
+            **_of_whole(about, head.headers.get(TYPE, "").upper(), given, parts, sums),
+        }
         return await request.files.compose(
             [Part(f"{folder}/{each.name}", each.inode) for each in parts],
             path_of(head.bucket, head.key),
-            attributes=objects.attributes_of(objects.kept_of(about)) | own,
+            attributes=objects.attributes_of(objects.kept_of(about)) | {name: own[name].encode() for name in own},
             **await objects.conditions(request),
         )
 
 
-def _chosen(asked: Element, there: Mapping[str, Stat]) -> list[Stat]:
+def _chosen(asked: Sequence[Element], there: Mapping[str, Stat], upload: str) -> list[Stat]:
     """Return the parts that a completion names. Raises `S3Error`."""
     parts: list[Stat] = []
-    for each in asked.findall("Part"):
+    for each in asked:
+        if each.find("PartNumber") is None:
+            raise S3Error("MalformedXML", "each Part needs a PartNumber and an ETag")
         name = _part_name(each.findtext("PartNumber", ""))
         if parts and name <= parts[-1].name:
-            raise S3Error("InvalidPartOrder", f"part {int(name)} stands behind part {int(parts[-1].name)}")
-        if name not in there or each.findtext("ETag", "").strip('" \n') != etag_of(there[name]).strip('"'):
-            raise S3Error("InvalidPart", f"there is no part {int(name)} with this ETag")
+            text = f"part {int(name)} stands behind part {int(parts[-1].name)}"
+            raise S3Error("InvalidPartOrder", text, UploadId=upload)
+        if name not in there or _etag_in(each) != etag_of(there[name]).strip('"'):
+            text = f"there is no part {int(name)} with this ETag"
+            raise S3Error("InvalidPart", text, UploadId=upload, PartNumber=int(name), ETag=_etag_in(each))
         parts.append(there[name])
     if not parts:
         raise S3Error("MalformedXML", "expected at least one part")
-    if any(each.size < PART_SIZE_MIN for each in parts[:-1]):
-        raise S3Error("EntityTooSmall", f"each part but the last has at least {PART_SIZE_MIN} bytes")
+    for small in (each for each in parts[:-1] if each.size < PART_SIZE_MIN):
+        raise S3Error(
+            "EntityTooSmall",
+            f"each part but the last has at least {PART_SIZE_MIN} bytes",
+            ProposedSize=small.size,
+            MinSizeAllowed=PART_SIZE_MIN,
+            PartNumber=int(small.name),
+            ETag=etag_of(small).strip('"'),
+        )
     return parts
+
+
+async def _sums_of(request: Request, folder: str, part: Stat, asked: Element, wanted: Sequence[str]) -> dict[str, str]:
+    """Return the checksums of a part, and compare those that the completion names. A missing one is computed."""
+    said = {
+        checksums.header_of(each.tag.removeprefix("Checksum")): each.text.strip()
+        for each in asked
+        if each.tag.startswith("Checksum") and each.text and each.text.strip()
+    }
+    found = checksums_of(part)
+    if missing := {*wanted, *said} - found.keys():
+        async with await request.files.open(f"{folder}/{part.name}") as reader:
+            found |= await objects.computed(reader, missing)
+    for name, value in said.items():
+        if value != found[name]:
+            text = f"part {int(part.name)} has another {name.removeprefix(CHECKSUM)}"
+            upload = request.head.query["uploadId"]
+            raise S3Error("InvalidPart", text, UploadId=upload, PartNumber=int(part.name), ETag=_etag_in(asked))
+    return found
+
+
+def _of_whole(
+    about: Stat, kind: str, given: Mapping[str, str], parts: Sequence[Stat], sums: Sequence[Mapping[str, str]]
+) -> dict[str, str]:
+    """Return the checksum that the object keeps, and compare those that are `given`. Raises `S3Error`.
+
+    It is the announced one, or else the given one, or else one that all parts have.
+    """
+    begun = dict(about.attributes).get(TYPE, b"").decode()
+    if kind not in ("", COMPOSITE, FULL_OBJECT):
+        raise S3Error("InvalidRequest", f"{TYPE}: expected {COMPOSITE} or {FULL_OBJECT}")
+    if begun and kind not in ("", begun):
+        raise S3Error("BadDigest", f"{TYPE} is {kind}, and the upload began with {begun}")
+    kind, found = kind or begun, {}
+    shared = [name for name in CHECKSUMS if all(name in each for each in sums)]
+    for name in [*_wanted(about), *given] or shared[:1]:
+        right = checksums.of_parts(
+            name, [(each[name].encode(), part.size) for each, part in zip(sums, parts, strict=True)]
+        )
+        forms = dict(zip((COMPOSITE, FULL_OBJECT), right[1:], strict=False))
+        if kind and kind not in forms:
+            raise S3Error("InvalidRequest", f"{checksums.algorithm_of(name)} has no checksum of the type {kind}")
+        usual = checksums.types_of(name)[0] if name in _wanted(about) else list(forms)[-1]
+        fitting = [forms[kind or usual]]
+        if name in given:
+            possible = [forms[kind]] if kind else forms.values()
+            fitting = [each for each in possible if given[name] in (each, each.partition("-")[0])]
+        if not fitting:
+            raise S3Error("BadDigest", f"{name} does not fit the parts", ExpectedDigest=given[name])
+        found = found or {name: fitting[0]}
+    return found
 
 
 async def abort_multipart_upload(request: Request) -> None:
     """Remove an upload with its parts."""
     async with _upload(request) as (folder, _):
-        await _remove(request.files, folder)
+        await uploads.remove(request.files, folder)
     await request.answer(204)
 
 
+# --- listings
 async def list_parts(request: Request) -> None:
     """List the parts of an upload."""
-    head, limit = request.head, limit_of(request, "max-parts") or 1
-    after = number_of(head.query.get("part-number-marker", "0"), "part-number-marker")
-    async with _upload(request) as (folder, _):
-        parts = [each async for each in request.files.list(folder) if each.name.isdecimal() and int(each.name) > after]
+    head, limit = request.head, limit_of(request, "max-parts")
+    after = number_of(head.query.get("part-number-marker") or "0", "part-number-marker")
+    parts: list[Stat] = []
+    async with _upload(request) as (folder, about):
+        async for each in request.files.list(folder, f"{min(after, PARTS_MAX):05}"):
+            if not each.name.isdecimal() or len(parts) > limit:
+                break
+            parts.append(each)
+    page = parts[:limit]
     listed = [
-        group(
-            "Part",
-            fields(PartNumber=int(each.name), ETag=etag_of(each), Size=each.size, LastModified=moment(each.mtime_ns)),
-        )
-        for each in parts[:limit]
+        group("Part", fields(PartNumber=int(each.name), Size=each.size), copies.copy_result(each)) for each in page
     ]
-    last = int(parts[limit - 1].name) if len(parts) > limit else None
-    about = fields(Bucket=head.bucket, Key=head.key, UploadId=head.query["uploadId"], MaxParts=limit)
-    await request.report(
-        "ListPartsResult", about, fields(IsTruncated=last is not None, NextPartNumberMarker=last), *listed
+    where = fields(
+        Bucket=head.bucket,
+        Key=head.key,
+        UploadId=head.query["uploadId"],
+        MaxParts=limit,
+        IsTruncated=len(parts) > limit > 0,
+        PartNumberMarker=after,
+        NextPartNumberMarker=int(page[-1].name) if page else 0,
     )
+    await request.report("ListPartsResult", where, _described(about), *listed)
 
 
 async def list_multipart_uploads(request: Request) -> None:
     """List the uploads of a bucket, by key and age."""
-    bucket, query, limit = request.head.bucket, request.head.query, limit_of(request, "max-uploads") or 1
-    await objects.check_bucket(request, bucket)
-    after = (query.get("key-marker", ""), query.get("upload-id-marker") or "z")
-    found = []
-    for each in await _entries(request.files, f"{UPLOADS}/{bucket}"):
-        with contextlib.suppress(NotFound):  # it has just ended
-            about = await request.files.stat(f"{UPLOADS}/{bucket}/{each.name}/{ABOUT}")
-            if (_key_of(about), each.name) > after and _key_of(about).startswith(query.get("prefix", "")):
-                found.append((_key_of(about), each.name, moment(about.mtime_ns)))
-    page = [(shown(request, key), upload, began) for key, upload, began in sorted(found)[:limit]]
+    query, limit = request.head.query, limit_of(request, "max-uploads")
+    prefix, delimiter, marker = (query.get(each, "") for each in ("prefix", "delimiter", "key-marker"))
+    after = (marker, query.get("upload-id-marker") or "z")
+    found: dict[tuple[str, str], Stat | None] = {}  # None: a common prefix
+    for key, upload, about in await uploads.of_bucket(
+        request.files, await objects.check_bucket(request, request.head.bucket)
+    ):
+        end = key.find(delimiter, len(prefix)) if delimiter else -1
+        entry = (key, upload) if end < 0 else (key[: end + len(delimiter)], "")
+        if key.startswith(prefix) and entry > after:
+            found[entry] = about if end < 0 else None
+    page = [(shown(request, key), upload, about) for (key, upload), about in list(found.items())[:limit]]
+    where = fields(
+        Bucket=request.head.bucket,
+        KeyMarker=echoed(request, marker),
+        UploadIdMarker=query.get("upload-id-marker", ""),
+        Prefix=echoed(request, prefix) or None,
+        Delimiter=echoed(request, delimiter) or None,
+        MaxUploads=limit,
+        IsTruncated=len(found) > limit > 0,
+        EncodingType=query.get("encoding-type") or None,
+    )
     await request.report(
         "ListMultipartUploadsResult",
-        fields(
-            Bucket=bucket, MaxUploads=limit, IsTruncated=len(found) > limit, EncodingType=query.get("encoding-type")
-        ),
+        where,
         *(fields(NextKeyMarker=key, NextUploadIdMarker=upload) for key, upload, _ in page[-1:]),
-        *(group("Upload", fields(Key=key, UploadId=upload, Initiated=began)) for key, upload, began in page),
+        *(
+            group("Upload", fields(Key=key, UploadId=upload, Initiated=moment(about.mtime_ns)), _described(about))
+            for key, upload, about in page
+            if about is not None
+        ),
+        *(group("CommonPrefixes", fields(Prefix=key)) for key, _, about in page if about is None),
     )
-
-
-async def expire(files: FilesClient, before_ns: int) -> int:
-    """Remove the uploads that have got no part since then. Return their number."""
-    count = 0
-    for bucket in await _entries(files, UPLOADS):
-        for upload in await _entries(files, f"{UPLOADS}/{bucket.name}"):
-            if upload.mtime_ns < before_ns and _ID.fullmatch(upload.name):
-                await _remove(files, f"{UPLOADS}/{bucket.name}/{upload.name}")
-                count += 1
-    return count
-
-
-async def _entries(files: FilesClient, folder: str) -> list[Stat]:
-    try:
-        return [each async for each in files.list(folder)]
-    except objects.ABSENT:
-        return []
-
-
-async def _remove(files: FilesClient, folder: str) -> None:
-    """Remove the files of an upload. Its folders are implied, and go with them."""
-    changes = [Remove(f"{folder}/{each.name}") for each in await _entries(files, folder)]
-    for begin in range(0, len(changes), PAGE_SIZE_MAX):
-        await files.change(changes[begin : begin + PAGE_SIZE_MAX])

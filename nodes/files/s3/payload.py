@@ -2,23 +2,19 @@
 
 from __future__ import annotations
 
-import base64
 import hashlib
 import re
-from collections.abc import Iterator, Mapping, Sequence
-from functools import cache
-from typing import Any
+from collections.abc import Iterable, Iterator, Mapping
 
-import anycrc
-
+from .checksums import CHECKSUM as CHECKSUM
+from .checksums import CHECKSUMS as CHECKSUMS
+from .checksums import CRCS as CRCS
+from .checksums import Crc as Crc
+from .checksums import of_nothing, summer, text_of
+from .checksums import of_parts as of_parts
 from .errors import S3Error
 from .head import number_of
 from .signature import NOTHING, UNSIGNED, V4, Chain
-
-CHECKSUM = "x-amz-checksum-"
-CRCS = {"crc32": ("CRC32-ISO-HDLC", 4), "crc32c": ("CRC32-ISCSI", 4), "crc64nvme": ("CRC64-NVME", 8)}
-CHECKSUMS = tuple(CHECKSUM + each for each in (*CRCS, "sha1", "sha256", "sha512"))
-"""The headers and trailers with a checksum."""
 
 STREAMS = (f"STREAMING-{UNSIGNED}-TRAILER", f"STREAMING-{V4}-PAYLOAD", f"STREAMING-{V4}-PAYLOAD-TRAILER")
 
@@ -28,46 +24,7 @@ TRAILERS_MAX = 8
 _CHUNK = re.compile(r"([0-9a-fA-F]{1,12})(?:;chunk-signature=([0-9a-f]{64}))?")
 _SHA256 = re.compile(r"[0-9a-fA-F]{64}")
 _MD5 = re.compile(r"[A-Za-z0-9+/]{22}==")
-
-_model = cache(anycrc.Model)
-
-
-class Crc:
-    """A CRC with the methods of `hashlib`."""
-
-    def __init__(self, name: str, size: int) -> None:
-        self._model, self._size, self._value = _model(name), size, 0
-
-    def update(self, content: bytes) -> None:
-        """Add bytes."""
-        self._value = self._model.calc(content, self._value)
-
-    def append(self, digest: bytes, size: int) -> None:
-        """Add bytes of which only the CRC and the number are known."""
-        self._value = self._model.combine(self._value, int.from_bytes(digest), size)
-
-    def digest(self) -> bytes:
-        """Return the CRC so far."""
-        return self._value.to_bytes(self._size)
-
-
-def _summer(header: str) -> Any:
-    name = header.removeprefix(CHECKSUM)
-    return Crc(*CRCS[name]) if name in CRCS else hashlib.new(name, usedforsecurity=False)
-
-
-def _text(summer: Any) -> str:
-    return base64.b64encode(summer.digest()).decode()
-
-
-def of_parts(header: str, parts: Sequence[tuple[bytes, int]]) -> list[str]:
-    """Return the right forms of a whole's checksum, from those of its parts and their sizes."""
-    composite, whole = _summer(header), _summer(header)
-    for checksum, size in parts:
-        composite.update(base64.b64decode(checksum))
-        if isinstance(whole, Crc):
-            whole.append(base64.b64decode(checksum), size)
-    return [_text(composite), f"{_text(composite)}-{len(parts)}", *([_text(whole)] if isinstance(whole, Crc) else [])]
+_BASE64 = re.compile(r"[A-Za-z0-9+/]+={0,2}")
 
 
 class Chunks:
@@ -132,17 +89,21 @@ class Chunks:
 
 
 class Payload:
-    """Checks one body: `content` of each piece, `add` of that, then `end`. All of them raise `S3Error`."""
+    """Checks one body: `content` of each piece, `add` of that, then `end`. All of them raise `S3Error`.
 
-    def __init__(self, headers: Mapping[str, str], chain: Chain | None) -> None:
+    `also`: checksums that are computed, whether the client gives them or not.
+    """
+
+    def __init__(self, headers: Mapping[str, str], chain: Chain | None, also: Iterable[str] = ()) -> None:
         form, trailer = headers.get("x-amz-content-sha256", UNSIGNED), headers.get("x-amz-trailer", "").lower()
         if form != UNSIGNED and form not in STREAMS and not _SHA256.fullmatch(form):
             raise S3Error("InvalidArgument", f"x-amz-content-sha256: {form[:70]!r} is not known here")
         if trailer and trailer not in CHECKSUMS:
-            raise S3Error("NotImplemented", f"the trailer {trailer} is not served here")
+            raise S3Error("NotImplemented", f"the trailer {trailer} is not served here", Header=trailer)
         if "content-md5" in headers and not _MD5.fullmatch(headers["content-md5"]):
             raise S3Error("InvalidDigest", "Content-MD5: expected 16 bytes in Base64")
-        is_chunked = form in STREAMS or bool(trailer)
+        is_framed = "x-amz-decoded-content-length" in headers and "aws-chunked" in headers.get("content-encoding", "")
+        is_chunked = form in STREAMS or bool(trailer) or is_framed
         self._chunks = Chunks(chain if V4 in form else None) if is_chunked else None
         length = "x-amz-decoded-content-length" if is_chunked else "content-length"
         self.size = number_of(headers[length], length) if length in headers else None
@@ -150,7 +111,13 @@ class Payload:
         self._headers = headers
         self._md5 = hashlib.md5(usedforsecurity=False)
         self._signed = {form.lower(): hashlib.sha256()} if len(form) == len(NOTHING) else {}
-        self._checksums = {name: _summer(name) for name in CHECKSUMS if name in headers or name == trailer}
+        self._given = [name for name in CHECKSUMS if name in headers or name == trailer]
+        self._checksums = {name: summer(name) for name in (*self._given, *also)}
+        for name in self._given:
+            if name in headers and not (
+                _BASE64.fullmatch(headers[name]) and len(headers[name]) == len(of_nothing(name))
+            ):
+                raise S3Error("InvalidRequest", f"{name}: expected a checksum in Base64, such as {of_nothing(name)}")
 
     def content(self, piece: bytes) -> bytes:
         """Return the content in the next bytes of the body."""
@@ -162,18 +129,29 @@ class Payload:
 
     def add(self, content: bytes) -> None:
         """Add content to all sums. This takes most of the time, and may be called in a thread."""
-        for summer in (self._md5, *self._signed.values(), *self._checksums.values()):
-            summer.update(content)
+        for each in (self._md5, *self._signed.values(), *self._checksums.values()):
+            each.update(content)
 
     def end(self) -> dict[str, str]:
         """Compare size and sums. Return the ETag and the checksums, by the names of their headers."""
-        said = self._headers if self._chunks is None else {**self._chunks.trailers(), **self._headers}
+        trailers = {} if self._chunks is None else self._chunks.trailers()
         if self.size not in (None, self._count):
             raise S3Error("IncompleteBody", f"the body has {self._count} bytes, and {self.size} were announced")
-        if any(summer.hexdigest() != given for given, summer in self._signed.items()):
-            raise S3Error("XAmzContentSHA256Mismatch", "the body is not the one that was signed")
-        found = {name: _text(summer) for name, summer in self._checksums.items()}
-        for name, right in (found | ({"content-md5": _text(self._md5)} if "content-md5" in said else {})).items():
-            if said.get(name) != right:
-                raise S3Error("BadDigest", f"{name} does not fit the body")
+        for given, summed in self._signed.items():
+            if summed.hexdigest() != given:
+                sums = {"ClientComputedContentSHA256": given, "S3ComputedContentSHA256": summed.hexdigest()}
+                raise S3Error("XAmzContentSHA256Mismatch", "the body is not the one that was signed", **sums)
+        if unchecked := [name for name in trailers if name.startswith(CHECKSUM) and name not in self._given]:
+            raise S3Error("MalformedTrailerError", f"the trailer {unchecked[0][:50]} is not named by x-amz-trailer")
+        found = {name: text_of(summed) for name, summed in self._checksums.items()}
+        for name in self._given:
+            for said in [each[name] for each in (self._headers, trailers) if name in each] or [""]:
+                _compare(name, said, found[name])
+        if "content-md5" in self._headers:
+            _compare("content-md5", self._headers["content-md5"], text_of(self._md5))
         return {"etag": f'"{self._md5.hexdigest()}"', **found}
+
+
+def _compare(name: str, said: str, right: str) -> None:
+    if said != right:
+        raise S3Error("BadDigest", f"{name} does not fit the body", ExpectedDigest=said, CalculatedDigest=right)

@@ -1,27 +1,25 @@
-"""One request and its answer, on top of ASGI: a body that is checked while it is read, and clients that are slow."""
+"""One request of S3 and its answer: a body that is checked while it is read, and the headers that all answers have."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import socket
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
-from typing import Any
+import itertools
+import secrets
+from collections.abc import AsyncGenerator, Mapping
 from xml.etree.ElementTree import Element
+
+from zactor.httpserver import DRAIN_S as DRAIN_S
+from zactor.httpserver import LARGE_READS, SMALL_READS, Exchange, read_at_most
+from zactor.httpserver import SILENT_S as SILENT_S
 
 from ..client import FilesClient
 from .access import ANYBODY
-from .documents import document, error_document, parsed
+from .documents import XML, document, error_document, parsed
 from .errors import S3Error
 from .head import Head, is_header
 from .payload import Payload
 from .signature import Chain
-
-SILENT_S = 60.0
-"""Seconds for a client to send or to take the next piece."""
-
-DRAIN_S = 2.0
-"""Seconds in which the rest of a refused body is discarded. Many clients read no answer before they have sent all."""
 
 DOCUMENT_BYTES_MAX = 4 << 20
 
@@ -35,56 +33,50 @@ LARGE_AT_ONCE = 8
 SLOW_S, TURN_S = 0.1, 2.0
 """A body no longer counts among them when its client has paused for the first time, or after the second."""
 
-SMALL_READS, LARGE_READS = 16 << 10, 1 << 20
+_numbers = itertools.count(secrets.randbits(63))
+
+
+def new_id() -> str:
+    """Return the id for a request, by which its client finds it in the log."""
+    return f"{next(_numbers):016X}"
 
 
 class Request:
-    """A request, and all that its call needs. `head`, `access` and `chain` are set before the call begins."""
+    """A request, and all that its call needs. `head`, `access` and `chain` are set before the call begins.
+
+    `cors`: the headers by which a page in a browser may read the answer. Reading and writing raise `HttpFault`.
+    """
 
     head: Head
 
-    def __init__(
-        self,
-        files: FilesClient,
-        turns: asyncio.Semaphore,
-        transport: asyncio.Transport,
-        receive: Callable[[], Awaitable[Any]],
-        send: Callable[[Any], Awaitable[None]],
-    ) -> None:
+    def __init__(self, files: FilesClient, turns: asyncio.Semaphore, exchange: Exchange, door_url: str) -> None:
         self.files = files
+        self.id = new_id()
+        self.door_url = door_url
         self.access = ANYBODY
         self.chain: Chain | None = None
-        self.has_body = True
-        """Whether some of the body is still to be read."""
-        self.is_held_back = False
-        """Whether the client waits for `100 Continue`."""
-        self._turns, self._transport = turns, transport
-        self._receive, self._send = receive, send
-        self._has_begun = False
+        self.cors: Mapping[str, str] = {}
+        self.write = exchange.write
+        self._turns, self._exchange = turns, exchange
 
     @property
     def is_connected(self) -> bool:
         """Whether the client is still there."""
-        return not self._transport.is_closing()
+        return self._exchange.is_connected
+
+    @property
+    def url(self) -> str:
+        """The address that the client has called, without its parameters."""
+        scheme, _, own = self.door_url.partition("://")
+        return f"{scheme}://{self.head.headers.get('host', own)}{self.head.path}"
 
     # --- the body
-    async def _piece(self) -> bytes:
-        self.is_held_back = False
-        try:
-            async with asyncio.timeout(SILENT_S):
-                message = await self._receive()
-        except TimeoutError:
-            raise S3Error("RequestTimeout", f"no byte of the body came for {SILENT_S:g} s") from None
-        self.has_body = message.get("more_body", False)
-        if message["type"] != "http.request":
-            raise S3Error("IncompleteBody", "the connection has ended before the body")
-        return bytes(message["body"])
-
     async def content(self, payload: Payload) -> AsyncGenerator[bytes, None]:
         """Yield the content of the body, and add it to the payload's sums. Close the generator."""
-        if payload.size is not None and payload.size <= LARGE_BYTES:
-            while self.has_body:
-                payload.add(content := payload.content(await self._piece()))
+        exchange = self._exchange
+        if not exchange.has_body or (payload.size is not None and payload.size <= LARGE_BYTES):
+            while exchange.has_body:
+                payload.add(content := payload.content(await exchange.piece()))
                 yield content
             return
         loop = asyncio.get_running_loop()
@@ -93,10 +85,10 @@ class Request:
             await self._turns.acquire()
             turn.callback(self._turns.release)
             turn.callback(loop.call_later(TURN_S, turn.close).cancel)
-            read_at_most(self._transport, LARGE_READS)
-            while self.has_body:
+            read_at_most(exchange.transport, LARGE_READS)
+            while exchange.has_body:
                 slow = loop.call_later(SLOW_S, turn.close)
-                content = payload.content(await self._piece())
+                content = payload.content(await exchange.piece())
                 slow.cancel()
                 if adding is not None:
                     await adding
@@ -105,7 +97,7 @@ class Request:
                 else:
                     payload.add(content)
                 yield content
-        read_at_most(self._transport, SMALL_READS)
+        read_at_most(exchange.transport, SMALL_READS)
         if adding is not None:
             await adding
 
@@ -124,56 +116,33 @@ class Request:
         """Return the body as a document with this root. Raises `S3Error`."""
         return parsed(await self.whole(), name)
 
-    # --- the answer
-    async def begin(self, status: int, headers: Mapping[str, str], size: int) -> None:
-        """Send the head of the answer."""
-        with contextlib.suppress(TimeoutError, S3Error):  # then the connection is closed
-            if self.has_body and not self.is_held_back:
-                async with asyncio.timeout(DRAIN_S):
-                    while self.has_body:
-                        await self._piece()
-        lines = [(name.encode(), value.encode("latin-1")) for name, value in headers.items() if is_header(name, value)]
-        if status not in (204, 304):
-            lines.append((b"content-length", b"%d" % size))
-        if self.has_body:  # else the next request would be taken for it
-            lines.append((b"connection", b"close"))
-        self._has_begun = True
-        await self._send({"type": "http.response.start", "status": status, "headers": lines})
+    async def refuse_body(self) -> None:
+        """Raise `S3Error` if the body has content, which the call would not store."""
+        if self._exchange.has_body and await self.whole():
+            raise S3Error("InvalidRequest", "this call takes no body, and would not store it")
 
-    async def write(self, piece: bytes, *, is_last: bool = False) -> None:
-        """Send a piece of the answer. Raises `S3Error` when the client has gone."""
-        if not self.is_connected:
-            raise S3Error("RequestTimeout", "the connection has ended before the answer")
-        await self._send({"type": "http.response.body", "body": piece, "more_body": not is_last})
+    # --- the answer
+    def _lines(self, headers: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
+        if self.cors:
+            exposed = ", ".join([*(name for name in headers if is_header(name, "")), "date", "x-amz-request-id"])
+            headers = {**self.cors, "access-control-expose-headers": exposed, **headers}
+        lines = [(name.encode(), value.encode("latin-1")) for name, value in headers.items() if is_header(name, value)]
+        lines.append((b"x-amz-request-id", self.id.encode()))
+        return lines
+
+    async def begin(self, status: int, headers: Mapping[str, str], size: int) -> None:
+        """Send the head of the answer. `write` sends its pieces."""
+        await self._exchange.begin(status, self._lines(headers), size)
 
     async def answer(self, status: int = 200, headers: Mapping[str, str] | None = None, body: bytes = b"") -> None:
-        """Send a whole answer. Head and body leave together, so the client wakes up once."""
-        if body:
-            self._cork(True)
-        await self.begin(status, headers or {}, len(body))
-        await self.write(body, is_last=True)
-        if body:
-            self._cork(False)
+        """Send a whole answer."""
+        await self._exchange.answer(status, self._lines(headers or {}), body)
 
-    def _cork(self, is_on: bool) -> None:
-        if self.is_connected and (raw := self._transport.get_extra_info("socket")) is not None:
-            raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, is_on)
-
-    async def report(self, name: str, *inner: str) -> None:
+    async def report(self, name: str, *inner: str, headers: Mapping[str, str] | None = None) -> None:
         """Answer with a document."""
-        await self.answer(200, {"content-type": "application/xml"}, document(name, *inner))
+        await self.answer(200, {"content-type": XML, **(headers or {})}, document(name, *inner))
 
-    async def refuse(self, error: S3Error) -> None:
+    async def refuse(self, error: S3Error, resource: str = "") -> None:
         """Answer with an error. An answer that has begun is broken off, so that nobody takes it for whole."""
-        if not self._has_begun:
-            with contextlib.suppress(S3Error):
-                await self.answer(error.status, {"content-type": "application/xml"}, error_document(error))
-                return
-        self._transport.abort()
-        await asyncio.sleep(0)  # the server notices the end, and expects no more
-
-
-def read_at_most(transport: asyncio.BaseTransport, size: int) -> None:
-    """Set the bytes that asyncio reads from a connection at a time. One with TLS keeps its own number."""
-    if hasattr(transport, "max_size"):
-        transport.max_size = size
+        lines = self._lines({"content-type": XML, **error.headers})
+        await self._exchange.refuse(error.status, lines, error_document(error, resource, self.id))

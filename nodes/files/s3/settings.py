@@ -4,16 +4,27 @@ from __future__ import annotations
 
 import ipaddress
 import re
+from collections.abc import Iterator
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from zactor.errors import UserError
+from zactor.values.secret import BLANK, Secret
+
+if TYPE_CHECKING:
+    from .access import AccessKey
+    from .cors import Origins
 
 LISTEN = "127.0.0.1:9000"
 EXPIRE_AFTER_NS = 24 * 3600 * 10**9
 
 _ADDRESS = re.compile(r"(?:https?://)?(?:\[([0-9A-Fa-f:.]+)\]|([A-Za-z0-9_.-]+)):([0-9]{1,5})/?")
+_DOMAIN = re.compile(r"(?:https?://)?(?:\*?\.)?([a-z0-9_-]+(?:\.[a-z0-9_-]+)*)\.?(?::[0-9]+)?/?")
+
+LOCAL_DOMAINS = ("localhost", "s3.localhost")
+"""Names of every door. All that ends with `.localhost` is this computer (RFC 6761), and `s3` is no bucket's name."""
 
 
 class DoorSettings(msgspec.Struct, frozen=True):
@@ -24,6 +35,55 @@ class DoorSettings(msgspec.Struct, frozen=True):
     certificate: Path | None = None
     private_key: Path | None = None
     expire_after: int = EXPIRE_AFTER_NS
+    key_table: Secret | None = None
+    origins: str | tuple[str, ...] = ()
+    domains: str | tuple[str, ...] = ()
+
+    @property
+    def has_keys(self) -> bool:
+        """Whether clients must sign their requests."""
+        return self.keys is not None or self.key_table is not None
+
+    def mistakes(self) -> Iterator[tuple[str, str]]:
+        """Yield the name of each setting that is wrong, and what is expected."""
+        checks = {"listen": self.address, "origins": self.pages, "domains": self.names, "key_table": self.table}
+        for name, check in checks.items():
+            try:
+                check()
+            except UserError as problem:
+                yield name, str(problem)
+        if self.expire_after < 10**9:
+            yield "expire_after", "expected at least 1s"
+
+    def table(self) -> dict[str, AccessKey]:
+        """Return the keys of `key_table`. Raises `UserError`."""
+        if self.key_table is None:
+            return {}
+        from .access import keys_of  # it loads OpenSSL and YAML, which the other nodes do not need
+
+        if self.keys is not None:
+            raise UserError("expected `keys` or `key_table`, not both")
+        text = self.key_table.reveal()
+        return {} if text == BLANK else keys_of(text, "the table of keys")
+
+    def pages(self) -> Origins:
+        """Return the origins of the pages that may use the door. Raises `UserError`."""
+        from .cors import Origins
+
+        origins = _listed(self.origins)
+        if "*" in origins and not self.has_keys:
+            raise UserError("with * and without keys, every page that you visit could read and delete all files")
+        return Origins(origins)
+
+    def names(self) -> tuple[str, ...]:
+        """Return the names of the door, before which a bucket may stand. Raises `UserError`."""
+        found = list(LOCAL_DOMAINS)
+        for each in _listed(self.domains):
+            if (matched := _DOMAIN.fullmatch(each.lower())) is None:
+                raise UserError(f"expected names such as s3.example.com, found {each!r}")
+            found.append(matched[1])
+        listened = _DOMAIN.fullmatch(self.listen.strip().lower())
+        return (*found, listened[1]) if listened else tuple(found)
 
     def address(self) -> tuple[str, int]:
         """Return host and port. Raises `UserError` for an address that is none, or is not safe with these settings."""
@@ -31,11 +91,16 @@ class DoorSettings(msgspec.Struct, frozen=True):
         if matched is None or int(matched[3]) > 65_535:
             raise UserError(f"expected an address such as {LISTEN}, found {self.listen!r}")
         host = matched[1] or matched[2]
-        if not is_loopback(host) and not (self.keys and self.certificate):
+        if not is_loopback(host) and not (self.has_keys and self.certificate):
             raise UserError(f"other computers can reach {host}, so the door needs keys and a certificate")
         if not self.certificate and (self.private_key or self.listen.startswith("https:")):
             raise UserError("TLS needs a certificate")
         return host, int(matched[3])
+
+
+def _listed(texts: str | tuple[str, ...]) -> list[str]:
+    """Return the items of a list, or of one text with commas."""
+    return [each.strip() for each in (texts.split(",") if isinstance(texts, str) else texts) if each.strip()]
 
 
 def is_loopback(host: str) -> bool:

@@ -7,7 +7,7 @@ import hashlib
 import hmac
 import re
 from collections.abc import Callable
-from datetime import datetime
+from datetime import UTC, datetime
 from functools import lru_cache
 from urllib.parse import quote, unquote_to_bytes
 
@@ -21,8 +21,20 @@ NOTHING = hashlib.sha256().hexdigest()
 SKEW_S = 15 * 60
 EXPIRES_S_MAX = 7 * 24 * 3600
 
-SIGNED_BY_V2 = ("delete", "location", "partNumber", "tagging", "uploadId", "uploads", "versioning")
+SIGNED_BY_V2 = (
+    "delete",
+    "location",
+    "partNumber",
+    "tagging",
+    "uploadId",
+    "uploads",
+    "versionId",
+    "versioning",
+    "versions",
+)
 """The parameters of our calls that Version 2 signs, beside `response-*`."""
+
+_LAST_S = 253_402_300_799  # the end of the year 9999
 
 _HEADER = re.compile(rf"{V4} +Credential=([^, ]+), *SignedHeaders=([^, ]+), *Signature=(\w+)")
 _CREDENTIAL = re.compile(r"([^/]+)/([0-9]{8}/[^/]{0,64}/s3/aws4_request)")
@@ -43,7 +55,7 @@ class Chain:
     def check(self, given: str, suffix: str, *digests: str) -> None:
         """Check the next signature. Raises `S3Error`."""
         text = "\n".join((V4 + suffix, *self._about, *self._last, *digests))
-        _compare(given, hmac.digest(self._key, text.encode(), "sha256").hex())
+        _compare(given, hmac.digest(self._key, text.encode(), "sha256").hex(), signed=text)
         self._last = (given,)
 
 
@@ -94,9 +106,11 @@ def _check_v4(head: Head, secrets: Secrets, moment: str, credential: str, names:
     if matched is None or matched[2][:8] != moment[:8]:
         raise S3Error("AuthorizationHeaderMalformed", "expected a credential such as KEY/DAY/REGION/s3/aws4_request")
     if unsigned := [name for name in head.headers if (name[:6] == "x-amz-" or name == "host") and name not in signed]:
-        raise S3Error("AccessDenied", f"the header {unsigned[0]} is not signed")
+        raise S3Error("AccessDenied", f"the header {unsigned[0]} is not signed", HeadersNotSigned=", ".join(unsigned))
     query = sorted(
-        (quote(name, ""), quote(value, "")) for name, value in head.query.items() if name != "X-Amz-Signature"
+        (quote(name, ""), quote(value, ""))
+        for name, value in head.pairs or head.query.items()
+        if name != "X-Amz-Signature"
     )
     lines = (
         head.method,
@@ -124,14 +138,20 @@ def _check_v2(head: Head, secret: str, date: str, given: str) -> None:
     rest = "&".join(f"{name}={value}" if value else name for name, value in sorted(query))
     lines = "\n".join((head.method, headers.get("content-md5", ""), headers.get("content-type", ""), date, *own, ""))
     # Some clients sign a bucket with a slash behind it, and send it without.
-    paths = [head.path] if head.key or head.path.endswith("/") else [head.path, f"{head.path}/"]
+    whole = f"/{head.bucket}{head.path}" if head.is_hosted else head.path
+    paths = [whole] if head.key or whole.endswith("/") else [whole, f"{whole}/"]
     texts = [lines.encode("latin-1", "replace") + (f"{path}?{rest}" if rest else path).encode() for path in paths]
-    _compare(given, *(base64.b64encode(hmac.digest(secret.encode(), text, "sha1")).decode() for text in texts))
+    _compare(
+        given,
+        *(base64.b64encode(hmac.digest(secret.encode(), text, "sha1")).decode() for text in texts),
+        signed=texts[0].decode(errors="replace"),
+    )
 
 
-def _compare(given: str, *right: str) -> None:
+def _compare(given: str, *right: str, signed: str) -> None:
     if not any(hmac.compare_digest(given.encode(), each.encode()) for each in right):
-        raise S3Error("SignatureDoesNotMatch", "the signature is wrong: check the secret of the key")
+        text = "the signature is wrong: check the secret of the key"
+        raise S3Error("SignatureDoesNotMatch", text, StringToSign=signed, SignatureProvided=given)
 
 
 def _check_clock(signed_s: float | None, now_s: float) -> None:
@@ -139,13 +159,22 @@ def _check_clock(signed_s: float | None, now_s: float) -> None:
         raise S3Error("AccessDenied", "the request has no valid date")
     if abs(signed_s - now_s) > SKEW_S:
         raise S3Error(
-            "RequestTimeTooSkewed", f"the client's clock is {abs(signed_s - now_s) / 60:.0f} minutes off; set it"
+            "RequestTimeTooSkewed",
+            f"the client's clock is {abs(signed_s - now_s) / 60:.0f} minutes off; set it",
+            RequestTime=_written(signed_s),
+            ServerTime=_written(now_s),
+            MaxAllowedSkewMilliseconds=SKEW_S * 1000,
         )
 
 
 def _check_end(end_s: float, now_s: float) -> None:
     if end_s < now_s:
-        raise S3Error("AccessDenied", "the presigned address has expired")
+        text = "Request has expired: ask for a new presigned address"  # clients look for the first words
+        raise S3Error("AccessDenied", text, Expires=_written(end_s), ServerTime=_written(now_s))
+
+
+def _written(time_s: float) -> str:
+    return f"{datetime.fromtimestamp(min(max(0, time_s), _LAST_S), UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
 def _seconds(moment: str) -> float | None:

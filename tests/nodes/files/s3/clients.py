@@ -94,6 +94,17 @@ def aws() -> None:
     )
 
 
+def javascript() -> None:
+    subprocess.run(["node", Path(__file__).with_name("client.cjs")], check=True, stdout=sys.stderr)
+
+
+def java() -> None:
+    s3, at = load("boto3").client("s3"), {"Bucket": "java", "Key": "a b"}
+    s3.create_bucket(Bucket="java")
+    urls = [s3.generate_presigned_url(call, at) for call in ("put_object", "get_object")]
+    subprocess.run(["java", Path(__file__).with_name("Client.java"), *urls], check=True, stdout=sys.stderr)
+
+
 if __name__ == "__main__":
     while True:
         globals()[sys.argv[1]]()

@@ -14,15 +14,14 @@ from tests.docs.pages import ROOT, examples
 from tests.docs.test_sessions import steps
 
 PACKAGES = ("boto3", "s3fs>=2025.3", "pandas", "pyarrow", "pyiceberg[sql-sqlite]")
+NPM_PACKAGES = ("@aws-sdk/client-s3", "@aws-sdk/lib-storage", "@aws-sdk/s3-request-presigner")
 
-pytestmark = [
-    pytest.mark.live,
-    pytest.mark.extra,
-    pytest.mark.skipif(
-        os.geteuid() != 0 or not all(map(shutil.which, ("aws", "rclone"))),
-        reason="it takes root, rclone and the AWS CLI from 2.13 on",
-    ),
-]
+pytestmark = [pytest.mark.live, pytest.mark.extra, pytest.mark.skipif(os.geteuid() != 0, reason="it takes root")]
+
+
+def needing(*programs: str) -> pytest.MarkDecorator:
+    return pytest.mark.skipif(not all(map(shutil.which, programs)), reason=f"it takes {' and '.join(programs)}")
+
 
 KILLING = """
 (umask 077; echo 'admin: {secret: 0123456789}' >configs/keys)
@@ -69,6 +68,7 @@ def run(folder: Path, clients: Path, script: str, *words: str) -> list[str]:
     return done.stdout.splitlines()
 
 
+@needing("aws", "rclone")  # the AWS CLI from 2.13 on
 @pytest.mark.parametrize("name", ["boto3", "pandas", "pyarrow", "pyiceberg", "rclone", "aws"])
 def test_a_client_does_its_work_while_servers_are_killed(tmp_path: Path, clients: Path, name: str) -> None:
     said = run(tmp_path, clients, KILLING, str(Path(__file__).with_name("clients.py")), name)
@@ -76,6 +76,27 @@ def test_a_client_does_its_work_while_servers_are_killed(tmp_path: Path, clients
     assert [line.partition(": ")[2] for line in said] == ["killed"] * 6, said
 
 
+@needing("node", "npm")
+def test_the_sdk_for_javascript_does_its_work_while_servers_are_killed(tmp_path: Path) -> None:
+    if not (modules := os.environ.get("ZACTOR_TEST_S3_NODE_MODULES")):
+        words = ["npm", "install", "--no-audit", "--no-fund", "--ignore-scripts", "--prefix", tmp_path, *NPM_PACKAGES]
+        subprocess.run(words, check=True, capture_output=True)
+    # Not every resolver knows the names below localhost. Only the test's own namespace sees this file.
+    (tmp_path / "hosts").write_text("127.0.0.1 localhost script.localhost\n")
+    first = f"mount --bind hosts /etc/hosts; export NODE_PATH={modules or tmp_path / 'node_modules'}"
+    said = run(tmp_path, Path(sys.prefix), first + KILLING, str(Path(__file__).with_name("clients.py")), "javascript")
+
+    assert [line.partition(": ")[2] for line in said] == ["killed"] * 6, said
+
+
+@needing("javac")
+def test_the_http_client_of_java_does_its_work_while_servers_are_killed(tmp_path: Path) -> None:
+    said = run(tmp_path, Path(sys.prefix), KILLING, str(Path(__file__).with_name("clients.py")), "java")
+
+    assert [line.partition(": ")[2] for line in said] == ["killed"] * 6, said
+
+
+@needing("aws", "rclone")
 def test_the_lines_of_the_readme_do_what_they_say(tmp_path: Path, clients: Path) -> None:
     (session,) = [
         list(steps(each.text)) for each in examples(ROOT / "nodes/files/README.md") if each.language == "shell"
