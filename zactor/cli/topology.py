@@ -73,6 +73,19 @@ def up(
     ] = False,
     yes: Annotated[bool, typer.Option("--yes", help="With --take: apply the file, also if nothing runs.")] = False,
     pods: Annotated[bool, typer.Option("--pods", help="With --take: as the launcher pod in Kubernetes.")] = False,
+    discard_state: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="NODE", help="Remove the state of this node, so that it starts empty or goes; can be repeated."
+        ),
+    ] = None,
+    adopt_state: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="NODE",
+            help="Let this node go on with the state that is there, though `up` would refuse it; can be repeated.",
+        ),
+    ] = None,
     timeout: StopTimeoutOption = None,
     folder: DirOption = None,
 ) -> None:
@@ -91,9 +104,11 @@ def up(
     from zactor.cli.environment import check_launcher, warn_of_launcher
     from zactor.cli.metrics import bound
     from zactor.cli.up import part, run_up
+    from zactor.launchers.memory import Consent
     from zactor.launchers.prepared import Prepared
 
     startup_s = seconds(timeout or DEFAULT_TIMEOUT)
+    consent = Consent(tuple(discard_state or ()), tuple(adopt_state or ()))
     given = given_file(file, set_ or ())  # before a detached launcher gives up standard input
     apart = part() if detach and not dry_run else None
     if isinstance(apart, int):
@@ -108,21 +123,21 @@ def up(
         from zactor.cli.take import find_left
 
         left = find_left(topology, home, may_start=yes)
-        raise typer.Exit(run_up(topology, home, prepared, apart, startup_s, left, yes=yes))
+        raise typer.Exit(run_up(topology, home, prepared, apart, startup_s, left, yes=yes, consent=consent))
     if lock is not None:
         check_launcher(home, lock, topology)
     if dry_run:
-        raise typer.Exit(show_changes(topology, home, lock, startup_s))
+        raise typer.Exit(show_changes(topology, home, lock, startup_s, consent=consent))
     if lock is not None and metrics is not None:
         raise UserError(f"--metrics is for a launch, and {topology.name} is running already; bring it down first")
     if lock is not None:
         warn_of_launcher(lock, topology)
         if timeout is None and (before := _running(home, lock)) is not None:
             startup_s = with_stops(startup_s, before)
-        raise typer.Exit(change_running(topology, home, lock, startup_s))
+        raise typer.Exit(change_running(topology, home, lock, startup_s, consent=consent))
     if metrics is not None:
         bound(metrics).close()  # before anything is begun
-    raise typer.Exit(run_up(topology, home, prepared, apart, startup_s))
+    raise typer.Exit(run_up(topology, home, prepared, apart, startup_s, consent=consent))
 
 
 @app.command()
@@ -209,9 +224,12 @@ def _with_hosts(home: Home, lock: Lock) -> Topology | None:
 def _end_on_hosts(topology: Topology, home: Home, delete_state: bool) -> None:
     """End a topology on all its hosts, also without its launcher. One that lives hears that it was replaced."""
     from zactor.cli.take import end_all
+    from zactor.launchers.memory import forget
 
     away = end_all(topology, home, forget=delete_state)
     _is_free(home, time.monotonic() + _patience_s(topology))
+    if delete_state:
+        forget(home)
     typer.echo(f"{home.name}: stopped{', and its state removed' if delete_state else ''}")
     _say_away(away, "; do this again when it is back")
 
@@ -279,11 +297,15 @@ def confirm_removal(home: Home, *, yes: bool) -> None:
 
 
 def _delete_state(home: Home) -> None:
+    from zactor.launchers.memory import forget
+
     if not (home.state.exists() or home.restored.exists()):
+        forget(home)
         typer.echo(f"{home.name}: there is no state")
         return
     try:
         with home.at_rest("being removed"):
+            forget(home)
             shutil.rmtree(home.state)
     except OSError as problem:
         raise UserError(f"{problem.filename} cannot be removed: {problem.strerror}") from None
