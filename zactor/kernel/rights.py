@@ -19,7 +19,7 @@ Right = Literal["ask", "tell", "watch"]
 RIGHTS: tuple[Right, ...] = ("ask", "tell", "watch")
 
 _OWN = ("$beat", "$bye", "$layout", "$pause", "$resume", "$cancel", "$take_back", "$unwatch", "$reply", "$error")
-CONTROLS = frozenset((*_OWN, "$taken", "$layouts", "$inspect", "$progress"))
+CONTROLS = frozenset((*_OWN, "$taken", "$layouts", "$inspect", "$progress", "$describe", "$write", "$show"))
 """Letters between kernels that any program may send: each concerns only its own asks and its own connection, or gets an
 answer that its rights allow. The others are for processes, which trust each other."""
 
