@@ -90,7 +90,8 @@ def operation_digest(number: int, operation: Any) -> int:
         if kind in FUNCTIONS:
             function = operation.function
             name = getattr(function, "__qualname__", type(function).__qualname__)  # `functools.partial` has none
-            return digest_of((number, kind.__name__, name, operation.values))
+            keywords = getattr(operation, "keywords", {}).items()
+            return digest_of((number, kind.__name__, name, operation.values, *keywords))
         data = getattr(operation, "data", b"")
         if len(data) > PIECE_BYTES:
             fields = (operation.file, getattr(operation, "offset", 0))

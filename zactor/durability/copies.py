@@ -25,16 +25,33 @@ FORMAT = 1
 PIECE_SIZE = 512 << 10
 """Bytes of a copy in one message, unless one entry has more."""
 
+
+class _Timer(msgspec.Struct, array_like=True):
+    """The entry of a timer. zactor 0.1.0 wrote only its first three values."""
+
+    due_ns: int
+    span_ns: int
+    message: Kept
+    how: int = 0
+    machine: int = 0
+    set_ns: int = 0
+
+
 _TYPES: dict[str, Any] = {
     CLASS: tuple[str, int],
     ATTRIBUTES: bytes,
     ROW: tuple[bytes, bytes],
     CHANCE: tuple[int, int],
-    TIMER: tuple[int, int, Kept],
+    TIMER: _Timer,
     LAYOUT: bytes,
     NUMBER: int,
 }
 _DECODERS = {letter: msgspec.msgpack.Decoder(kind).decode for letter, kind in _TYPES.items()}
+
+
+def _entry(key: str, content: msgspec.Raw) -> Any:
+    value = _DECODERS[key[0]](content)
+    return msgspec.structs.astuple(value) if isinstance(value, _Timer) else value
 
 
 def write_copy(entries: Entries) -> bytes:
@@ -59,7 +76,7 @@ def read_copy(content: bytes) -> Entries:
         if number > FORMAT:
             raise Corrupt(f"zactor {version} wrote it in format {number}, and this one reads {FORMAT}; use that one")
         values = msgspec.msgpack.decode(rest, type=dict[str, msgspec.Raw])
-        entries = Entries({key: _DECODERS[key[0]](value) for key, value in values.items()})
+        entries = Entries({key: _entry(key, value) for key, value in values.items()})
     except (*UNDECODABLE, LookupError):
         raise damaged from None
     if {CLASS, ATTRIBUTES, CHANCE} - values.keys() or not all(key.isdecimal() for key, _ in entries.of(TIMER)):

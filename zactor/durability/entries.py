@@ -28,6 +28,7 @@ EPOCH = "e"  # drawn at the first start: an actor that lost its state numbers it
 NUMBER = "n"  # with what is counted: the last number
 OUTGOING = "o"  # with number and receiver: a message that was not acknowledged
 HEARD = "h"  # with a sender: its epoch, and the number of its last message
+PUBLISHED = "p"  # with a publisher: the last message that was taken of it
 SESSION = "s"  # with its id: the lowest number that may come again, and the order of use
 ANSWER = "q"  # with number and session
 FORGOTTEN = "f"  # the highest id of a session that was dropped

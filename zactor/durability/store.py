@@ -59,6 +59,16 @@ class Store(Actor):
         self._batch.append((cell.name, changes))
         return self._wait(cell, self._keeping)
 
+    def note(self, cell: Cell, changes: Changes) -> None:
+        """Take a record for which nobody waits."""
+        if self._batch and self._batch[-1][0] == cell.name:
+            self._batch[-1] = cell.name, {**(self._batch[-1][1] or {}), **changes}
+        else:
+            self._batch.append((cell.name, changes))
+        if self._idle is not None:
+            cell.kernel.settle(self._idle, None, None)
+            self._idle = None
+
     def _wait(self, cell: Cell, waits: list[Wait]) -> Wait:
         waits.append(cell.kernel.waits.wait(cell))
         if self._idle is not None:

@@ -25,6 +25,7 @@ from zactor.errors import (
     Refused,
     Unhandled,
 )
+from zactor.kernel import describing
 from zactor.kernel.asks import asking
 from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait
 from zactor.kernel.lane import OUTBOX_BYTES
@@ -110,6 +111,7 @@ class Mailroom:
             "$subscribed": kernel.subscribing.on_subscribed,
             **kernel.publishing.controls(),
             **kernel.watching.controls(),
+            **describing.controls(kernel),
         }
 
     # --- out
