@@ -6,6 +6,7 @@ import base64
 import re
 import secrets
 import sys
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Annotated
 
@@ -16,30 +17,37 @@ from ruamel.yaml.error import YAMLError
 
 from zactor.cli.common import (
     DEFAULT_FILE,
+    STANDARD,
     DirOption,
     OutputOption,
     RunOption,
     SinceOption,
     TopologyOption,
     UntilOption,
+    given_file,
     home_for,
     load_file,
     say,
+    shown,
 )
+from zactor.cli.exportfiles import write_all
 from zactor.cli.topology import FileArgument
 from zactor.cli.wholeruns import need_numpy, place_of, read_run, times_of, write_pieces
-from zactor.durable import write_whole
 from zactor.errors import UserError
-from zactor.kubernetes.checks import problems
+from zactor.kubernetes import leftovers
+from zactor.kubernetes.checks import of_quorums, problems
 from zactor.kubernetes.inside import KEYS, Keys
 from zactor.kubernetes.kubectl import Declined, Kubectl
-from zactor.kubernetes.manifests import INSTANCE, SECRET_FILE, Manifests, Object, Options, as_yaml
+from zactor.kubernetes.manifests import SECRET_FILE, SECRET_FILES, Manifests, Object, Options, as_yaml
 from zactor.launchers import systemd as units
-from zactor.launchers.folders import Home, make_folder, run_id_after
+from zactor.launchers.folders import make_folder, run_id_after
+from zactor.launchers.shipping import check_hosts
 from zactor.live.keys import new_secret
 from zactor.version import VERSION
 
 app = typer.Typer(no_args_is_help=True)
+
+NOT_ASKED = "--offline: did not look at the cluster, whether a pod of a quorum is down or the manifests fit"
 
 FolderOption = Annotated[Path | None, typer.Option("-o", metavar="DIR", help="Write files into this folder.")]
 SetOption = Annotated[
@@ -62,6 +70,7 @@ def kubernetes(
     storage_class: Annotated[str, typer.Option(metavar="NAME", help="The class of the volumes.")] = "",
     together: Annotated[bool, typer.Option("--together", help="Let one computer hold a whole quorum.")] = False,
     offline: Annotated[bool, typer.Option("--offline", help="Do not ask the cluster.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Change a quorum although one of its pods is down.")] = False,
     set_: SetOption = None,
     folder: DirOption = None,
 ) -> None:
@@ -69,27 +78,65 @@ def kubernetes(
 
     It first checks them against the cluster of your kubectl, and creates nothing there.
     """
-    if not re.fullmatch(r"([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?)?", namespace):
-        raise UserError(f"--namespace: expected small letters, digits and '-', found {namespace!r}")
-    if not re.fullmatch(r"\w[\w.:/@-]*", image):
-        raise UserError(f"--image: expected a name such as registry.example/zactor:1, found {image!r}")
+    output = None if output == STANDARD else output
+    _refuse(_wrong_flags(namespace, image, storage_class))
     topology = load_file(file, overrides=set_ or ())
     made = Manifests(
         topology, Options(image=image, namespace=namespace, storage_class=storage_class, together=together)
     )
+    home = home_for(topology, folder)
     kubectl = None if offline else _cluster(namespace)
-    keys = _keys(made, kubectl, output, home_for(topology, folder))
-    texts = {name: as_yaml(objects) for name, objects in made.files(keys).items()}
-    if kubectl is not None and (found := list(problems(made, "".join(texts.values()), kubectl, say))):
-        raise UserError("\n".join(found))
-    if topology.hosts:
-        say(f"the hosts of {topology.name} are not used: Kubernetes places its pods")
+    kept = home.folder / f"kubernetes-{namespace}.yaml"
+    keys = _keys(made, kubectl, kept if output is None else output / SECRET_FILE)
+    files = made.files(keys)
+    objects = [each for some in files.values() for each in some]
+    texts = {name: as_yaml(some) for name, some in files.items()}
+    head = f"# Written by `zactor export kubernetes` for {topology.name}. The next export replaces this file.\n"
+    earlier = {} if output is None else _earlier(output, head)
+    listed = kept.with_suffix(".objects")
+    before = _listed(listed) if output is None else leftovers.names_in("".join(earlier.values()))
+    found = [
+        f"{output / name} is not from an export of {topology.name}; name another folder"
+        for name in texts
+        if output is not None and name not in earlier and (output / name).exists()
+    ][:1]
+    if kubectl is not None:
+        found += problems(made, "".join(texts.values()), kubectl, say)
+    if kubectl is not None and not found:
+        applied = kubectl.get(leftovers.KINDS, made.selector)
+        before = leftovers.names_of(applied)
+        found += () if yes else of_quorums(made, objects, applied, kubectl.get("pods", made.selector))
+    _refuse(found)
+
+    now = leftovers.names_of(objects)
     if output is None:
+        make_folder(home.folder)
+        own = {kept.name: texts[SECRET_FILE], listed.name: msgspec.json.encode(sorted(now)).decode()}
+        write_all(home.folder, own, [kept.name])
         sys.stdout.writelines(texts.values())
-        return
-    _write(made, texts, output)
-    pods = len(topology.processes) + 1
-    typer.echo(f"{topology.name}: {pods} pods in {len(texts)} files; start them with: kubectl apply -f {output}")
+    else:
+        write_all(output, {name: head + text for name, text in texts.items()}, SECRET_FILES)
+        for name in earlier.keys() - texts.keys():
+            (output / name).unlink()
+        pods = len(topology.processes) + 1
+        typer.echo(f"{topology.name}: {pods} pods in {len(texts)} files; start them with: kubectl apply -f {output}")
+    unused = [f"the hosts of {topology.name} are not used: Kubernetes places its pods"] if topology.hosts else []
+    for line in (*([NOT_ASKED] if offline else []), *unused, *made.warnings, *leftovers.advice(made, before, now)):
+        say(line)
+
+
+def _refuse(found: Iterable[str]) -> None:
+    if text := "\n".join(found):
+        raise UserError(text)
+
+
+def _wrong_flags(namespace: str, image: str, storage_class: str) -> Iterator[str]:
+    if not re.fullmatch(r"([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?)?", namespace):
+        yield f"--namespace: expected small letters, digits and '-', found {namespace!r}"
+    if not re.fullmatch(r"\w[\w.:/@-]*", image):
+        yield f"--image: expected a name such as registry.example/zactor:1, found {image!r}"
+    if not re.fullmatch(r"([a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?)?", storage_class):
+        yield f"--storage-class: expected small letters, digits, '.' and '-', found {storage_class!r}"
 
 
 def _cluster(namespace: str) -> Kubectl | None:
@@ -103,14 +150,13 @@ def _cluster(namespace: str) -> Kubectl | None:
     return kubectl
 
 
-def _keys(made: Manifests, kubectl: Kubectl | None, output: Path | None, home: Home) -> Keys:
-    """Return the keys that the cluster has, or else those of the last export, or else new ones."""
+def _keys(made: Manifests, kubectl: Kubectl | None, kept: Path) -> Keys:
+    """Return the keys that the cluster has, or else those that the last export has `kept`, or else new ones."""
     try:
         applied = [] if kubectl is None else kubectl.get("secret", made.name(KEYS))
     except Declined as problem:
         mend = "ask for the role `edit` there, or name another --namespace, or " if problem.is_forbidden else ""
         raise UserError(f"{problem}; {mend}export without the cluster: --offline") from None
-    kept = home.folder / f"kubernetes-{made.options.namespace}.yaml" if output is None else output / SECRET_FILE
     if applied or kept.exists():
         try:
             secret: Object = applied[0] if applied else YAML(typ="safe").load(kept)
@@ -118,31 +164,21 @@ def _keys(made: Manifests, kubectl: Kubectl | None, output: Path | None, home: H
         except (YAMLError, LookupError, TypeError, ValueError, AttributeError, msgspec.ValidationError):
             place = f"the Secret {made.name(KEYS)}" if applied else kept
             raise UserError(f"{place} has no keys of zactor; remove it to get new ones") from None
-    keys = Keys(new_secret(), secrets.token_hex(16), run_id_after(""))
-    if output is None:
-        make_folder(home.folder)
-        write_whole(kept, as_yaml(made.files(keys)[SECRET_FILE]).encode())
-    return keys
+    return Keys(new_secret(), secrets.token_hex(16), run_id_after(""))
 
 
-def _write(made: Manifests, texts: dict[str, str], output: Path) -> None:
-    """Write the files, and remove those of nodes that are gone. Files of others stay as they are."""
-    head = f"# Written by `zactor export kubernetes` for {made.topology.name}. The next export replaces this file."
-    output.mkdir(parents=True, exist_ok=True)
-    ours = {path.name for path in output.glob("*.yaml") if head.encode() in path.read_bytes()}
-    if foreign := [name for name in texts if name not in ours and (output / name).exists()]:
-        raise UserError(f"{output / foreign[0]} is not from an export of {made.topology.name}; name another folder")
-    ignore = output / ".gitignore"
-    ignored = ignore.read_bytes().splitlines() if ignore.exists() else []
-    if SECRET_FILE.encode() not in ignored:
-        ignore.write_bytes(b"\n".join([*ignored, SECRET_FILE.encode(), b""]))
-    for name, text in texts.items():
-        write_whole(output / name, f"{head}\n{text}".encode(), mode=0o600 if name == SECRET_FILE else 0o666)
-    for name in sorted(ours - texts.keys()):
-        (output / name).unlink()
-        chosen = f"{INSTANCE}={made.name()},app.kubernetes.io/component={name[2:-5]}"
-        kubectl = " ".join(Kubectl(made.options.namespace).words)
-        say(f"{name} is removed; end its pods with: {kubectl} delete statefulset,service,pdb -l {chosen}")
+def _earlier(output: Path, head: str) -> dict[str, str]:
+    """Return the files of the last export into a folder, by name. Files of others have another first line."""
+    texts = {path.name: path.read_text(errors="replace") for path in output.glob("*.yaml") if path.is_file()}
+    return {name: text for name, text in texts.items() if head in text}
+
+
+def _listed(path: Path) -> set[leftovers.Named]:
+    """Return the objects of the last export to standard output."""
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=set[leftovers.Named])
+    except (FileNotFoundError, msgspec.MsgspecError):
+        return set()
 
 
 @app.command()
@@ -159,16 +195,41 @@ def systemd(
     folder: DirOption = None,
 ) -> None:
     """Write a unit that runs a topology as a service of this computer."""
-    topology = load_file(file, overrides=set_ or ())
-    flags = [f"--set={each}" for each in set_ or ()] + ([] if metrics is None else [f"--metrics={metrics}"])
-    text = units.unit(topology, home_for(topology, folder).folder.parent, flags, system)
+    output = None if output == STANDARD else output
+    if file == STANDARD:
+        raise UserError("a unit reads its topology at each start, so it needs a file: name one")
+    given = given_file(file, set_ or ())
+    topology = given.load()
+    home = home_for(topology, folder)
+    service = units.Service(topology, home.folder.parent, system, given.overrides, given.piped)
+    found, warnings = service.problems(), []
+    if service.variables and system and output is None:
+        found.append("this unit needs a second file with secrets; name a folder, such as -o /etc/systemd/system")
+    try:
+        warnings = check_hosts(topology)
+    except UserError as problem:
+        found.append(str(problem))
+    _refuse(found)
+    name = units.name_of(topology)
+    place = (home.folder if output is None else output).absolute() / units.environment_of(topology)
+    text = service.unit([] if metrics is None else [f"--metrics={metrics}"], place)
+    secret = {place.name: service.environment_file()} if service.variables else {}
     if output is None:
+        if secret:
+            make_folder(home.folder)
+            write_all(home.folder, secret, secret)
         sys.stdout.write(text)
-        return
-    output.mkdir(parents=True, exist_ok=True)
-    path = output / units.name_of(topology)
-    write_whole(path, text.encode())
-    typer.echo("\n  ".join([f"{topology.name}: wrote {path.name}; start it with:", *units.steps(topology, system)]))
+    else:
+        write_all(output, secret | {name: text}, secret)
+        typer.echo("\n  ".join([f"{topology.name}: wrote {name}; start it with:", *service.steps()]))
+    if secret:
+        warnings.append(f"{shown(place)} has {', '.join(service.variables)} for the unit; it must stay there")
+    elif output is not None:
+        place.unlink(missing_ok=True)
+    if system in ("root", "0"):
+        warnings.append("--system root lets all nodes run as root; name a user that has no other rights")
+    for line in warnings:
+        say(line)
 
 
 @app.command()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import os
 import re
 import sys
@@ -11,7 +12,7 @@ from typing import NoReturn
 
 from zactor.cli.common import catch_signals, say
 from zactor.errors import UserError
-from zactor.kubernetes.kubectl import KUBECTL, Kubectl
+from zactor.kubernetes.kubectl import KUBECTL, Kubectl, is_ready
 from zactor.launchers.folders import Home, NotRunning
 
 _TARGET = re.compile(r"(?:([a-z0-9][a-z0-9-]*)/)?([a-z0-9][a-z0-9_-]*)")
@@ -35,8 +36,7 @@ def run_there(target: str, words: list[str]) -> NoReturn:
     running = {
         pod["metadata"]["labels"]["app.kubernetes.io/instance"]: pod["metadata"]["name"]
         for pod in launchers
-        if "deletionTimestamp" not in pod["metadata"]
-        and any((each["type"], each["status"]) == ("Ready", "True") for each in pod["status"].get("conditions", ()))
+        if is_ready(pod)
     }
     pod = running.get(matched[2].replace("_", "-").rstrip("-"))
     if pod is None:
@@ -45,9 +45,17 @@ def run_there(target: str, words: list[str]) -> NoReturn:
             f"{target} has no running launcher; running are: {others}; see: {' '.join(kubectl.words)} get pods"
         )
     terminal = ["--tty"] if sys.stdin.isatty() and sys.stdout.isatty() else []
+    # kubectl reads all input, also that of a loop around this command.
+    given = ["--stdin"] if sys.stdin.isatty() or _reads_input(words) else []
     looks = [f"{name}={os.environ[name]}" for name in ("NO_COLOR", "COLUMNS") if name in os.environ]
-    there = ["exec", "--stdin", *terminal, pod, "--container=zactor", "--", "env", *looks, "zactor", *words]
+    there = ["exec", *given, *terminal, pod, "--container=zactor", "--", "env", *looks, "zactor", *words]
     os.execvp(KUBECTL, [*kubectl.words, *there])  # noqa: S606 - no shell reads the words
+
+
+def _reads_input(words: list[str]) -> bool:
+    """Return whether a command line names standard input, as in `fs put - /x`, `--body=-` or `text=@-`."""
+    pairs = itertools.pairwise(["", *words])
+    return any(before != "-o" and re.fullmatch(r"(.*=)?@?(-|/dev/stdin)", word) for before, word in pairs)
 
 
 def run_launcher(file: Path) -> None:

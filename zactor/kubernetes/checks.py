@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 
 import msgspec
 
 from zactor.kubernetes.inside import Speaks
-from zactor.kubernetes.kubectl import Declined, Kubectl
+from zactor.kubernetes.kubectl import Declined, Kubectl, is_ready
 from zactor.kubernetes.layout import LAUNCHER
 from zactor.kubernetes.manifests import SPEAKS, Manifests, Object
 from zactor.units import format_size
 
 DEFAULT_CLASS = "storageclass.kubernetes.io/is-default-class"
+OLDER_DEFAULT_CLASS = "storageclass.beta.kubernetes.io/is-default-class"
 
 _FACTORS = {"": 1, "m": 1e-3, "k": 1e3} | {
     letter + suffix: base**power
@@ -30,9 +31,15 @@ def problems(made: Manifests, text: str, kubectl: Kubectl, say: Callable[[str], 
         yield f"the cluster would refuse the manifests: {problem}{_mend(problem)}"
         return
     yield from of_version(kubectl.get("deployment", made.name(LAUNCHER)))
-    for what, check in (("storageclasses", of_volumes), ("nodes", of_nodes)):
+
+    def of_storage() -> Iterator[str]:
+        classes = kubectl.get("storageclasses")
+        if any(of_volumes(made, classes)):
+            yield from of_volumes(made, classes, kubectl.get("persistentvolumes"))
+
+    for what, check in (("storageclasses", of_storage), ("nodes", lambda: of_nodes(made, kubectl.get("nodes")))):
         try:
-            yield from check(made, kubectl.get(what))
+            yield from check()
         except Declined as problem:
             if not problem.is_forbidden:
                 raise
@@ -53,14 +60,69 @@ def of_version(launchers: list[Object]) -> Iterator[str]:
             yield misfit
 
 
-def of_volumes(made: Manifests, classes: list[Object]) -> Iterator[str]:
-    """Check that claims will get volumes."""
-    marks = {each["metadata"]["name"]: each["metadata"].get("annotations", {}).get(DEFAULT_CLASS) for each in classes}
+def of_volumes(made: Manifests, classes: list[Object], volumes: Sequence[Object] = ()) -> Iterator[str]:
+    """Check that claims will get volumes: by a class, or those that were made by hand."""
+    marks = {each["metadata"]["name"]: each["metadata"].get("annotations", {}) for each in classes}
+    defaults = [each.get(mark) for each in marks.values() for mark in (DEFAULT_CLASS, OLDER_DEFAULT_CLASS)]
     wanted = made.options.storage_class
-    if not (wanted in marks if wanted else "true" in marks.values()):
+    ours = ("", *(f"state-{each.name}-{index}" for each in made.sets for index in range(len(each.processes))))
+    by_hand = any(
+        each["spec"].get("storageClassName", "") == wanted and each["spec"].get("claimRef", {}).get("name", "") in ours
+        for each in volumes
+    )
+    if not by_hand and not (wanted in marks if wanted else "true" in defaults):
         missing = f"storage class {wanted!r}" if wanted else "default storage class"
         mend = f"choose with --storage-class: {', '.join(marks)}" if marks else "install a provisioner of volumes"
         yield f"the cluster has no {missing}, so no pod would get a volume; {mend}"
+
+
+def of_quorums(made: Manifests, wanted: list[Object], applied: list[Object], pods: list[Object]) -> Iterator[str]:
+    """Check that no quorum is changed while one of its pods is down.
+
+    An update takes the highest pod of a set without a look at the others, and asks no disruption budget. It may go on
+    where an earlier update is stuck at the highest pods, since it replaces those first.
+    """
+    sets, live = (
+        {each["metadata"]["name"]: each for each in found if each["kind"] == "StatefulSet"}
+        for found in (wanted, applied)
+    )
+    by_name = {each["metadata"]["name"]: each for each in pods}
+    for quorum in made.quorums:
+        names = [name for name in map(made.name, quorum.components) if name in live]
+        changed = [
+            name
+            for name in names
+            if not all(
+                _is_part(sets[name]["spec"][key], live[name]["spec"].get(key)) for key in ("replicas", "template")
+            )
+        ]
+        down = [pod for name in names for pod in _down(live[name], by_name, is_replaced=changed == [name])]
+        if changed and down:
+            yield (
+                f"{', '.join(down)} {'is' if len(down) == 1 else 'are'} not ready, and this change takes one more of "
+                f"the {quorum.who}: its loss {quorum.otherwise}; wait until all are ready, or accept it with --yes"
+            )
+
+
+def _down(applied: Object, pods: dict[str, Object], *, is_replaced: bool) -> list[str]:
+    """Return the pods of a set that are not ready. If it `is_replaced`, without those at which an update is stuck."""
+    names = [f"{applied['metadata']['name']}-{index}" for index in range(applied["spec"]["replicas"])]
+    down = [name for name in names if name not in pods or not is_ready(pods[name])]
+    old, new = (applied.get("status", {}).get(key) for key in ("currentRevision", "updateRevision"))
+    while is_replaced and old != new and down and down[-1] == names.pop() and down[-1] in pods:
+        if pods[down[-1]]["metadata"].get("labels", {}).get("controller-revision-hash") != new:
+            break
+        down.pop()
+    return down
+
+
+def _is_part(wanted: object, applied: object) -> bool:
+    """Return whether an applied value is the wanted one, with the defaults that the cluster adds."""
+    if isinstance(wanted, dict) and isinstance(applied, dict):
+        return all(_is_part(value, applied.get(key)) for key, value in wanted.items())
+    if isinstance(wanted, list) and isinstance(applied, list):
+        return len(wanted) == len(applied) and all(map(_is_part, wanted, applied))
+    return wanted == applied
 
 
 def of_nodes(made: Manifests, nodes: list[Object]) -> Iterator[str]:

@@ -4,22 +4,27 @@ from __future__ import annotations
 
 import hashlib
 import os
-import shutil
 import tempfile
 from pathlib import Path
 
 import msgspec
 
+from zactor.durable import write_whole
 from zactor.errors import UserError
 from zactor.kernel.wire import PROTOCOLS
 from zactor.kubernetes.layout import in_pods
 from zactor.launchers.desk import PROTOCOL
+from zactor.topology.loading import GivenTopology
 from zactor.topology.model import Topology
-from zactor.topology.read import load
 from zactor.version import VERSION
 
-FILE, CODE, KEYS = "topology/topology.yaml", "code", "keys"
-"""The places of the ConfigMaps and the Secret, below one folder."""
+NAME, FOLDER = "topology.yaml", "folder"
+"""The keys of the topology's ConfigMap: its file, and the place of its folder among the code, if it has one."""
+
+FILE, CODE, KEYS, SECRETS = f"topology/{NAME}", "code", "keys", "secrets"
+"""The places of the ConfigMaps and the Secrets, below one folder."""
+
+_WITHIN = ".within"
 
 
 class Keys(msgspec.Struct, frozen=True):
@@ -87,11 +92,25 @@ def inside(file: Path) -> Inside:
     mounts = file.parents[1]
     keys = Keys(*((mounts / KEYS / name).read_text().strip() for name in Keys.__struct_fields__))
     # Kubernetes changes mounted files under a running pod. With a copy, new code comes only with a new pod.
-    copy = Path(tempfile.gettempdir(), "topology")
-    if not (copy / file.name).exists():
-        copy.mkdir(exist_ok=True)
-        if (mounts / CODE).is_dir():
-            shutil.copytree(mounts / CODE, copy, ignore=shutil.ignore_patterns("..*"), dirs_exist_ok=True)
-        shutil.copyfile(file, copy / file.name)
-    topology = in_pods(load(copy / file.name), namespace, zone)
+    root, within = Path(tempfile.gettempdir(), "topology"), file.with_name(FOLDER)
+    if not root.exists():
+        part = Path(tempfile.mkdtemp())
+        for mount in (CODE, SECRETS):
+            _copy(mounts / mount, part)
+        (part / _WITHIN).write_bytes(within.read_bytes() if within.exists() else b".")
+        _copy(file, part / os.fsdecode((part / _WITHIN).read_bytes()) / file.name)
+        part.rename(root)
+    copy = root / os.fsdecode((root / _WITHIN).read_bytes()) / file.name
+    topology = in_pods(GivenTopology.of(copy).load(), namespace, zone)
     return Inside(pod, address, launcher, Path(folder, topology.name), keys, topology)
+
+
+def _copy(mounted: Path, copy: Path) -> None:
+    """Copy a file or a folder for this user alone. Names that begin with two dots are Kubernetes' own."""
+    if mounted.is_dir():
+        for each in mounted.iterdir():
+            if not each.name.startswith(".."):
+                _copy(each, copy / each.name)
+    elif mounted.exists():
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        write_whole(copy, mounted.read_bytes(), durable=False, mode=0o700 if mounted.stat().st_mode & 0o100 else 0o600)

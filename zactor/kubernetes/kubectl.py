@@ -45,3 +45,10 @@ class Kubectl:
         """Return the objects that `kubectl get` finds. Raises `Declined`."""
         found = json.loads(self.run("get", *words, "--ignore-not-found", "--output=json") or '{"items": []}')
         return list(found.get("items", [found]))
+
+
+def is_ready(pod: dict[str, Any]) -> bool:
+    """Return whether a pod is ready, and not being deleted."""
+    conditions = pod.get("status", {}).get("conditions", ())
+    is_there = "deletionTimestamp" not in pod["metadata"]
+    return is_there and any((each["type"], each["status"]) == ("Ready", "True") for each in conditions)

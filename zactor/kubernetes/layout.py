@@ -18,6 +18,9 @@ MAIL_PORT, BULK_PORT, HANDS_PORT, STATUS_PORT = 5000, 5001, 5002, 9464
 
 LAUNCHER = "launcher"
 
+GATEWAY = "-gateway"
+"""The end of the name of the Service at which programs reach the gateways of a set."""
+
 NAME_LENGTH_MAX = 52
 """Characters of a StatefulSet's name. Kubernetes adds 11 for a label, which may have 63."""
 
@@ -52,7 +55,10 @@ def name_of(*parts: str) -> str:
 
 
 def sets_of(topology: Topology) -> list[PodSet]:
-    """Return a set for each node whose replicas have processes of their own, and one for each other process."""
+    """Return a set for each node whose replicas have processes of their own, and one for each other process.
+
+    Raises `UserError` with a line for each name that Kubernetes would refuse.
+    """
     left = {process.name: process for process in topology.processes}
     found = [
         (node.name, tuple(left.pop(name) for name in node.instances()))
@@ -60,12 +66,23 @@ def sets_of(topology: Topology) -> list[PodSet]:
         if left.keys() >= set(node.instances())
     ]
     taken = {name_of(topology.name, LAUNCHER): "the launcher"}
-    sets = []
+    taken |= {
+        f"{topology.name}-{node.name}{GATEWAY}".replace("_", "-"): f"the gateway of {node.name}"
+        for node in topology.nodes.values()
+        if node.listen
+    }
+    sets, problems = [], []
     for own, processes in [*found, *((name, (process,)) for name, process in left.items())]:
-        name = name_of(topology.name, own)
+        try:
+            name = name_of(topology.name, own)
+        except UserError as problem:
+            problems.append(str(problem))
+            continue
         if taken.setdefault(name, own) != own:
-            raise UserError(f"{own} and {taken[name]} would both be called {name} in Kubernetes; rename {own}")
+            problems.append(f"{own} and {taken[name]} would both be called {name} in Kubernetes; rename {own}")
         sets.append(PodSet(name, name[len(topology.name) + 1 :], processes))
+    if problems:
+        raise UserError("\n".join(problems))
     return sets
 
 
@@ -81,7 +98,7 @@ def in_pods(topology: Topology, namespace: str, zone: str = "") -> Topology:
     def in_pod(process: Process) -> Process:
         # The settings as they were written: without the zones of the file's hosts.
         plain = [replace(each, settings=topology.nodes.get(each.node, each).settings) for each in process.instances]
-        instances = tuple(in_zone(each, zone) if zone else each for each in plain)
+        instances = tuple(in_zone(each, zone, topology.nodes) if zone else each for each in plain)
         return replace(process, host=pods[process.name], transport="tcp", instances=instances)
 
     return replace(topology, hosts=hosts, processes=tuple(map(in_pod, topology.processes)))

@@ -4,19 +4,22 @@ from __future__ import annotations
 
 import base64
 import hashlib
-import io
 import re
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 import msgspec
-from ruamel.yaml import YAML
-from ruamel.yaml.scalarstring import LiteralScalarString, SingleQuotedScalarString
 
 from zactor.errors import UserError
 from zactor.kubernetes import layout
-from zactor.kubernetes.inside import CODE, FILE, KEYS, Keys, Speaks
+from zactor.kubernetes.gateways import Gateway, gateways_of, unreachable
+from zactor.kubernetes.inside import CODE, FILE, KEYS, SECRETS, Keys, Speaks
 from zactor.kubernetes.layout import LAUNCHER, PodSet, Quorum, name_of
-from zactor.launchers.sources import sources_in, sources_of
+from zactor.kubernetes.mounts import Mounts
+from zactor.kubernetes.yamltext import as_yaml as as_yaml
+from zactor.launchers.hand import seconds_to_stop
+from zactor.launchers.shipping import Gap, warnings_of
+from zactor.launchers.sources import sources_of
 from zactor.live.status import HEALTH, READY
 from zactor.topology.model import Resources, Topology
 from zactor.topology.resources import resources_of
@@ -29,7 +32,7 @@ INSTANCE, COMPONENT = "app.kubernetes.io/instance", "app.kubernetes.io/component
 SPEAKS, DIGEST, CLIENT = "zactor/speaks", "zactor/digest", "zactor/client-of"
 NODE, ZONE = "kubernetes.io/hostname", "topology.kubernetes.io/zone"
 
-SECRET_FILE = "1-keys.yaml"  # noqa: S105 - the name of a file
+SECRET_FILE, SETTINGS_FILE = SECRET_FILES = "1-keys.yaml", "1-secrets.yaml"
 MOUNTS, STATE, TEMPORARY = "/etc/zactor", "/var/lib/zactor", "/tmp"  # noqa: S108 - a volume of the pod alone
 
 USER = 65532
@@ -38,6 +41,12 @@ USUAL = Resources(millicores=50, memory_bytes=128 << 20)
 
 CONFIG_BYTES_MAX = 240 << 10
 """Bytes of a ConfigMap as JSON. `kubectl apply` keeps a copy in an annotation, and those end at 256 KiB."""
+
+KEY_LENGTH_MAX = 253
+"""Characters of a key in a ConfigMap."""
+
+GRACE_S = 5
+"""Seconds for a pod to end, beside those of its process."""
 
 
 class Options(msgspec.Struct, frozen=True, kw_only=True):
@@ -50,13 +59,25 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Manifests:
-    """Describes a topology to Kubernetes. Raises `UserError` for names and sizes that it would refuse."""
+    """Describes a topology to Kubernetes.
+
+    Raises `UserError` with a line for each name and size that Kubernetes would refuse, and for each file that the pods
+    would lack. `warnings` has what they may lack.
+    """
 
     def __init__(self, topology: Topology, options: Options) -> None:
         self.topology, self.options = topology, options
-        self.sets = layout.sets_of(topology)
+        self._mounts = Mounts(topology)
+        try:
+            self.sets = layout.sets_of(topology)
+        except UserError as problem:
+            warnings_of([Gap(str(problem)), *self._mounts.gaps])
+            raise
         self.quorums = layout.quorums_of(topology)
-        self._code = sources_in(topology)
+        self._gateways = {each.component: gateways_of(each, topology) for each in self.sets}
+        self._digest_key = b""
+        far = [gap for each in self.sets for gap in unreachable(each, topology)]
+        self.warnings = warnings_of([*self._mounts.gaps, *far, *self._too_large()])
 
     def name(self, *component: str) -> str:
         """Return the name of one of the topology's objects."""
@@ -65,11 +86,13 @@ class Manifests:
     def files(self, keys: Keys) -> dict[str, list[Object]]:
         """Return the objects by file. `kubectl apply` goes by the names, so pods come after all that they use."""
         values = {name: _base64(value.encode()) for name, value in msgspec.structs.asdict(keys).items()}
-        code = {_key(path): content for path, content in sorted(self._code.files.items())}
-        mounted = {"topology": {"topology.yaml": self.topology.text.encode()}, CODE: code}
+        # A checksum without a key would let anybody try passwords.
+        self._digest_key = keys.hello.encode() if self._mounts.secret else b""
+        secret, *public = self._mounted()
         return {
             SECRET_FILE: [self._object("v1", "Secret", KEYS, immutable=True, data=values)],
-            "2-topology.yaml": [self._config(name, files) for name, files in mounted.items() if files],
+            **({SETTINGS_FILE: [secret]} if self._mounts.secret else {}),
+            "2-topology.yaml": [each for each in public if each.keys() & {"data", "binaryData"}],
             "3-policies.yaml": [self._network(), *map(self._budget, self.quorums)],
             "4-launcher.yaml": self._launcher(),
             **{f"5-{each.component}.yaml": self._set(each) for each in self.sets},
@@ -81,6 +104,11 @@ class Manifests:
         return Resources(
             asked.millicores or USUAL.millicores, asked.memory_bytes or USUAL.memory_bytes, asked.disk_bytes
         )
+
+    @property
+    def selector(self) -> str:
+        """The flag by which kubectl finds all objects of the topology."""
+        return "--selector=" + ",".join(f"{label}={value}" for label, value in self._labels().items())
 
     # --- objects
     def _object(self, version: str, kind: str, component: str, **rest: Any) -> Object:
@@ -99,35 +127,55 @@ class Manifests:
         chosen = {"key": COMPONENT, "operator": "In", "values": list(components)}
         return {"matchLabels": self._labels(), "matchExpressions": [chosen]}
 
+    def _mounted(self) -> list[Object]:
+        """Return the Secret with files, and the ConfigMaps."""
+        secret = {_key(path): _base64(content) for path, content in self._mounts.secret.items()}
+        return [
+            self._object("v1", "Secret", SECRETS, data=secret),
+            self._config("topology", self._mounts.topology),
+            self._config(CODE, {_key(path): content for path, content in self._mounts.code.items()}),
+        ]
+
     def _config(self, component: str, files: dict[str, bytes]) -> Object:
+        """Return a ConfigMap. A file that is no plain text is in Base64."""
         texts = {
             key: text
             for key, content in files.items()
             if (text := content.decode(errors="replace")).encode() == content
+            and re.sub("[\t\r\n]", "", text).isprintable()
         }
         rest = {key: _base64(content) for key, content in files.items() if key not in texts}
-        made = self._object("v1", "ConfigMap", component, **_given({"data": texts, "binaryData": rest}))
-        if (size := len(encode(made))) > CONFIG_BYTES_MAX:
-            raise UserError(
-                f"the {component} of {self.topology.file} has {format_size(size)}, and a ConfigMap takes "
-                f"{format_size(CONFIG_BYTES_MAX)}: install large code in the image, as a package with kinds"
-            )
-        return made
+        return self._object("v1", "ConfigMap", component, **_given({"data": texts, "binaryData": rest}))
+
+    def _too_large(self) -> Iterator[Gap]:
+        for made, files in zip(self._mounted(), (self._mounts.secret, {}, self._mounts.code), strict=True):
+            # kubectl writes these three characters as six.
+            size = len(text := encode(made)) + 5 * sum(map(text.count, b"<>&"))
+            if size > CONFIG_BYTES_MAX:
+                largest = f" (the largest file is {max(files, key=lambda name: len(files[name]))})" if files else ""
+                yield Gap(
+                    f"the {made['metadata']['labels'][COMPONENT]} of {self.topology.file} has {format_size(size)}"
+                    f"{largest}, and a {made['kind']} takes {format_size(CONFIG_BYTES_MAX)}: install large code and "
+                    "data in the image, as a package with kinds"
+                )
 
     def _network(self) -> Object:
-        """Admit the topology's own pods, labelled programs, and monitors."""
+        """Admit the topology's own pods and labelled programs, and anybody to probes and gateways."""
         ours = {"podSelector": {"matchLabels": self._labels()}}
         programs = {"podSelector": {"matchLabels": {CLIENT: self.name()}}}
-        ingress = [{"from": [ours, programs]}, {"ports": [{"port": layout.STATUS_PORT, "protocol": "TCP"}]}]
-        spec = {**ours, "policyTypes": ["Ingress"], "ingress": ingress}
+        doors = {(each.port, each.protocol) for found in self._gateways.values() for each in found if each.is_open}
+        ports = [
+            {"port": port, "protocol": protocol} for port, protocol in [(layout.STATUS_PORT, "TCP"), *sorted(doors)]
+        ]
+        spec = {**ours, "policyTypes": ["Ingress"], "ingress": [{"from": [ours, programs]}, {"ports": ports}]}
         return self._object("networking.k8s.io/v1", "NetworkPolicy", "", spec=spec)
 
     def _budget(self, quorum: Quorum) -> Object:
         spec = {"maxUnavailable": min(1, quorum.spare), "selector": self._selector(*quorum.components)}
         return self._object("policy/v1", "PodDisruptionBudget", quorum.components[0], spec=spec)
 
-    def _service(self, component: str, ports: dict[str, int], **rest: Any) -> Object:
-        listed = [{"name": name, "port": port} for name, port in ports.items()]
+    def _service(self, component: str, ports: dict[str, int], doors: Sequence[Gateway] = (), **rest: Any) -> Object:
+        listed = _ports("port", ports, doors)
         return self._object(
             "v1", "Service", component, spec={**rest, "selector": self._labels(component), "ports": listed}
         )
@@ -136,9 +184,9 @@ class Manifests:
         ports = {"hands": layout.HANDS_PORT, "status": layout.STATUS_PORT}
         command = ["zactor", "up", "--take", "--pods", f"{MOUNTS}/{FILE}"]
         # It has no readiness probe: the topology gets ready only after hands have reached this pod.
-        pod = self._pod(
-            LAUNCHER, command, ports, {"resources": _resources(USUAL, 0)}, [self.topology.text, self._code.name]
-        )
+        container = {"ports": _ports("containerPort", ports), "resources": _resources(USUAL, 0)}
+        own = [self._mounts.topology, self._mounts.name, self._mounts.secret]
+        pod = self._pod(LAUNCHER, command, container, own, set(), 2 * GRACE_S)
         pod["spec"]["volumes"].append({"name": "state", "emptyDir": {}})
         pod["spec"]["tolerations"] = [
             {
@@ -163,11 +211,18 @@ class Manifests:
         ports = {"mail": layout.MAIL_PORT, "bulk": layout.BULK_PORT, "status": layout.STATUS_PORT}
         command = ["python3", "-P", "-m", "zactor.kubernetes.pod", f"{MOUNTS}/{FILE}"]
         asked, limit = self.requests(pods), resources_of(self.topology, pods.processes[:1]).memory_bytes
-        container = {"resources": _resources(asked, limit), "readinessProbe": _probe(READY, 1, 2)}
+        doors = [each for each in self._gateways[pods.component] if each.is_possible]
+        container = {
+            "ports": _ports("containerPort", ports, doors),
+            "resources": _resources(asked, limit),
+            "readinessProbe": _probe(READY, 1, 2),
+        }
         instances = pods.processes[0].instances
+        nodes = {each.node for each in instances}
         anywhere = [msgspec.structs.replace(each, folder="") for each in instances]
-        own = [anywhere, self.topology.peer_timeout_ns, sources_of(instances).name]
-        pod = self._pod(pods.component, command, ports, container, own)
+        own = [anywhere, self.topology.peer_timeout_ns, sources_of(instances, self.topology).name]
+        own += filter(None, (pods.processes[0].environment, self._mounts.keys_of(nodes)))
+        pod = self._pod(pods.component, command, container, own, nodes, int(seconds_to_stop(instances)) + GRACE_S)
         pod["spec"] |= self._apart(pods.component)
         claim = {
             "accessModes": ["ReadWriteOnce"],
@@ -183,8 +238,12 @@ class Manifests:
             "template": pod,
             "volumeClaimTemplates": [{"metadata": {"name": "state"}, "spec": _given(claim)}],
         }
-        service = self._service(pods.component, ports, clusterIP="None", publishNotReadyAddresses=True)
-        return [service, self._object("apps/v1", "StatefulSet", pods.component, spec=spec)]
+        services = [self._service(pods.component, ports, doors, clusterIP="None", publishNotReadyAddresses=True)]
+        if reached := [each for each in doors if each.is_open]:
+            # Clients need an address that stays, and that leads only to pods that are ready.
+            services.append(self._service(pods.component, {}, reached))
+            services[-1]["metadata"]["name"] += layout.GATEWAY
+        return [*services, self._object("apps/v1", "StatefulSet", pods.component, spec=spec)]
 
     # --- pods
     def _apart(self, component: str) -> Object:
@@ -192,7 +251,9 @@ class Manifests:
         quorum = next((each for each in self.quorums if component in each.components), None)
         selector = self._selector(*(quorum.components if quorum else [component]))
         spare = 0 if quorum is None or self.options.together else quorum.spare
-        rules = {NODE: "DoNotSchedule" if spare > 1 else "ScheduleAnyway", ZONE: "ScheduleAnyway"}
+        # The scheduler gives no score for soft constraints to a computer that lacks the label of one of them. So only
+        # zones have a soft one, and computers an affinity.
+        rules = ({NODE: "DoNotSchedule"} if spare > 1 else {}) | {ZONE: "ScheduleAnyway"}
         spread = [
             {
                 "topologyKey": key,
@@ -203,18 +264,29 @@ class Manifests:
             }
             for key, rule in rules.items()
         ]
-        never = {"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": NODE, "labelSelector": selector}]}
-        return {"topologySpreadConstraints": spread} | ({"affinity": {"podAntiAffinity": never}} if spare == 1 else {})
+        term = {"topologyKey": NODE, "labelSelector": selector}
+        never = {"requiredDuringSchedulingIgnoredDuringExecution": [term]}
+        seldom = {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 100, "podAffinityTerm": term}]}
+        return {"topologySpreadConstraints": spread, "affinity": {"podAntiAffinity": never if spare == 1 else seldom}}
 
-    def _pod(self, component: str, command: list[str], ports: dict[str, int], more: Object, own: object) -> Object:
-        """Return the template of a pod. Kubernetes replaces the pod when `own` changes."""
+    def _items(self, paths: Sequence[str], mode: int) -> list[Object]:
+        programs = self._mounts.programs
+        return [{"key": _key(path), "path": path} | ({"mode": mode} if path in programs else {}) for path in paths]
+
+    def _pod(
+        self, component: str, command: list[str], more: Object, own: object, nodes: set[str], grace_s: int
+    ) -> Object:
+        """Return the template of a pod with these nodes. Kubernetes replaces the pod when `own` changes."""
         given: Object = {
             "topology": {"configMap": {"name": self.name("topology")}},
             KEYS: {"secret": {"secretName": self.name(KEYS), "defaultMode": 0o440}},
         }
-        if self._code.files:
-            items = [{"key": _key(path), "path": path} for path in sorted(self._code.files)]
-            given[CODE] = {"configMap": {"name": self.name(CODE), "items": items}}
+        if self._mounts.code:
+            given[CODE] = {
+                "configMap": {"name": self.name(CODE), "items": self._items(sorted(self._mounts.code), 0o755)}
+            }
+        if secret := self._items(self._mounts.secret_of(nodes), 0o550):
+            given[SECRETS] = {"secret": {"secretName": self.name(SECRETS), "defaultMode": 0o440, "items": secret}}
         mounts = {name: f"{MOUNTS}/{name}" for name in given} | {"state": STATE, "tmp": TEMPORARY}
         given["tmp"] = {"emptyDir": {}}
         container = {
@@ -222,7 +294,6 @@ class Manifests:
             "image": self.options.image,
             "command": command,
             "env": self._environment(),
-            "ports": [{"name": name, "containerPort": port} for name, port in ports.items()],
             **more,
             "livenessProbe": _probe(HEALTH, 10, 6),
             "terminationMessagePolicy": "FallbackToLogsOnError",
@@ -237,7 +308,7 @@ class Manifests:
             "automountServiceAccountToken": False,
             "enableServiceLinks": False,
             "shareProcessNamespace": True,  # the pod's first process collects orphans
-            "terminationGracePeriodSeconds": 10,
+            "terminationGracePeriodSeconds": grace_s,
             "securityContext": {
                 "runAsNonRoot": True,
                 **dict.fromkeys(("runAsUser", "runAsGroup", "fsGroup"), USER),
@@ -247,7 +318,7 @@ class Manifests:
             "containers": [container],
             "volumes": [{"name": name, **source} for name, source in given.items()],
         }
-        digest = hashlib.blake2b(encode(own), digest_size=8).hexdigest()
+        digest = hashlib.blake2b(encode(own), digest_size=8, key=self._digest_key).hexdigest()
         return {"metadata": {"labels": self._labels(component), "annotations": {DIGEST: digest}}, "spec": spec}
 
     def _environment(self) -> list[Object]:
@@ -267,25 +338,10 @@ class Manifests:
         ]
 
 
-def as_yaml(objects: list[Object]) -> str:
-    """Return objects as YAML documents."""
-    yaml, text = YAML(), io.StringIO()
-    yaml.explicit_start, yaml.width = True, 4096
-    yaml.dump_all(map(_styled, objects), text)
-    return text.getvalue()
-
-
-def _styled(value: Any) -> Any:
-    """Return a copy in which files are blocks of lines, and texts stay texts for kubectl, which reads YAML 1.1."""
-    if isinstance(value, dict):
-        return {key: _styled(each) for key, each in value.items()}
-    if isinstance(value, list):
-        return [_styled(each) for each in value]
-    if not isinstance(value, str):
-        return value
-    if "\n" in value and value.replace("\n", "").isprintable() and value == value.strip() + "\n":
-        return LiteralScalarString(value)
-    return SingleQuotedScalarString(value) if re.fullmatch(r"y|n|yes|no|on|off|[0-9][\w:-]*(?<![im])", value) else value
+def _ports(key: str, ports: Mapping[str, int], doors: Sequence[Gateway] = ()) -> list[Object]:
+    listed: list[Object] = [{"name": name, key: port} for name, port in ports.items()]
+    named = {each.name: {"name": each.name, key: each.port, "protocol": each.protocol} for each in doors}
+    return [*listed, *named.values()]
 
 
 def _probe(path: str, every_s: int, failures: int) -> Object:
@@ -306,7 +362,9 @@ def _quantity(size_bytes: int) -> str:
 
 def _key(path: str) -> str:
     """Return the key of a file in a ConfigMap, which has no slashes and only ASCII."""
-    return re.sub(r"[^A-Za-z0-9_.]", lambda sign: "--" if sign[0] == "/" else f"-{ord(sign[0]):x}-", path)
+    key = re.sub(r"[^A-Za-z0-9_.]", lambda sign: "--" if sign[0] == "/" else f"-{ord(sign[0]):x}-", path)
+    is_allowed = len(key) <= KEY_LENGTH_MAX and not key.startswith("..")
+    return key if is_allowed else hashlib.blake2b(key.encode(), digest_size=16).hexdigest()
 
 
 def _base64(content: bytes) -> str:

@@ -75,13 +75,18 @@ class Pod:
         serving.result()
 
     def _own(self, assignment: Assignment) -> Assignment:
-        """Return the assignment with the address and the settings of this pod."""
+        """Return the assignment with the address, the settings and the environment of this pod."""
         write_whole(self._home.folder / INCARNATION, str(assignment.incarnation).encode())
         own = {each.name: each for each in self._process.instances}
         instances = tuple(own.get(each.name, each) for each in assignment.instances)
-        timeout_ns = self._given.topology.peer_timeout_ns
+        topology = self._given.topology
         return msgspec.structs.replace(
-            assignment, address=self._given.address, instances=instances, peer_timeout_ns=timeout_ns
+            assignment,
+            address=self._given.address,
+            instances=instances,
+            peer_timeout_ns=topology.peer_timeout_ns,
+            environment=self._process.environment,
+            directory=topology.folder if topology.files else "",
         )
 
     # --- for the launcher

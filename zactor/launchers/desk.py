@@ -66,7 +66,11 @@ class Kept(msgspec.Struct, omit_defaults=True):
 
 
 class Met(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The answer of a hand: its identity, and its processes. `refused`: why it does not obey this launcher."""
+    """The answer of a hand: its identity, and its processes. `refused`: why it does not obey this launcher.
+
+    `is_whole`: it gives processes their environment, their data files, and code from outside the topology's folder. An
+    older hand would ignore those without a word.
+    """
 
     protocol: int
     hand: str
@@ -83,6 +87,7 @@ class Met(msgspec.Struct, frozen=True, omit_defaults=True):
     topology: str = ""
     code: tuple[str, ...] = ()
     refused: str = ""
+    is_whole: bool = False
 
     @property
     def runs(self) -> bool:
@@ -94,8 +99,8 @@ class Order(msgspec.Struct, frozen=True, omit_defaults=True):
     """A line to a hand: a process to start, a command or a signal for one, a book for `readers`, or addresses to test.
 
     `topology` is the whole topology as JSON, which the hand keeps for the next launcher. `files` are the topology's own
-    sources, and `code` is the name of the set of them that the process uses. `end`: all processes stop, and the hand
-    with them. `forget`: the state of the nodes here is removed then.
+    sources, and `code` is the name of the set of them that the process uses; `within`, `programs` and `fixed` are as in
+    `Sources`. `end`: all processes stop, and the hand with them. `forget`: the state of the nodes here is removed then.
     """
 
     process: str = ""
@@ -111,6 +116,9 @@ class Order(msgspec.Struct, frozen=True, omit_defaults=True):
     files: Mapping[str, bytes] = {}
     end: bool = False
     forget: bool = False
+    within: str = ""
+    programs: tuple[str, ...] = ()
+    fixed: Mapping[str, str] = {}
 
 
 class Word(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -180,6 +188,7 @@ class Desk:
             topology=self.topology,
             code=self.code,
             refused=refused,
+            is_whole=True,
         )
 
     def _refusal(self, greet: Greet) -> str:

@@ -36,10 +36,12 @@ from zactor.launchers.prepared import Prepared
 from zactor.launchers.reach import unreachable
 from zactor.launchers.runfiles import RunFiles
 from zactor.launchers.session import Garbled
+from zactor.launchers.sources import checksum
 from zactor.live.host import Assignment, Report
 from zactor.live.unixpath import reachable
 from zactor.live.world import Book
-from zactor.topology.model import Topology
+from zactor.topology.model import Instance, Process, Topology
+from zactor.topology.stopping import stop_seconds
 from zactor.values.words import encode
 from zactor.version import VERSION
 
@@ -47,7 +49,6 @@ LINE_BYTES_MAX = 64 << 20
 """Largest line in bytes: a book of a thousand processes has a few hundred KiB, the sources of a topology some MiB."""
 
 LOOK_S = 0.2
-STOP_S = 1.5
 
 START_S = 10.0
 """Seconds for a new hand to listen."""
@@ -89,6 +90,8 @@ class Hand:
         self._local = Local(prepared)
         self._children: dict[str, Child] = {}
         self._starting: dict[str, asyncio.Task[None]] = {}
+        self._stop_s: dict[str, float] = {}  # how long each process may take to stop
+        self._replaced: dict[str, asyncio.Event] = {}  # processes of an earlier run, until they have ended
         self._ended = asyncio.Event()
         self._is_forgotten = False
         self._tasks: set[asyncio.Task[None]] = set()
@@ -129,7 +132,7 @@ class Hand:
         because = "no launcher came back to its host" if self._desk.is_wanted else "the topology goes down"
         for child in self._children.values():
             child.stop(self._leaving or because)
-        deadline_s = _now_s() + STOP_S
+        deadline_s = _now_s() + max((self._stop_s[name] for name in self._children), default=0.0)
         while self._children and (left_s := deadline_s - _now_s()) > 0:
             await self._news(left_s)
 
@@ -210,7 +213,7 @@ class Hand:
             self._ended.set()
 
     def _begin(self, order: Order, assignment: Assignment) -> None:
-        """Start a process. The last incarnation has ended, as this launcher has seen, or before it came."""
+        """Start a process, in the place of its last incarnation."""
         name = assignment.process
         self._desk.began(name, assignment.run, assignment.incarnation)
         task = self._starting[name] = asyncio.create_task(self._start(assignment, order))
@@ -219,9 +222,12 @@ class Hand:
     async def _start(self, assignment: Assignment, order: Order) -> None:
         name = assignment.process
         try:
+            await self._replace(name)
             if order.files:
-                self._keep_code(order.code, order.files)
-            placed = self._adapt(self._placed(assignment, order.code))
+                self._keep_code(order)
+            _check_fixed(order.fixed)
+            placed = self._adapt(self._placed(assignment, order))
+            self._stop_s[name] = seconds_to_stop(placed.instances)
             log = Path(placed.log)
             self._home.make_run(assignment.run)
             child = await self._local.start(
@@ -236,22 +242,39 @@ class Hand:
         self._children[name] = child
         self._say(Word(name, pid=child.pid))
 
+    async def _replace(self, name: str) -> None:
+        """End a process of an earlier run: this host was away when its launcher began a new one."""
+        child = self._children.get(name)
+        if child is None:
+            return
+        ended = self._replaced[name] = asyncio.Event()
+        child.stop("a new run has begun while its host was away")
+        overdue = asyncio.get_running_loop().call_later(self._stop_s[name], child.kill)
+        await ended.wait()
+        overdue.cancel()
+
     def _on_report(self, name: str, report: Report) -> None:
-        if not self._leaving:  # else a book would call its nodes stopped, and the next launcher would leave them so
+        # Of a host that goes away, a book would call the nodes stopped, and the next launcher would leave them so.
+        if not self._leaving and name not in self._replaced:
             self._say(Word(name, report=report))
 
     def _on_exit(self, name: str, code: int) -> None:
         del self._children[name]
         self._ended.set()
-        self._say(Word(name, code=HOST_LOST if self._leaving else code))
+        if name in self._replaced:
+            self._replaced.pop(name).set()
+        else:
+            self._say(Word(name, code=HOST_LOST if self._leaving else code))
 
-    def _placed(self, assignment: Assignment, code: str) -> Assignment:
+    def _placed(self, assignment: Assignment, order: Order) -> Assignment:
         """Return the assignment with the folders of this host: the launcher's paths are relative to its own folder."""
         paths = {each: str(self._home.folder / getattr(assignment, each)) for each in ("state", "log", "recording")}
         instances = assignment.instances
-        if code:
-            folder = str(self._code(code))
-            instances = tuple(msgspec.structs.replace(each, folder=folder) for each in instances)
+        if order.code:
+            folder = self._code(order.code) / order.within
+            make_folders(folder)
+            instances = tuple(msgspec.structs.replace(each, folder=str(folder)) for each in instances)
+            paths["directory"] = assignment.directory and str(folder)
         return msgspec.structs.replace(assignment, instances=instances, **paths)
 
     # --- files for others
@@ -273,21 +296,36 @@ class Hand:
     def _code(self, code: str) -> Path:
         return self._home.folder / "code" / code
 
-    def _keep_code(self, code: str, files: Mapping[str, bytes]) -> None:
-        folder = self._code(code)
-        for name, content in files.items():
+    def _keep_code(self, order: Order) -> None:
+        folder = self._code(order.code)
+        for name, content in order.files.items():
             path = (folder / name).resolve()
             if not path.is_relative_to(folder.resolve()):
                 raise UserError(f"{name} leads out of the folder of the sources")
             make_folders(path.parent)
-            path.write_bytes(content)
-        self._desk.code = (*self._desk.code, code)
+            write_whole(path, content, durable=False, mode=0o700 if name in order.programs else 0o600)
+        self._desk.code = (*self._desk.code, order.code)
 
     async def _reach(self, addresses: tuple[str, ...]) -> None:
         curve = "" if self._desk.book is None else self._desk.book.curve
         answers = await asyncio.gather(*(asyncio.to_thread(unreachable, address, curve) for address in addresses))
         wrong = {address: because for address, because in zip(addresses, answers, strict=True) if because}
         self._say(Word(reached=wrong))
+
+
+def seconds_to_stop(instances: tuple[Instance, ...]) -> float:
+    """Return how long a process with these nodes may take to stop, before it is killed."""
+    return stop_seconds([Process("", 0, "tcp", instances)])
+
+
+def _check_fixed(fixed: Mapping[str, str]) -> None:
+    """Raise `UserError` unless this host has these files with these checksums."""
+    for name, wanted in fixed.items():
+        if not os.path.isfile(name) or checksum(Path(name).read_bytes()) != wanted:
+            found = "another" if os.path.isfile(name) else "no"
+            raise UserError(
+                f"its host has {found} {name}; name it by a path relative to the topology, to have it shipped"
+            )
 
 
 def _now_s() -> float:

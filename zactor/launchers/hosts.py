@@ -22,7 +22,8 @@ from zactor.errors import UserError
 from zactor.launchers.desk import PROTOCOL, Greet, Kept, Met, Order, Word
 from zactor.launchers.folders import command_name
 from zactor.launchers.local import HOST_LOST, Engine, Handle, Last, OnExit, OnReport, Told
-from zactor.launchers.sources import NOTHING, sources_of
+from zactor.launchers.shipping import check_hosts, for_host
+from zactor.launchers.sources import NOTHING
 from zactor.launchers.way import Way, look, route_to
 from zactor.live.addresses import SCHEME, split
 from zactor.live.host import Assignment, Command
@@ -30,6 +31,7 @@ from zactor.live.sockets import BESIDE
 from zactor.live.world import Book
 from zactor.topology.model import Host, Topology
 from zactor.values.words import encode
+from zactor.version import VERSION
 
 ALONE_S = 60.0
 """How long processes go on without their launcher. If it was detached, they go on for ever."""
@@ -198,6 +200,8 @@ class Hosts(Engine):
         `cluster` returns the topology's id, and gets the id that the hosts know. `alone_s`: how long processes go on
         without this launcher; None for ever.
         """
+        if not take:
+            check_hosts(self._topology)
         found = await survey(self._topology, self._own)
         if not take:
             check_free(self._topology.name, found)
@@ -220,6 +224,8 @@ class Hosts(Engine):
                 self._places[name] = _place(host)
                 words = route_to(host, topology.name, self._own)
                 self._ways[name] = Way(name, words, self._greet, self._hear, self._on_way)
+            else:
+                self._ways[name].hurry()
         self._about = Order(topology=encode(topology).decode())
         for name in self._hands:
             self._ways[name].say(self._about)
@@ -250,7 +256,7 @@ class Hosts(Engine):
     async def start(self, assignment: Assignment, output: Path, on_report: OnReport, on_exit: OnExit) -> Handle:
         """Start a process on its host, or connect to this incarnation if it runs already."""
         name, way = assignment.process, self._way_of(assignment.process)
-        await way.there()
+        met = await way.there()
         self.unused.discard(way.name)
         guest = Guest(self, way, name, on_report, on_exit)
         kept = self._known.pop(name, None)
@@ -259,7 +265,7 @@ class Hosts(Engine):
             for report in kept.reports.values():
                 asyncio.get_running_loop().call_soon(on_report, report)
             return guest
-        order = self._order(assignment, output)
+        order = self._order(assignment, output, met)
         self._guests[name] = guest
         self.say(way, order)
         try:
@@ -271,20 +277,39 @@ class Hosts(Engine):
             raise
         return guest
 
-    def _order(self, assignment: Assignment, output: Path) -> Order:
+    def _order(self, assignment: Assignment, output: Path, met: Met) -> Order:
         """Return the order to start a process. Paths are relative to the topology's folder, which differs by host."""
         name = assignment.process
         host, own = self._homes[name], self._own / self._topology.name
         paths = {each: os.path.relpath(getattr(assignment, each), own) for each in ("state", "log", "recording")}
         place = self._topology.hosts[host]
-        placed = msgspec.structs.replace(
-            assignment, transport="tcp", address=place.address, port=self._port(name, host), **paths
-        )
         way = self._ways[host]
-        sources = NOTHING if way.has_sources else sources_of(assignment.instances)
+        sources, has_data = NOTHING, bool(self._topology.files)
+        if not way.has_sources:
+            sources, has_data = for_host(assignment.instances, self._topology)
+        if not met.is_whole and not place.pod and (has_data or sources.within or assignment.environment):
+            lacks = "no `env`, no `files`, and no code from outside the topology's folder"
+            raise UserError(f"host {host} has zactor {met.zactor}, which takes {lacks}; install {VERSION} there")
+        placed = msgspec.structs.replace(
+            assignment,
+            transport="tcp",
+            address=place.address,
+            port=self._port(name, host),
+            directory=self._topology.folder if has_data else "",
+            **paths,
+        )
         files = {} if sources.name in way.code else sources.files
         way.code.add(sources.name)
-        return Order(name, start=placed, output=output.name, code=sources.name, files=files)
+        return Order(
+            name,
+            start=placed,
+            output=output.name,
+            code=sources.name,
+            files=files,
+            within=sources.within,
+            programs=sources.programs,
+            fixed=sources.fixed,
+        )
 
     def _port(self, process: str, host: str) -> int:
         """Return the first of a process's two ports, the same for each incarnation, where the topology sets any."""
@@ -402,6 +427,7 @@ class Hosts(Engine):
         """Stop all remaining processes, and the hands. For hosts that are away see `owe`."""
         for way in self._ways.values():
             way.say(Order(end=True, forget=forget))
+            way.hurry()
         await asyncio.gather(*(way.heard() for way in self._ways.values()))
         for name, way in list(self._ways.items()):
             if way.has_heard:

@@ -1,14 +1,24 @@
-"""The sources of a topology's own kinds, which are copied to its other hosts: all `*.py` beside its file and below."""
+"""The files that a topology's processes need on other hosts and in pods: code, data files, and keys of gateways.
+
+Code is all `*.py` beside the topology and beside each kind's file, and what those kinds import from the rest of the
+project or by `PYTHONPATH`. Files keep their places relative to each other, so modules have the same names everywhere.
+`shipping.py` names what is missing.
+"""
 
 from __future__ import annotations
 
+import glob
 import hashlib
+import importlib.machinery
 import os
-from collections.abc import Iterator
+import sys
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
+from zactor import registry, shipped
 from zactor.errors import UserError
+from zactor.launchers.scan import Import, scan
 from zactor.registry import is_file, names_class
 from zactor.topology.model import Instance, Topology
 from zactor.units import format_size
@@ -19,50 +29,248 @@ BYTES_MAX = 16 << 20
 NOT_OURS = "pyvenv.cfg"
 """The file that marks a folder of installed packages, which are installed on other hosts, too."""
 
+_OUR_PACKAGES = ("zactor", shipped.NAME)
+
 
 class Sources(NamedTuple):
-    """Files by their path in the topology's folder, and a name that is unique for this set."""
+    """Files by their path below one folder, and a name that is unique for this set.
+
+    `within`: the place of the topology's folder below it. `programs`: the files that can be run. `fixed`: the checksums
+    of kinds' files that are named by an absolute path, which a host must have itself.
+    """
 
     name: str
     files: dict[str, bytes]
+    within: str = ""
+    programs: tuple[str, ...] = ()
+    fixed: Mapping[str, str] = {}
 
 
 NOTHING = Sources("", {})
 
 
-def sources_of(instances: tuple[Instance, ...]) -> Sources:
-    """Return the sources that these nodes may need; none for installed kinds. Raises `UserError` for too many."""
-    folders = {each.folder for each in instances if is_file(each.kind) or any(map(names_class, each.settings.values()))}
-    return _read(folders.pop()) if folders else NOTHING
+def sources_of(instances: tuple[Instance, ...], topology: Topology | None = None) -> Sources:
+    """Return the sources that these nodes may need, with the data files of their topology. Raises `UserError`."""
+    return gathered(instances, topology).sources() if instances else NOTHING
 
 
 def sources_in(topology: Topology) -> Sources:
-    """Return the sources that reading a topology's file needs: those of its nodes, and of its workload."""
-    if topology.sim is not None and is_file(topology.sim.workload):
-        return _read(topology.folder)
-    return sources_of(tuple(each for process in topology.processes for each in process.instances))
+    """Return the sources that reading a topology's file needs: those of its nodes, and of its trial."""
+    return gathered_in(topology).sources()
 
 
-def _read(folder: str) -> Sources:
-    files: dict[str, bytes] = {}
-    size = 0
-    for path in _sources(Path(folder)):
-        content = path.read_bytes()
-        size += len(content)
-        files[str(path.relative_to(folder))] = content
-        if len(files) > FILES_MAX or size > BYTES_MAX:
-            limit = f"{FILES_MAX} files or {format_size(BYTES_MAX)}"
-            raise UserError(f"{folder} has more than {limit} of *.py for the other hosts; put the topology apart")
-    digest = hashlib.blake2b(digest_size=16)
-    for name, content in sorted(files.items()):
-        digest.update(b"%d %d %b%b" % (len(os.fsencode(name)), len(content), os.fsencode(name), content))
-    return Sources(digest.hexdigest(), files)
+def gathered(instances: tuple[Instance, ...], topology: Topology | None) -> Shipment:
+    """Return the files of some nodes. zactor's own kinds get data files only if a setting may name one."""
+    shipment = Shipment(Path(instances[0].folder))
+    kinds = {each.node: each for each in instances}.values()
+    shipment.add_code(name for each in kinds for name in (each.kind, *filter(names_class, each.settings.values())))
+    if topology is not None:
+        nodes = [topology.nodes[each.node] for each in kinds if each.node in topology.nodes]
+        if shipment.files or any(not _is_ours(node.kind) or {*node.paths} - {*node.secret_files} for node in nodes):
+            shipment.add_data(topology.files)
+    return shipment
 
 
-def _sources(folder: Path) -> Iterator[Path]:
-    for place, folders, names in os.walk(folder):
-        if NOT_OURS in names:
-            folders.clear()
+def gathered_in(topology: Topology) -> Shipment:
+    """Return the files of all nodes of a topology, and of its trial."""
+    shipment = gathered(tuple(each for process in topology.processes for each in process.instances), topology)
+    if topology.sim is not None:
+        shipment.add_code((topology.sim.workload, *topology.sim.judges, *topology.sim.settles))
+    return shipment
+
+
+def checksum(content: bytes) -> str:
+    """Return the checksum by which a host compares a file of `Sources.fixed`."""
+    return hashlib.blake2b(content, digest_size=16).hexdigest()
+
+
+class Shipment:
+    """Collects files for a topology in `folder`. Raises `UserError` for one that cannot be read, and for too many."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.files: dict[Path, bytes] = {}
+        self.data: set[Path] = set()
+        """The files that are no code."""
+        self.imported: set[Path] = set()
+        """The kinds' files, and the files that they import."""
+        self.unfound: dict[str, Path] = {}
+        """Modules that are imported and not among the files, each with a file that imports it."""
+        self.installed: set[str] = set()
+        """Modules that are imported, and that this Python has beside its own and zactor."""
+        self.unmatched: list[str] = []
+        """The entries of `files` that name nothing."""
+        self.fixed: dict[str, str] = {}
+        self._anchors = {folder}  # folders whose names matter
+        self._roots: dict[Path, Path] = {}  # where modules are found, and where they are put
+        self._walked: set[Path] = set()
+        self._programs: set[Path] = set()
+        self._size = 0
+
+    def add_code(self, names: Iterable[str]) -> None:
+        """Add the code of those names that mean something in a file, such as `../src/bot.py:Bot`."""
+        for file in dict.fromkeys(name.rpartition(":")[0] for name in names if is_file(name)):
+            self._add_tree(self.folder, self.folder)
+            if os.path.isabs(file):
+                self.fixed[file] = checksum(_content(Path(file)))
+                continue
+            path = Path(os.path.abspath(self.folder / file))
+            project = Path(os.path.commonpath([self.folder, path.parent]))
+            _content(path)  # it may be gone since the topology was read
+            root = registry.module_names(path, project)[1]
+            self._anchors.add(root)
+            elsewhere = [Path(each).absolute() for each in os.environ.get("PYTHONPATH", "").split(os.pathsep) if each]
+            own = {each: each for each in (path.parent, root, project)}
+            self._roots = own | self._roots | {each: project for each in elsewhere if each not in own | self._roots}
+            self._add_tree(path.parent, path.parent)
+            self._follow(path, path)
+
+    def add_data(self, patterns: Iterable[str]) -> None:
+        """Add the files of `files`. Of a folder, all but hidden files and those that Python or zactor made."""
+        for pattern in patterns:
+            names = [pattern] if os.path.lexists(self.folder / pattern) else self._matches(pattern)
+            paths = [Path(os.path.abspath(self.folder / name)) for name in names]
+            found = [file for path in paths for file in (_walk(path, all_links=True) if path.is_dir() else [path])]
+            if os.path.isabs(pattern) or not any(map(Path.is_file, found)):
+                self.unmatched.append(pattern)
+                continue
+            for file in filter(Path.is_file, found):
+                self.add_file(file)
+        for module in list(self.unfound):  # code that changes `sys.path` finds it there
+            for file in [each for each in self.files if _is_module(each, module)]:
+                self.unfound.pop(module, None)
+                self._follow(file, file)
+
+    def add_file(self, path: Path, place: Path | None = None) -> None:
+        """Add one file, at its own place or at another."""
+        self._add(path, place or path)
+        if path.stat().st_mode & 0o100:
+            self._programs.add(place or path)
+        if path.suffix != ".py" and place is None:
+            self.data.add(path)
+
+    def sources(self) -> Sources:
+        """Return the files by their relative paths."""
+        if not self.files and not self.fixed:
+            return NOTHING
+        root = self.root
+        files = {str(path.relative_to(root)): content for path, content in self.files.items()}
+        programs = tuple(sorted(str(path.relative_to(root)) for path in self._programs))
+        within = "" if root == self.folder else str(self.folder.relative_to(root))
+        digest = hashlib.blake2b(os.fsencode("\0".join([within, *programs])), digest_size=16)
+        for name, content in sorted(files.items()):
+            digest.update(b"%d %d %b%b" % (len(os.fsencode(name)), len(content), os.fsencode(name), content))
+        return Sources(digest.hexdigest(), files, within, programs, self.fixed)
+
+    @property
+    def root(self) -> Path:
+        """The folder below which all files lie."""
+        return Path(os.path.commonpath([*self._anchors, *(path.parent for path in self.files)]))
+
+    def _matches(self, pattern: str) -> list[str]:
+        return sorted(glob.glob(pattern, root_dir=self.folder, recursive=True))
+
+    def _add(self, path: Path, place: Path) -> None:
+        if place in self.files:
+            return
+        content = self.files[place] = _content(path)
+        self._size += len(content)
+        if len(self.files) > FILES_MAX or self._size > BYTES_MAX:
+            raise UserError(
+                f"{self.folder} has more than {FILES_MAX} files or {format_size(BYTES_MAX)} for other computers, with "
+                f"{os.path.relpath(path, self.folder)}; put the topology apart, and install large code or data there"
+            )
+
+    def _add_tree(self, folder: Path, place: Path) -> None:
+        if place not in self._walked:
+            self._walked.add(place)
+            for path in _walk(folder, all_links=False):
+                if path.suffix == ".py" and path.is_file():
+                    self._add(path, place / path.relative_to(folder))
+
+    def _follow(self, first: Path, first_place: Path) -> None:
+        """Add a source and all that it imports."""
+        waiting = [(first, first_place)]
+        while waiting:
+            path, place = waiting.pop()
+            if place in self.imported or not path.is_file():
+                continue
+            self.imported.add(place)
+            self._add(path, place)
+            for wanted in scan(self.files[place]).imports:
+                waiting += self._modules(wanted, path, place)
+
+    def _modules(self, wanted: Import, path: Path, place: Path) -> list[tuple[Path, Path]]:
+        """Return the files that an import may run, each with its place. Their packages are added whole."""
+        top = wanted.parts[0]
+        if wanted.level > len(path.parents) or (not wanted.level and top in sys.stdlib_module_names):
+            return []
+        roots = {path.parents[wanted.level - 1]: place.parents[wanted.level - 1]} if wanted.level else self._roots
+        found = []
+        for root, target in roots.items():
+            folder, there = root, target
+            if wanted.level:
+                found.append((folder / "__init__.py", there / "__init__.py"))
+            for part in wanted.parts:
+                if (folder / f"{part}.py").is_file():
+                    found.append((folder / f"{part}.py", there / f"{part}.py"))
+                folder, there = folder / part, there / part
+                if not folder.is_dir() or _is_our_package(folder):
+                    break
+                if (folder / "__init__.py").is_file():
+                    self._add_tree(folder, there)
+                found.append((folder / "__init__.py", there / "__init__.py"))
+        if found or wanted.level or top in _OUR_PACKAGES:
+            return found
+        if origin_of(top):
+            self.installed.add(top)
+        elif not (found := [(each, each) for each in self.files if _is_module(each, top)]) and wanted.is_certain:
+            self.unfound.setdefault(top, place)
+        return found
+
+
+def origin_of(module: str) -> str:
+    """Return where this Python finds an outermost module, without importing it; "" if it does not."""
+    for finder in sys.meta_path:
+        spec = finder.find_spec(module, None) if hasattr(finder, "find_spec") else None
+        if isinstance(spec, importlib.machinery.ModuleSpec):
+            return spec.origin or next(iter(spec.submodule_search_locations or ()), module)
+    return ""
+
+
+def _is_module(path: Path, module: str) -> bool:
+    return path.suffix == ".py" and module in (path.stem, path.parent.name)
+
+
+def _is_ours(kind: str) -> bool:
+    return not is_file(kind) and os.path.isdir(os.path.join(shipped.FOLDER, kind.partition(".")[0]))
+
+
+def _is_our_package(folder: Path) -> bool:
+    """Return whether a folder is zactor itself, as for a topology in its checkout."""
+    return folder.name in _OUR_PACKAGES and folder.resolve().parent == Path(shipped.FOLDER).resolve().parent
+
+
+def _content(path: Path) -> bytes:
+    try:
+        with path.open("rb") as file:
+            return file.read(BYTES_MAX + 1)
+    except OSError as problem:
+        raise UserError(f"{path} cannot be read for other computers: {problem.strerror}") from None
+
+
+def _walk(folder: Path, *, all_links: bool, above: tuple[str, ...] = ()) -> Iterator[Path]:
+    """Yield the files below a folder. Without `all_links`, a linked folder counts only if it has `*.py` itself."""
+    real = os.path.realpath(folder)
+    if real in above or os.path.exists(folder / NOT_OURS) or not os.access(folder, os.R_OK | os.X_OK):
+        return
+    with os.scandir(folder) as listing:
+        entries = sorted(listing, key=lambda entry: entry.name)
+    for entry in entries:
+        path = folder / entry.name
+        if entry.name.startswith((".", "__pycache__", "node_modules")):
             continue
-        folders[:] = [name for name in folders if not name.startswith((".", "__pycache__", "node_modules"))]
-        yield from (Path(place, name) for name in names if name.endswith(".py"))
+        if not entry.is_dir():
+            yield path
+        elif not entry.is_symlink() or all_links or any(path.glob("*.py")):
+            yield from _walk(path, all_links=all_links, above=(*above, real))

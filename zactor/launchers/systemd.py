@@ -3,21 +3,39 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import re
+import shlex
 import socket
 import sys
 from collections.abc import Sequence
 from pathlib import Path
 
 from zactor.errors import UserError
+from zactor.launchers import way
 from zactor.launchers.folders import file_of
-from zactor.launchers.way import is_here
+from zactor.launchers.shipping import inherited
+from zactor.launchers.sources import gathered_in
+from zactor.topology.compose import VARIABLE, Overrides
 from zactor.topology.model import Topology
 from zactor.topology.resources import resources_of
+from zactor.topology.stopping import stop_seconds
+
+WEIGHT_MIN, WEIGHT_MAX = 100, 10_000
+"""Limits of `CPUWeight`. It is relative, and a unit without one has 100: to ask for a little must not give less."""
+
+GRACE_S = 10
+"""Seconds for the launcher to end, beside those of its processes."""
 
 LAUNCHER_BYTES = 128 << 20
 """The memory of a launcher and its prepared process, beside that of the nodes."""
+
+START_S = 90
+"""Seconds for a start or a reload, beside those for which a reload may wait for nodes to stop. systemd's default."""
+
+_FILE_AT = r"^(@)(.+)"
+_FILE_KEY = r"""(\bfile['"]?\s*:\s*)['"]?([^'",}]*[^'",}\s])['"]?"""
 
 HARDENING = """\
 UMask=0077
@@ -51,59 +69,121 @@ def name_of(topology: Topology) -> str:
     return f"zactor-{topology.name}.service"
 
 
-def steps(topology: Topology, user: str) -> list[str]:
-    """Return the commands that start a unit now and at each boot. `user` is "" for a unit of the user's own."""
-    command = "systemctl" if user else "systemctl --user"
-    lingering = [] if user else ["loginctl enable-linger"]
-    return [*lingering, f"{command} daemon-reload", f"{command} enable --now {name_of(topology)}"]
+def environment_of(topology: Topology) -> str:
+    """Return the name of the file with the variables of a topology's unit."""
+    return f"zactor-{topology.name}.env"
 
 
-def unit(topology: Topology, folder: Path, flags: Sequence[str], user: str) -> str:
-    """Return the unit of a topology whose state is below `folder`. Raises `UserError`."""
-    if not re.fullmatch(r"(\w[\w.-]*)?", user):
-        raise UserError(f"--system: expected the name of a user, found {user!r}")
-    up = [sys.executable, "-P", "-m", "zactor.cli.main", "up", file_of(topology), f"--dir={folder}"]
-    here = [name for name, host in topology.hosts.items() if is_here(host.address)]
-    asked = resources_of(topology, [each for each in topology.processes if each.host in ("", *here)])
-    written = [str(folder), *(topology.hosts[name].folder for name in here if topology.hosts[name].folder)]
-    lines = [
-        f"# Written by `zactor export systemd` for {'/etc/systemd/system' if user else '~/.config/systemd/user'}:",
-        *(f"#   {step}" for step in steps(topology, user)),
-        "[Unit]",
-        f"Description=The topology {topology.name} of zactor",
-        *(["Wants=network-online.target", "After=network-online.target"] if user and topology.hosts else []),
-        "\n[Service]",
-        "# The unit is active when all nodes are ready.",
-        "Type=notify",
-        f"WorkingDirectory={_escaped(topology.folder)}",
-        f"ExecStart={_command([*up, *flags, *(['--take', '--yes'] if topology.hosts else [])])}",
-        f"ExecReload={_command([*up, *(flag for flag in flags if flag.startswith('--set'))])}",
-        "# SIGTERM is for the launcher, which stops its processes in order. Those of hosts outlive its crash.",
-        f"KillMode={'process' if topology.hosts else 'mixed'}",
-        "TimeoutStopSec=15",
-        "Restart=on-failure",
-        "RestartSec=3",
-        "\n# The launcher restarts a process that was killed for its memory.",
-        "OOMPolicy=continue",
-        "LimitNOFILE=65536",
-        *([f"MemoryMax={(asked.memory_bytes + LAUNCHER_BYTES) >> 20}M"] if asked.memory_bytes else []),
-        *([f"CPUWeight={min(10_000, -(-asked.millicores // 10))}"] if asked.millicores else []),
-        f"\n{HARDENING}",
-        *(_of_the_system(user, written) if user else []),
-        "\n[Install]",
-        f"WantedBy={'multi-user' if user else 'default'}.target",
-    ]
-    return "\n".join(lines) + "\n"
+class Service:
+    """The service of a topology whose state is below `folder`. `user` is "" for a unit of the user's own.
+
+    `variables` are those that the topology and its code take from this environment. They may be secret, so they go into
+    a file of their own. So do all overrides if the topology has a secret: anybody can read a command line.
+    """
+
+    def __init__(self, topology: Topology, folder: Path, user: str, overrides: Overrides, piped: str = "") -> None:
+        self._topology, self._folder, self._user = topology, folder.absolute(), user
+        self._here = [name for name, host in topology.hosts.items() if way.is_this_computer(host)]
+        self._overrides = [self._anywhere(line, piped) for lines in overrides.values() for line in lines]
+        is_secret = any(name in node.settings for node in topology.nodes.values() for name in node.secrets)
+        hidden = len(self._overrides if is_secret else overrides.get(VARIABLE, ()))
+        self._flags = [f"--set={line}" for line in self._overrides[hidden:]]
+        self.variables = dict(topology.taken)
+        with contextlib.suppress(UserError):  # code that is too large to ship runs here all the same
+            self.variables |= {name: os.environ[name] for name in inherited(gathered_in(topology), topology.processes)}
+        if hidden:
+            self.variables[VARIABLE] = shlex.join(self._overrides[:hidden])
+
+    def _anywhere(self, override: str, piped: str) -> str:
+        """Return an override that means the same in another folder, and without standard input."""
+        target, _, value = override.partition("=")
+        if value == "@-" and piped:
+            secret = re.sub(r"\$\{[^}]*\}", r"$\g<0>", piped.rstrip("\r\n"))
+            return f"{target}={json.dumps(secret, ensure_ascii=False)}"
+        sources = {os.path.abspath(each) for each in self._topology.secret_sources}
+
+        def absolute(found: re.Match[str]) -> str:
+            path = os.path.abspath(found[2])
+            return found[0] if path not in sources else f"@{path}" if found[1] == "@" else found[1] + json.dumps(path)
+
+        return f"{target}={re.sub(_FILE_AT if value[:1] == '@' else _FILE_KEY, absolute, value)}"
+
+    def problems(self) -> list[str]:
+        """Return why there can be no such unit."""
+        found = [
+            f"{name} cannot stand in a file of systemd, which takes plain names and UTF-8; put the value into a file"
+            for name, value in self.variables.items()
+            if not re.fullmatch(r"[A-Za-z_]\w*", name, re.ASCII) or re.search("[\ud800-\udfff\ufeff]", value)
+        ]
+        if not re.fullmatch(r"(\w[\w.-]*)?", self._user):
+            found.append(f"--system: expected the name of a user, found {self._user!r}")
+        return found
+
+    def steps(self) -> list[str]:
+        """Return the commands that start the unit now and at each boot."""
+        command = "systemctl" if self._user else "systemctl --user"
+        first = "loginctl enable-linger"
+        if self._user:  # once, and not at each start: root would follow a link that the user has put there since
+            first = shlex.join(["install", "-d", "-m", "700", "-o", self._user, *self._written()])
+        return [first, f"{command} daemon-reload", f"{command} enable --now {name_of(self._topology)}"]
+
+    def environment_file(self) -> str:
+        """Return the file of `EnvironmentFile=` (systemd.exec(5))."""
+        quoted = {name: re.sub(r'["\\`$]', r"\\\g<0>", value) for name, value in self.variables.items()}
+        return "".join(f'{name}="{value}"\n' for name, value in quoted.items())
+
+    def unit(self, flags: Sequence[str], environment_file: Path) -> str:
+        """Return the unit. `flags` are for the start alone. Raises `UserError`."""
+        topology, user = self._topology, self._user
+        up = [sys.executable, "-P", "-m", "zactor.cli.main", "up", file_of(topology), f"--dir={self._folder}"]
+        up += self._flags
+        asked = resources_of(topology, [each for each in topology.processes if each.host in ("", *self._here)])
+        weight = max(WEIGHT_MIN, min(WEIGHT_MAX, -(-asked.millicores // 10)))
+        stop_s = stop_seconds(topology.processes)
+        path = [os.path.abspath(each) for each in os.environ.get("PYTHONPATH", "").split(os.pathsep) if each]
+        lines = [
+            f"# Written by `zactor export systemd` for {'/etc/systemd/system' if user else '~/.config/systemd/user'}:",
+            *(f"#   {_escaped(step)}" for step in self.steps()),
+            "[Unit]",
+            f"Description=The topology {topology.name} of zactor",
+            *(["Wants=network-online.target", "After=network-online.target"] if user and topology.hosts else []),
+            "\n[Service]",
+            "# The unit is active when all nodes are ready, but those of hosts that do not answer.",
+            "Type=notify",
+            f"WorkingDirectory={_escaped(topology.folder)}",
+            *([f"Environment={_quoted('PYTHONPATH=' + os.pathsep.join(path))}"] if path else []),
+            *([f"EnvironmentFile={_pattern(str(environment_file))}"] if self.variables else []),
+            f"ExecStart={_command([*up, *flags, *(['--take', '--yes'] if topology.hosts else [])])}",
+            f"ExecReload={_command(up)}",
+            "# SIGTERM is for the launcher, which stops its processes in order. Those of hosts outlive its crash.",
+            f"KillMode={'process' if topology.hosts else 'mixed'}",
+            f"TimeoutStopSec={int(stop_s) + GRACE_S}",
+            f"TimeoutStartSec={int(stop_s) + START_S}",
+            "Restart=on-failure",
+            "RestartSec=3",
+            "\n# The launcher restarts a process that was killed for its memory.",
+            "OOMPolicy=continue",
+            "LimitNOFILE=65536",
+            *([f"MemoryMax={(asked.memory_bytes + LAUNCHER_BYTES) >> 20}M"] if asked.memory_bytes else []),
+            *([f"CPUWeight={weight}"] if asked.millicores else []),
+            f"\n{HARDENING}",
+            *([f"User={user}", OF_THE_SYSTEM] if user else []),
+            *(f"ReadWritePaths={_quoted('-' + each)}" for each in (self._written() if user else ())),
+            "\n[Install]",
+            f"WantedBy={'multi-user' if user else 'default'}.target",
+        ]
+        return "\n".join(lines) + "\n"
+
+    def _written(self) -> list[str]:
+        """Return the folders of this topology alone, in which the launcher and the hands of this computer write."""
+        above = [str(self._folder), *filter(None, (self._topology.hosts[name].folder for name in self._here))]
+        own = (os.path.expanduser(re.sub(r"^~(?=/|$)", f"~{self._user}", each)) for each in above)
+        return list(dict.fromkeys(os.path.join(self._topology.folder, each, self._topology.name) for each in own))
 
 
-def _of_the_system(user: str, written: list[str]) -> list[str]:
-    folders = [os.path.expanduser(re.sub(r"^~(?=/|$)", f"~{user}", each)) for each in written]
-    return [
-        f"User={user}",
-        OF_THE_SYSTEM,
-        f"ExecStartPre=+{_command(['install', '-d', '-m', '700', '-o', user, *folders])}",
-        *(f"ReadWritePaths={_quoted('-' + each)}" for each in folders),
-    ]
+def _pattern(path: str) -> str:
+    """Return a path for a setting that takes a pattern."""
+    return _escaped(re.sub(r"[][*?\\]", r"\\\g<0>", path))
 
 
 def _escaped(text: str) -> str:

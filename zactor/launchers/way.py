@@ -273,6 +273,7 @@ class Way:
         self._socket = words if isinstance(words, Path) else None
         self._tries = Tries([str(words)] if isinstance(words, Path) else words)
         self._hurried = asyncio.Event()
+        self._is_closed = False
         self._greet = greet
         self._hear = hear
         self._changed = changed
@@ -313,6 +314,7 @@ class Way:
 
     def close(self) -> None:
         """Disconnect. The hand goes on."""
+        self._is_closed = True  # a timeout that ends at the same moment swallows the cancellation
         self._keeper.cancel()
 
     async def left(self) -> None:
@@ -322,7 +324,7 @@ class Way:
 
     async def _keep(self) -> None:
         is_first = True
-        while not self.refused:
+        while not self.refused and not self._is_closed:
             pause_s = None
             greet = msgspec.structs.replace(self._greet, heard=self._session.heard)
             try:

@@ -10,12 +10,9 @@ import ipaddress
 import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from pathlib import Path
 
 import msgspec
 
-from zactor import registry
-from zactor.actor import HOST_ZONE, describe
 from zactor.registry import did_you_mean
 from zactor.topology.diagnostics import Position, Report, join, word
 from zactor.topology.model import Host, Instance, Node, Process, Topology
@@ -148,7 +145,9 @@ def at_place(topology: Topology, place: str) -> list[Process]:
 
 def off_hosts(topology: Topology) -> Topology:
     """Return the same topology without hosts, to run on this computer."""
-    processes = tuple(msgspec.structs.replace(each, host="", transport="ipc") for each in topology.processes)
+    processes = tuple(
+        msgspec.structs.replace(each, host="", transport=topology.transport) for each in topology.processes
+    )
     return msgspec.structs.replace(topology, hosts={}, processes=processes) if topology.hosts else topology
 
 
@@ -165,7 +164,7 @@ def on_hosts(
     def on_host(process: Process) -> Process:
         host = next(iter(_wanted(process, nodes, said).values()), next(iter(hosts)))
         zone = zone_of(host, hosts[host])
-        instances = tuple(in_zone(instance, zone) for instance in process.instances)
+        instances = tuple(in_zone(instance, zone, nodes) for instance in process.instances)
         return msgspec.structs.replace(process, host=host, transport="tcp", instances=instances)
 
     return tuple(map(on_host, processes))
@@ -180,14 +179,10 @@ def _wanted(process: Process, nodes: Mapping[str, Node], said: Mapping[str, str]
     return {name: host for name, host in wanted.items() if host}
 
 
-def in_zone(instance: Instance, zone: str) -> Instance:
+def in_zone(instance: Instance, zone: str, nodes: Mapping[str, Node]) -> Instance:
     """Return an instance whose settings of the type `Zone` have this value, unless they are written."""
-    settings = describe(registry.find(instance.kind, Path(instance.folder))).settings
-    missing = [
-        name
-        for name, setting in settings.items()
-        if HOST_ZONE in getattr(setting.type, "__metadata__", ()) and name not in instance.settings
-    ]
+    zoned = nodes[instance.node].zoned if instance.node in nodes else ()  # a process's clock is no node
+    missing = [name for name in zoned if name not in instance.settings]
     if not missing:
         return instance
     return msgspec.structs.replace(instance, settings=instance.settings | dict.fromkeys(missing, zone))

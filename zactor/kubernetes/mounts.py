@@ -1,0 +1,200 @@
+"""The files that pods get: the topology, code and data, divided into public ones for ConfigMaps and secret ones.
+
+A pod reads the topology's file again. So whatever came from this computer is written out: secret settings, and the
+variables of `env_file`s. Those stand in a second file, which the first includes, and which is in a Secret.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from zactor.errors import UserError
+from zactor.kubernetes.inside import FOLDER, NAME
+from zactor.launchers import shipping
+from zactor.launchers.shipping import Gap, named_files, texts_in
+from zactor.launchers.sources import Shipment, gathered_in, origin_of
+from zactor.topology import source
+from zactor.topology.diagnostics import Report
+from zactor.topology.environment import Environments
+from zactor.topology.model import Node, Topology
+
+INCLUDED = ".secrets.yaml"
+
+SECRET_LENGTH_MIN = 4
+"""Characters of a secret that is also looked for in other settings and in data files. A shorter one is in most."""
+
+_encode = msgspec.json.Encoder(decimal_format="number").encode
+
+
+class Mounts:
+    """The files of a topology's pods, by their paths. `gaps` has what they would lack. Raises `UserError`."""
+
+    def __init__(self, topology: Topology) -> None:
+        self._topology = topology
+        self._secrets = {
+            text
+            for node in topology.nodes.values()
+            for name in node.secrets
+            for text in texts_in(node.settings.get(name))
+            if len(text) >= SECRET_LENGTH_MIN
+        }
+        shipment = gathered_in(topology)
+        self.gaps = [*shipping.gaps(shipment, topology.nodes.values(), topology), *_only_here(shipment, topology)]
+        self.gaps += shipping.unset(shipment, topology.processes, is_certain=True)
+        public, private = self._divided()
+        shared = set(shipment.files)
+        keys = {name: list(self._keys_of(node, shipment, public)) for name, node in topology.nodes.items()}
+        sources, root = shipment.sources(), shipment.root
+        secret = {each for each in shipment.data if self._is_secret(each, shipment.files[each])}.union(*keys.values())
+        contents = {path: (str(path.relative_to(root)), content) for path, content in sorted(shipment.files.items())}
+
+        self.name, self.programs = sources.name, sources.programs
+        self.code = dict(each for path, each in contents.items() if path not in secret)
+        self.secret = dict(each for path, each in contents.items() if path in secret)
+        self._shared = [contents[path][0] for path in secret & shared]
+        self._own = {name: [contents[path][0] for path in paths] for name, paths in keys.items()}
+        if private:
+            public["include"] = INCLUDED
+            self._shared.append(os.path.join(sources.within, INCLUDED))
+            self.secret[self._shared[-1]] = _text(_in_order(public, private))
+        is_same = not private and public == _parsed(topology)
+        self.topology = {NAME: topology.text.encode() if is_same else _text(public)}
+        if sources.within:
+            self.topology[FOLDER] = os.fsencode(sources.within)
+
+    def secret_of(self, nodes: set[str]) -> list[str]:
+        """Return the secret files of a pod with these nodes. The keys of a gateway are for its own pods alone."""
+        return sorted({*self._shared, *(path for node in nodes for path in self._own.get(node, ()))})
+
+    def keys_of(self, nodes: set[str]) -> dict[str, bytes]:
+        """Return the files that the gateways among these nodes read."""
+        return {path: self.secret[path] for node in sorted(nodes) for path in self._own.get(node, ())}
+
+    def _divided(self) -> tuple[dict[str, Any], dict[str, Any]]:
+        """Return the topology's tree without secrets, and a tree with only those."""
+        topology, public = self._topology, _parsed(self._topology)
+        private: dict[str, Any] = {}
+
+        def hide(path: tuple[str, ...], value: Any) -> None:
+            branch, place = private, public
+            for step in path[:-1]:
+                branch, place = branch.setdefault(step, {}), place.get(step, {})
+            branch[path[-1]] = value
+            place.pop(path[-1], None)
+
+        for name, node in topology.nodes.items():
+            for setting, value in list(public["nodes"][name].get("settings", {}).items()):
+                if setting in node.secrets and value is not None:
+                    hide(("nodes", name, "settings", setting), _escaped(node.settings[setting]))
+                elif self._has_secret(value):
+                    hide(("nodes", name, "settings", setting), value)
+        for path, entries, variables in _layers(public, topology):
+            written = entries.get("env", {})
+            for name, value in variables.items():
+                if name not in written:
+                    hide((*path, "env", name), _escaped(value))
+            for name in [name for name, value in written.items() if self._has_secret(value)]:
+                hide((*path, "env", name), written[name])
+            entries.pop("env_file", None)
+        if self._has_secret(public.get("try")):
+            hide(("try",), public["try"])
+        return public, private
+
+    def _keys_of(self, node: Node, shipment: Shipment, public: dict[str, Any]) -> Iterator[Path]:
+        """Add the secret files of a gateway. A setting with an absolute path gets a relative one, which pods have."""
+        for setting, name in named_files(node, node.secret_files):
+            path = place = Path(os.path.abspath(shipment.folder / os.path.expanduser(name)))
+            if not os.path.isfile(path):
+                self.gaps.append(Gap(f"nodes.{node.name}.settings.{setting}: there is no file {path} for its pods"))
+                continue
+            if name[0] in "/~":
+                place = shipment.folder / f".{node.name}.{setting}"
+                public["nodes"][node.name]["settings"][setting] = place.name
+            shipment.add_file(path, place)
+            yield place
+
+    def _has_secret(self, value: Any) -> bool:
+        return any(secret in text for text in texts_in(value) for secret in self._secrets)
+
+    def _is_secret(self, path: Path, content: bytes) -> bool:
+        """Return whether a data file is one that others cannot read here, or that has secrets of the topology."""
+        return (
+            path in shipping.secret_files(self._topology)
+            or path.name.startswith(".env")
+            or not path.stat().st_mode & 0o044
+            or any(secret.encode(errors="replace") in content for secret in self._secrets)
+        )
+
+
+def _only_here(shipment: Shipment, topology: Topology) -> Iterator[Gap]:
+    """Yield what a host may have itself, and a pod has only by its image."""
+    for name in shipment.fixed:
+        yield Gap(f"{name} is not shipped; name it by a path that is relative to the topology")
+    for module in sorted(shipment.installed):
+        if not re.search(r"/(site|dist)-packages/", origin := origin_of(module)):
+            yield Gap(f"{module} ({origin}) is not shipped; install it in the image", is_certain=False)
+    for node in topology.nodes.values():
+        for setting, name in named_files(node, {*node.paths} - {*node.secret_files, *node.secrets}):
+            if name[0] in "/~" and os.path.isfile(path := Path(name).expanduser()):
+                mend = "put it into the image, or name it by a relative path and add it to `files`"
+                text = f"nodes.{node.name}.settings.{setting}: {name} is not shipped; {mend}"
+                yield Gap(text, is_certain=path.is_relative_to(topology.folder))
+
+
+def _layers(
+    tree: dict[str, Any], topology: Topology
+) -> Iterator[tuple[tuple[str, ...], dict[str, Any], dict[str, str]]]:
+    """Yield each place that may have `env`: its path, its entries, and the variables that its files set."""
+    files = Environments(Path(topology.folder), topology.taken)
+    yield (), tree, files.environment([topology.env])
+    for group in ("processes", "nodes"):
+        for name, entries in tree.get(group, {}).items():
+            written = entries.get("env_file", [])
+            names = [
+                each for file in ([written] if isinstance(written, str) else written) for each, *_ in files.read(file)
+            ]
+            found = [
+                {each: process.environment[each] for each in names}
+                for process in (topology.processes if names else ())
+                if name == (process.name if group == "processes" else process.instances[0].node)
+            ] or [{}]
+            if any(each != found[0] for each in found):
+                raise UserError(f"nodes.{name}.env_file gives its replicas different values; write it for each process")
+            yield (group, name), entries, found[0]
+
+
+def _in_order(public: dict[str, Any], private: dict[str, Any]) -> dict[str, Any]:
+    """Return the secret tree with all nodes and processes. An included file decides their order."""
+    groups = [group for group in ("nodes", "processes") if group in private]
+    return private | {group: {name: private[group].get(name, {}) for name in public[group]} for group in groups}
+
+
+def _parsed(topology: Topology) -> dict[str, Any]:
+    tree = source.parse(topology.text, Report(topology.file, topology.text))
+    assert tree is not None, "it was read before"
+    found: dict[str, Any] = tree.plain()
+    return found
+
+
+def _escaped(value: Any) -> Any:
+    """Return a value in which no text is taken for a variable."""
+    if isinstance(value, dict):
+        return {key: _escaped(item) for key, item in value.items()}
+    if isinstance(value, list | tuple):
+        return [_escaped(item) for item in value]
+    return re.sub(r"\$\{[^}]*\}", r"$\g<0>", value) if isinstance(value, str) else value
+
+
+def _text(tree: dict[str, Any]) -> bytes:
+    """Return a tree as JSON that a reader of YAML takes as it is."""
+    text = msgspec.json.format(_encode(tree), indent=2).decode()
+    return (
+        re.sub("[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]", lambda sign: f"\\u{ord(sign[0]):04x}", text).encode()
+        + b"\n"
+    )

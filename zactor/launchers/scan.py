@@ -1,0 +1,115 @@
+"""Reads from a Python source what it imports and which files it names, without running it."""
+
+from __future__ import annotations
+
+import ast
+import functools
+import posixpath
+from collections.abc import Iterator
+from typing import NamedTuple
+
+PATH_LENGTH_MAX = 255
+"""Characters of a text that may be the name of a file."""
+
+_READERS = ("read_text", "read_bytes")
+
+
+class Import(NamedTuple):
+    """An imported module. `level` counts its leading dots. `is_certain`: it is imported whenever the source is."""
+
+    parts: tuple[str, ...]
+    level: int
+    is_certain: bool
+
+
+class Scan(NamedTuple):
+    """The imports of a source, the relative paths that it evidently reads, and all texts that look like such paths.
+
+    `variables`: those that it takes from the environment by their names.
+    """
+
+    imports: tuple[Import, ...] = ()
+    reads: frozenset[str] = frozenset()
+    mentions: frozenset[str] = frozenset()
+    variables: frozenset[str] = frozenset()
+
+
+@functools.lru_cache(maxsize=2_000)
+def scan(source: bytes) -> Scan:
+    """Return what a source needs; nothing if it is no Python, since its import will say more."""
+    try:
+        tree = ast.parse(source)
+    except (SyntaxError, ValueError, RecursionError):
+        return Scan()
+    nodes, outermost = list(ast.walk(tree)), set(tree.body)
+    values = {_last(target): value for node in nodes for target, value in _assigned(node) if _last(target)}
+    used: dict[bool, set[str]] = {True: set(), False: set()}
+    for node in nodes:
+        if isinstance(node, ast.Call) and (access := _access(node)) is not None:
+            used[access[1]].add(posixpath.join("", *_texts(access[0], values)))
+    texts = {node.value for node in nodes if isinstance(node, ast.Constant) and isinstance(node.value, str)}
+    return Scan(
+        tuple(each for node in nodes for each in _imports(node, is_certain=node in outermost)),
+        frozenset(filter(_is_relative_path, used[True] - used[False])),
+        frozenset(text for text in texts - used[False] if _is_relative_path(text) and "." in text.strip("./")),
+        frozenset(filter(None, map(_variable, nodes))),
+    )
+
+
+def _imports(node: ast.AST, *, is_certain: bool) -> Iterator[Import]:
+    if isinstance(node, ast.Import):
+        yield from (Import(tuple(each.name.split(".")), 0, is_certain) for each in node.names)
+    elif isinstance(node, ast.ImportFrom):  # each name may be a module, too
+        module = node.module.split(".") if node.module else []
+        yield from (Import((*module, each.name), node.level, is_certain) for each in node.names)
+
+
+def _variable(node: ast.AST) -> str:
+    """Return the name in `os.environ["NAME"]`, `os.environ.get("NAME")` or `os.getenv("NAME")`; else ""."""
+    name: ast.expr | None = None
+    if isinstance(node, ast.Subscript) and isinstance(node.ctx, ast.Load) and _last(node.value) == "environ":
+        name = node.slice
+    elif isinstance(node, ast.Call) and node.args:
+        is_get = isinstance(node.func, ast.Attribute) and (_last(node.func.value), node.func.attr) == ("environ", "get")
+        name = node.args[0] if is_get or _last(node.func) == "getenv" else None
+    return name.value if isinstance(name, ast.Constant) and isinstance(name.value, str) else ""
+
+
+def _last(node: ast.expr) -> str:
+    """Return the last word of a dotted name."""
+    return node.attr if isinstance(node, ast.Attribute) else getattr(node, "id", "")
+
+
+def _assigned(node: ast.AST) -> list[tuple[ast.expr, ast.expr]]:
+    if isinstance(node, ast.AnnAssign) and node.value is not None:
+        return [(node.target, node.value)]
+    return [(target, node.value) for target in node.targets] if isinstance(node, ast.Assign) else []
+
+
+def _access(call: ast.Call) -> tuple[ast.expr, bool] | None:
+    """Return the path that a call opens, and whether it only reads it."""
+    name = _last(call.func)
+    if name == "load_dotenv":
+        return [*call.args, ast.Constant(".env")][0], True
+    if isinstance(call.func, ast.Attribute) and name in (*_READERS, "write_text", "write_bytes"):
+        return call.func.value, name in _READERS
+    if name != "open":
+        return None
+    words = [call.func.value, *call.args] if isinstance(call.func, ast.Attribute) else call.args
+    modes = [*words[1:3], *(each.value for each in call.keywords if each.arg == "mode")]
+    is_written = any(isinstance(mode, ast.Constant) and set(str(mode.value)) - set("rbt") for mode in modes)
+    return (words[0], not is_written) if words else None
+
+
+def _texts(node: ast.AST, values: dict[str, ast.expr], depth: int = 0) -> Iterator[str]:
+    """Yield the texts of an expression from left to right. A name stands for what was assigned to it."""
+    if isinstance(node, ast.Constant) and isinstance(node.value, str):
+        yield node.value
+    elif depth < 8:  # an assignment may have its own name on the right side
+        named = values.get(_last(node)) if isinstance(node, ast.Name | ast.Attribute) else None
+        for part in ast.iter_child_nodes(node) if named is None else [named]:
+            yield from _texts(part, values, depth + 1)
+
+
+def _is_relative_path(text: str) -> bool:
+    return 0 < len(text) <= PATH_LENGTH_MAX and text.isprintable() and text[0] not in "/~"

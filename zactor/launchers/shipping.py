@@ -1,0 +1,161 @@
+"""Checks that processes on other hosts and in pods get all files that they use here. `sources.py` collects those."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from zactor.errors import UserError
+from zactor.launchers import way
+from zactor.launchers.scan import scan
+from zactor.launchers.sources import Shipment, Sources, gathered
+from zactor.topology.model import Instance, Node, Process, Topology
+
+_OF_A_COMPUTER = re.compile(
+    r"HOME|PATH|PWD|USER|LOGNAME|SHELL|TERM|TZ|TMPDIR|HOSTNAME|LANG|COLUMNS|NO_COLOR|(LC|XDG|SSH|ZACTOR)_\w+|PYTHON\w+"
+)
+"""Variables that each computer sets for itself."""
+
+
+class Gap(NamedTuple):
+    """Something that is not shipped. Unless it `is_certain` that a process needs it, it is only a warning."""
+
+    text: str
+    is_certain: bool = True
+
+
+def for_host(instances: tuple[Instance, ...], topology: Topology) -> tuple[Sources, bool]:
+    """Return the files for a process on another host, and whether it has data files. Raises `UserError`."""
+    shipment = gathered(instances, topology)
+    has_data = bool(shipment.data)
+    for node in nodes_of(instances, topology):
+        for _, name in named_files(node, node.secret_files):
+            if _is_relative(name) and (path := Path(os.path.abspath(shipment.folder / name))).is_file():
+                shipment.add_file(path)
+    return shipment.sources(), has_data
+
+
+def check_hosts(topology: Topology) -> list[str]:
+    """Return warnings about files that other hosts may lack. Raises `UserError` with each one that they would lack."""
+    found: dict[Gap, None] = {}
+    for name, host in topology.hosts.items():
+        processes = [process for process in topology.processes if process.host == name]
+        instances = tuple(each for process in processes for each in process.instances)
+        if not instances or host.pod:
+            continue
+        try:
+            shipment = gathered(instances, topology)
+            own = list(gaps(shipment, nodes_of(instances, topology), topology))
+            own += unset(shipment, processes, is_certain=False)  # a host may set the variable itself
+        except UserError as problem:
+            own = [Gap(str(problem))]
+        if set(own) - found.keys() and not way.is_this_computer(host):
+            found |= dict.fromkeys(own)
+    return warnings_of(found)
+
+
+def warnings_of(found: Iterable[Gap]) -> list[str]:
+    """Return the warnings among gaps. Raises `UserError` with a line for each of the others."""
+    unique = dict.fromkeys(found)
+    if certain := [gap.text for gap in unique if gap.is_certain]:
+        raise UserError("\n".join(certain))
+    return [gap.text for gap in unique]
+
+
+def gaps(shipment: Shipment, nodes: Iterable[Node], topology: Topology) -> Iterator[Gap]:
+    """Yield what these nodes use here, and would not find among the shipped files."""
+    for pattern in shipment.unmatched:
+        yield Gap(f"files: {pattern} names no file; write a path or a pattern that is relative to the topology")
+    for module, user in shipment.unfound.items():
+        mend = "name its file or folder in `files`"
+        yield Gap(f"{_shown(user, shipment)} imports {module}, which is neither installed nor shipped; {mend}")
+    named = secret_files(topology)
+    for node in nodes:
+        for setting, name in named_files(node, [each for each in node.settings if each not in node.secrets]):
+            path = Path(os.path.abspath(shipment.folder / name))
+            is_path = setting in node.paths
+            is_there = os.path.isfile(path) or (is_path and path != shipment.folder and _has_files(path))
+            if _is_relative(name) and is_there and setting not in node.secret_files and not _has(shipment, path):
+                mend = f"add it to `files`, or name an absolute path that exists where {node.name} runs"
+                yield Gap(f"nodes.{node.name}.settings.{setting}: {name} is not shipped; {mend}", is_path)
+            named.add(path)
+    yield from _opened(shipment, named | {shipment.folder / Path(topology.file).name})
+
+
+def _opened(shipment: Shipment, known: set[Path]) -> Iterator[Gap]:
+    """Yield the files here whose names stand in the code."""
+    for source in sorted(shipment.imported):
+        found = scan(shipment.files[source])
+        above = [each for each in source.parents if each.is_relative_to(shipment.root)]
+        for name in [*sorted(found.reads), *sorted(found.mentions)]:
+            paths = [Path(os.path.abspath(base / name)) for base in (*above, shipment.folder)]
+            path = next((each for each in paths if os.path.isfile(each)), None)
+            if path is not None and path not in known and path not in shipment.files:
+                known.add(path)
+                verb, shown = "reads" if name in found.reads else "names", _shown(path, shipment)
+                text = f"{_shown(source, shipment)} {verb} {shown}, which is not shipped; add it to `files`"
+                yield Gap(text, name in found.reads)
+
+
+def inherited(shipment: Shipment, processes: Iterable[Process]) -> dict[str, Path]:
+    """Return the variables of this command that the code reads and the topology does not set, each with a reader."""
+    given = {name for process in processes for name in process.environment}
+    return {
+        name: source
+        for source in sorted(shipment.imported)
+        for name in sorted(scan(shipment.files[source]).variables - given)
+        if name in os.environ and not _OF_A_COMPUTER.fullmatch(name)
+    }
+
+
+def unset(shipment: Shipment, processes: Iterable[Process], *, is_certain: bool) -> Iterator[Gap]:
+    """Yield the variables that the code gets here, and would not get elsewhere."""
+    for name, source in inherited(shipment, processes).items():
+        mend = f"set it by `env`, or by the line {name}=${{{name}}} in an `env_file`"
+        yield Gap(f"{_shown(source, shipment)} reads the variable {name}, which is not shipped; {mend}", is_certain)
+
+
+def nodes_of(instances: Iterable[Instance], topology: Topology) -> list[Node]:
+    """Return the nodes of some instances, each once."""
+    return [topology.nodes[name] for name in dict.fromkeys(each.node for each in instances) if name in topology.nodes]
+
+
+def named_files(node: Node, settings: Iterable[str]) -> Iterator[tuple[str, str]]:
+    """Yield the texts in some settings of a node that may be names of files, each with its setting."""
+    for setting in settings:
+        yield from ((setting, text) for text in texts_in(node.settings.get(setting)) if text and text.isprintable())
+
+
+def texts_in(value: Any) -> Iterator[str]:
+    """Yield the texts in a value, at any depth."""
+    if isinstance(value, str):
+        yield value
+    elif isinstance(value, dict | list | tuple):
+        for item in value.values() if isinstance(value, dict) else value:
+            yield from texts_in(item)
+
+
+def secret_files(topology: Topology) -> set[Path]:
+    """Return the `env_file`s of a topology, and the files of its secret settings."""
+    names = {name for process in topology.processes for layer in process.env for name in layer.files}
+    paths = (os.path.join(topology.folder, os.path.expanduser(name)) for name in (*names, *topology.secret_sources))
+    return {Path(os.path.abspath(path)) for path in paths}
+
+
+def _has(shipment: Shipment, path: Path) -> bool:
+    return path in shipment.files or any(each.is_relative_to(path) for each in shipment.data)
+
+
+def _has_files(path: Path) -> bool:
+    return os.path.isdir(path) and any(names for _, _, names in os.walk(path))
+
+
+def _is_relative(name: str) -> bool:
+    return name[0] not in "/~"
+
+
+def _shown(path: Path, shipment: Shipment) -> str:
+    return os.path.relpath(path, shipment.folder)
