@@ -90,3 +90,15 @@ class Watched(Protocol):
     def unwatch(self, token: int) -> None:
         """Nobody waits for that answer any more. Nothing happens if it was given."""
         ...
+
+
+@runtime_checkable
+class Rewindable(Protocol):
+    """A machine that has to know when its state went back in time, by `recover` or `restore`."""
+
+    def rewound(self, index: int) -> None:
+        """Note that clients may have seen changes that are lost. `index` is above the indices of all of them.
+
+        It comes at the same place of the log everywhere, and later entries have higher indices.
+        """
+        ...

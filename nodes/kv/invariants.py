@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from zactor.actor import Actor
+from zactor.replication.judging import groups
+from zactor.replication.member import Member
 
 from .store import Store
 
@@ -12,13 +14,12 @@ from .store import Store
 def leases_end(actors: Mapping[str, Actor]) -> str | None:
     """Leases that nobody keeps alive have ended, and their keys are deleted.
 
-    Only the stores with the latest revision are checked: one that is no longer in its group hears of nothing.
+    Of each group only the stores with the latest revision are checked: one that was removed hears of nothing.
     """
-    stores = {
-        name: store for name, actor in actors.items() if isinstance(store := getattr(actor, "hosted", None), Store)
-    }
-    last = max((store.revision for store in stores.values()), default=0)
-    for name, store in stores.items():
-        if store.revision == last and store.leases.by_id:
-            return f"{name} has {len(store.leases.by_id)} leases, and nobody is there who keeps them"
+    for group in groups(actors, Member):
+        stores = {name: each.hosted for name, each in group.items() if isinstance(each.hosted, Store)}
+        last = max((store.revision for store in stores.values()), default=0)
+        for name, store in stores.items():
+            if store.revision == last and store.leases.by_id:
+                return f"{name} has {len(store.leases.by_id)} leases, and nobody is there who keeps them"
     return None

@@ -111,6 +111,12 @@ class Store:
         whole = self.items.weight + self.leases.weight + weight((self.revision, self.time_ns, self.backlog.compacted))
         return whole & 0xFFFF_FFFF_FFFF_FFFF
 
+    def rewound(self, index: int) -> None:
+        """Go on at that revision after the store went back in time. Older watches get `Compacted`, and read again."""
+        self.revision = index
+        self.backlog = Backlog(compacted=index, first=self.backlog.end)
+        self._watches.start_anew(self.backlog)
+
     # --- what ends by itself
     @property
     def due_ns(self) -> int:

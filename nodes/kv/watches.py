@@ -12,6 +12,7 @@ from bisect import bisect_left
 from typing import TypeAlias
 
 from zactor.message import encode
+from zactor.replication.sessions import SKIPPED
 from zactor.statemachine import Told
 
 from .backlog import CHANGES_MAX, Backlog
@@ -44,6 +45,7 @@ class Watches:
         self._ranges: dict[Group, None] = {}  # groups that are not found by a key alone
         self._waiting: dict[int, tuple[Group, int]] = {}  # with the end of the backlog when each began, in that order
         self._told = backlog.end
+        self._ended: list[Told] = []
 
     def __len__(self) -> int:
         return len(self._waiting)
@@ -73,14 +75,20 @@ class Watches:
                 del self._groups[group]
                 self._ranges.pop(group, None)
 
+    def start_anew(self, backlog: Backlog) -> None:
+        """Go on with another backlog. All watches get an empty answer, so that their clients ask again."""
+        self._backlog, self._told = backlog, backlog.end
+        for token in list(self._waiting):
+            self.remove(token)
+            self._ended.append(Told(token, b""))
+
     def _known(self, watch: WatchFrom, revision: int) -> Changes | None:
         backlog = self._backlog
         if watch.start <= backlog.compacted:
             first = backlog.compacted + 1
-            raise Compacted(
-                f"changes are known from revision {first} on, not from {watch.start}: read what is there, and go on",
-                str(first),
-            )
+            why = " (the store was restored or recovered)" if first - watch.start >= SKIPPED // 2 else ""
+            known = f"changes are known from revision {first} on, not from {watch.start}{why}"
+            raise Compacted(f"{known}: read what is there, and go on", str(first))
         start = backlog.find(watch.start)
         end = len(backlog.changes)
         if end - start > SCAN_MAX:
@@ -97,6 +105,8 @@ class Watches:
         self._told = backlog.end
         answers = self._matched(new, revision) if new else []
         answers += self._quiet(revision)
+        if self._ended:
+            answers, self._ended = answers + self._ended, []
         return answers
 
     def _matched(self, new: list[Item], revision: int) -> list[Told]:

@@ -8,10 +8,13 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from zactor.actor import link
+from zactor.actor import link, on
+from zactor.errors import Refused
 from zactor.message import Ref, Refs
 from zactor.registry import MachineName, machine
+from zactor.replication.founding import LOOK_S
 from zactor.replication.member import ServingMember
+from zactor.replication.messages import Recover, Survived
 from zactor.replication.service import Service
 
 from .core import MultiPaxos
@@ -38,13 +41,30 @@ class Peer(ServingMember[MultiPaxos], PaxosMember):
         """Return the service that hosts the state machine. Raises `UserError`."""
         return self.hosting(machine(self.machine)())
 
+    @on(interleave=True)
+    async def recover(self, message: Recover) -> Survived:  # noqa: ARG002
+        """Go on as the only acceptor of a new lineage. Raises `Refused`, `DiskFull`."""
+        if not self.is_proposer:
+            raise Refused(f"{self.ref.name} is a learner, which never leads; recover a replica")
+        await self._founding.recover(self._stand_alone)
+        return Survived(self.applied_index, self.time_ns)
+
+    async def _stand_alone(self) -> None:
+        """Make a snapshot that names only this acceptor. Others begin with it, and never see the acceptors before."""
+        self.core.choose_all()
+        self.go_on()
+        while self._snapshots.is_active:
+            await self.sleep(LOOK_S)
+        self.core.stand_alone()
+        self.core.collect(await self._snapshots.take_now())
+
 
 class Replica(Peer):
     """A proposer, learner and replica: it hosts `machine`, and may lead. The values are chosen by `acceptors`."""
 
     is_acceptor: ClassVar[bool] = False
 
-    acceptors: Refs[Said] = link(overflow="drop")
+    acceptors: Refs[Said] = link(overflow="drop", follow=True)
 
     @property
     def other_acceptors(self) -> tuple[Ref[Said], ...]:
@@ -64,7 +84,7 @@ class AcceptorAlone(PaxosMember):
     is_proposer: ClassVar[bool] = False
     is_replica: ClassVar[bool] = False
 
-    acceptors: Refs[Said] = link(overflow="drop")
+    acceptors: Refs[Said] = link(overflow="drop", follow=True)
 
     @property
     def other_acceptors(self) -> tuple[Ref[Said], ...]:

@@ -20,6 +20,7 @@ from zactor.cli.common import (
     say,
 )
 from zactor.errors import Failure
+from zactor.replication.verbs import recovery_question, recovery_report
 
 from .core import shown
 from .messages import PeerStatus
@@ -60,6 +61,9 @@ def status(
                 [_row(name, peer) for name, peer in found],
             )
         leaders = [peer for _, peer in found if isinstance(peer, PeerStatus) and peer.role == "leader"]
+        for name, peer in found:
+            if isinstance(peer, PeerStatus) and peer.trouble:
+                say(f"{name}: {peer.trouble}")
         if not leaders:
             say("nobody leads: no quorum of the acceptors can be reached, or one is about to promise")
         return OK if leaders else FAILED
@@ -89,6 +93,30 @@ def reconfigure(
 
     async def work(operator: Operator) -> int:
         typer.echo(f"acceptors: {', '.join(await operator.reconfigure(acceptors))}")
+        return OK
+
+    _run(work, node, topology, folder)
+
+
+@app.command()
+def recover(
+    peer: Annotated[str, typer.Argument(metavar="PEER", help="A peer or a replica, such as kv/2.")],
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask.")] = False,
+    node: GroupOption = None,
+    topology: TopologyOption = None,
+    folder: DirOption = None,
+) -> None:
+    """Go on with one peer when the disks of a quorum of acceptors are gone for good.
+
+    What that peer does not have is lost. The others get everything from it, whether they still have their folders or
+    not.
+    """
+
+    async def work(operator: Operator) -> int:
+        survivor = operator.member(peer)
+        if not yes and not typer.confirm(recovery_question(peer), err=True):
+            return FAILED
+        typer.echo("\n".join(recovery_report(peer, await operator.stand_alone(survivor))))
         return OK
 
     _run(work, node, topology, folder)

@@ -14,7 +14,7 @@ proposer between two of its restarts, since a ballot begins with a durable promi
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 import msgspec
@@ -26,6 +26,7 @@ from .ballots import ZERO, Ballot
 from .configs import Config, Configs
 from .leader import Leadership
 from .messages import (
+    NO_OP,
     AcceptSlots,
     BallotPreempted,
     Heartbeat,
@@ -123,6 +124,7 @@ class MultiPaxos:
         self.is_replica = is_replica
         self.kept = slots.chosen
         self.covered = slots.collected
+        self.leaving: Container[str] = ()  # replicas that are about to go, so that what they keep does not count
         self.leader = ""
         self.scout: Scout | None = None
         self.leadership: Leadership | None = None
@@ -164,6 +166,11 @@ class MultiPaxos:
         for each in self.slots.range(self._looked_to + 1, self.slots.chosen):
             self.configs.learn(each.slot, each.value)
         self._looked_to = max(self._looked_to, self.slots.chosen)
+
+    @property
+    def leader_heard_ns(self) -> int:
+        """The time when another peer that leads was last heard."""
+        return self._heard_ns
 
     def note(self, event: str, **fields: Any) -> None:
         """Add an event for the log."""
@@ -249,6 +256,27 @@ class MultiPaxos:
     def reconfigure(self, quorums: Quorums) -> str:
         """Change the acceptors. Return "" or why that cannot be done now."""
         return "this peer does not lead" if self.leadership is None else self.leadership.reconfigure(quorums)
+
+    def change_peers(self, peers: tuple[str, ...]) -> None:
+        """Take these as all learners."""
+        self.peers = peers
+        if self.leadership is not None:
+            self.leadership.follow_peers()
+
+    def choose_all(self) -> None:
+        """Take the values here for chosen up to the first gap, and no-ops behind it: the other acceptors are given up.
+
+        Whatever they have chosen that is not here is lost.
+        """
+        slots = self.slots
+        complete = slots.complete
+        slots.accept(slots.promised, complete + 1, [NO_OP] * (max(slots.last, complete) - complete + 1))
+        slots.chosen = slots.arrived = slots.last
+
+    def stand_alone(self) -> None:
+        """Be the only acceptor of all slots that are not chosen yet."""
+        self._look_for_configs()
+        self.configs = Configs([Config(self.slots.chosen + 1, Quorums((self.identity,), 1, 1))])
 
     def follow_config(self) -> None:
         """Go on with the next acceptors: all slots of the present ones are chosen."""

@@ -51,7 +51,7 @@ class PaxosFounding(founding.Founding["PaxosMember", Recovered]):
     def take_part(self, found: Recovered, known: Known) -> None:
         """Start the core of the actor with the state from the disk."""
         first = [new_identity(name, token) for name, token in known.genesis.items()]
-        self._actor.begin(found, self.identity, first)
+        self._actor.begin(found, known.identity, first)
 
 
 Founding = PaxosFounding  # the former name, which programs may import

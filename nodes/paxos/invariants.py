@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from zactor.actor import Actor
+from zactor.replication.judging import EachLineage, groups
 
 from .ballots import ZERO, Ballot
 from .core import MultiPaxos
@@ -34,25 +35,34 @@ class IsSafe:
     is_local = True  # each check goes on from the state at the one before
 
     def __init__(self) -> None:
+        self._logs = EachLineage(_Safety)
+
+    def __call__(self, actors: Actors) -> str | None:
+        """Describe a violation."""
+        for name, peer in _members(actors):
+            if peer.has_group and (problem := self._logs.of(peer).check(name, peer)) is not None:
+                return problem
+        return None
+
+
+class _Safety:
+    """All that was seen of one log."""
+
+    def __init__(self) -> None:
         self._looks: dict[str, _Look] = {}
         self._accepted: dict[tuple[int, Ballot], tuple[bytes, set[str]]] = {}
         self._chosen: dict[int, tuple[bytes, Ballot]] = {}
         self._digests: dict[int, tuple[int, str]] = {}
         self._quorums: dict[int, Quorums] = {}  # by their first slot
 
-    def __call__(self, actors: Actors) -> str | None:
-        """Describe a violation."""
-        members = [(name, peer) for name, peer in _members(actors) if peer.has_group]
-        for name, peer in members:
-            paxos = peer.core
-            self._quorums.update([(each.first_slot, each.quorums) for each in paxos.configs.known])
-            look = self._looks.get(name)
-            if look is None or look.paxos is not paxos:
-                look = self._looks[name] = _Look(paxos)
-            problem = self._acceptor(look) or self._learner(look) or self._machine(look, peer)
-            if problem is not None:
-                return problem
-        return None
+    def check(self, name: str, peer: PaxosMember) -> str | None:
+        """Describe a violation by the changes of one member."""
+        paxos = peer.core
+        self._quorums.update([(each.first_slot, each.quorums) for each in paxos.configs.known])
+        look = self._looks.get(name)
+        if look is None or look.paxos is not paxos:
+            look = self._looks[name] = _Look(paxos)
+        return self._acceptor(look) or self._learner(look) or self._machine(look, peer)
 
     def _acceptor(self, look: _Look) -> str | None:
         """P2: a value that a quorum has accepted is chosen, and no other value ever is."""
@@ -66,7 +76,8 @@ class IsSafe:
             if value != each.value:
                 return f"two values were proposed for slot {each.slot} in ballot {each.ballot}"
             names.add(paxos.identity)
-            if self._quorums[max(first for first in self._quorums if first <= each.slot)].has_phase2(names):
+            first = max([first for first in self._quorums if first <= each.slot], default=0)
+            if first and self._quorums[first].has_phase2(names):
                 known, ballot = self._chosen.setdefault(each.slot, (value, each.ballot))
                 if known != value:
                     return f"two values are chosen for slot {each.slot}: in ballot {ballot}, and in {each.ballot}"
@@ -95,8 +106,13 @@ class IsSafe:
 
 
 def agree(actors: Actors) -> str | None:
-    """All replicas know the same slots to be chosen, have applied them, and have the same state."""
-    peers = {name: peer for name, peer in _members(actors) if peer.is_replica}
+    """All replicas of each group know the same slots to be chosen, have applied them, and have the same state."""
+    found = [_agree(group) for group in groups(actors, PaxosMember)] or [_agree({})]
+    return next(filter(None, found), None)
+
+
+def _agree(group: Mapping[str, PaxosMember]) -> str | None:
+    peers = {name: peer for name, peer in group.items() if peer.is_replica}
     leaders = [name for name, peer in peers.items() if peer.is_serving]
     if len(leaders) != 1:
         return f"{len(leaders)} peers lead, of {len(peers)} that are there"

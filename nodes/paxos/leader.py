@@ -90,9 +90,8 @@ class Leadership:
         self.last = self.last_adopted = paxos.slots.chosen
         self.end = paxos.configs.last_slot(next_slot)
         self._named_at = 0  # the slot of the value that names the next acceptors
-        self.progress = {
-            name: Progress(next_slot, next_slot, heard_ns=paxos.now_ns) for name in paxos.peers if name != paxos.me
-        }
+        self.progress: dict[str, Progress] = {}
+        self.follow_peers()
         self._heartbeat_ns = 0
         self._check_ns = paxos.now_ns + paxos.settings.election_timeout_ns
         self._round = 0
@@ -101,6 +100,15 @@ class Leadership:
         self._unchosen_size = 0
         self._snapshots: list[str] = []  # peers that need one, until they are taken
         self._helps_until_ns = 0
+
+    def follow_peers(self) -> None:
+        """Work with the peers that there are now."""
+        paxos, next_slot = self._paxos, self._paxos.slots.chosen + 1
+        self.progress = {
+            name: self.progress.get(name) or Progress(next_slot, next_slot, heard_ns=paxos.now_ns)
+            for name in paxos.peers
+            if name != paxos.me
+        }
 
     def begin(self, adopted: Mapping[int, PValue]) -> None:
         """Propose again each value that may be chosen, and no-ops in slots where none is known (Made Simple, 3)."""
@@ -192,12 +200,16 @@ class Leadership:
     @property
     def _covered(self) -> int:
         """Made Complex, garbage collection: acceptors may forget the slots that most replicas keep."""
-        kept = sorted([self._paxos.kept, *[each.kept for each in self.progress.values() if each.is_replica]])
-        return kept[(len(kept) - 1) // 2]
+        paxos = self._paxos
+        kept = [each.kept for name, each in self.progress.items() if each.is_replica and name not in paxos.leaving]
+        if paxos.me not in paxos.leaving or not kept:
+            kept.append(paxos.kept)
+        return sorted(kept)[(len(kept) - 1) // 2]
 
     def _on_reply(self, progress: Progress, message: HeartbeatReply) -> None:
         progress.is_replica = message.is_replica
         progress.kept = message.kept
+        progress.accepted = min(progress.accepted, message.arrived)  # its folder may be an older copy
         self._look_for_losses(progress, message.arrived)
         progress.round = max(progress.round, message.round)
         self._on_accepted(progress, message.accepted)
@@ -334,7 +346,9 @@ class Leadership:
 
     def snapshot_ended(self, name: str, *, is_sent: bool) -> None:
         """Note that a peer has loaded the snapshot, or could not be sent it. Its next answer says what it lacks."""
-        progress = self.progress[name]
+        progress = self.progress.get(name)
+        if progress is None:
+            return  # it has left the topology
         if is_sent:
             progress.took(progress.snapshot_slot)
         progress.snapshot_slot = 0

@@ -10,12 +10,13 @@ from collections.abc import Container, Iterable, Iterator
 from functools import partial
 from typing import ClassVar, TypeAlias
 
-from zactor.actor import Need, Placed, link, on
+from zactor.actor import LinkChanged, Need, Placed, link, on
 from zactor.door import Later
 from zactor.errors import Refused, UserError
 from zactor.message import Envelope, Message, Ref, Refs, decoder, encode
 from zactor.replication import member
-from zactor.replication.forming import Here, node_of
+from zactor.replication.forming import Here, finish_setting_aside
+from zactor.replication.lineage import Superseded
 from zactor.replication.member import BULK_SIZE
 from zactor.replication.saving import Full
 from zactor.replication.service import Service
@@ -47,6 +48,7 @@ from .messages import (
 )
 from .quorums import Quorums, flexible
 from .reconfiguring import Reconfiguring
+from .regrouping import PaxosRegrouping
 from .slots import Slots
 from .snapshots import Cut
 from .storage import Recovered, Storage
@@ -70,6 +72,7 @@ Said: TypeAlias = (
     | Hello
     | ReadIndex
     | Full
+    | Superseded
 )
 """All messages between peers, of all roles."""
 
@@ -78,10 +81,9 @@ class PaxosMember(member.Member[MultiPaxos]):
     """One member of a group. The kinds say which roles it has, and which questions of clients it answers."""
 
     is_acceptor: ClassVar[bool] = True
-    is_proposer: ClassVar[bool] = True
     is_replica: ClassVar[bool] = True
 
-    peers: Refs[Said] = link(overflow="drop")
+    peers: Refs[Said] = link(overflow="drop", follow=True)
     phase1: int = 0
     phase2: int = 0
 
@@ -91,6 +93,7 @@ class PaxosMember(member.Member[MultiPaxos]):
     @classmethod
     def misplaced(cls, placed: Placed) -> Iterator[tuple[str, str]]:
         """Find quorums that need not intersect, and a member without acceptors."""
+        yield from super().misplaced(placed)
         role = "acceptors" if "acceptors" in placed.links else "peers"
         acceptors = [*placed.links[role], *([placed.name] if cls.is_acceptor else [])]
         try:
@@ -113,10 +116,19 @@ class PaxosMember(member.Member[MultiPaxos]):
         name = self.machine_name
         self._storage = Storage(self.disk, name, (self.phase1, self.phase2))
         self._reconfiguring = Reconfiguring(self)
+        self._regrouping = PaxosRegrouping(self)
         others = (*self.peers, *self.other_acceptors)
         self.set_up(others, self.service(), self._storage, Cut(self, self._storage))
         self.quorums_of(name for name in (self.ref.name, *self._refs) if self.may_accept(name))
+        await finish_setting_aside(self.disk)
         await self.find_group(PaxosFounding(self, self._storage), await self._storage.recover(self.sessions.restore))
+
+    @on
+    def link_changed(self, change: LinkChanged) -> None:  # noqa: ARG002
+        """Take the peers of a changed topology."""
+        self.relink((*self.peers, *self.other_acceptors))
+        if self._core is not None:
+            self._core.change_peers(tuple(sorted(self.nodes)))
 
     @property
     def machine_name(self) -> str:
@@ -139,9 +151,9 @@ class PaxosMember(member.Member[MultiPaxos]):
     def may_accept(self, node: str) -> bool:
         """Return whether a node can be an acceptor."""
         separate = [peer.name for peer in self.other_acceptors]
-        if node == self.ref.name:
+        if node == self.own_name:
             return self.is_acceptor
-        return node in (separate or self._refs)
+        return node in (separate if separate or not self.is_replica else self._refs)
 
     def begin(self, found: Recovered, identity: str, first: Iterable[str]) -> None:
         """Start the core with that identity and the state from the disk. `first`: the group's first acceptors."""
@@ -162,6 +174,7 @@ class PaxosMember(member.Member[MultiPaxos]):
             is_proposer=self.is_proposer,
             is_replica=self.is_replica,
         )
+        paxos.leaving = self._regrouping.leaving
         self._service.start(head.index, head.applied, head.time_ns)
         if found.torn_size:
             self.log.warning("journal_cut", bytes=found.torn_size, because="a_write_was_torn")
@@ -181,9 +194,15 @@ class PaxosMember(member.Member[MultiPaxos]):
         if self._core is None:
             return f"joining: it {self._founding.lack}"
         paxos = self._core
-        return (
+        line = (
             f"{paxos.role}, ballot {shown(paxos.slots.promised)}, chosen {paxos.slots.chosen}, {self.applied} commands"
         )
+        return f"{line}; {self.trouble}" if self.trouble else line
+
+    @property
+    def progress(self) -> tuple[int, int]:
+        """The slot up to which it has values, and the number of the ballot that it has promised."""
+        return self.core.slots.complete, self.core.slots.promised.number
 
     # --- peers
     @on
@@ -202,10 +221,15 @@ class PaxosMember(member.Member[MultiPaxos]):
         envelope: Envelope,
     ) -> None:
         """Handle a message of a peer in some ballot."""
+        if message.lineage != self._lineage:
+            self.meet_stranger(message.lineage, envelope.sender)
+            return
         if self._core is None or envelope.sender is None or self._snapshots.is_installing:
             return
         if self._saving.is_full and isinstance(message, PrepareSlots):
             return  # it could not make the promise durable, and would accept nothing meanwhile
+        if self._founding.doubt and isinstance(message, PrepareSlots) and not self.may_help(envelope.sender.name):
+            return
         self._core.step(envelope.sender.name, message, self.now_ns())
 
     @on
@@ -216,6 +240,7 @@ class PaxosMember(member.Member[MultiPaxos]):
             first_slot=message.first_slot,
             values=_decode_values(message.values),
             chosen=message.chosen,
+            lineage=message.lineage,
         )
         self.rpc(values, envelope)
 
@@ -228,9 +253,9 @@ class PaxosMember(member.Member[MultiPaxos]):
                 chosen=message.chosen,
                 values=encode(message.values),
             )
-        ref = self._refs.get(target)
+        ref = self._refs.get(target) or self._refs.get(self.node_of(target))
         if ref is not None:  # else the node is no longer in this topology, which is as if it were down
-            self.tell(ref, message)
+            self.tell(ref, self.stamped(message) if self._floor else message)
 
     # --- what the core says
     def order(self, body: bytes) -> tuple[int, Ballot] | None:
@@ -276,7 +301,7 @@ class PaxosMember(member.Member[MultiPaxos]):
         return self.core.quorums.has_phase2(self._acceptors_without(nodes))
 
     def _acceptors_without(self, nodes: Container[str]) -> list[str]:
-        return [name for name in self.core.quorums.acceptors if node_of(name) not in nodes]
+        return [name for name in self.core.quorums.acceptors if self.node_of(name) not in nodes]
 
     # --- the leader
     def let_another_lead(self) -> None:
@@ -289,8 +314,9 @@ class PaxosMember(member.Member[MultiPaxos]):
         return ReadIndex()
 
     @on
-    def read_index(self, message: ReadIndex) -> Later[int]:  # noqa: ARG002
+    def read_index(self, message: ReadIndex, envelope: Envelope) -> Later[int]:
         """Tell a follower the slot up to which all is chosen. Raises `NotLeader`."""
+        self.check_lineage(message.lineage, envelope.sender)
         return self._service.reads.read_index()
 
     @on(interleave=True)
@@ -298,6 +324,7 @@ class PaxosMember(member.Member[MultiPaxos]):
         """Store a part of the leader's snapshot. Raises `NotLeader`, `Refused`, `DiskFull`."""
         assert envelope.sender is not None, "peers have names"
         self._snapshots.check()
+        self.check_lineage(message.lineage, envelope.sender)
         if not self.core.hear_snapshot(envelope.sender.name, message.ballot, self.now_ns()):
             raise self.not_leader()
         return await self._snapshots.take_chunk(message, envelope.sender.name)
@@ -325,6 +352,8 @@ class PaxosMember(member.Member[MultiPaxos]):
             last_slot=paxos.slots.last,
             applied=self.applied,
             digest=self.sessions.digest(),
+            lineage=self.lineage,
+            trouble=self.trouble,
         )
 
     @on

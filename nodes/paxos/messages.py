@@ -2,6 +2,7 @@
 
 *Paxos Made Simple* (Lamport 2001) is "Made Simple", *Paxos Made Moderately Complex* (van Renesse and Altinbuken 2015)
 is "Made Complex". The messages for a single value are in `decree`. Slots count from 1. A peer has the name of its node.
+Each message between peers carries the lineage of their group.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ import msgspec
 
 from zactor.message import Bulk, Message
 from zactor.replication.forming import Here
+from zactor.replication.lineage import Lineage
 
 from .ballots import Ballot
 
@@ -39,6 +41,7 @@ class PrepareSlots(Message[None]):
 
     ballot: Ballot
     first_slot: Slot
+    lineage: Lineage = ()
 
 
 class PromiseSlots(Message[None]):
@@ -54,6 +57,7 @@ class PromiseSlots(Message[None]):
     accepted: tuple[PValue, ...]
     part: int = 0
     parts: int = 1
+    lineage: Lineage = ()
 
 
 class AcceptSlots(Message[None]):
@@ -63,6 +67,7 @@ class AcceptSlots(Message[None]):
     first_slot: Slot
     values: tuple[Value, ...]
     chosen: Slot
+    lineage: Lineage = ()
 
 
 class BulkSlots(Message[None]):
@@ -72,6 +77,7 @@ class BulkSlots(Message[None]):
     first_slot: Slot
     chosen: Slot
     values: Bulk
+    lineage: Lineage = ()
 
 
 class SlotsAccepted(Message[None]):
@@ -80,12 +86,14 @@ class SlotsAccepted(Message[None]):
     ballot: Ballot
     acceptor: str
     slot: Slot
+    lineage: Lineage = ()
 
 
 class BallotPreempted(Message[None]):
     """Refuses a ballot, because a higher one was promised (Made Complex: preempted)."""
 
     promised: Ballot
+    lineage: Lineage = ()
 
 
 class Heartbeat(Message[None]):
@@ -99,6 +107,7 @@ class Heartbeat(Message[None]):
     chosen: Slot
     round: Round
     covered: Slot = 0
+    lineage: Lineage = ()
 
 
 class HeartbeatReply(Message[None]):
@@ -116,12 +125,14 @@ class HeartbeatReply(Message[None]):
     accepted: Slot
     kept: Slot = 0
     is_replica: bool = True
+    lineage: Lineage = ()
 
 
 class Resigned(Message[None]):
     """Says that the leader of that ballot wants another to lead, so that no peer waits for the election timeout."""
 
     ballot: Ballot
+    lineage: Lineage = ()
 
 
 class SnapshotChunk(Message[int]):
@@ -136,10 +147,13 @@ class SnapshotChunk(Message[int]):
     offset: Slot
     size: Slot
     data: Bulk
+    lineage: Lineage = ()
 
 
 class ReadIndex(Message[int]):
     """Asks for a slot up to which all was surely chosen at some moment after this question. Raises `NotLeader`."""
+
+    lineage: Lineage = ()
 
 
 class Hello(Message[Here]):
@@ -147,7 +161,10 @@ class Hello(Message[Here]):
 
 
 class PeerStatus(msgspec.Struct, frozen=True, array_like=True):
-    """The status of a peer. `applied`: commands, of which slots have many; `digest`: of its state at that place."""
+    """The status of a peer. `applied`: commands, of which slots have many; `digest`: of its state at that place.
+
+    `trouble`: why it has no leader, or promises nothing.
+    """
 
     name: str
     role: str
@@ -158,6 +175,8 @@ class PeerStatus(msgspec.Struct, frozen=True, array_like=True):
     last_slot: int
     applied: int
     digest: int
+    lineage: Lineage = ()
+    trouble: str = ""
 
 
 class Status(Message[PeerStatus]):

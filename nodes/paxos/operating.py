@@ -9,9 +9,12 @@ from __future__ import annotations
 from collections.abc import Awaitable, Sequence
 from typing import Any
 
-from zactor.errors import Failure
+from zactor.errors import Failure, UserError
 from zactor.message import Ref
 from zactor.replication.client import Door, SessionClient
+from zactor.replication.messages import Recover, Survived
+from zactor.replication.verbs import RECOVER_S
+from zactor.text import did_you_mean
 
 from .messages import PeerStatus, Reconfigure, Resign, Status
 
@@ -47,3 +50,14 @@ class Operator:
     async def reconfigure(self, acceptors: Sequence[str]) -> tuple[str, ...]:
         """Make these nodes the acceptors. Raises `Refused`, and the errors that a client gets when nobody leads."""
         return await self._client.ask(Reconfigure(acceptors=tuple(acceptors)), attempt_s=CHANGE_S)
+
+    async def stand_alone(self, survivor: Ref[Any]) -> Survived:
+        """Let a replica go on without the acceptors, which are gone for good. Raises `Refused`."""
+        return await self._door.ask(survivor, Recover(), RECOVER_S)
+
+    def member(self, name: str) -> Ref[Any]:
+        """Return the member of that name. Raises `UserError`."""
+        names = [peer.name for peer in self._peers]
+        if name not in names:
+            raise UserError(f"there is no member {name!r}.{did_you_mean(name, names)} There are {', '.join(names)}")
+        return self._peers[names.index(name)]

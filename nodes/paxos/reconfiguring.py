@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from zactor.errors import Failure, Refused, UserError
-from zactor.replication.forming import new_identity, node_of
+from zactor.replication.forming import new_identity
 from zactor.replication.messages import Unavailable
 
 from .messages import Hello
@@ -46,7 +46,7 @@ class Reconfiguring:
             if actor.now_ns() > until_ns:
                 raise Unavailable("the new acceptors were proposed, and have not promised anything yet")
             await actor.sleep(LOOK_S)
-        return tuple([node_of(name) for name in quorums.acceptors])
+        return tuple(map(actor.node_of, quorums.acceptors))
 
     def _are_there(self, quorums: Quorums) -> bool:
         """Return whether a leader has the promises of the new acceptors. Before that it still needs the old ones."""
@@ -76,7 +76,12 @@ class Reconfiguring:
                 here = await actor.ask(actor.ref_of(node), Hello(), timeout_s=ASK_S)
             except Failure as error:
                 raise Refused(f"{node} does not say who it is: {error}") from error
-            names.append(new_identity(node, here.token))
+            if here.lineage != actor.lineage:
+                raise Refused(f"{node} is not in this group yet")
+            progress = actor.core.leadership.progress.get(node) if actor.core.leadership else None
+            # After a node was renamed, only its answers to the leader have its identity.
+            is_known = progress is not None and progress.acceptor.endswith(new_identity("", here.token))
+            names.append(progress.acceptor if progress and is_known else new_identity(node, here.token))
         try:
             return actor.quorums_of(names)
         except UserError as error:

@@ -45,6 +45,14 @@ class Slots:
         """Return all accepted values behind a slot."""
         return self.range(slot + 1, self.last)
 
+    @property
+    def complete(self) -> int:
+        """The slot up to which each has a value here, of whatever ballot."""
+        slot = self.arrived
+        while slot + 1 in self._accepted:
+            slot += 1
+        return slot
+
     # --- phase 1 (b)
     def promise(self, ballot: Ballot) -> None:
         """Accept no lower ballot from now on. If the ballot was promised already, nothing changes."""

@@ -11,16 +11,18 @@ from collections.abc import Container, Iterator
 from functools import partial
 from typing import ClassVar
 
-from zactor.actor import Need, Placed, link, on
+from zactor.actor import LinkChanged, Need, Placed, link, on
 from zactor.door import Later
 from zactor.errors import Refused
 from zactor.message import Envelope, Message, Refs, decoder, encode
 from zactor.registry import MachineName, machine
-from zactor.replication.batches import decode_batch, encode_records
-from zactor.replication.forming import Here, node_of
+from zactor.replication.batches import decode_batch
+from zactor.replication.forming import Here, finish_setting_aside
+from zactor.replication.lineage import Superseded
 from zactor.replication.member import BULK_SIZE, ServingMember
+from zactor.replication.messages import Recover
 from zactor.replication.saving import Full
-from zactor.replication.sessions import encode_skip
+from zactor.replication.service import Service
 
 from .core import Raft, Ready, Settings
 from .explain import explain
@@ -56,10 +58,15 @@ from .messages import (
     Transfer,
     Vote,
 )
+from .regrouping import RaftRegrouping
 from .snapshots import Cut
 from .storage import Recovered, Storage
 
 _decode_entries = decoder(tuple[LogEntry, ...])
+
+
+class ClaimName(Message[None]):
+    """A timer message: the group knows this node by another name."""
 
 
 class Peer(ServingMember[Raft]):
@@ -87,19 +94,20 @@ class Peer(ServingMember[Raft]):
         | Join
         | ReadIndex
         | Full
-    ] = link(overflow="drop", own=True)
+        | Superseded
+    ] = link(overflow="drop", own=True, follow=True)
     machine: MachineName
     explain: bool = False
 
-    inherits = True
     takes_in_all: ClassVar[bool] = False
-    """Whether a new node of the topology is added without an operator's request."""
+    """Whether a node with an empty folder is added even if an operator has removed it."""
 
     _storage: Storage
     _joining: Joining
     _identities: dict[str, str]
     _members: Members | None
     _saved_index: int
+    _is_claiming_name: bool
 
     @classmethod
     def needs(cls, placed: Placed) -> Iterator[Need]:
@@ -109,19 +117,33 @@ class Peer(ServingMember[Raft]):
 
     async def on_start(self) -> None:
         """Recover the state from the disk, or join anew. Raises `Corrupt`, `UserError`."""
-        self._identities, self._members, self._saved_index = {}, None, 0
-        service = self.hosting(machine(self.machine)())
+        self._is_claiming_name = False
         self._storage = Storage(self.disk, self.machine)
         self._joining = Joining(self, self._storage)
-        self.set_up(self.peers, service, self._storage, Cut(self, self._storage))
+        self._regrouping = RaftRegrouping(self)
+        self.set_up(self.peers, self.service(), self._storage, Cut(self, self._storage))
+        await finish_setting_aside(self.disk)
         await self.find_group(self._joining, await self._storage.recover(self.sessions.restore))
+
+    def service(self) -> Service:
+        """Return a service that hosts a new, empty state machine. Raises `UserError`."""
+        return self.hosting(machine(self.machine)())
+
+    @on
+    def link_changed(self, change: LinkChanged) -> None:  # noqa: ARG002
+        """Take the peers of a changed topology."""
+        self.relink(self.peers)
+        self._members = None
 
     def begin(self, me: str, found: Recovered) -> None:
         """Start the core with that name and the state from the disk."""
         head = found.head
+        self._identities, self._members, self._saved_index = {}, None, 0
+        log = Log(head.members, head.index, head.term, found.entries)
         if f"{me}/0" == self.ref.name:
             me = self.ref.name  # its node had no replicas when it began
-        log = Log(head.members, head.index, head.term, found.entries)
+        elif f"{me}/0" in log.members.all:
+            me = f"{me}/0"  # and it has had replicas since
         settings = Settings(self.heartbeat, self.election_timeout)
         self._core = Raft(me, log, found.hard_state, settings, self.rng, self.now_ns())
         self._service.start(head.index, head.applied, head.time_ns)
@@ -147,7 +169,13 @@ class Peer(ServingMember[Raft]):
         if self._core is None:
             return f"joining: it {self._joining.lack}"
         raft = self._core
-        return f"{self._role} of term {raft.term}, commit {raft.commit_index}, {self.applied} commands"
+        line = f"{self._role} of term {raft.term}, commit {raft.commit_index}, {self.applied} commands"
+        return f"{line}; {self.trouble}" if self.trouble else line
+
+    @property
+    def progress(self) -> tuple[int, int]:
+        """Term and index of its last entry (paper 5.4.1)."""
+        return self.core.log.last_term, self.core.log.last_index
 
     @property
     def raft(self) -> Raft | None:
@@ -181,10 +209,15 @@ class Peer(ServingMember[Raft]):
         envelope: Envelope,
     ) -> None:
         """Handle a message of a peer in its term."""
+        if message.lineage != self._lineage:
+            self.meet_stranger(message.lineage, envelope.sender)
+            return
         if self._core is None or envelope.sender is None or self._snapshots.is_installing:
             return
         if self._saving.is_full and isinstance(message, TimeoutNow | RequestVote):
             return  # its vote would not be durable, and meanwhile it would heed no leader
+        if self._founding.doubt and isinstance(message, RequestVote) and not self.may_help(envelope.sender.name):
+            return
         self._core.step(self._identity_of(envelope.sender.name), message, self.now_ns())
 
     @on
@@ -196,18 +229,19 @@ class Peer(ServingMember[Raft]):
             previous_term=message.previous_term,
             commit_index=message.commit_index,
             entries=_decode_entries(message.entries),
+            lineage=message.lineage,
         )
         self.rpc(entries, envelope)
 
     def _identity_of(self, node: str) -> str:
         if self._members is not self.core.members:
             self._members = self.core.members
-            self._identities = {node_of(name): name for name in self._members.all}
+            self._identities = {self.node_of(name): name for name in self._members.all}
         return self._identities.get(node, node)
 
     def send_to(self, target: str, message: Message[None]) -> None:
         """Send a message to a peer, or drop it if there is no room."""
-        ref = self._refs.get(node_of(target))
+        ref = self._refs.get(target) or self._refs.get(self.node_of(target))
         if ref is None:
             return  # no node of this topology: as if it were down
         if self.explain:
@@ -220,7 +254,7 @@ class Peer(ServingMember[Raft]):
                 commit_index=message.commit_index,
                 entries=encode(message.entries),
             )
-        self.tell(ref, message)
+        self.tell(ref, self.stamped(message) if self._floor else message)
 
     def _explain(self, message: Message[None], target: str) -> None:
         meant = explain(message)
@@ -283,23 +317,38 @@ class Peer(ServingMember[Raft]):
         """Answer requests for other members, and make a learner that has caught up a voter."""
         self._joining.look(self.core)
 
+    def look_at_the_group(self, now_ns: int) -> None:
+        """Follow the topology, and see to it that the group knows this node by its name."""
+        super().look_at_the_group(now_ns)
+        if not self._is_claiming_name and self._joining.is_misnamed(self.core):
+            self._is_claiming_name = True
+            self.after(0.0, ClaimName())
+
+    @on(interleave=True)
+    async def claim_name(self, message: ClaimName) -> None:  # noqa: ARG002
+        """Ask the leader for the name that the folder has."""
+        if self._core is not None:
+            await self._joining.claim_name(self._core)
+        self._is_claiming_name = False
+
     def can_commit_without(self, nodes: Container[str]) -> bool:
         """Return whether a majority is left without these nodes."""
-        return not self.core.members.refuse(lambda name: node_of(name) in nodes)
+        return not self.core.members.refuse(lambda name: self.node_of(name) in nodes)
 
     # --- the leader
     def let_another_lead(self) -> None:
         """Hand over to another leader, if one can lead: this one has no room on its disk."""
         if self.can_commit_without(self.without_room):
-            self.core.transfer(self._best_voter())
+            self.core.transfer(self.best_voter(self.nodes))
 
     def index_question(self) -> ReadIndex:
         """Return the question to a leader for the index up to which the log is committed."""
         return ReadIndex()
 
     @on
-    def read_index(self, message: ReadIndex) -> Later[int]:  # noqa: ARG002
+    def read_index(self, message: ReadIndex, envelope: Envelope) -> Later[int]:
         """Tell a follower the committed index. Raises `NotLeader`."""
+        self.check_lineage(message.lineage, envelope.sender)
         return self._service.reads.read_index()
 
     @on(interleave=True)
@@ -307,6 +356,7 @@ class Peer(ServingMember[Raft]):
         """Store a part of the leader's snapshot. Raises `NotLeader`, `Refused`, `DiskFull`."""
         assert envelope.sender is not None, "peers have names"
         self._snapshots.check()
+        self.check_lineage(message.lineage, envelope.sender)
         source = self._identity_of(envelope.sender.name)
         if not self.core.hear_snapshot(source, message.term, self.now_ns()):
             raise self.not_leader()
@@ -321,6 +371,8 @@ class Peer(ServingMember[Raft]):
     @on
     def join(self, message: Join) -> Later[Joined]:
         """Add a node without a state. Raises `NotLeader`, `NotInvited`."""
+        self.leading()
+        self.check_lineage(message.lineage, None)
         return self._joining.join(message)
 
     # --- operators
@@ -348,25 +400,28 @@ class Peer(ServingMember[Raft]):
                     for name, each in known.items()
                 ]
             ),
+            lineage=self.lineage,
+            trouble=self.trouble,
+            nodes={name: self.node_of(name) for name in (*raft.members.all, raft.leader) if name},
         )
 
     @on
     def transfer(self, message: Transfer) -> str:
         """Hand leadership over. Raises `NotLeader`, `Refused`."""
         raft = self.leading()
-        to = identity_of(raft.members, message.to) if message.to else self._best_voter()
+        to = identity_of(raft.members, message.to, self.node_of) if message.to else self.best_voter(self.nodes)
         because = raft.transfer(to)
         if because:
             raise Refused(because)
         self.log.info("transfer_begun", to=to, term=raft.term, because="it was asked for", rule="Raft thesis 3.10")
-        return node_of(to)
+        return self.node_of(to)
 
-    def _best_voter(self) -> str:
-        """Return the other voter with the longest log, of those with room on their disks; "" if there is none."""
-        raft, full = self.core, self.without_room
+    def best_voter(self, nodes: set[str]) -> str:
+        """Return the other voter with the longest log, of these nodes that have room on their disks; else ""."""
+        raft, nodes = self.core, nodes.difference(self.without_room)
         assert raft.leadership is not None, "it leads"
         known = raft.leadership.progress
-        able = [name for name in known if name in raft.members.voters and node_of(name) not in full]
+        able = [name for name in known if name in raft.members.voters and self.node_of(name) in nodes]
         return max(able, key=lambda name: known[name].match_index, default="")
 
     @on
@@ -380,18 +435,17 @@ class Peer(ServingMember[Raft]):
         return self._joining.remove(message.node)
 
     @on(interleave=True)
-    async def stand_alone(self, message: StandAlone) -> Survived:  # noqa: ARG002
-        """Go on as the only member. Raises `Refused`."""
-        there = await self._joining.members_there()
-        if self._core is None or self._core.leader or there:
-            because = f"{there[0]} has its log, too" if there else self.not_leader()
-            raise Refused(f"{self.ref.name} cannot go on alone: {because}")
-        log = self._core.log
+    async def stand_alone(self, message: StandAlone | Recover) -> Survived:  # noqa: ARG002
+        """Go on as the only member of a new lineage. Raises `Refused`, `DiskFull`."""
+        await self._joining.recover(self._stand_alone)
+        log = self.core.log
         commands = [entry.body for entry in log.slice(log.first_index, log.last_index) if entry.kind is Kind.COMMAND]
-        found = Survived(log.last_index, decode_batch(commands[-1]).time_ns if commands else self.time_ns)
-        self._core.stand_alone(self.now_ns(), encode_records(self.time_ns, (encode_skip(),)))
-        self.log.warning("goes_on_alone", last_index=found.last_index, because="an operator gave up the others")
-        return found
+        return Survived(log.last_index - 1, decode_batch(commands[-1]).time_ns if commands else self.time_ns)
+
+    async def _stand_alone(self) -> None:
+        self.core.stand_alone(self.now_ns())
+        self.go_on()
+        await self.disk.synced()
 
     @on(interleave=True)
     async def take_snapshot_now(self, message: TakeSnapshotNow) -> int:  # noqa: ARG002

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -22,6 +21,7 @@ from zactor.cli.common import (
 )
 from zactor.errors import Failure
 from zactor.replication.forming import node_of
+from zactor.replication.verbs import recovery_question, recovery_report
 
 from .messages import PeerStatus
 from .operating import Operator
@@ -51,6 +51,8 @@ def status(
 
     async def work(operator: Operator, _client: AsyncClient) -> int:
         found = await operator.status()
+        leaders = [peer for _, peer in found if isinstance(peer, PeerStatus) and peer.role == "leader"]
+        leader = max(leaders, key=lambda peer: (peer.lineage, peer.term), default=None)
         if json:
             for name, peer in found:
                 print_json(
@@ -59,9 +61,11 @@ def status(
         else:
             print_table(
                 ("PEER", "ROLE", "TERM", "LEADER", "COMMIT", "LOG", "COMMANDS", "MEMBER"),
-                [_row(name, peer) for name, peer in found],
+                [_row(name, peer, leader) for name, peer in found],
             )
-        leaders = [peer for _, peer in found if isinstance(peer, PeerStatus) and peer.role == "leader"]
+        for name, peer in found:
+            if isinstance(peer, PeerStatus) and peer.trouble:
+                say(f"{name}: {peer.trouble}")
         if not leaders:
             say("nobody leads: no majority of the peers can be reached, or an election is under way")
         return OK if leaders else FAILED
@@ -76,13 +80,14 @@ def _dict(peer: PeerStatus) -> dict[str, Any]:
     }
 
 
-def _row(name: str, peer: PeerStatus | Failure) -> tuple[object, ...]:
+def _row(name: str, peer: PeerStatus | Failure, leader: PeerStatus | None) -> tuple[object, ...]:
     if isinstance(peer, Failure):
         return (name, "unknown", "-", "-", "-", "-", "-", str(peer))
-    members = peer.members
+    members = (leader or peer).members  # a peer that was removed is not told so
     member = "voter" if members.is_voter(peer.name) else "learner" if peer.name in members.learners else "no"
     log = f"{peer.first_index}..{peer.last_index}"
-    return (name, peer.role, peer.term, node_of(peer.leader) or "-", peer.commit_index, log, peer.applied, member)
+    follows = peer.nodes.get(peer.leader) or node_of(peer.leader) or "-"
+    return (name, peer.role, peer.term, follows, peer.commit_index, log, peer.applied, member)
 
 
 @app.command()
@@ -122,7 +127,7 @@ def add(
 def remove(
     peer: PeerArgument, node: GroupOption = None, topology: TopologyOption = None, folder: DirOption = None
 ) -> None:
-    """Remove a node."""
+    """Remove a node, unless no majority of the other voters is alive."""
 
     async def work(operator: Operator, _client: AsyncClient) -> int:
         members = await operator.remove(peer)
@@ -155,26 +160,15 @@ def recover(
 ) -> None:
     """Go on with one peer when the disks of a majority are gone for good.
 
-    What that peer does not have is lost. The others get everything from it; those that still have a state must not
-    start with it again: remove their state folders first.
+    What that peer does not have is lost. The others get everything from it, whether they still have their folders or
+    not.
     """
 
     async def work(operator: Operator, client: AsyncClient) -> int:
         survivor = client.ref(peer)
-        if not yes and not typer.confirm(
-            f"Go on with what {peer} has, and give up all that only others have?", err=True
-        ):
+        if not yes and not typer.confirm(recovery_question(peer), err=True):
             return FAILED
-        found = await operator.stand_alone(survivor)
-        at = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(found.time_ns // 10**9))
-        typer.echo(f"{peer} goes on; " + (f"its last command is of {at}" if found.time_ns else "it has no command"))
-        typer.echo("changes that were answered after that may be missing")
-        for name, status in await operator.status():
-            if isinstance(status, Failure) and name != peer:
-                members = await operator.add_in_turn(name)
-                typer.echo(
-                    f"{name} is taken in when it starts with an empty folder; voters: {', '.join(members.voters)}"
-                )
+        typer.echo("\n".join(recovery_report(peer, await operator.stand_alone(survivor))))
         return OK
 
     _run(work, node, topology, folder)

@@ -18,6 +18,9 @@ committed with this peer's acknowledgement was in the log that ended so. If it e
 of a leader that had the committed one (leader completeness); if in the same term at no lower index, it is the log of
 the same leader (log matching). Until then it believes no heartbeat about what is committed: what a leader knows of its
 log is old.
+
+A peer whose folder is an older copy finds that out by a heartbeat, which names an entry that it has acknowledged. It
+owes that entry then.
 """
 
 from __future__ import annotations
@@ -171,6 +174,11 @@ class Raft:
         return self._owed == (0, 0)
 
     @property
+    def leader_heard_ns(self) -> int:
+        """The time when another peer that leads was last heard."""
+        return self._leader_heard_ns
+
+    @property
     def members(self) -> Members:
         """The members by this peer's log."""
         return self.log.members
@@ -294,10 +302,7 @@ class Raft:
             self._on_append_entries(source, message)
         elif isinstance(message, Heartbeat):
             self._heard(source)
-            self.send_now(source, HeartbeatReply(term=self.term, round=message.round, has_lost=not self.is_whole))
-            # The leader says no more than it knows to agree; the rest of this log may be another one.
-            if self.is_whole:
-                self.commit(min(message.commit_index, self.log.last_index))
+            self._on_heartbeat(source, message)
         elif isinstance(message, TimeoutNow) and self.leadership is None:
             self.campaign(because=f"{source} wants it to lead", is_transfer=True)
         elif self.leadership is not None:
@@ -452,6 +457,20 @@ class Raft:
             self.vote_for(source)
             self.wait_for_leader()
         self.send_after(source, Vote(term=self.term, is_granted=is_granted))
+
+    def _on_heartbeat(self, source: str, message: Heartbeat) -> None:
+        """Commit what the leader knows this peer to have. If the peer has it not, its folder is an older copy."""
+        index = message.commit_index
+        if index > self.log.last_index and self.is_whole:
+            self._owed = (self.term, index)
+            because = f"it has acknowledged entry {index}, and its log ends at {self.log.last_index}: an older copy"
+            self.roles.append(Role("follower", self.term, self.leader, because, "Raft 5.4.1"))
+        # An entry of the leader's own term shows that the logs agree up to there (5.3). An older copy may have others.
+        agrees = index <= self.commit_index or self.log.term(index) == self.term
+        has_lost = not self.is_whole or (not agrees and self.log.last_term < self.term)
+        self.send_now(source, HeartbeatReply(term=self.term, round=message.round, has_lost=has_lost))
+        if self.is_whole and agrees:
+            self.commit(index)
 
     def _on_append_entries(self, source: str, message: AppendEntries) -> None:
         previous, term = message.previous_index, message.previous_term

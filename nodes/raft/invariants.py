@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from zactor.actor import Actor
+from zactor.replication.judging import EachLineage, groups
 
 from .actor import Peer
 from .core import Raft
@@ -43,6 +44,20 @@ class IsSafe:
     is_local = True
 
     def __init__(self) -> None:
+        self._logs = EachLineage(_Safety)
+
+    def __call__(self, actors: Actors) -> str | None:
+        """Describe a violation."""
+        for name, peer in _peers(actors):
+            if peer.raft is not None and (problem := self._logs.of(peer).check(name, peer, peer.raft)) is not None:
+                return problem
+        return None
+
+
+class _Safety:
+    """All that was seen of one log."""
+
+    def __init__(self) -> None:
         self._looks: dict[str, _Look] = {}
         self._leaders: dict[int, str] = {}
         self._entries: dict[tuple[int, int], tuple[LogEntry, int | None, str]] = {}  # with the term before it
@@ -50,19 +65,12 @@ class IsSafe:
         self._last_committed = 0
         self._digests: dict[int, tuple[int, str]] = {}
 
-    def __call__(self, actors: Actors) -> str | None:
-        """Describe a violation."""
-        for name, peer in _peers(actors):
-            raft = peer.raft
-            if raft is None:
-                continue
-            look = self._looks.get(name)
-            if look is None or look.raft is not raft:
-                look = self._looks[name] = _Look(raft)
-            problem = self._elections(raft) or self._logs(look) or self._commits(look) or self._states(look, peer)
-            if problem is not None:
-                return problem
-        return None
+    def check(self, name: str, peer: Peer, raft: Raft) -> str | None:
+        """Describe a violation by the changes of one peer."""
+        look = self._looks.get(name)
+        if look is None or look.raft is not raft:
+            look = self._looks[name] = _Look(raft)
+        return self._elections(raft) or self._logs(look) or self._commits(look) or self._states(look, peer)
 
     def _elections(self, raft: Raft) -> str | None:
         """There is at most one leader in a term, and it has all entries committed in earlier terms."""
@@ -134,8 +142,13 @@ class IsSafe:
 
 
 def agree(actors: Actors) -> str | None:
-    """All members of the group have the same committed log, have applied it, and have the same state."""
-    peers = {peer.raft.me: peer for _, peer in _peers(actors) if peer.raft is not None}
+    """All members of each group have the same committed log, have applied it, and have the same state."""
+    found = [_agree(group) for group in groups(actors, Peer)] or [_agree({})]
+    return next(filter(None, found), None)
+
+
+def _agree(group: Mapping[str, Peer]) -> str | None:
+    peers = {peer.raft.me: peer for peer in group.values() if peer.raft is not None}
     leaders = [peer for peer in peers.values() if peer.is_serving]
     if len(leaders) != 1:
         return f"{len(leaders)} peers lead, of {len(peers)} that are there"

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.door import Later
 from zactor.errors import Failure, Refused
-from zactor.replication.forming import Here, Known, genesis, has_formed, node_of
+from zactor.replication.forming import Here, Known, genesis, has_formed
 from zactor.replication.founding import Founding
 from zactor.replication.messages import NotLeader
 
@@ -48,18 +48,19 @@ class Joining(Founding["Peer", Recovered]):
     async def meet(self, heard: dict[str, Here | None]) -> None:
         """Form the group, or ask to be added."""
         tokens = genesis(self._actor.ref.name, self._known.token, heard)
-        if tokens is not None:
+        if tokens is not None and not (self._joined.genesis and self._joined.lineage):
             await self.begin(self._actor.ref.name, tokens, partial(self._write, first_members(tokens), 0))
         elif has_formed(heard):
             await self._join(heard)
 
     async def _join(self, heard: dict[str, Here | None]) -> None:
         actor, identity = self._actor, self.identity
+        request = Join(identity=identity, lineage=self._joined.lineage)
         for name, here in heard.items():
             if here is None or not here.genesis:
                 continue
             try:
-                joined = await actor.ask(actor.ref_of(name), Join(identity=identity), timeout_s=JOIN_S)
+                joined = await actor.ask(actor.ref_of(name), request, timeout_s=JOIN_S)
             except NotLeader:
                 continue
             except Failure as error:
@@ -77,20 +78,37 @@ class Joining(Founding["Peer", Recovered]):
         await self._storage.begin(members, hard_state)
         return Recovered(hard_state, self._storage.head(members=members), [], 0, [])
 
-    async def members_there(self) -> list[str]:
-        """Return the other members that answer and have not lost their disks."""
-        return [name for name, here in (await self._ask_all()).items() if here is not None and here.genesis]
+    def is_misnamed(self, raft: Raft) -> bool:
+        """Return whether the group knows this node by another name than its folder does.
+
+        So it is when an operator has added it by the name of its node, or has put back a folder from before a loss.
+        """
+        is_current = (
+            bool(raft.leader) and raft.log.last_term == raft.term and raft.log.members_index <= raft.commit_index
+        )
+        return is_current and raft.me not in raft.members.all and self._actor.own_name in self._actor.regrouping.members
+
+    async def claim_name(self, raft: Raft) -> None:
+        """Ask the leader to know this node by the name that its folder has."""
+        actor = self._actor
+        try:
+            leader = actor.ref_of(actor.node_of(raft.leader))
+            await actor.ask(leader, Join(identity=raft.me, lineage=actor.lineage), timeout_s=JOIN_S)
+        except Failure as error:
+            actor.log.info("not_taken_in", by=raft.leader, because=str(error))
 
     # --- at the leader
     def join(self, message: Join) -> Later[Joined]:
         """Add a node without a state, in the place of its former self. Raises `NotLeader`, `NotInvited`, `Refused`."""
         raft = self._actor.leading()
-        node = node_of(message.identity)
+        regrouping, node = self._actor.regrouping, self._actor.node_of(message.identity)
         if message.identity not in raft.members.all:
-            if not self._actor.takes_in_all and all(node_of(name) != node for name in raft.members.all):
+            is_invited = self._actor.takes_in_all or node in regrouping.members | regrouping.awaited
+            if not is_invited or node in regrouping.leaving:
                 raise NotInvited(f"{node} is no member of this group; say: zactor raft add {node}")
-            self._change(raft, *with_newcomer(raft.members, message.identity))
-            self._actor.log.info("peer_replaced", identity=message.identity, because="its disk was empty")
+            self._check_removal(node)
+            self._change(raft, *with_newcomer(raft.members, message.identity, self._actor.node_of))
+            self._actor.log.info("peer_replaced", identity=message.identity, because="its folder is new to the group")
         later: Later[Joined] = self._actor.later()
         self._waiting.append((message.identity, later))
         return later
@@ -98,7 +116,8 @@ class Joining(Founding["Peer", Recovered]):
     def add(self, node: str) -> Later[Members]:
         """Add a node. Raises `NotLeader`, `Refused`."""
         raft = self._actor.leading()
-        if all(node_of(name) != node for name in raft.members.all):
+        self._actor.regrouping.leaving.discard(node)
+        if node not in self._actor.regrouping.members:
             self._actor.ref_of(node)
             self._change(raft, raft.members.voters, (*raft.members.learners, node))
         return self._when_settled()
@@ -106,9 +125,17 @@ class Joining(Founding["Peer", Recovered]):
     def remove(self, node: str) -> Later[Members]:
         """Remove a node. Raises `NotLeader`, `Refused`."""
         raft = self._actor.leading()
-        if any(node_of(name) == node for name in raft.members.all):
-            self._change(raft, *without_node(raft.members, node))
+        if node in self._actor.regrouping.members:
+            self._check_removal(node)
+            self._change(raft, *without_node(raft.members, node, self._actor.node_of))
+        else:
+            self._actor.ref_of(node)
         return self._when_settled()
+
+    def _check_removal(self, node: str) -> None:
+        verdict = self._actor.regrouping.check((node,))
+        if verdict.word != "yes":
+            raise Refused(f"{NOT_NOW}: {verdict.text}" if verdict.word == "wait" else verdict.text)
 
     def _when_settled(self) -> Later[Members]:
         later: Later[Members] = self._actor.later()
@@ -144,6 +171,9 @@ class Joining(Founding["Peer", Recovered]):
                 continue
             if progress.match_index + BEHIND_MAX < raft.log.last_index:
                 continue
+            regrouping = self._actor.regrouping
+            if self._actor.node_of(name) not in regrouping.alive() - regrouping.leaving:
+                continue  # the group would need a larger majority, without another peer for it
             learners = tuple([each for each in raft.members.learners if each != name])
             if isinstance(raft.change_members((*raft.members.voters, name), learners), int):
                 self._actor.log.info("peer_promoted", peer=name, because="it has caught up", rule="Raft thesis 4.2.1")

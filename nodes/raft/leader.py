@@ -216,9 +216,9 @@ class Leadership:
             self._hand_over()
 
     def _on_rejected(self, progress: Progress, message: Rejected) -> None:
-        if message.has_lost:
-            progress.match_index = 0  # what it acknowledged before
         index, _ = self._raft.log.agreement(message.hint_index, message.hint_term)
+        if message.has_lost or progress.contradicts(message.index, min(index, message.hint_index)):
+            progress.match_index = 0  # what it acknowledged before
         progress.rejected(message.index, index + 1)
 
     def on_persisted(self) -> None:

@@ -1,8 +1,8 @@
 """Messages between Raft peers: the RPCs of Figure 2 of the paper, each as two messages without an ask.
 
 *Paper* is Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm" (2014), *thesis* is Ongaro,
-"Consensus: Bridging Theory and Practice" (2014). Each message carries the term of its sender. A peer has the name of
-its node. Indices count from 1; index 0 and term 0 stand for the beginning of the log.
+"Consensus: Bridging Theory and Practice" (2014). Each message carries the term of its sender, and the lineage of its
+group. A peer has the name of its node. Indices count from 1; index 0 and term 0 stand for the beginning of the log.
 """
 
 from __future__ import annotations
@@ -15,6 +15,8 @@ import msgspec
 from zactor.errors import Refused
 from zactor.message import Bulk, Message
 from zactor.replication.forming import Here
+from zactor.replication.lineage import Lineage
+from zactor.replication.messages import Survived as Survived
 
 from .members import Members
 
@@ -54,6 +56,7 @@ class RequestVote(Message[None]):
     last_term: Term
     is_pre: bool = False
     is_transfer: bool = False
+    lineage: Lineage = ()
 
 
 class Vote(Message[None]):
@@ -64,6 +67,7 @@ class Vote(Message[None]):
     term: Term
     is_granted: bool
     is_pre: bool = False
+    lineage: Lineage = ()
 
 
 class AppendEntries(Message[None]):
@@ -74,6 +78,7 @@ class AppendEntries(Message[None]):
     previous_term: Term
     commit_index: Index
     entries: tuple[LogEntry, ...] = ()
+    lineage: Lineage = ()
 
 
 class Appended(Message[None]):
@@ -81,6 +86,7 @@ class Appended(Message[None]):
 
     term: Term
     index: Index
+    lineage: Lineage = ()
 
 
 class Rejected(Message[None]):
@@ -96,6 +102,7 @@ class Rejected(Message[None]):
     hint_index: Index
     hint_term: Term
     has_lost: bool = False
+    lineage: Lineage = ()
 
 
 class Heartbeat(Message[None]):
@@ -104,6 +111,7 @@ class Heartbeat(Message[None]):
     term: Term
     commit_index: Index
     round: Round
+    lineage: Lineage = ()
 
 
 class HeartbeatReply(Message[None]):
@@ -112,12 +120,14 @@ class HeartbeatReply(Message[None]):
     term: Term
     round: Round
     has_lost: bool = False
+    lineage: Lineage = ()
 
 
 class TimeoutNow(Message[None]):
     """Tells its receiver to begin an election at once, since the leader wants to be replaced by it (thesis 3.10)."""
 
     term: Term
+    lineage: Lineage = ()
 
 
 class SnapshotTaken(Message[None]):
@@ -125,6 +135,7 @@ class SnapshotTaken(Message[None]):
 
     term: Term
     last_index: Index
+    lineage: Lineage = ()
 
 
 # --- beside the paper: how entries and snapshots travel, how a group forms, what operators ask
@@ -136,6 +147,7 @@ class BulkEntries(Message[None]):
     previous_term: Term
     commit_index: Index
     entries: Bulk
+    lineage: Lineage = ()
 
 
 class SnapshotChunk(Message[int]):
@@ -150,6 +162,7 @@ class SnapshotChunk(Message[int]):
     offset: Index
     size: Index
     data: Bulk
+    lineage: Lineage = ()
 
 
 class Hello(Message[Here]):
@@ -170,6 +183,7 @@ class Join(Message[Joined]):
     """
 
     identity: str
+    lineage: Lineage = ()
 
 
 class NotInvited(Refused):
@@ -178,6 +192,8 @@ class NotInvited(Refused):
 
 class ReadIndex(Message[int]):
     """Asks for an index up to which the log is surely committed after this (thesis 6.4). Raises `NotLeader`."""
+
+    lineage: Lineage = ()
 
 
 class Progressed(msgspec.Struct, frozen=True, array_like=True):
@@ -190,7 +206,10 @@ class Progressed(msgspec.Struct, frozen=True, array_like=True):
 
 
 class PeerStatus(msgspec.Struct, frozen=True, array_like=True):
-    """The status of a peer. `applied`: commands, of which entries have many; `digest`: of its state at that place."""
+    """The status of a peer. `applied`: commands, of which entries have many; `digest`: of its state at that place.
+
+    `trouble`: why it has no leader, or keeps out of elections. `nodes`: the node of each member.
+    """
 
     name: str
     role: str
@@ -203,6 +222,9 @@ class PeerStatus(msgspec.Struct, frozen=True, array_like=True):
     digest: int
     members: Members
     peers: tuple[Progressed, ...] = ()
+    lineage: Lineage = ()
+    trouble: str = ""
+    nodes: dict[str, str] = {}
 
 
 class Status(Message[PeerStatus]):
@@ -229,23 +251,16 @@ class AddPeer(Message[Members]):
 
 
 class RemovePeer(Message[Members]):
-    """Removes a node. The answer comes when that is committed. Raises `NotLeader`, `Refused`."""
+    """Removes a node. The answer comes when that is committed.
+
+    Raises `NotLeader`, and `Refused` if no majority of the other voters is alive.
+    """
 
     node: str
 
 
-class Survived(msgspec.Struct, frozen=True, array_like=True):
-    """The state with which a peer goes on: its log up to an index, and the time of the last command in it, or 0."""
-
-    last_index: int
-    time_ns: int
-
-
 class StandAlone(Message[Survived]):
-    """Go on as the only member: a majority of the others is gone for good, with what they alone knew.
-
-    Raises `Refused` while somebody leads, or another member is there that has its log.
-    """
+    """The same as `zactor.replication.messages.Recover`, which Paxos takes, too."""
 
 
 class TakeSnapshotNow(Message[int]):

@@ -6,12 +6,13 @@ line.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
 from zactor.errors import Failure, Refused
 from zactor.message import Ref
 from zactor.replication.client import Door, Patience, SessionClient
+from zactor.replication.verbs import RECOVER_S
 
 from .members import NOT_NOW, Members
 from .messages import AddPeer, PeerStatus, RemovePeer, StandAlone, Status, Survived, TakeSnapshotNow, Transfer
@@ -54,22 +55,25 @@ class Operator:
 
     async def add_in_turn(self, node: str) -> Members:
         """Add a node after the change that is under way: the node before it may be joining, or becoming a voter."""
+        return await self._in_turn(lambda: self.add(node))
+
+    async def _in_turn(self, change: Callable[[], Awaitable[Members]]) -> Members:
         patience = Patience(self._door)
         while True:
             try:
-                return await self.add(node)
+                return await change()
             except Refused as refusal:
                 if NOT_NOW not in str(refusal):
                     raise
                 await patience.pause(refusal)
 
     async def remove(self, node: str) -> Members:
-        """Remove a node. Raises `Refused`, and the errors that a client gets when nobody leads."""
-        return await self._client.ask(RemovePeer(node=node), attempt_s=CHANGE_S)
+        """Remove a node, in its turn. Raises `Refused`, and the errors that a client gets when nobody leads."""
+        return await self._in_turn(lambda: self._client.ask(RemovePeer(node=node), attempt_s=CHANGE_S))
 
     async def stand_alone(self, survivor: Ref[Any]) -> Survived:
         """Let a peer go on without the others, which are gone for good. Raises `Refused`."""
-        return await self._door.ask(survivor, StandAlone(), CHANGE_S)
+        return await self._door.ask(survivor, StandAlone(), RECOVER_S)
 
     async def snapshot(self, peer: Ref[Any]) -> int:
         """Make a peer write a snapshot. Return the last index that it replaces."""

@@ -77,6 +77,14 @@ class Progress(msgspec.Struct, eq=False):
             return
         self._become(State.PROBE, max(self.match_index + 1, min(next_index, index)))
 
+    def contradicts(self, index: int, agreed: int) -> bool:
+        """Return whether a refusal at `index`, of a log that agrees at most up to `agreed`, denies what the peer has
+        acknowledged. Then its folder is an older copy.
+        """
+        if self.state is State.PROBE and index == self.next_index - 1 == self.match_index:
+            return True
+        return agreed < self.match_index < index
+
     def lost(self) -> None:
         """Note that the peer may have lost entries that it acknowledged: probe again where the logs agree."""
         self.match_index = 0

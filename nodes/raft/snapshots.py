@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.errors import Corrupt, Refused
 from zactor.message import Ref
-from zactor.replication.forming import node_of
 
 from .core import Raft
 from .messages import SnapshotChunk, SnapshotTaken
@@ -64,7 +63,7 @@ class Cut:
 
     def target(self, name: str) -> Ref[Any]:
         """Return the member of that name. Raises `Refused`."""
-        return self._actor.ref_of(node_of(name))
+        return self._actor.ref_of(self._actor.node_of(name))
 
     def ended(self, name: str, *, is_sent: bool) -> None:
         """Note that the snapshot could not be sent to a peer. A peer that has loaded it reports that itself."""

@@ -190,9 +190,22 @@ class SessionClient:
         return _Question(self, message)
 
     async def watch(self, body: bytes, *, at_least: int = 0, wait_s: float = 10.0) -> bytes:
-        """Ask any replica for changes. Return b"" when there are none within `wait_s`."""
+        """Ask any replica for changes. Return b"" when there are none within `wait_s`, or that replica knows of none.
+
+        It fails only when each replica has failed. The patience begins then, since one attempt may take all of it.
+        """
         message = Watch(body=body, at_least=at_least, wait_ns=int(wait_s * 1e9))
-        return await self.ask(message, self._route.any(), wait_s + WATCH_S)
+        route, patience, failures = self._route, None, 0
+        while True:
+            target = route.watched(self._door.now_ns())
+            try:
+                return await self._door.ask(target, message, wait_s + WATCH_S)
+            except RETRIED as error:
+                route.avoid(target, self._door.now_ns())
+                failures += 1
+                if failures >= len(route):
+                    patience = patience or self._patience()
+                    await patience.pause(self._end(error))
 
     async def ask(
         self,

@@ -143,6 +143,7 @@ class Snapshots(Generic[H]):
         self._log = log
         self._is_taking = False
         self._due = 0  # bytes of journals
+        self._storing = 0  # chunks that are on their way to the disk
         self._sending: dict[str, None] = {}
         self.is_installing = False
 
@@ -154,6 +155,11 @@ class Snapshots(Generic[H]):
         if self._storage.grown > due and not self._is_busy:
             self._is_taking = True
             self._actor.after(0.0, TakeSnapshot())
+
+    @property
+    def is_active(self) -> bool:
+        """Whether a snapshot is being taken, sent or stored."""
+        return self._is_taking or bool(self._sending) or self.is_installing or bool(self._storing)
 
     @property
     def _is_busy(self) -> bool:
@@ -233,7 +239,7 @@ class Snapshots(Generic[H]):
             chunk = self._log.chunk(number, offset, size, data) if data else None
             if chunk is None:
                 raise Refused("this peer leads no more, or has a newer snapshot")
-            offset = await actor.ask(target, chunk, timeout_s=CHUNK_S)
+            offset = await actor.ask(target, actor.stamped(chunk), timeout_s=CHUNK_S)
 
     # --- taken over
     def check(self) -> None:
@@ -246,7 +252,11 @@ class Snapshots(Generic[H]):
 
         Raises `Refused`, `DiskFull`.
         """
-        wanted = await self._storage.take_chunk((source, chunk.number, chunk.size), chunk.offset, chunk.data)
+        self._storing += 1
+        try:
+            wanted = await self._storage.take_chunk((source, chunk.number, chunk.size), chunk.offset, chunk.data)
+        finally:
+            self._storing -= 1
         if wanted == chunk.size and not self.is_installing and not self._is_taking:
             self.is_installing = True
             try:

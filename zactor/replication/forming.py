@@ -7,7 +7,7 @@ as a new one: it has forgotten its promises (Chandra and others, "Paxos Made Liv
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -16,6 +16,8 @@ from zactor.door import Disk
 from zactor.errors import Corrupt
 from zactor.journal import record, scan
 from zactor.message import decoder, encode
+
+from .snapshots import JOURNAL, SNAPSHOT
 
 if TYPE_CHECKING:
     from random import Random
@@ -28,26 +30,54 @@ class Here(msgspec.Struct, frozen=True, array_like=True):
     """The identity of a peer. `token`: drawn when its disk was empty. `genesis`: the tokens of the first members, by
     name.
 
-    It is empty while the group has not formed, as far as that peer knows.
+    It is empty while the group has not formed, as far as that peer knows. `lineage` and `followed` are as in `Known`.
+    `progress`: how far its log has come; a greater one is more up to date, and that of an empty log begins with 0.
+    `is_older`: its folder is known to be an older copy, and it has not caught up yet.
     """
 
     token: int
     genesis: dict[str, int]
+    lineage: tuple[int, ...] = ()
+    followed: tuple[str, ...] = ()
+    progress: tuple[int, ...] = ()
+    leads: bool = False
+    is_older: bool = False
 
 
 class Known(msgspec.Struct, frozen=True, array_like=True):
     """The facts that a peer must remember about itself: its token, its name in the group, and the tokens of the first
     members.
+
+    `lineage`: that of its log. `restored_ns`: the last `restore` that is a part of it. `followed`: the nodes of the
+    topology that its group has followed (`regrouping`); if empty, the first members. `aside`: a folder into which the
+    files of a log that was given up are being moved.
     """
 
     token: int
     identity: str = ""
     genesis: dict[str, int] = {}
+    lineage: tuple[int, ...] = ()
+    restored_ns: int = 0
+    followed: tuple[str, ...] = ()
+    aside: str = ""
 
 
 def node_of(identity: str) -> str:
     """Return the node with that identity."""
     return identity.partition("~")[0]
+
+
+def renamed(node: str, first: Iterable[str], now: Collection[str]) -> str:
+    """Return the present name of a node, in a group that began with the nodes `first` and may have those `now`.
+
+    If each are the replicas of one node, that node was renamed, and a replica keeps its number. A node without replicas
+    is the same as replica 0.
+    """
+    names = {each.partition("/")[0] for each in now}
+    if len(names) != 1 or len({each.partition("/")[0] for each in first}) != 1:
+        return node
+    name, number = names.pop(), node.partition("/")[2] or "0"
+    return name if number == "0" and name in now else f"{name}/{number}"
 
 
 def new_identity(node: str, token: int) -> str:
@@ -86,10 +116,35 @@ async def recall(disk: Disk, rng: Random, *, has_log: bool) -> Known:
             "whole, or remove the folder: the peer then comes back as a learner, with what the others have"
         )
     if known is None:
-        # 53 bits: what JSON holds, too.
-        known = Known(rng.getrandbits(52) + 1)
+        known = Known(draw_token(rng))
         await write_down(disk, known)
     return known
+
+
+def draw_token(rng: Random) -> int:
+    """Draw the token of a peer with an empty disk. It has 53 bits, which JSON holds, too."""
+    return rng.getrandbits(52) + 1
+
+
+async def set_aside(disk: Disk, old: Known, new: Known) -> None:
+    """Give up the log in this folder, durably. `finish_setting_aside` moves its files. Raises `DiskFull`."""
+    kept = f"{new.aside}/{IDENTITY}"
+    await disk.remove(kept)
+    await disk.append(kept, record(encode(old)))
+    await write_down(disk, new)
+
+
+async def finish_setting_aside(disk: Disk) -> None:
+    """Move the files of a log that was given up, if there is one. Raises `Corrupt`, `DiskFull`."""
+    known = await _read(disk)
+    if known is None or not known.aside:
+        return
+    for name in await disk.list():
+        if name.startswith((JOURNAL, SNAPSHOT)):
+            await disk.rename(name, f"{known.aside}/{name}")
+    await disk.sync_folder(known.aside)
+    await disk.sync_folder()
+    await write_down(disk, msgspec.structs.replace(known, aside=""))
 
 
 async def _read(disk: Disk) -> Known | None:

@@ -1,7 +1,10 @@
 """A member that starts: it goes on in its group, or finds it, or forms it together with all others.
 
-`forming` makes the decisions; this module asks the peers and writes the file. The file is written after the journal was
-begun, and a member takes part after that. So a member that crashed before has promised nothing, and tries again.
+`forming` and `doubts` make the decisions; this module asks the peers and writes the file. The file is written after the
+journal was begun, and a member takes part after that. So a member that crashed before has promised nothing, and tries
+again.
+
+A member whose group was replaced (`lineage`) moves its log into a folder `given-up.N`, and joins as a new one.
 """
 
 from __future__ import annotations
@@ -9,10 +12,25 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from zactor.errors import DiskFull, Failure
-from zactor.message import Message
+from msgspec.structs import replace
 
-from .forming import Here, Known, has_formed, new_identity, recall, write_down
+from zactor.errors import DiskFull, Failure, Refused
+from zactor.message import Message
+from zactor.setbacks import clear_setback, read_setback
+
+from .doubts import Doubt, doubt_of, is_related, successor
+from .forming import (
+    Here,
+    Known,
+    draw_token,
+    finish_setting_aside,
+    has_formed,
+    new_identity,
+    recall,
+    set_aside,
+    write_down,
+)
+from .lineage import next_lineage
 
 if TYPE_CHECKING:
     from .member import Member
@@ -21,9 +39,21 @@ ASK_S = 1.0
 SEEK_S = 0.1
 """Seconds after which a member without a group asks again."""
 
+LOOK_S = 0.02
+"""Seconds between two checks of a member that waits for its own log or disk."""
+
+DOUBT_TIMEOUTS = 5
+"""Election timeouts for which a member that is behind waits for a more advanced one to lead."""
+
+_RECOVERING = Doubt(because="its recovery is not finished; if the command has failed, give it again")
+
 
 class Seek(Message[None]):
     """A timer message: look for the group."""
+
+
+class Inquire(Message[None]):
+    """A timer message: ask the peers whether the log here still counts."""
 
 
 A = TypeVar("A", bound="Member[Any]")
@@ -32,7 +62,7 @@ R = TypeVar("R")
 
 class Founding(Generic[A, R]):
     """Founding of one member: it finds or forms its group. `hello` asks another for its `Here`. An `R` is the state on
-    the disk.
+    the disk. `doubt`: why it keeps out of elections; None if it does not.
     """
 
     hello: Message[Here]
@@ -42,18 +72,37 @@ class Founding(Generic[A, R]):
         self._known = Known(0)
         self._found: R | None = None
         self._missing: tuple[str, ...] = ()
+        self._joined = Here(0, {})  # a member of the group that it is about to join
+        self._is_older = self._is_inquiring = self._is_writing = self._is_recovering = False
+        self.doubt: Doubt | None = None
 
     @property
     def lack(self) -> str:
         """The reason why this member is in no group yet."""
+        if self._joined.genesis:
+            return "has an empty folder, and waits for a leader to add it to the group"
         if not self._missing:
             return "has no group yet"
         return f"has no group yet, and waits for {', '.join(self._missing)}: a group begins with all its peers"
 
     @property
+    def is_kept_waiting(self) -> bool:
+        """Whether it has asked its peers, and is in no group."""
+        return not self._actor.has_group and bool(self._missing or self._joined.genesis)
+
+    @property
+    def known(self) -> Known:
+        """The facts on its disk."""
+        return self._known
+
+    @property
     def here(self) -> Here:
         """The identity of this member."""
-        return Here(self._known.token, self._known.genesis)
+        actor, known = self._actor, self._known
+        if not actor.has_group:
+            return Here(known.token, known.genesis, known.lineage)
+        leads = actor.core.leadership is not None
+        return Here(known.token, known.genesis, known.lineage, known.followed, actor.progress, leads, self._is_older)
 
     @property
     def identity(self) -> str:
@@ -61,19 +110,169 @@ class Founding(Generic[A, R]):
         return new_identity(self._actor.ref.name, self._known.token)
 
     async def start(self, found: R | None) -> None:
-        """Go on in the group, or begin to look for it. Raises `Corrupt`."""
-        self._known = await recall(self._actor.disk, self._actor.rng, has_log=found is not None)
+        """Go on in the group, or begin to look for it. Raises `Corrupt`, `DiskFull`."""
+        actor = self._actor
+        self._known = await recall(actor.disk, actor.rng, has_log=found is not None)
         self._found = found
+        await self._heed_setback()
         if self._known.identity and found is not None:
-            self.take_part(found, self._known)
+            self.doubt = Doubt() if actor.others or self._is_older else None
+            self._take_part(found)
+            self.suspect()
         else:
-            self._actor.after(0.0, Seek())
+            actor.after(0.0, Seek())
 
+    async def _heed_setback(self) -> None:
+        actor, known = self._actor, self._known
+        setback = await read_setback(actor)
+        if setback is None:
+            return
+        if setback.cause == "restored" and setback.wall_ns != known.restored_ns:
+            await self.remember(lineage=next_lineage(known.lineage, setback.wall_ns), restored_ns=setback.wall_ns)
+            actor.log.warning("state_restored", floor=self._known.lineage[0], because="a save was restored")
+        self._is_older = setback.cause == "older" and bool(known.identity)
+        if not self._is_older:
+            await clear_setback(actor)
+
+    def _take_part(self, found: R) -> None:
+        self._found, self._joined = None, Here(0, {})
+        self._actor.enter(self._known.lineage)
+        self.take_part(found, self._known)
+
+    async def remember(self, **changes: Any) -> None:
+        """Change fields of `known`, durably. Raises `DiskFull`."""
+        await self._alone_with_the_file()
+        try:
+            known = replace(self._known, **changes)
+            await write_down(self._actor.disk, known)
+            self._known = known
+        finally:
+            self._is_writing = False
+
+    async def remember_followed(self, nodes: tuple[str, ...]) -> None:
+        """Write down the nodes that the group has followed, unless the group is changing. Raises `DiskFull`."""
+        if self._actor.has_group and not self._is_writing and not self._is_recovering:
+            await self.remember(followed=nodes)
+
+    async def _alone_with_the_file(self) -> None:
+        while self._is_writing:
+            await self._actor.sleep(LOOK_S)
+        self._is_writing = True
+
+    # --- with a log
+    def suspect(self) -> None:
+        """Ask the peers soon whether the log here still counts, unless that is under way."""
+        if not self._is_inquiring and not self._is_recovering and (self._actor.others or self._is_older):
+            self._is_inquiring = True
+            self._actor.after(0.0, Inquire())
+
+    async def inquire(self) -> None:
+        """Ask the peers until no doubt is left, or until the log here is given up."""
+        try:
+            replaced = await self._resolve_doubts()
+            if replaced is not None:
+                await self._give_up(*replaced)
+        finally:
+            self._is_inquiring = False
+
+    async def _resolve_doubts(self) -> tuple[str, Here] | None:
+        actor = self._actor
+        while True:
+            heard = await self._ask_all()
+            if self.doubt is _RECOVERING:
+                return None
+            replaced = successor(self.here, heard)
+            if replaced is not None or self.doubt is None:
+                return replaced
+            doubt = doubt_of(actor.ref.name, self.here, heard, actor.voters, actor.can_commit_without)
+            if doubt.because and doubt.because != self.doubt.because:
+                actor.log.warning("state_outdated", because=doubt.because)
+            self.doubt = doubt
+            has_caught_up = await self._catch_up(doubt)
+            if self.doubt is doubt and (has_caught_up or not doubt.because):
+                await self._end_doubt()
+                return None
+
+    async def _catch_up(self, doubt: Doubt) -> bool:
+        """Wait a while for the log to come as far as a doubt demands. Return whether it has."""
+        actor = self._actor
+        until_ns = actor.now_ns() + DOUBT_TIMEOUTS * actor.election_timeout
+        while doubt.progress is None or actor.progress < doubt.progress:
+            if actor.now_ns() > until_ns:
+                return False
+            await actor.sleep(LOOK_S)
+        return True
+
+    async def _end_doubt(self) -> None:
+        self.doubt = None
+        if self._is_older:
+            self._is_older = False
+            await self._actor.disk.synced()
+            await clear_setback(self._actor)
+
+    async def _give_up(self, name: str, here: Here) -> None:
+        actor = self._actor
+        await actor.leave()
+        await self._alone_with_the_file()
+        old, new = self._known, Known(draw_token(actor.rng), lineage=here.lineage)
+        aside = f"given-up.{old.token:08x}"
+        because = f"{name} is of a group that has replaced this one; changes that only this log has are lost"
+        actor.log.warning("log_given_up", kept_in=aside, commands=actor.applied, because=because)
+        actor.forget_log()
+        self._known, self._joined, self._is_older, self.doubt = new, here, False, None
+        await self._with_room(lambda: set_aside(actor.disk, old, replace(new, aside=aside)))
+        await self._with_room(lambda: finish_setting_aside(actor.disk))
+        await clear_setback(actor)
+        self._is_writing = False
+        actor.after(0.0, Seek())
+
+    async def _with_room(self, write: Callable[[], Awaitable[None]]) -> None:
+        while True:
+            try:
+                return await write()
+            except DiskFull as error:
+                self._actor.log.error("log_full", because=str(error), rule="a peer begins when there is room")
+                await self._actor.sleep(ASK_S)
+
+    async def recover(self, stand_alone: Callable[[], Awaitable[None]]) -> None:
+        """Begin a new lineage, whose only member this one is after `stand_alone`. Raises `Refused`, `DiskFull`."""
+        actor = self._actor
+        if actor.hears_leader:
+            await actor.sleep(3 * actor.election_timeout / 1e9)  # its majority may have gone a moment ago
+        self._check_alone(await self._ask_all())
+        # The new lineage comes first. After a crash in between nobody leads, and the command is given again.
+        self._is_recovering, self.doubt = True, _RECOVERING
+        try:
+            lineage = next_lineage(self._known.lineage, actor.wall_ns(), actor.applied)
+            await actor.leave()
+            await self.remember(lineage=lineage, followed=(actor.ref.name,))
+            await stand_alone()
+        finally:
+            self._is_recovering = False
+            actor.enter(self._known.lineage)
+        await self._end_doubt()
+        actor.log.warning("goes_on_alone", floor=lineage[0], because="an operator gave up the others")
+
+    def _check_alone(self, heard: dict[str, Here | None]) -> None:
+        actor, me = self._actor, self.here
+        cannot = f"{actor.ref.name} cannot go on alone"
+        if not actor.has_group or self._is_recovering:
+            raise Refused(f"{cannot}: it {'is being recovered' if self._is_recovering else self.lack}")
+        if me.leads:
+            raise Refused(f"{cannot}: it leads, so its group needs no recovery")
+        for name, here in heard.items():
+            if here is not None and is_related(me, here) and here.lineage >= me.lineage and here.progress[:1] != (0,):
+                fix = "recover the one that has more" if here.progress > me.progress else f"stop {name} to give it up"
+                raise Refused(f"{cannot}: {name} has its log, too; {fix}")
+        if actor.hears_leader:
+            raise Refused(f"{cannot}: {actor.not_leader()}")
+
+    # --- without a log
     async def seek(self) -> None:
         """Ask the other peers for their identities, until there is a group."""
         actor = self._actor
         while not actor.has_group:
-            heard = await self._ask_all()
+            heard = self._of_last_lineage(await self._ask_all())
             self._note(() if has_formed(heard) else tuple([name for name, here in heard.items() if here is None]))
             try:
                 await self.meet(heard)
@@ -81,6 +280,17 @@ class Founding(Generic[A, R]):
                 actor.log.error("log_full", because=str(error), rule="a peer begins when there is room")
             if not actor.has_group:
                 await actor.sleep(SEEK_S)
+
+    def _of_last_lineage(self, heard: dict[str, Here | None]) -> dict[str, Here | None]:
+        """Take members of an earlier lineage for silent, and note the group that this member will be in."""
+        answers = [here for here in heard.values() if here is not None]
+        lineage = max([self._known.lineage, *[here.lineage for here in answers]])
+        kept = {
+            name: None if here and here.genesis and here.lineage < lineage else here for name, here in heard.items()
+        }
+        formed = [here for here in kept.values() if here is not None and here.genesis]
+        self._joined = max(formed, key=lambda here: here.leads, default=Here(0, {}, lineage))
+        return kept
 
     def _note(self, missing: tuple[str, ...]) -> None:
         """Log the peers for which this member waits, whenever that changes."""
@@ -103,9 +313,9 @@ class Founding(Generic[A, R]):
         """Take part with that name. `make` begins the journal; `first`: the tokens of the group's first members."""
         if self._found is None:
             self._found = await make()
-        self._known = Known(self._known.token, identity, first)
-        await write_down(self._actor.disk, self._known)
-        self.take_part(self._found, self._known)
+        joined = self._joined
+        await self.remember(identity=identity, genesis=first, lineage=joined.lineage, followed=joined.followed)
+        self._take_part(self._found)
 
     async def meet(self, heard: dict[str, Here | None]) -> None:
         """Handle the identities of all others, or None for those without an answer: `begin` if there is a group, or one

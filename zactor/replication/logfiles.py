@@ -75,14 +75,18 @@ class LogFiles(Generic[H]):
     def __init__(self, disk: Disk, machine: str) -> None:
         self._disk = disk
         self._machine = machine
+        self.forget()
+
+    def forget(self) -> None:
+        """Begin with an empty folder: its files were not read yet, or were moved away."""
         self.number = 0
         self.snapshot_number = 0
         """The number of the newest complete snapshot; 0 if there is none."""
         self.snapshot_size = 0
         self._older_size = 0  # of journals before this one, since the last snapshot was begun
-        self._journal = Journal(disk, "")
+        self._journal = Journal(self._disk, "")
         self._next: Journal | None = None
-        self._incoming = Incoming(disk, TAKEN)
+        self._incoming = Incoming(self._disk, TAKEN)
         self._incoming_size = self._incoming_index = 0
         self._adopted_index = 0  # of a snapshot from a leader that no journal has begun with yet
 

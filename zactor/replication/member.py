@@ -2,32 +2,43 @@
 
 It connects a pure core with messages, disk and time. During a turn, all messages are given to the core, or kept for the
 end of the turn. Then the core returns once what to send, save and apply. Requests of clients are in the `Service`,
-saves under way in `Saving`, snapshots in `Snapshots`, and `Founding` finds the group. Only a leader that has applied
-all that was committed before it led answers clients (Raft thesis 6.4).
+saves under way in `Saving`, snapshots in `Snapshots`, `Founding` finds the group, and `Regrouping` changes its
+members. Only a leader that has applied all that was committed before it led answers clients (Raft thesis 6.4).
 
 A `Member` says what its messages are, and what a `Ready` of its core means; a `ServingMember` also answers clients.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable
-from typing import Any, ClassVar, Generic, Protocol, TypeVar
+from collections.abc import Container, Iterable, Iterator
+from contextlib import suppress
+from typing import Any, ClassVar, Generic, TypeVar
 
-from zactor.actor import Actor, Down, Up, on
+from msgspec.structs import replace
+
+from zactor.actor import Actor, Down, Placed, Up, on
 from zactor.door import Later
 from zactor.errors import DiskFull, Refused, UserError
 from zactor.message import Envelope, Message, Ref
+from zactor.resizing import LetGo, MayGo, Verdict, Welcome
 from zactor.statemachine import StateMachine
-from zactor.units import ByteSize, Duration, format_duration
+from zactor.units import ByteSize, Duration
 
-from . import exchange, saving
+from .doubts import Doubt
 from .exchange import Cutting, SendSnapshot, Snapshots, TakeSnapshot
-from .forming import node_of
-from .founding import Founding, Seek
-from .messages import EndSession, NoSpace, NotLeader, OpenSession, Query, Renew, Submit, Watch
-from .reads import FetchIndex
+from .forming import node_of, renamed
+from .founding import LOOK_S, Founding, Inquire, Seek
+from .health import trouble_of, warnings_of, wrong_settings
+from .lineage import Lineage, Superseded
+from .messages import EndSession, NoSpace, NotLeader, OpenSession, Query, Renew, Rewind, Submit, Watch
+from .protocols import Core as Core
+from .protocols import Files as Files
+from .protocols import InstalledHead as InstalledHead
+from .protocols import Ready as Ready
+from .reads import NEVER_NS, FetchIndex
+from .regrouping import SILENT_TIMEOUTS, Regrouping
 from .replica import Beat
-from .saving import FULL_NS, Full, Retry, Saving, Sent
+from .saving import FULL_NS, Full, Retry, Saving
 from .service import Service
 from .sessions import Sessions
 
@@ -47,87 +58,23 @@ class Tick(Message[None]):
     """A timer message: time for the core."""
 
 
-class Ready(Protocol):
-    """The actions of a core after a turn. Only its own `Member` knows the rest of them."""
+class FollowNodes(Message[None]):
+    """A timer message: remember the nodes of the topology that the group has followed."""
 
-    @property
-    def send_now(self) -> Iterable[Sent]:
-        """Messages that promise nothing, to send at once."""
-
-    @property
-    def send_after(self) -> Iterable[Sent]:
-        """Messages to send when all saves up to now are durable."""
-
-    @property
-    def snapshots(self) -> Iterable[str]:
-        """Peers that need a snapshot."""
-
-    @property
-    def reads(self) -> Iterable[tuple[int, int]]:
-        """Reads, each with the index up to which all must be applied before its answer."""
-
-    @property
-    def refused_reads(self) -> Iterable[int]:
-        """Reads without an answer, since this peer no longer leads."""
-
-
-class Core(Protocol):
-    """A consensus algorithm (Raft or Paxos) as a pure state machine, without messages, disk or clock."""
-
-    leader: str
-    """The peer that leads, or ""."""
-
-    @property
-    def leadership(self) -> object | None:
-        """An object that differs for each time that this member leads; None while it does not."""
-
-    @property
-    def deadline_ns(self) -> int:
-        """The time when `tick` has something to do."""
-
-    def tick(self, now_ns: int) -> None:
-        """Note the time, and act on what is due."""
-
-    def leader_lost(self, now_ns: int) -> None:
-        """Note that the leader is gone."""
-
-    def persisted(self, number: int) -> None:
-        """Note that this save, and all before it, are durable."""
-
-    def read_barrier(self, token: int) -> bool:
-        """Find the index up to which the log is surely committed. Return False if this member does not lead."""
-
-    def ready(self) -> Any:
-        """Return the actions to do now: a `Ready`."""
-
-
-class Files(exchange.SnapshotFiles[Any], saving.JournalFiles, Protocol):
-    """The files of journals and snapshots."""
-
-
-class InstalledHead(Protocol):
-    """The head of a snapshot."""
-
-    @property
-    def index(self) -> int:
-        """The index of the last entry that it replaces."""
-
-    @property
-    def applied(self) -> int:
-        """The number of commands that it includes."""
-
-    @property
-    def time_ns(self) -> int:
-        """The time of the last command."""
+    nodes: tuple[str, ...]
 
 
 C = TypeVar("C", bound=Core)
+M = TypeVar("M", bound=Message[Any])
 
 
 class Member(Actor, Generic[C]):
     """A member of a group. In `on_start` it calls `set_up`, and awaits `find_group`."""
 
     turn_messages: ClassVar[int] = 1_024
+    inherits = True
+    repairs_itself: ClassVar[bool] = True
+    is_proposer: ClassVar[bool] = True
 
     heartbeat: Duration = 30 * MS_NS
     election_timeout: Duration = 200 * MS_NS
@@ -142,41 +89,48 @@ class Member(Actor, Generic[C]):
     _saving: Saving
     _snapshots: Snapshots[Any]
     _founding: Founding[Any, Any]
+    _regrouping: Regrouping[Any]
+    _files: tuple[Files, Cutting[Any]]
+    _lineage: Lineage | None
+    _floor: int
+    _led_ns: int
+    _is_leaderless: bool
     _served: object | None
     _timer: int
     _timer_ns: int
     _reads_ns: int
     _is_late: bool
 
+    @classmethod
+    def misplaced(cls, placed: Placed) -> Iterator[tuple[str, str]]:
+        """Find times and sizes with which no group can work."""
+        yield from wrong_settings(lambda name: placed.settings.get(name, 1))
+
     def set_up(self, others: Iterable[Ref[Any]], service: Service, storage: Files, cut: Cutting[Any]) -> None:
         """Begin with these parts. Raises `UserError`."""
-        self._check_settings()
-        self._refs = {other.name: other for other in others}
+        for setting, expected in wrong_settings(lambda name: getattr(self, name, 1)):
+            raise UserError(f"{setting}: {expected}")
+        self._refs = {}
         self._own_name = self.ref.name
         self._full = {}  # whose disks are full, and until when that is taken to be so
-        self._core = self._served = None
         self._timer = self._timer_ns = self._reads_ns = 0
         self._is_late = False
+        self._files = storage, cut
+        self._begin_empty(service)
+        self.relink(others)
+
+    def _begin_empty(self, service: Service) -> None:
+        self._core = self._served = self._lineage = None
+        self._floor, self._is_leaderless = 0, False
         self._service = service
-        self._saving = Saving(self, storage)
-        self._snapshots = Snapshots(self, storage, cut)
-        for other in self._refs.values():
-            self.watch(other)
+        self._saving = Saving(self, self._files[0])
+        self._snapshots = Snapshots(self, *self._files)
 
     async def find_group(self, founding: Founding[Any, Any], found: Any) -> None:
         """Go on with the state from the disk, or join anew. Raises `Corrupt`."""
         self._founding = founding
         await founding.start(found)
         self._service.replica.start_beating()
-
-    def _check_settings(self) -> None:
-        if self.heartbeat < MS_NS or self.election_timeout < 3 * self.heartbeat:
-            raise UserError(
-                f"election_timeout: expected at least 3 times heartbeat ({format_duration(self.heartbeat)}, of which "
-                f"1ms is the least), found {format_duration(self.election_timeout)}"
-            )
-        if self.snapshot_bytes < 1:
-            raise UserError(f"snapshot_bytes: expected more than {self.snapshot_bytes}")
 
     # --- what its parts and others may see
     @property
@@ -189,6 +143,21 @@ class Member(Actor, Generic[C]):
     def has_group(self) -> bool:
         """Whether it is in a group."""
         return self._core is not None
+
+    @property
+    def lineage(self) -> Lineage:
+        """The identity of its group."""
+        return self._founding.known.lineage
+
+    @property
+    def floor(self) -> int:
+        """The count of commands at which its lineage begins."""
+        return self._floor
+
+    @property
+    def progress(self) -> tuple[int, ...]:
+        """How far its log has come, as in `Here`."""
+        raise NotImplementedError
 
     @property
     def others(self) -> list[Ref[Any]]:
@@ -244,7 +213,8 @@ class Member(Actor, Generic[C]):
     @on
     def down(self, message: Down) -> None:
         """Handle the loss of another member: if it leads, no election timeout is needed."""
-        if self._core is not None and message.ref.name == node_of(self._core.leader):
+        self._regrouping.on_down(message.ref.name)
+        if self._core is not None and message.ref.name == self.node_of(self._core.leader):
             self._core.leader_lost(self.now_ns())
 
     @on
@@ -252,21 +222,152 @@ class Member(Actor, Generic[C]):
         """Note that a peer is back. Its further messages bring the rest."""
 
     def early_warnings(self, down: frozenset[str]) -> dict[str, str]:
-        """Warn when members are down, and the others are no quorum, or would be none after one more failure."""
-        away = down.intersection(self._refs)
-        if not away or self._core is None:
-            return {}
-        without = f"without {', '.join(sorted(away))}"
-        if not self.can_commit_without(away):
-            return {"quorum_lost": f"{without} there is no quorum"}
-        if all(self.can_commit_without({*away, name}) for name in (self._own_name, *self._refs)):
-            return {}
-        return {"quorum_at_risk": f"{without}, one more failure ends the quorum"}
+        """Warn when the group has no quorum, would have none after one more failure, or this member is not in it."""
+        return warnings_of(self, self._founding, down)
 
+    @property
+    def trouble(self) -> str:
+        """The reason why this member has been without a leader for long, or keeps out of elections; else ""."""
+        return trouble_of(self, self._founding, is_leaderless=self._is_leaderless)
+
+    # --- its lineage
     @on(interleave=True)
     async def seek(self, message: Seek) -> None:  # noqa: ARG002
         """Look for the group."""
         await self._founding.seek()
+
+    @on(interleave=True)
+    async def inquire(self, message: Inquire) -> None:  # noqa: ARG002
+        """Ask the peers whether the log here still counts."""
+        await self._founding.inquire()
+
+    def enter(self, lineage: Lineage) -> None:
+        """Begin to work with the peers of that lineage."""
+        self._lineage, self._led_ns = lineage, self.now_ns()
+        self._floor = self._service.floor = lineage[0] if lineage else 0
+
+    async def leave(self) -> None:
+        """Stop working with the peers, and wait until nothing is under way on the disk."""
+        self._lineage, self._founding.doubt = None, self._founding.doubt or Doubt()
+        self.core.follow("", because="its group is given up", rule="a log counts in one lineage only")
+        self.go_on()
+        while self._saving.is_writing or self._snapshots.is_active:
+            await self.sleep(LOOK_S)
+
+    def forget_log(self) -> None:
+        """Go on without a log and with an empty machine, after `leave`."""
+        self._service.reads.expire(NEVER_NS, NEVER_NS)
+        self._files[0].forget()
+        self._begin_empty(self.service())
+
+    def service(self) -> Service:
+        """Return a service that hosts a new, empty state machine. Raises `UserError`."""
+        raise NotImplementedError
+
+    def stamped(self, message: M) -> M:
+        """Return a message for a peer with the lineage of this member."""
+        return replace(message, lineage=self.lineage) if self._floor else message  # type: ignore[type-var]
+
+    def meet_stranger(self, lineage: Lineage, sender: Ref[Any] | None) -> None:
+        """Handle a message of another lineage, which is ignored: the peer with the earlier one has to learn it."""
+        if self._lineage is None:
+            return
+        if lineage > self._lineage:
+            self._founding.suspect()
+        elif sender is not None and sender.name in self._refs:
+            self.tell(self._refs[sender.name], Superseded(lineage=self._lineage))
+
+    def check_lineage(self, lineage: Lineage, sender: Ref[Any] | None) -> None:
+        """Raise `NotLeader` for a request of a peer of another lineage."""
+        if lineage != self._lineage:
+            self.meet_stranger(lineage, sender)
+            raise NotLeader(f"{self.ref.name} is not in the same group", "")
+
+    @on
+    def superseded(self, message: Superseded) -> None:
+        """Check whether the group was replaced, as a peer says."""
+        self.meet_stranger(message.lineage, None)
+
+    def may_help(self, candidate: str) -> bool:
+        """Return whether this member may give a vote or a promise to that node."""
+        doubt = self._founding.doubt
+        if doubt is None or candidate in doubt.favoured:
+            return True
+        # A proposer that is no acceptor asks the favoured acceptors, too.
+        return bool(doubt.favoured and doubt.because) and not self.may_accept(candidate)
+
+    # --- the nodes of its group
+    @property
+    def own_name(self) -> str:
+        """The name of its node."""
+        return self._own_name
+
+    @property
+    def nodes(self) -> set[str]:
+        """The names of its node and of all peers in the topology."""
+        return {self._own_name, *self._refs}
+
+    @property
+    def regrouping(self) -> Regrouping[Any]:
+        """The changes of its group's members."""
+        return self._regrouping
+
+    @property
+    def voters(self) -> set[str]:
+        """The nodes that count in quorums, as far as it knows."""
+        return self._regrouping.voters
+
+    @property
+    def followed(self) -> set[str]:
+        """The nodes of the topology that its group has followed."""
+        known = self._founding.known
+        return set(map(self.node_of, known.followed or known.genesis))
+
+    def may_accept(self, node: str) -> bool:
+        """Return whether a node can count in quorums."""
+        return node == self._own_name or node in self._refs
+
+    def node_of(self, identity: str) -> str:
+        """Return the node of a member. The node may have been renamed since the member got its name."""
+        node = node_of(identity)
+        if not node or node in self._refs or node == self._own_name:
+            return node
+        return renamed(node, self._founding.known.genesis, self._regrouping.eligible)
+
+    def relink(self, others: Iterable[Ref[Any]]) -> None:
+        """Take these as the peers in the topology."""
+        before, self._refs = self._refs, {other.name: other for other in others}
+        for name, other in self._refs.items():
+            if name not in before:
+                self.watch(other)
+        for name, other in before.items():
+            if name not in self._refs:
+                self.unwatch(other)
+
+    def follow_nodes(self, nodes: Iterable[str]) -> None:
+        """Remember soon that the group has followed the topology to these nodes."""
+        self.after(0.0, FollowNodes(nodes=tuple(sorted(nodes))))
+
+    @on(interleave=True)
+    async def remember_nodes(self, message: FollowNodes) -> None:
+        """Write the nodes down. If the disk is full, the next look at the group tries it again."""
+        with suppress(DiskFull):
+            await self._founding.remember_followed(message.nodes)
+
+    @on
+    def may_go(self, message: MayGo) -> Verdict:
+        """Say whether the group can do without some nodes."""
+        return self._regrouping.may_go(message.going, message.coming)
+
+    @on
+    def let_go(self, message: LetGo) -> Verdict:
+        """Remove nodes from the group."""
+        return self._regrouping.let_go(message.going)
+
+    @on
+    def welcome(self, message: Welcome) -> Verdict:
+        """Add nodes to the group."""
+        return self._regrouping.welcome(message.coming)
 
     # --- time
     @on
@@ -287,14 +388,23 @@ class Member(Actor, Generic[C]):
         if now_ns >= self._reads_ns:
             self._reads_ns = now_ns + READS_NS
             self._service.reads.beat()
+            self.look_at_the_group(now_ns)
         self._service.keep_time()
+
+    def look_at_the_group(self, now_ns: int) -> None:
+        """Note whether the group has a leader, and let its members follow the topology."""
+        if self.hears_leader:
+            self._led_ns = now_ns
+        self._is_leaderless = now_ns - self._led_ns > SILENT_TIMEOUTS * self.election_timeout
+        if self._lineage is not None:
+            self._regrouping.look()
 
     @property
     def _may_tick(self) -> bool:
         """Return whether to tell the core the time. A member without room for a vote or a promise must not run for
-        leader.
+        leader, nor one that doubts its log.
         """
-        return self.core.leadership is not None or not self._saving.is_full
+        return self.core.leadership is not None or not (self._saving.is_full or self._founding.doubt)
 
     def _arm(self) -> None:
         due_ns = self.core.deadline_ns if self._may_tick else self.now_ns() + self.heartbeat
@@ -421,6 +531,14 @@ class Member(Actor, Generic[C]):
         """Whether it leads, and knows all committed entries."""
         return self._service.is_serving
 
+    @property
+    def hears_leader(self) -> bool:
+        """Whether it leads, or has heard a leader within two election timeouts."""
+        core = self._core
+        if core is None or core.leadership is not None:
+            return core is not None
+        return self.now_ns() - core.leader_heard_ns < 2 * self.election_timeout
+
     def serve(self) -> None:
         """Begin to answer clients: all is applied that was committed before this member led."""
         self._served = self.core.leadership
@@ -437,7 +555,7 @@ class Member(Actor, Generic[C]):
         """Return the error for a member that does not answer for the group, with the leader's name if known."""
         if self._core is None:
             return NotLeader(f"{self.ref.name} {self._founding.lack}", "")
-        leader = node_of(self._core.leader)
+        leader = self.node_of(self._core.leader)
         if leader == self.ref.name:
             return NotLeader(f"{leader} was just elected, and does not know yet what is committed", leader)
         return NotLeader(f"{self.ref.name} does not lead; {leader or 'nobody that it knows'} does", leader)
@@ -466,7 +584,11 @@ class Member(Actor, Generic[C]):
         """Return the target, message and timeout of a question for the committed index. Raises `NotLeader`."""
         if self._core is None or not self._core.leader:
             raise self.not_leader()
-        return self.ref_of(node_of(self._core.leader)), self.index_question(), self.election_timeout / 1e9
+        return (
+            self.ref_of(self.node_of(self._core.leader)),
+            self.stamped(self.index_question()),
+            self.election_timeout / 1e9,
+        )
 
     def index_question(self) -> Message[int]:
         """Return the question to a leader for the committed index."""
@@ -500,9 +622,7 @@ class ServingMember(Member[C]):
     lease: Duration = 30_000 * MS_NS
 
     def hosting(self, machine: StateMachine) -> Service:
-        """Return the service that hosts a state machine. Raises `UserError`."""
-        if self.lease < 1:
-            raise UserError(f"lease: expected more than {self.lease}")
+        """Return the service that hosts a state machine."""
         return Service(self, machine, lease_ns=self.lease)
 
     @on
@@ -528,6 +648,14 @@ class ServingMember(Member[C]):
         """Make changes, once. Raises `NotLeader`, `SessionExpired`, `OutOfWindow`, `NoSpace`."""
         self.check_writable()
         return self._service.replica.submit(message)
+
+    @on
+    def rewind(self, message: Rewind) -> Later[None]:
+        """Skip indices, since the state is about to be set back. Raises `NotLeader`, `NoSpace`."""
+        self.check_writable()
+        later: Later[None] = self.later()
+        self._service.rewind(message.given, later)
+        return later
 
     @on
     def query(self, message: Query) -> Later[bytes]:

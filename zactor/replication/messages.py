@@ -71,6 +71,29 @@ class Submit(Message[tuple[bytes, ...]]):
     bodies: Annotated[tuple[Body, ...], msgspec.Meta(min_length=1, max_length=CHANGES_MAX)]
 
 
+class Rewind(Message[None]):
+    """Says that the state is about to be set back to one that had come to the index `given`, as by `kv restore`.
+
+    Indices go on above it and above the floor of `zactor.replication.lineage`. Raises `NotLeader`, `NoSpace`.
+    """
+
+    given: Annotated[int, msgspec.Meta(ge=0, lt=1 << 53)]
+
+
+class Survived(msgspec.Struct, frozen=True, array_like=True):
+    """The state with which a peer goes on: its log up to an index, and the time of the last command in it, or 0."""
+
+    last_index: int
+    time_ns: int
+
+
+class Recover(Message[Survived]):
+    """Go on as the only member of a new lineage: a majority of the others is gone for good, with what they alone knew.
+
+    Raises `Refused` while somebody leads, or another member is there that has its log. Raises `DiskFull`.
+    """
+
+
 class NoSpace(Refused):
     """The disk of the leader is full: nothing was changed, and questions are still answered."""
 

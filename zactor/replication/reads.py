@@ -29,6 +29,9 @@ WAITING_MAX = 10_000
 WAIT_NS = 5 * 10**9
 """The longest wait of a question. Its client may have given up before."""
 
+NEVER_NS = 1 << 63
+"""A time by which every wait is over."""
+
 _Asked = tuple[Query | None, Later[Any]]
 """None: a follower asks for the index."""
 
@@ -60,11 +63,12 @@ class _Waiting:
             taken.append((message, later))
         return taken
 
-    def expire(self, now_ns: int) -> list[Later[bytes]]:
-        """Remove and return the questions whose time is over."""
-        late = [each[4] for each in self._heap if each[2] <= now_ns]
+    def expire(self, now_ns: int, watches_ns: int) -> list[Later[bytes]]:
+        """Remove and return the questions whose time is over by `now_ns`, and the watches by `watches_ns`."""
+        ends = [watches_ns if isinstance(each[3], Watch) else now_ns for each in self._heap]
+        late = [each[4] for each, end_ns in zip(self._heap, ends, strict=True) if each[2] <= end_ns]
         if late:
-            self._heap = [each for each in self._heap if each[2] > now_ns]
+            self._heap = [each for each, end_ns in zip(self._heap, ends, strict=True) if each[2] > end_ns]
             heapq.heapify(self._heap)
         return late
 
@@ -88,9 +92,11 @@ class Reads:
 
     # --- what is asked
     def query(self, message: Query) -> Later[bytes]:
-        """Answer a `Query`. Raises `NotLeader` where there is no group."""
+        """Answer a `Query`. Raises `NotLeader` where there is no group, and `Unavailable`."""
         if not self._actor.has_group:
             raise self._actor.not_leader()
+        if self._actor.applied < self._actor.floor and message.level != "eventual":
+            raise Unavailable(f"{self._actor.ref.name} was restored or recovered, and waits for its first leader")
         later: Later[bytes] = self._actor.later()
         if message.level == "session" and self._actor.applied < message.at_least:
             self._for_commands.add(message.at_least, self._actor.now_ns() + WAIT_NS, message, later)
@@ -205,11 +211,18 @@ class Reads:
                 self._watch(message, self._actor.now_ns() + message.wait_ns, later)
 
     def beat(self) -> None:
-        """End the waits that took too long: a question fails, a watch gets an empty answer."""
+        """End the waits that took too long: a question fails, a watch gets an empty answer.
+
+        A peer that hears no leader learns nothing new. So its watchers are sent on to another one at once.
+        """
         now_ns = self._actor.now_ns()
-        for later in self._for_index.expire(now_ns) + self._for_commands.expire(now_ns):
+        self.expire(now_ns, now_ns if self._actor.hears_leader else NEVER_NS)
+
+    def expire(self, now_ns: int, watches_ns: int) -> None:
+        """End the questions whose time is over by `now_ns`, and the watches whose time is over by `watches_ns`."""
+        for later in self._for_index.expire(now_ns, watches_ns) + self._for_commands.expire(now_ns, watches_ns):
             later.fail(Unavailable("this peer does not hear of what was asked for; ask another"))
-        for token in [token for token, (until_ns, _) in self._watches.items() if until_ns <= now_ns]:
+        for token in [token for token, (until_ns, _) in self._watches.items() if until_ns <= watches_ns]:
             assert isinstance(self._machine, Watched), "it took the watch"
             self._machine.unwatch(token)
             self._watches.pop(token)[1].reply(b"")
@@ -225,8 +238,8 @@ class Reads:
             later.fail(Refused("this state machine has nothing that can be watched"))
         elif len(self._watches) + len(self._for_commands) >= WAITING_MAX:
             later.fail(Overloaded(f"{WAITING_MAX} watches wait here already"))
-        elif self._actor.applied < message.at_least:
-            self._for_commands.add(message.at_least, until_ns, message, later)
+        elif self._actor.applied < (at_least := max(message.at_least, self._actor.floor)):
+            self._for_commands.add(at_least, until_ns, message, later)
         else:
             self._watch(message, until_ns, later)
         return later

@@ -76,7 +76,7 @@ class Replica:
         self._actor = actor
         self._lease_ns = lease_ns
         self._heard: dict[int, int] = {}  # when a session last said something
-        self._beat_ns = 0
+        self._beat_ns = actor.now_ns()
         self._waiting: list[Change] = []
         self._waiting_size = 0
         self._under_way: dict[tuple[int, int], Change] = {}

@@ -28,6 +28,9 @@ PAUSE_S_MAX_OF_MANY = 0.04
 SUSPECTED_TIMES = 8
 """The number of times that others must name a suspected replica before it is asked again."""
 
+AVOIDED_NS = 30 * 10**9
+"""The time for which a replica that has not answered a watch gets no other one. Each might be held up for long."""
+
 
 class Route:
     """Chooses the replica for each attempt. `current`: the one to ask now."""
@@ -38,6 +41,7 @@ class Route:
         self._suspected: Ref[Any] | None = None
         self._named = 0
         self._turn = 0
+        self._avoided_ns: dict[str, int] = {}
         self._is_named = False
         self.current = self._targets[0]
         self.first_attempt_s = self.attempt_s(0)
@@ -64,6 +68,18 @@ class Route:
         self._turn += 1
         return self._targets[self._turn % len(self._targets)]
 
+    def watched(self, now_ns: int) -> Ref[Any]:
+        """Return the replica for the next watch: each in turn, but one that has failed lately only if all have."""
+        turns = (self.any(), *self._targets)
+        return min(turns, key=lambda each: max(now_ns, self._avoided_ns.get(each.name, now_ns)))
+
+    def avoid(self, target: Ref[Any], now_ns: int) -> None:
+        """Note that a replica has not answered a watch."""
+        self._avoided_ns[target.name] = now_ns + AVOIDED_NS
+
+    def __len__(self) -> int:
+        return len(self._targets)
+
     def failed(self, target: Ref[Any], error: Failure) -> bool:
         """Note that an attempt failed. Return whether the next target is known, so that no pause is needed."""
         if target != self.current:
@@ -74,6 +90,10 @@ class Route:
             self.current = self._next(target)
             return False
         leader = next((each for each in self._targets if each.name == error.detail), None)
+        if leader is None and error.detail:
+            leader = Ref(error.detail, drop=target.drop)  # the group has grown since this client began
+            self._targets += (leader,)
+            self.first_attempt_s = self.attempt_s(0)
         if leader is None or leader == target:
             self.current = self._next(target) if leader is None else target
             return False

@@ -14,11 +14,12 @@ from zactor.errors import Failure
 from zactor.statemachine import StateMachine, Timed
 
 from .batches import Proposed, decode_batch, encode_batch
+from .lineage import floor_above
 from .logclock import LogClock
 from .messages import Deposed, NoSpace
 from .reads import Reads
-from .replica import Replica
-from .sessions import Sessions
+from .replica import Answer, Change, Replica, Told
+from .sessions import Sessions, encode_skip
 
 if TYPE_CHECKING:
     from .member import Member
@@ -45,6 +46,9 @@ class Service:
         self.is_serving = False
         self._proposed = Proposed()
         self._clock = LogClock(0)
+        self.floor = 0
+        """The count of commands at which it has to go on before it makes another change; see `lineage`."""
+        self._rewinds: list[Answer] = []  # they wait for the floor
 
     # --- life
     def start(self, index: int, applied: int, time_ns: int) -> None:
@@ -73,6 +77,9 @@ class Service:
         if no_space is not None:
             self._refuse_all(no_space)
             return
+        if self.applied < self.floor:
+            self._skip(order)
+            return
         if replica.waiting < max(1, OVERLAP * self._proposed.count):
             return
         changes = replica.take()
@@ -82,6 +89,20 @@ class Service:
             replica.put_back(changes)
         else:
             self._proposed.add(*ordered, changes)
+
+    def _skip(self, order: Callable[[bytes], tuple[int, object] | None]) -> None:
+        """Propose to skip to the floor, as soon as it is known how far that is."""
+        if self._proposed.count:
+            return
+        changes = [Change(encode_skip(self.floor - self.applied - 1), Told(_nothing))]
+        ordered = order(encode_batch(self._clock.read(self._actor.now_ns(), self._actor.wall_ns()), changes))
+        if ordered is not None:
+            self._proposed.add(*ordered, changes)
+
+    def rewind(self, given: int, answer: Answer) -> None:
+        """Go on above the index `given`, and above the time of day. `answer` is told when that is committed."""
+        self.floor = max(self.floor, floor_above(max(given, self.applied), self._actor.wall_ns()))
+        self._rewinds.append(answer)
 
     def keep_time(self) -> None:
         """Propose an empty entry for the machine if anything ends by time now."""
@@ -107,6 +128,8 @@ class Service:
     def has_applied(self, index: int) -> None:
         """Answer all that waited for the entries up to there."""
         self.applied_index = index
+        while self._rewinds and self.applied >= self.floor:
+            self._rewinds.pop().reply(None)
         events = self.machine.events()
         self.reads.on_events(events)
         self.reads.on_applied()
@@ -128,6 +151,9 @@ class Service:
 
     def _refuse_all(self, error: Failure) -> None:
         """Refuse all waiting changes: none of them enters the log."""
+        while self._rewinds:
+            self._rewinds.pop().fail(error)
+        self.floor = self._actor.floor
         while self.replica.waiting:
             self.replica.refuse(self.replica.take(), error)
 

@@ -19,7 +19,7 @@ import msgspec
 
 from zactor.errors import Corrupt, Refused
 from zactor.message import UNDECODABLE, decoder, encode
-from zactor.statemachine import Entry, StateMachine
+from zactor.statemachine import Entry, Rewindable, StateMachine
 
 from .messages import WINDOW, OutOfWindow, SessionExpired, Submit
 
@@ -61,9 +61,13 @@ class Own(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
 
 class Skipped(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """So many indices are given to nobody: a log that was lost may have given them. Answer: None."""
+    """So many indices are given to nobody: a log that was lost may have given them. Answer: None.
+
+    `is_rewind`: a machine that is `Rewindable` is told.
+    """
 
     count: int
+    is_rewind: bool = False
 
 
 SKIPPED = 1 << 36
@@ -94,9 +98,9 @@ def encode_own(body: bytes) -> bytes:
     return encode(Own(body))
 
 
-def encode_skip() -> bytes:
-    """Return the record that skips `SKIPPED` indices."""
-    return encode(Skipped(SKIPPED))
+def encode_skip(count: int = SKIPPED) -> bytes:
+    """Return the record that skips so many indices, since the state went back in time."""
+    return encode(Skipped(count, is_rewind=True))
 
 
 # --- what stands in a snapshot
@@ -243,6 +247,9 @@ class Sessions:
                 entries.append(Entry(index, time_ns, HOST, record.body))
             elif isinstance(record, Skipped):
                 index += record.count
+                if record.is_rewind and isinstance(self.machine, Rewindable):
+                    self._make(run, entries, answers)
+                    self.machine.rewound(index)
             else:
                 self._make(run, entries, answers)
                 answers[place] = self._open_or_end(index, record)

@@ -235,8 +235,8 @@ MUTANTS = (
     Mutant(
         "a heartbeat commits all that a peer has",
         CORE,
-        "self.commit(min(message.commit_index, self.log.last_index))",
-        "self.commit(self.log.last_index)",
+        "        if self.is_whole and agrees:\n            self.commit(index)\n",
+        "        if self.is_whole:\n            self.commit(self.log.last_index)\n",
     ),
     Mutant(
         "what was appended is committed",

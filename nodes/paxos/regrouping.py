@@ -1,0 +1,97 @@
+"""Changes of the acceptors that follow from the topology, and from lost disks. See `zactor.replication.regrouping`.
+
+An acceptor that has lost its disk answers under a new identity. That takes the place of the old one when it has caught
+up ("Paxos Made Live", 5.1).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import TYPE_CHECKING
+
+from zactor.errors import UserError
+from zactor.replication.regrouping import Regrouping
+
+from .leader import Progress
+from .messages import NO_OP
+from .reconfiguring import BEHIND_MAX
+
+if TYPE_CHECKING:
+    from .member import PaxosMember  # noqa: F401 - the base class names it
+
+
+class PaxosRegrouping(Regrouping["PaxosMember"]):
+    """Proposes the acceptors that the topology asks for, as far as they have caught up."""
+
+    @property
+    def voters(self) -> set[str]:
+        """The nodes of the acceptors."""
+        return set(self._acceptors)
+
+    @property
+    def _acceptors(self) -> dict[str, str]:
+        return {self._actor.node_of(name): name for name in self._actor.core.quorums.acceptors}
+
+    @property
+    def _is_settled(self) -> bool:
+        paxos = self._actor.core
+        if paxos.leadership is not None:
+            return paxos.leadership.end is None
+        return paxos.configs.last_slot(paxos.slots.chosen + 1) is None
+
+    @property
+    def _known(self) -> dict[str, Progress]:
+        leadership = self._actor.core.leadership
+        return {} if leadership is None else leadership.progress
+
+    def _identity(self, node: str) -> str:
+        """Return the identity under which a node answers; "" if it has not answered."""
+        if node == self._actor.own_name:
+            return self._actor.core.identity
+        return self._known[node].acceptor if node in self._known else ""
+
+    def _heard(self) -> list[tuple[str, int, bool]]:
+        return [(node, each.heard_ns, bool(each.acceptor)) for node, each in self._known.items()]
+
+    def _is_quorum(self, voters: set[str], alive: set[str]) -> bool:
+        try:
+            quorums = self._actor.quorums_of(voters)
+        except UserError:
+            return False
+        return quorums.has_phase1(alive) and quorums.has_phase2(alive)
+
+    def _has_caught_up(self, node: str) -> bool:
+        progress = self._known.get(node)
+        return progress is None or progress.arrived + BEHIND_MAX >= self._actor.core.slots.chosen
+
+    def _lack(self, node: str) -> str:
+        if not self._identity(node):
+            return "does not answer"
+        if not self._has_caught_up(node):
+            return f"has slots up to {self._known[node].arrived} of {self._actor.core.slots.chosen}"
+        return "" if self._acceptors.get(node) == self._identity(node) else "is not an acceptor yet"
+
+    def _is_behind(self, node: str) -> bool:
+        return self._identity(node) not in ("", self._acceptors[node])
+
+    def _change(self, adding: Collection[str], removing: Collection[str]) -> None:
+        actor, before = self._actor, self._acceptors
+        able = set(filter(self._has_caught_up, self.alive()))
+        after = {node: name for node, name in before.items() if node not in removing}
+        after |= {node: self._identity(node) for node in sorted(able) if node in after or node in adding}
+        counting = {node for node in self.alive() if after.get(node) == self._identity(node)}
+        if after != before and self._is_quorum(set(after), counting):
+            actor.core.reconfigure(actor.quorums_of(after.values()))
+
+    def _rest_of_leaving(self, going: set[str]) -> str:
+        actor, paxos = self._actor, self._actor.core
+        if self.voters & going or not self._is_settled:
+            return "the acceptors are being changed"
+        # The others must know for good what the old acceptors chose, and all that acceptors alone have forgotten.
+        needed = max(paxos.configs.known[-1].first_slot - 1, paxos.covered)
+        kept = {node: each.kept for node, each in self._known.items() if each.is_replica} | {actor.own_name: paxos.kept}
+        staying = {node: slot for node, slot in kept.items() if node not in going}
+        if 2 * sum([slot >= needed for slot in staying.values()]) > len(staying):
+            return ""
+        paxos.propose(NO_OP)  # a learner saves what is chosen together with the next value
+        return f"the replicas that stay keep slots up to {max(staying.values(), default=0)} of {needed}"

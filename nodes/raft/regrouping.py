@@ -1,0 +1,79 @@
+"""Changes of the members that follow from the topology (thesis 4). See `zactor.replication.regrouping`."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import TYPE_CHECKING
+
+from zactor.replication.regrouping import Regrouping
+
+from .joining import BEHIND_MAX
+from .progress import Progress, State
+
+if TYPE_CHECKING:
+    from .actor import Peer  # noqa: F401 - the base class names it
+
+
+class RaftRegrouping(Regrouping["Peer"]):
+    """Adds nodes as learners, and removes several nodes in one joint change."""
+
+    @property
+    def voters(self) -> set[str]:
+        """The nodes whose votes count."""
+        members = self._actor.core.members
+        return set(map(self._actor.node_of, (*members.voters, *members.outgoing)))
+
+    @property
+    def members(self) -> set[str]:
+        """The voters and the learners."""
+        return set(map(self._actor.node_of, self._actor.core.members.all))
+
+    @property
+    def _is_settled(self) -> bool:
+        raft = self._actor.core
+        return not raft.members.is_joint and raft.log.members_index <= raft.commit_index
+
+    @property
+    def _known(self) -> dict[str, Progress]:
+        leadership = self._actor.core.leadership
+        return {self._actor.node_of(name): each for name, each in leadership.progress.items()} if leadership else {}
+
+    def _heard(self) -> list[tuple[str, int, bool]]:
+        return [(node, each.heard_ns, bool(each.round or each.match_index)) for node, each in self._known.items()]
+
+    def _lack(self, node: str) -> str:
+        progress, commit_index = self._known.get(node), self._actor.core.commit_index
+        if progress is None or (node in self.voters and not self._is_behind(node)):
+            return ""
+        return f"has the log up to entry {progress.match_index} of {commit_index}"
+
+    def _is_behind(self, node: str) -> bool:
+        progress = self._known.get(node)
+        if progress is None or (node in self.voters and not progress.round):
+            return False
+        is_late = (
+            progress.state is not State.REPLICATE and progress.match_index + BEHIND_MAX < self._actor.core.commit_index
+        )
+        return is_late or node not in self.voters
+
+    def _change(self, adding: Collection[str], removing: Collection[str]) -> None:
+        actor, raft = self._actor, self._actor.core
+        if not self._is_settled or not (adding or self.members.intersection(removing)):
+            return
+        if self.check(removing).word != "yes":
+            removing = ()
+        if actor.own_name in removing:
+            # Thesis 3.10: a leader that removed itself would leave the others waiting for an election timeout.
+            raft.transfer(actor.best_voter(self.alive().difference(removing)))
+            return
+        voters = tuple([name for name in raft.members.voters if actor.node_of(name) not in removing])
+        learners = [name for name in raft.members.learners if actor.node_of(name) not in removing]
+        wanted = voters, (*learners, *sorted(adding))
+        if wanted != (raft.members.voters, raft.members.learners):
+            raft.change_members(*wanted)
+
+    def _rest_of_leaving(self, going: set[str]) -> str:
+        left = sorted(self.members & going)
+        if left:
+            return f"{', '.join(left)} is being removed from the group"
+        return "" if self._is_settled else "the removal is not committed yet"

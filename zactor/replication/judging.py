@@ -1,0 +1,47 @@
+"""What the invariants of Raft and Paxos share: each group of a topology is judged apart, and each of its lineages."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any, Generic, TypeVar
+
+from zactor.actor import Actor
+
+from .lineage import Lineage
+from .member import Member
+
+M = TypeVar("M", bound=Member[Any])
+T = TypeVar("T")
+
+
+def group_of(member: Member[Any]) -> str:
+    """Return a name that all members of a group have in common: the first of the nodes that they link."""
+    return min([name.partition("/")[0] for name in member.nodes if member.may_accept(name)], default=member.own_name)
+
+
+def groups(actors: Mapping[str, Actor], kind: type[M]) -> Iterator[dict[str, M]]:
+    """Yield the members of each group of that kind, by name."""
+    found: dict[str, dict[str, M]] = {}
+    for name, actor in actors.items():
+        if isinstance(actor, kind):
+            found.setdefault(group_of(actor), {})[name] = actor
+    yield from found.values()
+
+
+class EachLineage(Generic[T]):
+    """One judge for each lineage of each group, which `make` returns. Their logs have nothing to do with each other."""
+
+    def __init__(self, make: Callable[[], T]) -> None:
+        self._make = make
+        self._groups: dict[str, str] = {}  # by member
+        self._judges: dict[tuple[str, Lineage], T] = {}
+
+    def of(self, member: Member[Any]) -> T:
+        """Return the judge of a member that has a group."""
+        name = member.own_name
+        if name not in self._groups:
+            self._groups[name] = group_of(member)
+        key = self._groups[name], member.lineage
+        if key not in self._judges:
+            self._judges[key] = self._make()
+        return self._judges[key]

@@ -1,0 +1,93 @@
+"""What a `Member` needs from a consensus algorithm: its pure core, the actions of that core, and its files."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, Protocol
+
+from . import exchange, saving
+from .saving import Sent
+
+
+class Ready(Protocol):
+    """The actions of a core after a turn. Only its own `Member` knows the rest of them."""
+
+    @property
+    def send_now(self) -> Iterable[Sent]:
+        """Messages that promise nothing, to send at once."""
+
+    @property
+    def send_after(self) -> Iterable[Sent]:
+        """Messages to send when all saves up to now are durable."""
+
+    @property
+    def snapshots(self) -> Iterable[str]:
+        """Peers that need a snapshot."""
+
+    @property
+    def reads(self) -> Iterable[tuple[int, int]]:
+        """Reads, each with the index up to which all must be applied before its answer."""
+
+    @property
+    def refused_reads(self) -> Iterable[int]:
+        """Reads without an answer, since this peer no longer leads."""
+
+
+class Core(Protocol):
+    """A consensus algorithm (Raft or Paxos) as a pure state machine, without messages, disk or clock."""
+
+    leader: str
+    """The peer that leads, or ""."""
+
+    @property
+    def leadership(self) -> object | None:
+        """An object that differs for each time that this member leads; None while it does not."""
+
+    @property
+    def deadline_ns(self) -> int:
+        """The time when `tick` has something to do."""
+
+    @property
+    def leader_heard_ns(self) -> int:
+        """The time when another member that leads was last heard."""
+
+    def follow(self, leader: str, *, because: str, rule: str) -> None:
+        """Stop leading or running for leader."""
+
+    def tick(self, now_ns: int) -> None:
+        """Note the time, and act on what is due."""
+
+    def leader_lost(self, now_ns: int) -> None:
+        """Note that the leader is gone."""
+
+    def persisted(self, number: int) -> None:
+        """Note that this save, and all before it, are durable."""
+
+    def read_barrier(self, token: int) -> bool:
+        """Find the index up to which the log is surely committed. Return False if this member does not lead."""
+
+    def ready(self) -> Any:
+        """Return the actions to do now: a `Ready`."""
+
+
+class Files(exchange.SnapshotFiles[Any], saving.JournalFiles, Protocol):
+    """The files of journals and snapshots."""
+
+    def forget(self) -> None:
+        """Begin with an empty folder."""
+
+
+class InstalledHead(Protocol):
+    """The head of a snapshot."""
+
+    @property
+    def index(self) -> int:
+        """The index of the last entry that it replaces."""
+
+    @property
+    def applied(self) -> int:
+        """The number of commands that it includes."""
+
+    @property
+    def time_ns(self) -> int:
+        """The time of the last command."""

@@ -1,0 +1,189 @@
+"""The members of a group follow the replicas of its topology, and no change costs the group its quorum.
+
+Each member remembers the nodes that its group has `followed`. A leader adds the linked nodes that are not among them,
+and removes those of them that are no longer linked. So a node that an operator has removed stays out, and a change of
+the topology is carried out by whoever leads, also after a restart.
+
+`up` asks before it stops a node (`zactor.resizing`). A subclass says how Raft or Paxos changes its members.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
+
+from zactor.resizing import Verdict
+
+if TYPE_CHECKING:
+    from .member import Member
+
+SILENT_TIMEOUTS = 10
+"""Election timeouts after which a silent member counts as down. Before that it may only be busy."""
+
+LEAVING_NS = 10 * 10**9
+"""The time for which a node counts as leaving after `up` has last said so. `up` may have been killed."""
+
+A = TypeVar("A", bound="Member[Any]")
+
+
+class Regrouping(Generic[A]):
+    """The changes of members at one peer. `leaving`: the nodes that `up` is about to stop."""
+
+    def __init__(self, actor: A) -> None:
+        self._actor = actor
+        self._down_ns: dict[str, int] = {}
+        self._leaving_ns = 0
+        self._welcomed: set[str] = set()
+        self.leaving: set[str] = set()
+
+    # --- what `up` asks
+    def may_go(self, going: Sequence[str], coming: Sequence[str]) -> Verdict:
+        """Say whether the group has a live quorum without the nodes `going`."""
+        return self._undecided() or self.check(going, coming)
+
+    def let_go(self, going: Sequence[str]) -> Verdict:
+        """Remove these nodes. The verdict is yes when the group needs them no more."""
+        peers = self._actor.nodes.intersection(going)
+        self.leaving |= peers
+        self._leaving_ns = self._actor.now_ns() + LEAVING_NS
+        self._welcomed -= peers
+        verdict = self._undecided() or self.check(going)
+        if verdict.word != "yes" or not self._actor.is_serving or not peers:
+            return verdict
+        self._change((), peers)
+        rest = self._rest_of_leaving(peers)
+        return Verdict("wait", rest) if rest else verdict
+
+    def welcome(self, coming: Sequence[str]) -> Verdict:
+        """Add these nodes. The verdict is yes when they count in quorums."""
+        self.leaving.difference_update(coming)
+        if not self._actor.has_group:
+            return self._undecided() or Verdict("pass")
+        self._welcomed |= self.eligible.intersection(coming) - self.members
+        self.look()
+        if (verdict := self._undecided()) is not None:
+            return verdict
+        late = [node for node in coming if self._is_alike(node) and (node not in self.voters or self._lack(node))]
+        if late or not self._is_settled:
+            return Verdict("wait", "; ".join(map(self._progress, late)) or "the members are being changed")
+        return Verdict("yes")
+
+    def _undecided(self) -> Verdict | None:
+        """Return the verdict of a member that does not decide for the group, else None."""
+        actor = self._actor
+        if not actor.is_proposer:
+            return Verdict("yes")  # its node has no leader that could say so; the node of the leader is asked, too
+        return None if actor.is_serving else Verdict("pass", actor.trouble or str(actor.not_leader()))
+
+    def _is_alike(self, node: str) -> bool:
+        """Return whether a node is a replica of one that may count in quorums. It may not be linked yet."""
+        return node.partition("/")[0] in {each.partition("/")[0] for each in self.eligible}
+
+    def _progress(self, node: str) -> str:
+        return f"{node} {self._lack(node) or 'is being added'}"
+
+    def check(self, going: Collection[str], coming: Collection[str] = ()) -> Verdict:
+        """At the leader: say whether a quorum of the voters that stay is alive. Those `coming` count as alive."""
+        if self.voters.isdisjoint(going):
+            return Verdict("yes")
+        new = {node for node in coming if self._is_alike(node)}
+        staying = (self.voters | new).difference(going)
+        if self._is_quorum(staying, new | self.alive()):
+            return Verdict("yes")
+        hoped = self.alive(SILENT_TIMEOUTS)
+        if self._is_quorum(staying, new | hoped) or (not staying and (self.members & hoped).difference(going)):
+            return Verdict("wait", "it is not known yet whether a majority of the peers that stay is alive")
+        without = f"without {', '.join(sorted(self.voters.intersection(going)))}"
+        if not staying:
+            return Verdict("no", f"{without} the group has no voter, and so no majority; add another peer first")
+        away = ", ".join(sorted(staying - hoped - new))
+        fix = f"{away} cannot vote now; start or remove {away} first" if away else "they are too few for the quorums"
+        return Verdict("no", f"{without} no majority of {', '.join(sorted(staying))} is alive: {fix}")
+
+    # --- who is there
+    def on_down(self, node: str) -> None:
+        """Note that a node has ended. It is alive again when it answers the leader."""
+        self._down_ns[node] = self._actor.now_ns()
+
+    def alive(self, timeouts: int = 1) -> set[str]:
+        """At the leader: return the nodes that have answered within so many election timeouts, and have room.
+
+        With more than one timeout, a node counts that this leader has only just begun to ask.
+        """
+        actor = self._actor
+        since_ns = actor.now_ns() - timeouts * actor.election_timeout
+        found = {
+            node
+            for node, heard_ns, has_answered in self._heard()
+            if (has_answered or timeouts > 1) and heard_ns > max(since_ns, self._down_ns.get(node, since_ns))
+        }
+        return {*found, actor.own_name}.difference(actor.without_room)
+
+    # --- the topology
+    @property
+    def eligible(self) -> set[str]:
+        """The nodes of the topology that may count in quorums."""
+        return {node for node in self._actor.nodes if self._actor.may_accept(node)}
+
+    @property
+    def awaited(self) -> set[str]:
+        """The nodes that are to become members."""
+        return ((self.eligible - self._actor.followed) | self._welcomed) - self.leaving
+
+    def look(self) -> None:
+        """Remember the changes of the topology that are carried out. At the leader, begin the next one."""
+        actor, members = self._actor, self.members
+        followed, eligible = actor.followed, self.eligible
+        self.leaving &= actor.nodes if actor.now_ns() < self._leaving_ns else set()
+        self._welcomed &= eligible - members
+        dropped = (followed - eligible) & members
+        now = (eligible & (followed | members)) | dropped
+        if now != followed and self._is_settled:
+            actor.follow_nodes(now)
+        if actor.is_serving and actor.core.leadership is not None:
+            self._change(self.awaited - members, dropped)
+
+    def warnings(self) -> dict[str, str]:
+        """At the leader: name the nodes that should count in quorums, and do not yet."""
+        late = sorted((self.awaited - self.voters) | {node for node in self.members if self._is_behind(node)})
+        return {"member_behind": "; ".join(map(self._progress, late))} if late else {}
+
+    # --- what Raft and Paxos do in their own ways
+    @property
+    def voters(self) -> set[str]:
+        """The nodes that count in quorums, as far as this peer knows."""
+        raise NotImplementedError
+
+    @property
+    def members(self) -> set[str]:
+        """The voters, and the nodes that become voters by themselves."""
+        return self.voters
+
+    @property
+    def _is_settled(self) -> bool:
+        """Whether no change of the members is under way."""
+        raise NotImplementedError
+
+    def _heard(self) -> list[tuple[str, int, bool]]:
+        """Return for each other node when the leader last heard it or began to ask it, and whether it has answered."""
+        raise NotImplementedError
+
+    def _is_quorum(self, voters: set[str], alive: set[str]) -> bool:
+        """Return whether a group of these voters can go on with those that are alive."""
+        return 2 * len(voters & alive) > len(voters)
+
+    def _lack(self, node: str) -> str:
+        """Return what a node lacks to count in quorums, as the end of a sentence; "" if nothing."""
+        raise NotImplementedError
+
+    def _is_behind(self, node: str) -> bool:
+        """Return whether a member that answers the leader cannot count in quorums yet."""
+        raise NotImplementedError
+
+    def _change(self, adding: Collection[str], removing: Collection[str]) -> None:
+        """Begin the next step of a change, if one is possible now that leaves a live quorum."""
+        raise NotImplementedError
+
+    def _rest_of_leaving(self, going: set[str]) -> str:
+        """Return what has to happen before these nodes can be stopped; "" if nothing."""
+        raise NotImplementedError
