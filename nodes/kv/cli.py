@@ -6,12 +6,16 @@ standard input.
 
 from __future__ import annotations
 
+import os
+import socket
 import sys
 from collections.abc import Callable, Coroutine
+from contextlib import nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, cast, get_args
 
 import typer
+from typer.core import TyperCommand
 
 from zactor.cli.common import (
     DEADLINE,
@@ -27,7 +31,7 @@ from zactor.cli.common import (
     seconds,
 )
 from zactor.durable import write_output
-from zactor.errors import Failure, UserError
+from zactor.errors import Failure, Unhandled, UserError
 from zactor.message import encode
 from zactor.replication.messages import Level, Query
 from zactor.units import format_size
@@ -49,6 +53,7 @@ app.add_typer(lease_app, name="lease")
 
 TIMEOUT = "10s"
 TTL = "10s"
+STATUS_S = 2.0
 
 Work = Callable[[KvClient], Coroutine[Any, Any, int]]
 
@@ -80,6 +85,18 @@ CommandArgument = Annotated[
 ]
 
 
+class ValueMayBeLeftOut(TyperCommand):
+    """The parser of `elect`. The words behind `NAME --` are all the command; the first of them is not the value."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Parse the arguments."""
+        behind = args[args.index("--") + 1 :] if "--" in args else []
+        rest = super().parse_args(ctx, args)
+        if behind and [ctx.params.get("value"), *(ctx.params.get("command") or ())] == behind:
+            ctx.params.update(value=f"{socket.gethostname()}:{os.getpid()}", command=tuple(behind))
+        return rest
+
+
 # --- keys
 @app.command()
 def get(
@@ -107,9 +124,9 @@ def get(
             return FAILED
         if as_json:
             print_json(words.as_object(item))
-        elif output is not None:
+        elif output is not None and str(output) != "-":
             output.write_bytes(item.value)
-        elif sys.stdout.isatty() or words.is_text(item.value):
+        elif output is None and (sys.stdout.isatty() or words.is_text(item.value)):
             typer.echo(words.text(item.value), nl=not item.value.endswith(b"\n"))
         else:
             sys.stdout.buffer.write(item.value)
@@ -132,7 +149,9 @@ def put(
     """Set the value of a key, and show the revision."""
     if not key:
         raise UserError("a key has at least one character")
-    content = sys.stdin.buffer.read() if value == "-" else value.encode()
+    content = sys.stdin.buffer.read(op.VALUE_SIZE_MAX + 1) if value == "-" else value.encode()
+    if value == "-" and len(content) > op.VALUE_SIZE_MAX:
+        raise op.value_too_large("more")
 
     async def work(kv: KvClient) -> int:
         typer.echo(f"revision {(await kv.put(key.encode(), content, lease=lease)).revision}")
@@ -148,6 +167,7 @@ def delete(
         str | None, typer.Argument(metavar="[END]", help="Delete the keys from KEY up to this one, which stays.")
     ] = None,
     prefix: PrefixOption = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Also when the prefix or an end of the range is empty.")] = False,
     node: StoreOption = None,
     timeout: TimeoutOption = TIMEOUT,
     topology: TopologyOption = None,
@@ -155,6 +175,8 @@ def delete(
 ) -> None:
     """Delete a key, or a range of them. The exit code is 1 when there was none."""
     where = _range_of(key, end, prefix)
+    if not yes and (meant := words.open_range(*where)):
+        raise UserError(f"{meant}; add --yes if that is meant")
 
     async def work(kv: KvClient) -> int:
         count, more = 0, True
@@ -297,11 +319,14 @@ def lock(
     _run(work, node, TIMEOUT, topology, folder)
 
 
-@app.command(context_settings={"ignore_unknown_options": True})
+@app.command(cls=ValueMayBeLeftOut, context_settings={"ignore_unknown_options": True})
 def elect(
     name: NameArgument,
     value: Annotated[
-        str | None, typer.Argument(metavar="[VALUE]", help="Run for leader, and show this value to others.")
+        str | None,
+        typer.Argument(
+            metavar="[VALUE]", help="Run for leader, and show this value; default with a command: HOST:PID."
+        ),
     ] = None,
     command: CommandArgument = None,
     ttl: TtlOption = TTL,
@@ -312,7 +337,7 @@ def elect(
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Show the leader; or, with a value, wait to become the leader, and lead while a command runs."""
+    """Show the leader; or, with a value or a command, wait to become the leader, and lead while a command runs."""
     if value is not None and follow:
         raise UserError("--follow shows who leads; to lead, leave it out")
 
@@ -332,7 +357,8 @@ def elect(
 
 def _show_leader(item: op.Item | None, as_json: bool) -> int:
     if as_json:
-        print_json({"leader": item and words.text(item.value), "token": item and item.created})
+        exact = words.exact("leader", item.value if item else b"")
+        print_json({"leader": item and words.text(item.value), "token": item and item.created} | exact)
     else:
         typer.echo("nobody leads" if item is None else f"{words.text(item.value)}  token {item.created}")
     return FAILED if item is None else OK
@@ -413,7 +439,8 @@ def show(
         found = await kv.leased(lease)
         keys = [words.text(key) for key in found.keys]
         if as_json:
-            print_json({"lease": found.lease, "ttl_ns": found.ttl_ns, "left_ns": found.left_ns, "keys": keys})
+            times = {"ttl_ns": found.ttl_ns, "left_ns": found.left_ns}
+            print_json({"lease": found.lease, **times, "keys": keys, **words.exact("keys", found.keys)})
         else:
             typer.echo(f"lease {found.lease}, of {found.ttl_ns / 1e9:g} s, ends in {found.left_ns / 1e9:.1f} s")
             for key in keys:
@@ -453,11 +480,14 @@ def status(
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Show the state of each replica. Replicas with equal revisions and equal digests have the same keys and values."""
+    """Show the state of each replica. Replicas with equal revisions and equal digests have the same keys and values.
+
+    The exit code is 1 when the store has no leader.
+    """
 
     async def work(kv: KvClient) -> int:
         question = Query(body=encode(op.GetStatus()), level="eventual")
-        answers = [(each.name, kv.door.ask(each, question, 2.0)) for each in kv.targets]
+        answers = [(each.name, kv.door.ask(each, question, STATUS_S)) for each in kv.targets]
         rows: list[tuple[object, ...]] = []
         found = 0
         for name, answer in answers:
@@ -476,9 +506,18 @@ def status(
                 print_json(fields | {"node": row[0]} | ({"error": row[1]} if len(row) < len(head) else {}))
         else:
             print_table(head, [(*row, *[""] * (len(head) - len(row))) for row in rows])
-        return OK if found else FAILED
+        return await _check_majority(kv) if found else FAILED
 
     _run(work, node, TIMEOUT, topology, folder)
+
+
+async def _check_majority(kv: KvClient) -> int:
+    try:
+        await KvClient(kv.door, kv.targets, STATUS_S).status()
+    except Failure as error:
+        say(f"the store has no leader, so these keys may be old, and none can be changed: {error}")
+        return FAILED
+    return OK
 
 
 @app.command()
@@ -516,17 +555,22 @@ def restore(
     topology: TopologyOption = None,
     folder: DirOption = None,
 ) -> None:
-    """Put all keys and values of a file. They get new revisions."""
-    if file == "-":
-        items = saving.read(sys.stdin.buffer, "standard input")
-    else:
-        with open(file, "rb") as lines:
-            items = saving.read(lines, file)
+    """Put all keys and values of a file.
+
+    They get new revisions, above all that the saved store gave. Watchers are told to read again.
+    """
+    name = "standard input" if file == "-" else file
+    with nullcontext(sys.stdin.buffer) if file == "-" else open(file, "rb") as lines:
+        head, items = saving.read_with_head(saving.bounded_lines(lines, name), name)
 
     async def work(kv: KvClient) -> int:
         there = (await kv.status()).keys
         if there and not merge:
             raise UserError(f"the store has {there} keys already; add --merge to put those of the file over them")
+        try:
+            await kv.rewind(head.revision)
+        except Unhandled:
+            say("the leader is of an older zactor: revisions and fencing tokens of the saved store may be given again")
         await saving.put_all(kv, items)
         typer.echo(f"{len(items)} keys")
         return OK

@@ -17,9 +17,10 @@ from zactor.errors import Failure
 from zactor.message import Ref, encode
 from zactor.replication.client import GIVE_UP_S, RETRIED, Door, SessionClient, forget
 from zactor.replication.logclock import DRAWN
-from zactor.replication.messages import Level, Unavailable
+from zactor.replication.messages import Level, Rewind, Unavailable
 
 from . import operations as op
+from .limits import check_encoded, check_limits
 
 T = TypeVar("T")
 
@@ -53,8 +54,10 @@ class KvClient:
     # --- changes
     def put(self, key: bytes, value: bytes, *, lease: int = 0, previous: bool = False) -> Awaitable[op.Written]:
         """Set the value of a key. With `previous` the answer has the item that was there."""
-        op.check_size(key, value)
-        return self.change(op.Put(key, value, lease, previous))
+        if lease:
+            return self.change(op.Put(key, value, lease, previous))
+        op.check_size(key, value)  # all that can be wrong; the general check would slow down the most common change
+        return _Answer(self._session.submit(encode(op.Put(key, value, 0, previous))), self._outcome)
 
     def delete(
         self, key: bytes, end: bytes | None = None, *, limit: int = 0, previous: bool = False
@@ -66,7 +69,6 @@ class KvClient:
         self, key: bytes, expected: bytes | None, value: bytes, *, lease: int = 0
     ) -> Awaitable[op.Swapped]:
         """Put `value` if the key has the value `expected`; None: if the key does not exist."""
-        op.check_size(key, value)
         return self.change(op.CompareAndSet(key, expected, value, lease))
 
     def transaction(
@@ -76,14 +78,14 @@ class KvClient:
         failure: Sequence[op.Step] = (),
     ) -> Awaitable[op.Done]:
         """Do `success` if all conditions hold, else `failure`, in one revision."""
-        for step in (*success, *failure):
-            if isinstance(step, op.Put):
-                op.check_size(step.key, step.value)
         return self.change(op.Transaction(tuple(conditions), tuple(success), tuple(failure)))
 
     def change(self, operation: op.Operation) -> Awaitable[Any]:
         """Send any change of `operations`."""
-        return _Answer(self._session.submit(encode(operation)), self._outcome)
+        check_limits(operation)
+        body = encode(operation)
+        check_encoded(body)
+        return _Answer(self._session.submit(body), self._outcome)
 
     def _outcome(self, body: bytes) -> Any:
         """Return the answer to a change. Raises its refusal."""
@@ -167,6 +169,8 @@ class KvClient:
         bound_s: float = 0.0,
     ) -> Awaitable[Any]:
         """Send any question of `operations`. `take` converts its answer."""
+        if question.__class__ is not op.Get or not 0 < len(question.key) <= op.KEY_SIZE_MAX:
+            check_limits(question)
         at_least = self.revision if level == "session" else 0
         asked = self._session.query(encode(question), level, at_least=at_least, bound_s=bound_s)
         return _Answer(asked, lambda body: take(self._heard(op.decode_answer(body))))
@@ -183,8 +187,8 @@ class KvClient:
         """Yield the changes of a key or range, each revision once and in order, from `start` on; 0: from now on.
 
         The watch goes on when replicas die. To miss nothing after a read at some revision, start from the next one.
-        Raises `Compacted` when the backlog no longer has the changes since `start`: the client came too late, or is too
-        slow.
+        Raises `Compacted` when the backlog no longer has the changes since `start`: the client came too late or is too
+        slow, or the store was restored or recovered.
         """
         while True:
             answer = await self._watched(op.WatchFrom(key, end, start), wait_s)
@@ -195,6 +199,7 @@ class KvClient:
             start = answer.revision + 1
 
     async def _watched(self, watch: op.WatchFrom, wait_s: float) -> op.Changes | None:
+        check_limits(watch)
         # A replica that is behind first waits for all revisions before `start`, or it could miss changes.
         at_least = watch.start - 1 if watch.start else self.revision
         answer = await self._session.watch(encode(watch), at_least=at_least, wait_s=wait_s)
@@ -239,6 +244,13 @@ class KvClient:
     def status(self, *, level: Level = "linearizable") -> Awaitable[op.Status]:
         """Return the size of the store."""
         return self.question(op.GetStatus(), level=level)
+
+    async def rewind(self, revision: int) -> None:
+        """Announce that keys of an earlier store are about to be put, which had come to that revision.
+
+        Later revisions and fencing tokens are above all that it gave. Watches raise `Compacted`.
+        """
+        await self._session.ask(Rewind(given=revision))
 
     async def renew(self) -> None:
         """Keep the session alive, for a client that changes nothing for long. Else it ends, and a new one is opened."""

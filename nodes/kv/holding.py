@@ -1,39 +1,32 @@
 """Holding a lock while a command runs, for `zactor kv lock NAME -- COMMAND` and `elect`.
 
-The lock is released only after the command has ended, also when Ctrl-C, SIGTERM or SIGHUP ends this process. Only
-SIGKILL leaves the command running while the lease ends by itself. Fencing tokens guard against that.
+The lock is released only after the command and all programs that it started have ended, also when Ctrl-C, SIGTERM or
+SIGHUP ends this process. Only SIGKILL leaves them running while the lease ends by itself. Fencing tokens guard against
+that.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
-import secrets
 import signal
-import subprocess
-import time
+import sys
 from collections.abc import Callable, Sequence
-from contextlib import closing, suppress
+from contextlib import suppress
 
-from zactor.errors import Failure, UserError
-from zactor.live.leftovers import Pidfd, end_all, is_marked
+from zactor.errors import Failure
 
 from .client import HeldLease, KvClient, LeaseLost
 from .locks import Lock
+from .programs import HOLDER as HOLDER
+from .programs import LOOK_S as LOOK_S
+from .programs import LockedCommand
 
 ENDINGS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 END_S = 5.0
 """Seconds after the loss of the lock until a command that still runs is killed, since somebody else may have the
 lock."""
-
-LOOK_S = 0.02
-"""Time between two checks whether a command and all that it has started have ended."""
-
-HOLDER = "ZACTOR_LOCK_HOLDER"
-"""The environment variable that marks the programs under a lock; a random part follows in its name.
-
-So each lock has a variable of its own, also where a command under one lock takes another one."""
 
 
 async def hold(
@@ -129,87 +122,31 @@ async def _kept(lease: HeldLease) -> None:
 
 
 async def _while_held(command: Sequence[str], token: int, keeping: asyncio.Task[None], told: _Told) -> int:
-    program = _Program(command, {**os.environ, "ZACTOR_LOCK_TOKEN": str(token)})
-    ending = asyncio.create_task(asyncio.to_thread(program.ended))
+    def waits_for(pids: list[int]) -> None:
+        started = f"the programs that {command[0]} has started: {', '.join(map(str, pids))}"
+        print(f"zactor: the lock is held until the end of {started}", file=sys.stderr)
+
+    program = LockedCommand(command, {**os.environ, "ZACTOR_LOCK_TOKEN": str(token)})
+    gone = asyncio.create_task(asyncio.to_thread(program.all_ended, waits_for))
     try:
-        await asyncio.wait((ending, keeping), return_when=asyncio.FIRST_COMPLETED)
-        if not ending.done():
+        await asyncio.wait((gone, keeping), return_when=asyncio.FIRST_COMPLETED)
+        if not gone.done():
             await keeping
     finally:
-        if not ending.done():
-            await _end(program, keeping, told)
-        await ending
+        if not gone.done():
+            await _end(program, gone, keeping, told)
+        await gone
         code = program.code()
     return code
 
 
-async def _end(program: _Program, keeping: asyncio.Task[None], told: _Told) -> None:
-    """End a running command, and wait for all that it has started. There is no hurry while the lock is held."""
+async def _end(program: LockedCommand, gone: asyncio.Task[None], keeping: asyncio.Task[None], told: _Told) -> None:
+    """End a command and all that it has started. There is no hurry while the lock is held."""
     program.terminate()
-    gone = asyncio.create_task(asyncio.to_thread(program.all_ended))
     hurry = asyncio.create_task(told.again.wait())
     await asyncio.wait((gone, hurry, keeping), return_when=asyncio.FIRST_COMPLETED)
     if keeping.done():
         await asyncio.wait((gone, hurry), timeout=END_S, return_when=asyncio.FIRST_COMPLETED)
     if not gone.done():
         await asyncio.to_thread(program.kill)
-    await gone
     hurry.cancel()
-
-
-class _Program:
-    """A command, with all programs that it starts. They are found by a mark in their environment.
-
-    They stay in the process group of this process, since another group could not read from the terminal.
-    """
-
-    def __init__(self, command: Sequence[str], environment: dict[str, str]) -> None:
-        mark = f"{HOLDER}_{secrets.token_hex(8)}"
-        self._mark = f"{mark}=".encode()
-        try:
-            self._process = subprocess.Popen(command, env={**environment, mark: ""})  # noqa: S603 - as it was typed
-        except OSError as error:
-            raise UserError(f"{command[0]} cannot be run: {error.strerror}") from None
-
-    def ended(self) -> None:
-        """Wait until the command itself has ended. It stays a zombie until `code`, so that its process id is not given
-        to another.
-        """
-        os.waitid(os.P_PID, self._process.pid, os.WEXITED | os.WNOWAIT)
-
-    def code(self) -> int:
-        """Return the exit code of the command; as in a shell, 128 and the signal if one ended it."""
-        code = self._process.wait()
-        return code if code >= 0 else 128 - code
-
-    def terminate(self) -> None:
-        """Send SIGTERM to all programs of the command."""
-        self._tell(signal.SIGTERM)
-        for pid in self._others():
-            with suppress(OSError), closing(Pidfd(pid)) as process:
-                if self._belongs(pid):  # checked again: the process id may belong to another one since
-                    process.kill(signal.SIGTERM)
-
-    def kill(self) -> None:
-        """Kill all programs of the command, and those that they start meanwhile."""
-        self._tell(signal.SIGKILL)
-        end_all(self._belongs)
-
-    def _tell(self, number: int) -> None:
-        with suppress(OSError):  # another user owns the process
-            os.kill(self._process.pid, number)  # `Popen.send_signal` would reap it, and then `ended` finds no child
-
-    def all_ended(self) -> None:
-        """Wait until all programs of the command have ended."""
-        self.ended()
-        while self._others():
-            time.sleep(LOOK_S)
-
-    def _others(self) -> list[int]:
-        pids = [int(name) for name in os.listdir("/proc") if name.isdigit()]
-        return [pid for pid in pids if pid != self._process.pid and self._belongs(pid)]
-
-    def _belongs(self, pid: int) -> bool:
-        with suppress(OSError):
-            return is_marked(pid, [self._mark])
-        return False

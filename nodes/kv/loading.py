@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import sys
 import time
+from contextlib import nullcontext, redirect_stdout
 from pathlib import Path
 
 import typer
@@ -18,17 +20,19 @@ NAMES: dict[Function, str] = {"get": "reads", "put": "puts", "cas": "compare-and
 
 async def drive(kv: KvClient, load: Load, history: Path | None, as_json: bool) -> int:
     """Run the load, write its history, and show the results."""
+    is_piped = str(history) == "-"
     if history is None:
         measured = await run(kv.door, kv.targets, load)
     else:
-        with history.open("w", encoding="utf-8") as lines:
+        with nullcontext(sys.stdout) if is_piped else history.open("w", encoding="utf-8") as lines:
             # All clients share a clock: they are in this process.
             recorded = History(time.monotonic_ns, MODEL, lines.write)
             measured = await run(kv.door, kv.targets, load, recorded)
-    if as_json:
-        print_json(_as_object(measured))
-    else:
-        _show(measured)
+    with redirect_stdout(sys.stderr if is_piped else sys.stdout):
+        if as_json:
+            print_json(_as_object(measured))
+        else:
+            _show(measured)
     return OK if measured.operations else FAILED
 
 

@@ -89,11 +89,16 @@ class Compacted(Refused):
     """
 
 
+def value_too_large(found: str) -> TooMuch:
+    """Return the refusal of a value whose size is `found`."""
+    most = f"{format_size(VALUE_SIZE_MAX)} ({VALUE_SIZE_MAX} bytes)"
+    return TooMuch(f"a value has at most {most}, this one has {found}: split it, or keep it in a file system")
+
+
 def check_size(key: bytes, value: bytes) -> None:
     """Raise `TooMuch` for a key or a value that is too large for any store, before it is sent."""
     if len(value) > VALUE_SIZE_MAX:
-        most, found = format_size(VALUE_SIZE_MAX), format_size(len(value))
-        raise TooMuch(f"a value has at most {most}, this one has {found}: split it, or keep it in a file system")
+        raise value_too_large(f"{len(value)} bytes")
     if not 0 < len(key) <= KEY_SIZE_MAX:
         raise TooMuch(f"a key has 1 to {KEY_SIZE_MAX} bytes, this one has {len(key)}")
 

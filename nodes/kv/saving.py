@@ -8,12 +8,15 @@ zactor wrote them.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from typing import BinaryIO
 
 import msgspec
 
 from zactor.errors import UserError
 from zactor.message import UNDECODABLE
+from zactor.replication.lineage import FLOOR_MAX
 from zactor.text import lines_of
+from zactor.units import format_size
 from zactor.version import VERSION
 
 from . import operations as op
@@ -25,6 +28,9 @@ them."""
 
 BATCH_SIZE = 1 << 20
 """Bytes of keys and values that are put in one transaction, unless one item is larger."""
+
+LINE_SIZE_MAX = 4 << 20
+"""Bytes of a line. The largest key and value take 1.5 MiB in base64."""
 
 
 class FirstLine(msgspec.Struct):
@@ -57,21 +63,44 @@ def written(revision: int, items: list[op.Item]) -> Iterator[bytes]:
 
 def read(lines: Iterable[bytes], name: str) -> list[Line]:
     """Read the items of a file. Raises `UserError` with the line that is wrong."""
+    return read_with_head(lines, name)[1]
+
+
+def bounded_lines(file: BinaryIO, name: str) -> Iterator[bytes]:
+    """Yield the lines of a file. Raises `UserError` for one that is too long, before it is read whole."""
+    while line := file.readline(LINE_SIZE_MAX):
+        if len(line) == LINE_SIZE_MAX:
+            raise UserError(f"{name}: a line of a saved store has at most {format_size(LINE_SIZE_MAX)}; this is none")
+        yield line
+
+
+def read_with_head(lines: Iterable[bytes], name: str) -> tuple[FirstLine, list[Line]]:
+    """Read the head and the items of a file. Raises `UserError` with the line that is wrong."""
     numbered = ((number, line) for number, line in enumerate(lines_of(lines), 1) if line.strip())
     number, first = next(numbered, (1, b""))
     items = []
+    size = 0
     try:
-        head = _decode_head(first)
-        for number, line in numbered:  # noqa: B007 - the error says it
+        head = _checked(_decode_head(first), name)
+        for number, line in numbered:
             items.append(_decode_line(line))
+            size += len(items[-1].key) + len(items[-1].value)
+            if size > op.STORE_SIZE_MAX:
+                raise UserError(f"{name}:{number}: a store holds at most {format_size(op.STORE_SIZE_MAX)}")
     except UNDECODABLE as error:
         raise UserError(f"{name}:{number}: this is no line of a saved store: {error}") from None
+    if head.keys != len(items):
+        raise UserError(f"{name}: it has {len(items)} keys of {head.keys}: it is not whole")
+    return head, items
+
+
+def _checked(head: FirstLine, name: str) -> FirstLine:
     if head.zactor_kv != FORMAT:
         mend = f"use the zactor that wrote it{head.zactor and f': {head.zactor}'}"
         raise UserError(f"{name}:1: it has format {head.zactor_kv}; this version reads {FORMAT}; {mend}")
-    if head.keys != len(items):
-        raise UserError(f"{name}: it has {len(items)} keys of {head.keys}: it is not whole")
-    return items
+    if not 0 <= head.revision <= FLOOR_MAX:
+        raise UserError(f"{name}:1: revision: expected 0 to {FLOOR_MAX}, found {head.revision}")
+    return head
 
 
 async def put_all(client: KvClient, items: list[Line]) -> None:

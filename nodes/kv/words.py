@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import shlex
+from base64 import b64encode
+from collections.abc import Sequence
 from typing import Any, cast, get_args
 
 from zactor.errors import UserError
@@ -31,7 +33,18 @@ def as_object(item: op.Item) -> dict[str, Any]:
         "modified": item.modified,
         "version": item.version,
         "lease": item.lease,
+        **exact("key", item.key),
+        **exact("value", item.value),
     }
+
+
+def exact(field: str, content: bytes | Sequence[bytes]) -> dict[str, Any]:
+    """Return the field `FIELD_base64` for `--json` where bytes are no UTF-8, since their escapes are text, too."""
+    several = [content] if isinstance(content, bytes) else content
+    if all(text(each).encode() == each for each in several):
+        return {}
+    encoded = [b64encode(each).decode() for each in several]
+    return {f"{field}_base64": encoded[0] if isinstance(content, bytes) else encoded}
 
 
 def parse_condition(written: str) -> op.Condition:
@@ -65,6 +78,15 @@ def parse_step(written: str) -> op.Step:
         case ["range", key, end]:
             return op.Range(key.encode(), end.encode())
     raise UserError(f"{written!r} is no step; there are: put KEY VALUE, delete KEY [END], get KEY, range KEY END")
+
+
+def open_range(key: bytes, end: bytes | None) -> str:
+    """Say which keys a range takes that has an empty end, as an empty variable of a script makes it; else ""."""
+    if end is None or (key and end):
+        return ""
+    if key:
+        return f"an empty END stands for all keys from {text(key)} on"
+    return f"an empty KEY stands for all keys before {text(end)}" if end else "an empty prefix or range is all keys"
 
 
 def _split(written: str) -> list[str]:

@@ -1,0 +1,129 @@
+"""A command under a lock, with all programs that it starts, directly or through others.
+
+They stay in the process group of this process, since another group could not read from the terminal. This process
+adopts those whose parents end (prctl(2), PR_SET_CHILD_SUBREAPER), so all of them remain its descendants, whatever they
+do to their sessions and environments. A mark in the environment finds them, too, where the kernel refuses that.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import secrets
+import signal
+import subprocess
+import time
+from collections.abc import Callable, Sequence
+from contextlib import closing, suppress
+from pathlib import Path
+
+from zactor.errors import UserError
+from zactor.live.leftovers import Pidfd, end_all, is_marked
+
+LOOK_S = 0.02
+LOOK_S_MAX = 0.25
+"""The first and the longest time between two checks whether all programs have ended."""
+
+TELL_S = 1.0
+"""Seconds after the end of the command at which the user is told which programs still hold the lock."""
+
+HOLDER = "ZACTOR_LOCK_HOLDER"
+"""The environment variable that marks the programs under a lock; a random part follows in its name.
+
+So each lock has a variable of its own, also where a command under one lock takes another one."""
+
+_PR_SET_CHILD_SUBREAPER = 36
+
+
+class LockedCommand:
+    """A running command and its descendants. Raises `UserError` if it cannot be started."""
+
+    def __init__(self, command: Sequence[str], environment: dict[str, str]) -> None:
+        mark = f"{HOLDER}_{secrets.token_hex(8)}"
+        self._mark = f"{mark}=".encode()
+        self._strangers = {pid for pid in _pids() if _parent(pid) == os.getpid()}  # as after `exec` in a shell
+        _adopt_orphans(adopts=True)
+        try:
+            self._process = subprocess.Popen(command, env={**environment, mark: ""})  # noqa: S603 - as it was typed
+        except OSError as error:
+            _adopt_orphans(adopts=False)
+            raise UserError(f"{command[0]} cannot be run: {error.strerror}") from None
+
+    def code(self) -> int:
+        """Return the exit code of the command; as in a shell, 128 and the signal if one ended it."""
+        _adopt_orphans(adopts=False)
+        code = self._process.wait()
+        return code if code >= 0 else 128 - code
+
+    def terminate(self) -> None:
+        """Send SIGTERM to all programs of the command."""
+        self._tell(signal.SIGTERM)
+        for pid in self._others():
+            with suppress(OSError), closing(Pidfd(pid)) as process:
+                if self._belongs(pid):  # checked again: the process id may belong to another one since
+                    process.kill(signal.SIGTERM)
+
+    def kill(self) -> None:
+        """Kill all programs of the command, and those that they start meanwhile."""
+        self._tell(signal.SIGKILL)
+        end_all(self._belongs)
+
+    def _tell(self, number: int) -> None:
+        with suppress(OSError):  # another user owns the process
+            os.kill(self._process.pid, number)  # `Popen.send_signal` would reap it, and then `_ended` finds no child
+
+    def all_ended(self, waits_for: Callable[[list[int]], None]) -> None:
+        """Wait until all programs have ended. `waits_for` is called once with those that outlive the command."""
+        self._ended()
+        pause_s, tell_s = LOOK_S, time.monotonic() + TELL_S
+        while others := self._others():
+            if any([_reap(pid) for pid in others]):  # noqa: C419 - each is reaped
+                continue
+            if time.monotonic() > tell_s:
+                waits_for(others)
+                tell_s = float("inf")
+            time.sleep(pause_s)
+            pause_s = min(1.5 * pause_s, LOOK_S_MAX)
+
+    def _ended(self) -> None:
+        """Wait for the command itself. It stays a zombie until `code`, so that its id is not given to another."""
+        while (found := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOWAIT)) is not None:
+            if found.si_pid == self._process.pid or found.si_pid in self._strangers:
+                break
+            _reap(found.si_pid)
+        os.waitid(os.P_PID, self._process.pid, os.WEXITED | os.WNOWAIT)
+
+    def _others(self) -> list[int]:
+        return [pid for pid in _pids() if pid != self._process.pid and self._belongs(pid)]
+
+    def _belongs(self, pid: int) -> bool:
+        ancestor = pid
+        while ancestor > 1 and ancestor not in self._strangers:
+            ancestor = _parent(ancestor)
+            if ancestor == os.getpid():
+                return True
+        with suppress(OSError):
+            return is_marked(pid, [self._mark])
+        return False
+
+
+def _adopt_orphans(*, adopts: bool) -> None:
+    ctypes.CDLL(None).prctl(*map(ctypes.c_ulong, (_PR_SET_CHILD_SUBREAPER, adopts, 0, 0, 0)))
+
+
+def _pids() -> list[int]:
+    return [int(name) for name in os.listdir("/proc") if name.isdigit()]
+
+
+def _parent(pid: int) -> int:
+    """Return the parent of a process; 0 if it is gone."""
+    with suppress(OSError, IndexError):
+        return int(Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[1])
+    return 0
+
+
+def _reap(pid: int) -> bool:
+    """Remove an adopted program that has ended. Return whether it was one."""
+    with suppress(ChildProcessError):
+        return os.waitpid(pid, os.WNOHANG)[0] == pid
+    return False
