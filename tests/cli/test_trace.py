@@ -1,4 +1,4 @@
-"""A trace shows the fields of each message whose class is here."""
+"""A trace shows the fields of each message by the layout that its recording has."""
 
 from __future__ import annotations
 
@@ -8,7 +8,10 @@ from typing import Any
 import msgspec
 
 from zactor.cli.trace import _text
+from zactor.debug.contents import Contents
+from zactor.debug.scan import About
 from zactor.debug.trace import Hop
+from zactor.layouts import layout_of
 from zactor.message import Message, Ref, encode
 
 
@@ -20,5 +23,7 @@ class Join(Message[None]):
 def test_refs_and_paths_are_shown_like_other_fields() -> None:
     body = msgspec.Raw(encode(Join(member=Ref("store/0"), folder=Path("new"))))
     hop = Hop(1, 0, 1, Join.wire, "caller", "store", body)
+    contents = Contents()
+    contents.add(About(layouts={Join.wire: layout_of(Join)}))
 
-    assert _text(hop, {Join.wire: Join}) == 'Join(member="store/0", folder="new")'
+    assert _text(hop, contents) == 'Join(member="store/0", folder="new")'

@@ -151,4 +151,4 @@ def test_who_uses_it_loads_no_socket_either(pytester: pytest.Pytester) -> None:
         """
     )
 
-    pytester.runpytest_subprocess().assert_outcomes(passed=1)
+    pytester.runpytest_subprocess("-p", "no:anyio").assert_outcomes(passed=1)

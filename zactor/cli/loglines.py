@@ -39,12 +39,17 @@ def show_event(event: Event, as_json: bool) -> None:
         sys.stdout.write(text_of(event, has_colours()))
 
 
-def text_of(event: Event, is_coloured: bool = False) -> str:
-    """Return time, node, level, name and fields of an event as a line, and its traceback below."""
+def text_of(event: Event, is_coloured: bool = False, has_id: bool = False) -> str:
+    """Return time, node, level, name and fields of an event as a line, and its traceback below.
+
+    `has_id`: the id of its message is the last field, by which other commands find that.
+    """
     name, left_out = event.get("event", ""), _NO_FIELDS
     if name == PRINTED:
         name, left_out = event.get("text", ""), _NO_FIELDS_OF_PRINTED
     fields = {key: value for key, value in event.items() if key not in left_out}
+    if has_id and "message_id" in event:
+        fields["message_id"] = event["message_id"]
     clock, node, level = _clock_of_ms(time_ns(event) // 10**6), node_of(event), str(event.get("level", ""))
     pairs = [f"{key}={value if value.__class__ is int else _plain(value)}" for key, value in fields.items()]
     words = " ".join(pairs)

@@ -83,7 +83,7 @@ def logs(
     tests = [each.holds for each in conditions] + _tests(node, level, span_of(since, until), names or (), grep)
     request = None if number is None else _OfRequest(where, number)
     needles = [] if request else _needles(conditions, names or ())
-    screen = _Screen(as_json)
+    screen = _Screen(as_json, has_ids=bool(conditions or names or grep or trace))
     with Log(where) as log:
         while True:
             events: Iterable[Event] = log.read(is_last=not follow, needles=needles)
@@ -141,8 +141,8 @@ def _needles(conditions: Sequence[Condition], names: Sequence[str]) -> list[byte
 class _Screen:
     """Makes the lines of events. For people, a line says when a new day begins."""
 
-    def __init__(self, as_json: bool) -> None:
-        self.has_shown = False
+    def __init__(self, as_json: bool, *, has_ids: bool) -> None:
+        self.has_shown, self._has_ids = False, has_ids
         self._as_json, self._is_coloured = as_json, has_colours()
         self._day, self._second = datetime.now().date(), 0  # of the line before
 
@@ -157,7 +157,7 @@ class _Screen:
                 if (day := datetime.fromtimestamp(self._second).date()) != self._day:
                     self._day = day
                     yield f"--- {day}\n"
-            yield text_of(event, self._is_coloured)
+            yield text_of(event, self._is_coloured, self._has_ids)
 
 
 class _OfRequest:

@@ -12,8 +12,6 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from zactor import registry
-from zactor.actor import Actor
 from zactor.cli.common import (
     DIFFERS,
     FAILED,
@@ -25,7 +23,8 @@ from zactor.cli.common import (
     print_json,
     say,
 )
-from zactor.cli.logs import show_event
+from zactor.cli.loglines import show_event
+from zactor.cli.replaycode import Project, instances_of
 from zactor.cli.runs import recordings_of, run_folder
 from zactor.cli.values import with_fields
 from zactor.debug.firstfailure import is_first, mark_seen
@@ -34,19 +33,16 @@ from zactor.debug.replay import OnLog, Outcome, Replay
 from zactor.debug.runlog import Log
 from zactor.debug.whatif import WhatIf
 from zactor.errors import UserError
+from zactor.kernel.events import LEVELS
 from zactor.kernel.tap import digest_of
 from zactor.launchers.folders import Home
 from zactor.message import format_id, parse_id
-from zactor.supervision import Supervision
-from zactor.text import harmless
-from zactor.topology.model import Instance
+from zactor.text import did_you_mean, harmless
 
 app = typer.Typer()
 
 FED_SHOWN = 5
 """Messages that are named to whoever asked for one that there is not."""
-
-LEVELS = ("debug", "info", "warning", "error")
 
 
 @app.command()
@@ -80,18 +76,24 @@ def replay(
     stop = 0 if stop_at is None else parse_id(stop_at)
     where = run_folder(topology, folder, run)
     state = Home(where.parent.parent, where.name).state
-    if from_ is not None:
-        options = (_shower(log, as_json), stop, pdb.Pdb() if debugger else None, state)
-        return _what_if(where, node, from_, set_ or [], options, as_json)
+    options = (_shower(log, as_json), stop, pdb.Pdb() if debugger else None, state)
+    with Project(topology, where) as project:
+        if from_ is not None:
+            return _what_if(project, where, node, from_, set_ or [], options, as_json)
+        return _each_life(project, where, node, options, as_json)
+
+
+def _each_life(project: Project, where: Path, node: str, options: tuple[Any, ...], as_json: bool) -> int:
+    """Replay one recording of a node after the other, until one differs. Returns the exit code."""
+    _, stop, debugger, _ = options
     code: int | None = None
     stopped = False
     fed: list[str] = []
+    count = 0
     for recording in _recordings(where, node):
-        kind, policy = _kind_of(recording, node)
-        shown = _shower(log, as_json)
+        kind, policy = project.kind_of(recording, node)
         try:
-            prompt = pdb.Pdb() if debugger else None
-            trial = Replay(recording, node, kind, policy, shown, stop, prompt, state)
+            trial = Replay(recording, node, kind, policy, *options)
         except NothingRecorded as problem:  # its process ended before anything reached the node
             for text in (*_damage(recording), str(problem)):
                 say(text)
@@ -101,9 +103,8 @@ def replay(
                 raise
             say(str(problem))  # it stays for long, and must not hide the later ones
             continue
-        fed += trial.fed()
-        outcome = trial.run()
-        sys.settrace(None)
+        fed, count = fed + trial.fed(FED_SHOWN), count + trial.fed_count()
+        outcome = _run(trial, as_json)
         mark_seen(where / recording.name)
         if not as_json:
             outcome = _with_logged_event(outcome, where)
@@ -113,24 +114,26 @@ def replay(
         if stopped or (result and not is_first(Path(recording.name))):
             break
     if stop and not stopped and not debugger and not code:
-        raise _not_fed(node, stop_at, fed)
+        raise _not_fed(node, format_id(stop), fed, count)
     return FAILED if code is None else code
 
 
-def _what_if(where: Path, node: str, message: str, fields: list[str], options: tuple[Any, ...], as_json: bool) -> int:
+def _what_if(
+    project: Project, where: Path, node: str, message: str, fields: list[str], options: tuple[Any, ...], as_json: bool
+) -> int:
     """Replay the last recording that has a message, with other values in it. Returns the exit code."""
     fed: list[str] = []
+    count = 0
     for recording in reversed(list(_recordings(where, node))):
         with contextlib.suppress(NothingRecorded):
-            kind = _kind_of(recording, node)
+            kind = project.kind_of(recording, node)
             trial = WhatIf(message, lambda each: with_fields(each, fields), recording, node, *kind, *options)
-            fed = trial.fed() + fed
+            fed, count = trial.fed(FED_SHOWN) + fed, count + trial.fed_count()
             if trial.number:
                 break
     else:
-        raise _not_fed(node, message, fed)
-    outcome = trial.run()
-    sys.settrace(None)
+        raise _not_fed(node, message, fed, count)
+    outcome = _run(trial, as_json)
     if not trial.changed:
         say(f"the replay ends before {format_id(trial.number)}")
         return _show(recording, outcome, as_json)
@@ -148,8 +151,8 @@ def _what_if(where: Path, node: str, message: str, fields: list[str], options: t
     return OK
 
 
-def _not_fed(node: str, message: str | None, fed: list[str]) -> UserError:
-    last = f"the last of its {len(fed)} are {', '.join(fed[-FED_SHOWN:])}" if fed else "it was fed none"
+def _not_fed(node: str, message: str, fed: list[str], count: int) -> UserError:
+    last = f"the last of its {count} are {', '.join(fed[-FED_SHOWN:])}" if fed else "it was fed none"
     return UserError(f"{node} was not fed a message {message}; {last}")
 
 
@@ -176,9 +179,7 @@ def _recordings(where: Path, node: str) -> Iterator[Recording]:
     for each in foreign:
         say(str(each))
     if not found:
-        raise UserError(
-            f"no recording has {node!r}.{registry.did_you_mean(node, known)} They have: {', '.join(sorted(known))}"
-        )
+        raise UserError(f"no recording has {node!r}.{did_you_mean(node, known)} They have: {', '.join(sorted(known))}")
 
 
 def _incarnation(path: Path) -> tuple[str, int]:
@@ -186,33 +187,30 @@ def _incarnation(path: Path) -> tuple[str, int]:
     return stem, int(number) if number.isdecimal() else 0
 
 
-def _instances(recording: Recording) -> list[Instance]:
-    return msgspec.convert(recording.head[4]["instances"], list[Instance])
-
-
 def _nodes_of(path: Path) -> set[str]:
     try:
-        return {instance.name for instance in _instances(read(path, head_only=True))}
+        return {instance.name for instance in instances_of(read(path, head_only=True))}
     except (msgspec.MsgspecError, TypeError, KeyError, IndexError) as problem:
         raise UserError(f"{path}: does not say which nodes it is of: {problem}") from None
 
 
-def _kind_of(recording: Recording, node: str) -> tuple[type[Actor] | None, Supervision | None]:
-    """The class of a node; for a child, only its module is made known."""
-    for instance in _instances(recording):
-        if node == instance.name or node.startswith(instance.name + "/"):
-            kind = registry.find(instance.kind, Path(instance.folder))
-            if node == instance.name:
-                return kind, None if instance.restart is None else instance.restart.supervision()
-    return None, None
-
-
 def _shower(level: str | None, as_json: bool) -> OnLog:
+    output = sys.stdout
+
     def show(found: str, node: str, event: str, fields: dict[str, Any]) -> None:
         if level is not None and LEVELS.index(found) >= LEVELS.index(level):
-            show_event({"level": found, "node": node, "event": event} | fields, as_json)
+            with contextlib.redirect_stdout(output):
+                show_event({"level": found, "node": node, "event": event} | fields, as_json)
 
     return show
+
+
+def _run(trial: Replay, as_json: bool) -> Outcome:
+    """Run a replay. What the actor prints is no JSON, and goes to standard error then."""
+    with contextlib.redirect_stdout(sys.stderr if as_json else sys.stdout):
+        outcome = trial.run()
+    sys.settrace(None)
+    return outcome
 
 
 def _with_logged_event(outcome: Outcome, where: Path) -> Outcome:
@@ -240,7 +238,8 @@ def _damage(recording: Recording) -> list[str]:
 def _show(recording: Recording, outcome: Outcome, as_json: bool) -> int:
     """Say what came of it. Returns the exit code."""
     sure = outcome.difference is not None and not outcome.unkept
-    code = DIFFERS if sure else FAILED if outcome.difference is not None or recording.damage else OK
+    has_failed = outcome.difference is not None or recording.damage or outcome.has_new_failure
+    code = DIFFERS if sure else FAILED if has_failed else OK
     if as_json:
         print_json(msgspec.to_builtins(outcome) | {"recording": recording.name, "damage": recording.damage})
         return code
@@ -249,6 +248,9 @@ def _show(recording: Recording, outcome: Outcome, as_json: bool) -> int:
     known = f"{outcome.inputs} inputs, {outcome.outputs} outputs as recorded"
     not_known = f", {outcome.unknown} that nobody had taken" if outcome.unknown else ""
     sys.stdout.write(f"{outcome.node}  {recording.name}  {known}{not_known}\n")
+    sys.stdout.writelines(f"  failed at {harmless(each)}\n" for each in outcome.failures)
+    if (more := outcome.failure_count - len(outcome.failures)) > 0:
+        sys.stdout.write(f"  and {more} more times; see them with: --log error\n")
     if outcome.stopped_at:
         sys.stdout.write(f"{outcome.stopped_at}\n")
     difference = outcome.difference
@@ -256,8 +258,9 @@ def _show(recording: Recording, outcome: Outcome, as_json: bool) -> int:
         return code
     if outcome.unkept:
         say(f"{outcome.node} cannot be judged beyond this: {outcome.unkept}")
-    sys.stdout.write(f"{difference.output} differs\n")
-    for name in ("recorded", "replayed", "handling", "where"):
+    is_missing = outcome.unkept and difference.output == "an input"
+    sys.stdout.write("an input was not kept\n" if is_missing else f"{difference.output} differs\n")
+    for name in ("handling", "where") if is_missing else ("recorded", "replayed", "handling", "where"):
         value = getattr(difference, name)
         if value:
             sys.stdout.write(f"  {name:9} {value}\n")

@@ -19,8 +19,7 @@ from zactor.cli.common import (
     JsonOption,
     TopologyOption,
     find_running,
-    home_for,
-    load_file,
+    home_of_file,
     print_json,
     print_table,
     say,
@@ -150,7 +149,7 @@ def home_of_run(topology: str | None, folder: Path | None) -> Home:
     except NotRunning:
         path = Path(topology or DEFAULT_FILE)
         if path.is_file():
-            return home_for(load_file(path), folder)
+            return home_of_file(path, folder)
         raise NotRunning("no topology is running; for one that has stopped, name its file with -t FILE") from None
 
 

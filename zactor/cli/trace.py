@@ -4,14 +4,10 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Annotated, Any
 
-import msgspec
 import typer
 
-from zactor import registry
-from zactor.actor import describe
 from zactor.cli import screen
 from zactor.cli.common import (
     DirOption,
@@ -24,15 +20,16 @@ from zactor.cli.common import (
     say,
     table,
 )
+from zactor.cli.logs import WhereOption
 from zactor.cli.runs import nodes_of, recordings_of, run_folder
+from zactor.debug.contents import Contents, short_name
 from zactor.debug.folding import rows_of
 from zactor.debug.trace import MESSAGES_MAX, Hop, Traces
+from zactor.debug.values import Lost
+from zactor.debug.where import Condition
 from zactor.errors import UserError
-from zactor.message import Message, decoder, format_id, parse_id
-from zactor.registry import did_you_mean
-from zactor.text import harmless
-from zactor.values.codec import encoded, exactly, read
-from zactor.values.words import plain, written
+from zactor.message import format_id, parse_id
+from zactor.text import did_you_mean, harmless
 
 app = typer.Typer()
 
@@ -53,8 +50,12 @@ def trace(
     run: RunOption = "latest",
     as_json: JsonOption = False,
     folder: DirOption = None,
+    fields: WhereOption = None,
 ) -> None:
     """Show what led to a message and what came of it, as a tree of causes and effects with times."""
+    conditions = [Condition(each) for each in fields or ()]
+    if conditions and message[:1].isdigit():
+        raise UserError(f"--where selects among the messages of a type, and {message} is an id; leave one of them out")
     where = run_folder(topology, folder, run)
     traces = Traces(recordings_of(where))
     for problem in traces.problems:
@@ -62,7 +63,7 @@ def trace(
     silent = sorted(nodes_of(where).keys() - {instance["name"] for instance in traces.instances()})
     if silent:
         say(f"there is no recording of {', '.join(silent)}: what they were sent is shown, and nothing that came of it")
-    number = _number(traces, message)
+    number = _number(traces, message, conditions)
     root = traces.root_of(number)
     if root is None:
         raise UserError(
@@ -78,20 +79,24 @@ def trace(
     line = _line_to(hops, number)
     if as_json:
         for depth, hop in _walk(line):
-            print_json(_row(hop, depth))
+            print_json(_row(hop, depth, traces.contents))
         return
-    _show(line, number, _classes(traces))
+    _show(line, number, traces.contents)
 
 
-def _number(traces: Traces, message: str) -> int:
+def _number(traces: Traces, message: str, conditions: list[Condition]) -> int:
     if message[:1].isdigit():
         return parse_id(message)
-    number = traces.last_of(message)
-    if number is None:
-        known = sorted(wire.rpartition(".")[2] for wire in _classes(traces))
-        hint = did_you_mean(message, known) or f" Its nodes handle {', '.join(known)}."
-        raise UserError(f"there is no message of type {message!r} in the recordings of this run.{hint}")
-    return number
+    number = traces.last_of(message, conditions)
+    if number is not None:
+        return number
+    known = traces.contents.names()
+    if short_name(message) in known:
+        having = f" with {' and '.join(map(str, conditions))}" if conditions else ""
+        mend = "it was not sent, or it was overwritten; `record: full` keeps all messages"
+        raise UserError(f"there is no {message}{having} in the recordings of this run: {mend}")
+    hint = did_you_mean(message, known) or f" Its nodes handle {', '.join(known)}."
+    raise UserError(f"there is no message of type {message!r} in the recordings of this run.{hint}")
 
 
 def _line_to(hops: dict[int, Hop], number: int) -> Hop:
@@ -117,7 +122,7 @@ def _walk(top: Hop) -> Iterator[tuple[int, Hop]]:
         waiting += [(depth + 1, each) for each in reversed(hop.effects)]
 
 
-def _row(hop: Hop, depth: int) -> dict[str, Any]:
+def _row(hop: Hop, depth: int, contents: Contents) -> dict[str, Any]:
     """A message as `--json` shows it."""
     return {
         "id": format_id(hop.id),
@@ -132,17 +137,18 @@ def _row(hop: Hop, depth: int) -> dict[str, Any]:
         "answered_ns": hop.answered_ns,
         "failure": hop.failure,
         "lost": hop.lost,
+        "fields": {} if hop.body is None else contents.values(hop.wire + hop.mark, hop.encoded_body()),
     }
 
 
-def _show(top: Hop, number: int, classes: dict[str, type[Message[Any]]]) -> None:
+def _show(top: Hop, number: int, contents: Contents) -> None:
     began_ns = next((time_ns for _, hop in _walk(top) if (time_ns := hop.sent_ns or hop.handled_ns)), None)
     rows: list[tuple[str, ...]] = []
     folded = rows_of(top, number)
     for depth, hop, times, skipped in folded[:SHOWN_MAX]:
         if skipped:
             rows.append((f"{'  ' * depth}... {skipped:,} more causes", "", "-", "-", "-", "", ""))
-        head = f"{'  ' * depth}{'> ' if hop.id == number and depth else ''}{_text(hop, classes)}"
+        head = f"{'  ' * depth}{'> ' if hop.id == number and depth else ''}{_text(hop, contents)}"
         head += f" x {times:,}" if times > 1 else ""
         way = f"{hop.sender or 'nobody'} -> {hop.target}" if not hop.is_timer else f"{hop.target}, a timer"
         sent_ns = hop.sent_ns or hop.handled_ns
@@ -187,39 +193,20 @@ def _ending(hop: Hop) -> str:
         return f"LOST: {hop.lost}"
     if hop.failure:
         return f"FAILED: {hop.failure}".partition("\n")[0]
-    return ""
+    return "not delivered yet: its sender keeps it" if hop.is_kept and not hop.came else ""
 
 
 def _span(start_ns: int | None, end_ns: int | None, sign: str = "") -> str:
     return "-" if start_ns is None or end_ns is None else f"{sign}{(end_ns - start_ns) / 1e6:.3f} ms"
 
 
-def _text(hop: Hop, classes: dict[str, type[Message[Any]]]) -> str:
-    """A message as Python writes it, if its class is here; else its name."""
+def _text(hop: Hop, contents: Contents) -> str:
+    """A message with its fields, as far as its recording has them."""
     if not hop.wire:
         return "(in no recording)"
-    kind = classes.get(hop.wire)
-    name = hop.wire.rpartition(".")[2]
-    if kind is None:
+    name = short_name(hop.wire)
+    if hop.body is None or isinstance(hop.body, Lost):
         return name
-    try:
-        body = bytes(hop.body) if isinstance(hop.body, msgspec.Raw) else encoded(exactly(hop.body))
-        fields = plain(read(decoder(kind), kind, body))
-    except (msgspec.MsgspecError, TypeError):
-        return name
-    text = ", ".join(f"{field}={written(value, None)}" for field, value in fields.items())
-    text = text if len(text) <= BODY_LENGTH_MAX else f"{text[:BODY_LENGTH_MAX]}..."
-    return f"{name}({text})"
-
-
-def _classes(traces: Traces) -> dict[str, type[Message[Any]]]:
-    """The messages that the run's kinds handle, by their wire names. A kind that is gone has none."""
-    found: dict[str, Any] = {}
-    for instance in traces.instances():
-        try:
-            kind = registry.find(instance["kind"], Path(instance["folder"]))
-        except UserError:
-            continue
-        found |= {message.wire: message for message in describe(kind).messages.values()}
-        found |= {message.wire: message for messages in describe(kind).topics.values() for message in messages}
-    return found
+    fields = contents.fields(hop.wire + hop.mark, hop.encoded_body())
+    text = ", ".join(f"{field}={value}" for field, value in fields.items())
+    return f"{name}({text if len(text) <= BODY_LENGTH_MAX else f'{text[:BODY_LENGTH_MAX]}...'})"

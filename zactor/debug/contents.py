@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import json
+from collections.abc import Iterator
 from typing import Any
 
 import msgspec
@@ -13,7 +14,7 @@ from zactor.debug.code import Handling
 from zactor.debug.scan import About
 from zactor.debug.values import UNKEPT, VALUE, Lost
 from zactor.layouts import MARK
-from zactor.message import UNDECODABLE, Opaque
+from zactor.message import BUILT_IN, UNDECODABLE, Opaque
 from zactor.values import codec
 from zactor.values.secret import BLANK, hidden
 
@@ -50,12 +51,34 @@ class Contents:
 
     def fields(self, kind: str, body: bytes) -> Fields:
         """Return the fields of a message. `kind` is its wire name, with or without the mark of its layout."""
-        value, layout = _decoded(body), _layout(self._layouts.get(kind) or self._layouts.get(wire_of(kind), b""))
+        value, layout = _decoded(body), self._layout_of(kind)
         with contextlib.suppress(*_MISFITS):
             if (named := _named(value, layout)) is not None:
                 return named
         parts = value if isinstance(value, list) else [value]
         return {str(index): _safe_text(each, None) for index, each in enumerate(parts)}
+
+    def values(self, kind: str, body: bytes) -> dict[str, Any]:
+        """Return the fields of a message as plain values: a struct in it is a dict. Empty if it has no layout here."""
+        with contextlib.suppress(*_MISFITS):
+            found = _value(_decoded(body), self._layout_of(kind))
+            if isinstance(found, dict):
+                return found
+        return {}
+
+    def paths(self, name: str) -> set[str]:
+        """Return the fields of all versions of a message, by its wire name or the end of it: `order`, `item.price`."""
+        kinds = [kind for kind in self._layouts if name in (wire_of(kind), short_name(kind))]
+        with contextlib.suppress(*_MISFITS):
+            return {path for kind in kinds for path in _paths(self._layout_of(kind))}
+        return set()
+
+    def names(self) -> list[str]:
+        """Return the names of the classes of all messages that users wrote."""
+        return sorted({short_name(kind) for kind in self._layouts if not kind.startswith((BUILT_IN, Opaque.wire))})
+
+    def _layout_of(self, kind: str) -> Any:
+        return _layout(self._layouts.get(kind) or self._layouts.get(wire_of(kind), b""))
 
     def text(self, kind: str, body: bytes) -> str:
         """Return a message in one line: `Deposit(cents=2500, note="")`."""
@@ -110,19 +133,54 @@ _layout = functools.lru_cache(4096)(_decoded)
 _quoted = json.JSONEncoder(ensure_ascii=False).encode
 
 
-def _named(value: Any, layout: Any) -> Fields | None:
-    """Return the fields of a value if it fits the layout of a struct."""
+def _by_name(value: Any, layout: Any) -> list[tuple[str, Any, Any]] | None:
+    """Return name, value and layout of each field of a value, if it fits the layout of a struct."""
     if layout.__class__ is not list:
         return None
     if layout[0] == "array" and value.__class__ is list:
         extra = len(value) - len(layout[2])
         if extra == 0 or (extra == 1 and value[0] == layout[1]):  # a tag comes first
-            return {str(field[0]): _text(each, field[1]) for field, each in zip(layout[2], value[extra:], strict=True)}
+            return [(str(field[0]), each, field[1]) for field, each in zip(layout[2], value[extra:], strict=True)]
     if layout[0] == "object" and value.__class__ is dict:
         types = {field[0]: field[1] for field in layout[2]}
         if value.keys() - {"type"} <= types.keys():
-            return {name: _text(each, types.get(name)) for name, each in value.items()}
+            return [(name, each, types.get(name)) for name, each in value.items()]
     return None
+
+
+def _named(value: Any, layout: Any) -> Fields | None:
+    fields = _by_name(value, layout)
+    return None if fields is None else {name: _text(each, inner) for name, each, inner in fields}
+
+
+def _arms(layout: Any) -> list[Any]:
+    """Return the layouts with parts that a value may have."""
+    arms = [] if layout.__class__ is not list else layout[1] if layout[0] == "union" else [layout]
+    return [arm for arm in arms if arm.__class__ is list]
+
+
+def _value(value: Any, layout: Any) -> Any:
+    if not isinstance(value, list | dict | tuple | set | frozenset):
+        return hidden(value) if value.__class__ is str else value
+    arms = _arms(layout)
+    for arm in arms:
+        if (fields := _by_name(value, arm)) is not None:
+            return {name: _value(each, inner) for name, each, inner in fields}
+        if arm[0] == "tuple" and len(arm[1]) == len(value):
+            return [_value(each, inner) for each, inner in zip(value, arm[1], strict=True)]
+    inner = next((arm[-1] for arm in arms if arm[0] in ("many", "dict")), None)
+    if isinstance(value, dict):
+        return {hidden(key): _value(each, inner) for key, each in value.items()}
+    return [_value(each, inner) for each in value]
+
+
+def _paths(layout: Any, above: str = "") -> Iterator[str]:
+    for arm in _arms(layout):
+        if arm[0] == "many":
+            yield from _paths(arm[-1], above)
+        for name, inner, *_ in arm[2] if arm[0] in ("array", "object") else ():
+            yield f"{above}{name}"
+            yield from _paths(inner, f"{above}{name}.")
 
 
 def _safe_text(value: Any, layout: Any) -> str:
@@ -151,7 +209,7 @@ def _text(value: Any, layout: Any) -> str:
 
 
 def _parts(value: Any, layout: Any) -> str:
-    arms = [] if layout.__class__ is not list else layout[1] if layout[0] == "union" else [layout]
+    arms = _arms(layout)
     fitting = [(arm[1], named) for arm in arms if (named := _named(value, arm)) is not None]
     if len(fitting) == 1:
         return call_of(*fitting[0])

@@ -20,6 +20,7 @@ from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Any
 
+from zactor.debug.boundlogs import without_cell
 from zactor.debug.code import Code, handlers_of, without_secrets
 from zactor.debug.recording import (
     CHECKPOINT,
@@ -35,11 +36,13 @@ from zactor.debug.recording import (
     TAKEN,
     Sink,
 )
-from zactor.debug.values import FUNCTIONS, Unfrozen, freeze, keep, operation_digest, unkept
+from zactor.debug.values import FUNCTIONS, PIECE_BYTES, Unfrozen, freeze, keep, operation_digest, unkept
 from zactor.errors import DiskFull
 from zactor.kernel import Kernel
 from zactor.kernel.cell import Cell, Mail, Wait, chain_of, sender_name
+from zactor.kernel.versions import read_message
 from zactor.kernel.wire import split, split_answer
+from zactor.layouts import layout_of
 from zactor.message import Opaque, encode, is_idempotent
 from zactor.values.codec import encoded, packed, packer, widened
 from zactor.version import VERSION
@@ -519,10 +522,16 @@ class Recorder:
         (cell.track or self._track(cell)).seen = len(rows)
         return rows
 
-    def _timer(self, _cell: Cell, mail: Mail) -> list[Any]:
-        """Cause, root, sender, wire name, body and id of a timer or notice."""
-        body = packed(mail.message, mail.message.__class__)
-        return [mail.cause, mail.root, sender_name(mail), mail.message.wire, body, mail.id]
+    def _timer(self, cell: Cell, mail: Mail) -> list[Any]:
+        """Cause, root, sender, wire name, body and id of a timer or notice.
+
+        For a durable actor, wire name and body are those of the timer that it has set. Those of its `Due` follow.
+        """
+        given = [mail.message.wire, packed(mail.message, mail.message.__class__)]
+        kept = None if cell.durable is None else cell.durable.timers.message_of(mail.message)
+        if kept is None:
+            return [mail.cause, mail.root, sender_name(mail), *given, mail.id]
+        return [mail.cause, mail.root, sender_name(mail), kept.name, _body_of(cell, kept), mail.id, given]
 
     def _safe_settle(self, cell: Cell, limit: int, wait: Wait | None, value: Any, error: BaseException | None) -> Any:
         """`_settle`; the reason stands for a value that has more than `limit` bytes, or cannot be encoded."""
@@ -598,7 +607,7 @@ class Recorder:
         if track.transient or self._room <= 0:
             return
         try:
-            state = freeze(actor.checkpoint(), items_max=CHECKPOINT_ITEMS_MAX)
+            state = freeze(without_cell(actor.checkpoint()), items_max=CHECKPOINT_ITEMS_MAX)
         except Exception:  # a kind without one: it is replayed from its start, while that is there
             track.transient = True
             return
@@ -615,6 +624,17 @@ class Recorder:
             self._write(entry)
         else:
             track.seen = seen
+
+
+def _body_of(cell: Cell, kept: Opaque) -> Any:
+    """The body of a kept message, in the layout that its class has now: the head has only that one."""
+    if len(kept.body) > PIECE_BYTES:
+        return unkept(ValueError(f"a timer of {len(kept.body)} bytes"))
+    try:
+        kind = cell.wires[kept.name].message
+        return kept.body if kept.layout == layout_of(kind) else packed(read_message(cell, kept), kind)
+    except Exception as problem:  # the shell sets it aside
+        return unkept(problem)
 
 
 def _measured(row: tuple[Any, ...]) -> tuple[tuple[Any, ...], int]:

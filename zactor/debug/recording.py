@@ -19,7 +19,9 @@ import mmap
 import os
 import re
 import struct
-from collections.abc import Callable, Iterator
+from array import array
+from collections.abc import Callable, Iterator, Sequence
+from itertools import chain
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
@@ -269,10 +271,40 @@ class Doubtful(NamedTuple):
     offset: int
 
 
+class _Entries(Sequence[tuple[int, Payload]]):
+    """The entries of a file with their offsets. They are decoded when they are read: decoded, they take much memory."""
+
+    def __init__(self, content: bytes) -> None:
+        self._content = content
+        self._offsets, self._ends = array("Q"), array("Q")  # of each record; its end is a number of entries
+
+    def add(self, at: int, count: int) -> None:
+        """Add the record at an offset, which has so many entries."""
+        self._offsets.append(at)
+        self._ends.append(len(self) + count)
+
+    def _decoded(self, at: int) -> list[tuple[int, Payload]]:
+        start = at + HEADER.size
+        return [(at, entry) for entry in decode_entries(self._content[start : start + _header(self._content, at)[1]])]
+
+    def __len__(self) -> int:
+        return self._ends[-1] if self._ends else 0
+
+    def __iter__(self) -> Iterator[tuple[int, Payload]]:
+        return chain.from_iterable(map(self._decoded, self._offsets))
+
+    def __getitem__(self, index: Any) -> Any:
+        if isinstance(index, slice):
+            return list(self)[index]
+        index = range(len(self))[index]
+        record = bisect.bisect_right(self._ends, index)
+        return self._decoded(self._offsets[record])[index - self._ends[record]]
+
+
 class Recording:
     """A recording as it could be read: entries with their offsets, oldest first, and the damage in the rest."""
 
-    def __init__(self, name: str, records: list[tuple[int, Payload]], from_start: bool) -> None:
+    def __init__(self, name: str, records: Sequence[tuple[int, Payload]], from_start: bool) -> None:
         self.name = name
         self.records = records
         self.from_start = from_start
@@ -287,8 +319,12 @@ class Recording:
         Older ones do not have the last. It is the first head that is whole.
         """
         damaged = {place.first for place in self.doubtful if place.entries}
-        heads = [(index in damaged, record) for index, (_, record) in enumerate(self.records) if record[0] == HEAD]
-        return min(heads, key=lambda head: head[0])[1] if heads else [HEAD, FORMAT, "", 0, {}]
+        first = None
+        for index, (_, record) in enumerate(self.records):
+            if record[0] == HEAD and index not in damaged:
+                return record
+            first = first or (record if record[0] == HEAD else None)
+        return first or [HEAD, FORMAT, "", 0, {}]
 
 
 def read(path: Path, *, head_only: bool = False) -> Recording:
@@ -415,6 +451,7 @@ class _Reader:
     def __init__(self, content: bytes, recording: Recording) -> None:
         self._content = content
         self._recording = recording
+        recording.records = self._entries = _Entries(content)
 
     def has_head(self) -> bool:
         """Whether something whole has been read: a segment begins with heads."""
@@ -470,7 +507,7 @@ class _Reader:
         except Exception as problem:  # our own extensions may hold anything then
             self._damaged(at, f"a record cannot be read: {problem}")
             return
-        self._recording.records += [(at, entry) for entry in entries]
+        self._entries.add(at, len(entries))
         if not is_whole:
             self._damaged(at, "a record does not match its checksum", len(entries))
 

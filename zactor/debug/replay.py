@@ -7,13 +7,13 @@ hears comes from the recording, at the times of the recording. It runs in a real
 from __future__ import annotations
 
 import contextlib
+import functools
+import os
 import pdb
 import random
 import sys
-import traceback
 from array import array
 from collections import deque
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -22,9 +22,17 @@ from msgspec import Raw
 
 from zactor.actor import Actor, Handler
 from zactor.clock import Interval
+from zactor.debug.alone import OnLog as OnLog
+from zactor.debug.alone import RecordedInputs, ReplayWorld, place_below
+from zactor.debug.boundlogs import with_cell
 from zactor.debug.objects import Absent, Needed
+from zactor.debug.outcome import Difference as Difference
+from zactor.debug.outcome import Differs as Differs
+from zactor.debug.outcome import Outcome as Outcome
 from zactor.debug.recording import NothingRecorded, Recording
-from zactor.debug.story import ANSWERS, Doubt, Fed, Known, Story, Turn
+from zactor.debug.shown import code_of, own_message, place_of, recorded_text
+from zactor.debug.shown import text_of as text_of
+from zactor.debug.story import ANSWERS, TIMER_FIELDS, Doubt, Fed, Known, Story, Turn, body_of
 from zactor.debug.values import FUNCTIONS, Lost, Unfrozen, Unkept, checksum_of, find_class, operation_digest, thaw
 from zactor.errors import ActorFailed, Failure, UserError
 from zactor.kernel import Kernel, events
@@ -35,54 +43,11 @@ from zactor.kernel.wire import split, split_answer, unsplit, unwrap
 from zactor.layouts import MARK, Layout, layout_of
 from zactor.message import UNDECODABLE, Load, Opaque, Ref, decoder, format_id
 from zactor.supervision import Supervision
-from zactor.values.codec import decode_any, encoded, exactly, read
+from zactor.values.codec import encoded, exactly, read
 from zactor.values.secret import Secret, blanked, has_blank
 from zactor.world import List, Operation, Read
 
-TEXT_LENGTH_MAX = 300
-"""Characters of a value in a report."""
-
-_OWN_FOLDER = str(Path(__file__).parent.parent)
-
-OnLog = Callable[[str, str, str, dict[str, Any]], None]
-"""Level, node, event and fields of a log event."""
-
-
-class Difference(msgspec.Struct, frozen=True):
-    """The first output that is not as it was recorded. Texts are for people."""
-
-    output: str
-    recorded: str
-    replayed: str
-    handling: str
-    """The message or other input that was being handled."""
-    where: str
-    """File, line and name of the code that did it, or of the handler; empty when neither is known."""
-
-
-class Outcome(msgspec.Struct, frozen=True):
-    """The result of a replay: how much was fed and compared, and the first difference."""
-
-    node: str
-    inputs: int
-    outputs: int
-    """Outputs that were compared and were as recorded."""
-    unknown: int
-    """Messages and answers of which the recording does not know what they were: nobody had taken them."""
-    difference: Difference | None = None
-    unkept: str = ""
-    """The first input of which not everything was kept: a difference after it may be due to that."""
-    stopped_at: str = ""
-    """The state before the message that it was to stop at."""
-
-
-class Differs(BaseException):
-    """Ends a replay at once; no handler catches it."""
-
-    def __init__(self, output: str, recorded: str, replayed: str, cause: int = 0) -> None:
-        super().__init__(output)
-        self.parts = (output, recorded, replayed)
-        self.cause = cause  # the id of the message that should have led to it, when it is not the one being handled
+FAILURES_SHOWN = 3
 
 
 class _Cut(BaseException):
@@ -91,68 +56,6 @@ class _Cut(BaseException):
 
 class Stopped(BaseException):
     """The message that the replay was to stop at is next."""
-
-
-class _World:
-    """A world in which nothing happens but what was recorded."""
-
-    def __init__(self, on_log: OnLog) -> None:
-        self.time_ns = 0
-        self.log = on_log
-
-    def now_ns(self) -> int:
-        return self.time_ns
-
-    raw_ns = now_ns
-
-    def clocks(self) -> tuple[int, int, int]:
-        now_ns = self.now_ns()
-        return now_ns, self.wall_ns(), now_ns
-
-    def wall_ns(self) -> int:
-        return 0
-
-    def random(self, _purpose: str) -> random.Random:
-        return random.Random(0)  # noqa: S311 - its state is recorded
-
-    def wake(self) -> None:
-        pass
-
-    def alarm(self, at_ns: int) -> None:
-        pass
-
-    def send(self, _process: str, _lane: int, _frame: bytes, _blobs: list[bytes]) -> bool:
-        return True
-
-    def disconnect(self, process: str) -> None:
-        pass
-
-    def begin(self, token: int, operation: Operation) -> None:
-        pass
-
-    def cancel(self, token: int) -> None:
-        pass
-
-
-class _Inputs(deque[Any]):
-    """A cell's inputs; waits are looked up when their turn comes, as an input may answer what the one before asked."""
-
-    def __init__(self, kernel: Kernel, value_of: Callable[..., tuple[Any, Any]]) -> None:
-        super().__init__()
-        self._kernel = kernel
-        self._value_of = value_of
-
-    def popleft(self) -> tuple[Wait | None, Any, BaseException | None]:
-        number, *values = super().popleft()
-        if number is None:
-            value, error = values
-            return None, value, error
-        wait = self._kernel.pending.pop(number, None)
-        if wait is None:
-            name = format_id(number) if number >> 42 else str(number)
-            raise Differs(f"what {name} answers", "an ask or operation of that number", "none that still waits")
-        wait.cell.outstanding -= 1
-        return wait, *self._value_of(wait, *values)
 
 
 class Replay:
@@ -196,15 +99,19 @@ class Replay:
         self._answers: dict[str, deque[Any]] = {}
         self._due = deque(sorted(story.sent))
         self._caught: Differs | None = None
-        self._logged: tuple[str, str] = ("", "")
-        self._world = _World(on_log)
+        self._logged: tuple[str, str, dict[str, Any]] = ("", "", {})
+        self._timers: dict[int, Known] = {}
+        self._failures: list[str] = []
+        self._failure_count = 0
+        self._has_new_failure = False
+        self._world = ReplayWorld(on_log)
         self._kernel = kernel = Kernel(self._world, process="replay")
         kernel.log_debug = True
         kind = kind or self._recorded_kind()
         kernel.life.add(name, kind, policy=policy)
         self._cell = cell = kernel.cells[name]
         self._nodes = [each["name"] for each in about.get("instances", ())] if isinstance(about, dict) else []
-        _place_below(cell, self._nodes)
+        place_below(cell, self._nodes)
         self._shut_the_doors(kernel)
         self._watch_handlers(cell)
 
@@ -277,6 +184,8 @@ class Replay:
         if kind == "chance":
             version, words, gauss = self._told("chance")
             values[0].setstate((version, tuple(array("I", words)), gauss))
+        elif kind == "timer" and (known := self._timers.pop(values[0].id, None)) is not None:
+            self._compare_timer(known, values[0])
 
     def reading(self, _cell: Cell, value: Any) -> Any:
         told: Any = self._told("clock")
@@ -290,10 +199,14 @@ class Replay:
     def settled(self, _cell: Cell, count: int) -> int:
         return count
 
-    def fed(self) -> list[str]:
-        """The messages that it was fed, by name and id."""
-        mail = (each for turn in self._story.turns for each in turn.mail)
+    def fed(self, last: int = 0) -> list[str]:
+        """The messages that it was fed, by name and id: all, or so many of the last ones."""
+        mail = deque((each for turn in self._story.turns for each in turn.mail), last or None)
         return [f"{each.wire} {format_id(each.id)}" for each in mail]
+
+    def fed_count(self) -> int:
+        """The number of messages that it was fed."""
+        return sum(len(turn.mail) for turn in self._story.turns)
 
     def find(self, message: str) -> int:
         """Return the id of a message or timer that it was fed, by that id or as the last of a type; else 0."""
@@ -338,6 +251,9 @@ class Replay:
         except _Cut:
             if self._story.doubts:
                 difference = self._difference(self._doubted(self._story.doubts[0]))
+        except SystemExit as problem:  # where the kernel calls no handler, as in an `__init__`
+            ended = Differs("all that follows", "the actor goes on", f"SystemExit: {problem}")
+            difference = self._difference(ended.with_traceback(problem.__traceback__))
         except Exception as problem:
             if not self._is_in_doubt():
                 raise
@@ -348,9 +264,9 @@ class Replay:
             self._unkept = ""  # what is missing is damaged, and was kept
         if self._debugger is not None and self._debugger.quitting:
             difference, stopped_at = None, "the debugger was left"
-        return Outcome(
-            self._story.name, self._inputs, self._compared, self._unknown, difference, self._unkept, stopped_at
-        )
+        counts = self._inputs, self._compared, self._unknown
+        failures = tuple(self._failures), self._failure_count, self._has_new_failure
+        return Outcome(self._story.name, *counts, difference, self._unkept, stopped_at, *failures)
 
     # --- where the recording is damaged
     def _is_in_doubt(self) -> bool:
@@ -387,7 +303,7 @@ class Replay:
         assert start is not None
         actor = cell.kind.__new__(cell.kind)
         actor._cell = cell
-        actor.from_checkpoint(thaw(start.state))
+        actor.from_checkpoint(with_cell(thaw(start.state), cell))
         cell.actor, cell.generation, cell.spawned = actor, start.generation, start.spawned
         cell.state, cell.held = "ready", False
         self._restore_chance(start.chance)
@@ -426,7 +342,7 @@ class Replay:
             before = self._cell
             self._cell = cell = self._create(before.name, before.kind, {})
             cell.policy = before.policy
-            _place_below(cell, self._nodes)
+            place_below(cell, self._nodes)
             self._watch_handlers(cell)
         self._cell.given = self._given(given)
         self._kernel.life._begin(self._cell)
@@ -449,10 +365,16 @@ class Replay:
 
     def _queue(self, what: str, values: list[Any]) -> None:
         cell = self._cell
+        if what == "timer" and len(values) > TIMER_FIELDS:  # of a durable actor, which has its message in its state
+            self._timers[values[5]] = Known(cell.name, values[3], body_of(values[4]))
+            values = [*values[:3], *values[TIMER_FIELDS], values[5]]
         for value in values:
             if isinstance(value, Lost):
                 if self._is_in_doubt():
                     raise self._missed(f"a {what} is not there: {value.because}")
+                if cell.durable is not None and cell.state == "starting":
+                    limits = "a ring keeps 1 MiB, and `record: full` 8 MiB"
+                    self._unkept = f"its state was not kept, since it is {value.because}; {limits}"
                 self._unkept = self._unkept or f"what a {what} brought could not be written down: {value.because}"
                 if what != "settle" or values[1:2] != ["value"]:  # the result of a call gets a stand-in
                     raise Differs("an input", what, "nothing")
@@ -464,7 +386,7 @@ class Replay:
             cell.due.append(Mail(message, 0, cause, root, 0, sender))
         elif what in ("settle", "synced"):
             if cell.inputs is None:
-                cell.inputs = _Inputs(self._kernel, self._value)
+                cell.inputs = RecordedInputs(self._kernel, self._value)
             if what == "synced":
                 write_id, error, number, cause, root = values
                 self._kernel.waits._disk(cell).synced_cause = Mail(None, number, cause, root, 0, None)
@@ -621,7 +543,7 @@ class Replay:
         else:
             wire, (body, blobs) = message.wire, split(message)
         if (target.name, wire) != (known.to, known.wire):
-            raise Differs(output, _shown(known), f"{wire} to {target.name}: {text_of(message)}")
+            raise Differs(output, recorded_text(known), f"{wire} to {target.name}: {text_of(message)}")
         self._compare(output, known, body, blobs, message, message.__class__)
         current = self._kernel.current
         if (mail.cause, mail.root) != (known.cause, known.root):
@@ -638,12 +560,21 @@ class Replay:
             self._unknown += 1  # stored bytes with a secret: their checksum cannot be as it was
             return
         if not same or pieces != [(len(blob), checksum_of(blob)) for blob in known.blobs]:
-            raise Differs(output, _shown(known), text_of(value))
+            raise Differs(output, recorded_text(known, kind), text_of(value, kind))
         self._compared += 1
+
+    def _compare_timer(self, known: Known, mail: Mail) -> None:
+        """Compare the message of a durable actor's timer when it is due. Of setting it, a recording has no fields."""
+        kept = self._cell.durable.timers.message_of(mail.message)
+        kind = self._cell.wires.get(known.wire)
+        if kept is not None and kind is not None and kept.layout == layout_of(kind.message):
+            self._compare(f"the timer {format_id(mail.id)}", known, kept.body, (), kept, kind.message)
 
     def _missing(self, number: int) -> None:
         known = self._story.sent[number]
-        raise Differs(f"{known.wire} {format_id(number)} to {known.to}", _shown(known), "it is not sent", known.cause)
+        raise Differs(
+            f"{known.wire} {format_id(number)} to {known.to}", recorded_text(known), "it is not sent", known.cause
+        )
 
     def _look_for_missing(self, ends: int | None) -> None:
         while self._due and (ends is None or self._due[0] <= ends):
@@ -653,7 +584,9 @@ class Replay:
         fed = {each.id for turn in self._story.turns for each in turn.mail}
         for number, answers in self._story.answers.items():
             if number in fed and answers:
-                raise Differs(f"the answer to {format_id(number)}", _shown(answers[0]), "it is not answered", number)
+                raise Differs(
+                    f"the answer to {format_id(number)}", recorded_text(answers[0]), "it is not answered", number
+                )
 
     def _answer(self, cell: Cell | None, ask: RemoteAsk, value: Any, error: BaseException | None) -> None:
         if cell is None:
@@ -662,7 +595,7 @@ class Replay:
         if not answers:
             self._unknown += 1
             return
-        known = answers.popleft()
+        known = answers.pop(0)
         output = f"the answer to {format_id(ask.id)}"
         if error is None:
             try:
@@ -676,10 +609,10 @@ class Replay:
             self._compare(output, known, body, blobs, value, Any if ask.message is None else ask.message.answer)
             return
         if error is None:
-            raise Differs(output, _shown(known), text_of(value))
+            raise Differs(output, recorded_text(known), text_of(value))
         failure = error if isinstance(error, Failure) else ActorFailed(f"{type(error).__name__}: {error}")
         if known.wire != "error" or tuple(known.body) != (failure.wire, str(failure)[:10_000]):
-            raise Differs(output, _shown(known), f"{failure.wire}: {failure}")
+            raise Differs(output, recorded_text(known), f"{failure.wire}: {failure}")
         self._compared += 1
 
     def operation(self, _cell: Cell, number: int, operation: Operation) -> None:
@@ -695,12 +628,27 @@ class Replay:
                 raise
             self._unknown += 1
 
-    def _log_event(self, level: Any, cell: Cell, event: str, *values: Any) -> None:
-        self._logged = level, event
-        events.log(self._kernel, level, cell, event, *values)
+    def _log_event(self, level: Any, cell: Cell, event: str, fields: dict[str, Any], is_own: bool = False) -> None:
+        self._logged, unknown = (level, event, {} if is_own else fields), self._unknown
+        events.log(self._kernel, level, cell, event, fields, is_own)
+        if level == "error" and not is_own and "error" in fields:
+            self._failure_count += 1
+            self._has_new_failure |= self._unknown > unknown
+            if len(self._failures) < FAILURES_SHOWN:
+                mail = self._kernel.current
+                during = (
+                    f"{type(mail.message).__name__} {format_id(mail.id)}" if mail.id else fields.get("where", event)
+                )
+                self._failures.append(f"{during}: {fields['error']}".partition("\n")[0])
 
     def output(self, cell: Cell, kind: str, _digest: int) -> None:
-        self._output(cell, kind, self._logged)
+        _, event, fields = self._logged
+        try:
+            self._output(cell, kind, self._logged[:2])
+        except Differs as problem:
+            if "error" in fields:
+                problem.parts = (*problem.parts[:2], f"{event}: {fields['error']}")
+            raise
 
     def _output(self, _cell: Cell, kind: str, values: Any) -> None:
         self._compare_digest(kind, digest_of(values), values)
@@ -713,21 +661,26 @@ class Replay:
         what, digest = outputs[self._outputs]
         self._outputs += 1
         if (what, digest) != (kind, found):
-            raise Differs(f"output {self._outputs}", f"{what}, digest {digest:08x}", f"{kind} {text_of(values)}")
+            raise Differs(f"output {self._outputs}", f"{what}, digest {digest:08x}", self._output_text(kind, values))
         self._compared += 1
+
+    def _output_text(self, kind: str, values: Any) -> str:
+        if kind == "after":
+            values = (*values[:-1], own_message(self._cell, values[-1]))
+        return f"{kind} {text_of(values)}"
 
     # --- what is told of it
     def _difference(self, problem: Differs) -> Difference:
         mail = self._mail_of(problem.cause) or self._kernel.current
         handling = self._turn.inputs[0][0] if self._turn is not None and self._turn.inputs else "no message"
-        where = _place(problem)
+        where = place_of(problem)
         if mail.message is not None:
-            name = type(mail.message).__name__
-            handling = f"{name} {format_id(mail.id)} from {mail.sender}: {text_of(mail.message)}"
-            handler = self._cell.handlers.get(type(mail.message))
+            message = own_message(self._cell, mail.message)
+            handling = f"{type(message).__name__} {format_id(mail.id)} from {mail.sender}: {text_of(message)}"
+            handler = self._cell.handlers.get(type(message))
             if not where and handler is not None:
-                code = _code(handler.function)
-                where = f"{code.co_filename}:{code.co_firstlineno} {code.co_qualname}"
+                code = code_of(handler.function)
+                where = f"{os.path.realpath(code.co_filename)}:{code.co_firstlineno} {code.co_qualname}"
         return Difference(*problem.parts, handling, where)
 
     def _mail_of(self, number: int) -> Mail | None:
@@ -747,13 +700,14 @@ class Replay:
             return
 
         def watched(handler: Handler) -> Handler:
+            @functools.wraps(handler.function)
             def before(actor: Actor, *values: Any) -> Any:
                 number = self._kernel.current.id
                 if self._stop_at in (0, number):
                     if self._debugger is None:
                         raise Stopped
                     self._stop_at = self._stop_at or -1
-                    _break(self._debugger, handler.function)
+                    _break(self._debugger, cell.handlers.get(type(own_message(cell, values[0])), handler).function)
                 return handler.function(actor, *values)
 
             return msgspec.structs.replace(handler, function=before)
@@ -761,37 +715,15 @@ class Replay:
         cell.handlers = {kind: watched(handler) for kind, handler in cell.handlers.items()}
 
 
-def _place_below(cell: Cell, nodes: list[str]) -> None:
-    """Give a child, which has no parent here, the folder that it had below its node: operations name it."""
-    for node in nodes:
-        if cell.name.startswith(f"{node}/") and cell.name not in nodes:
-            folder = node + cell.name.removeprefix(node).replace("/", "/@")
-            cell.__class__ = type("Child", (Cell,), {"__slots__": (), "folder": folder})
-
-
 def _break(debugger: pdb.Pdb, function: Any) -> None:
     """Stop at the first line of a handler, also of one that is a coroutine and runs later."""
-    code = _code(function)
+    code = code_of(function)
     lines = sorted({line for _, _, line in code.co_lines() if line and line > code.co_firstlineno})
     debugger.reset()
     debugger.botframe = sys._getframe()
     debugger.set_break(code.co_filename, lines[0] if lines else code.co_firstlineno, temporary=True)
     debugger.set_continue()
     sys.settrace(debugger.trace_dispatch)
-
-
-def _code(function: Any) -> Any:
-    import inspect
-
-    return inspect.unwrap(function).__code__
-
-
-def _place(problem: BaseException) -> str:
-    """The innermost line outside of zactor's own code."""
-    frames = [
-        frame for frame in traceback.extract_tb(problem.__traceback__) if not frame.filename.startswith(_OWN_FOLDER)
-    ]
-    return f"{frames[-1].filename}:{frames[-1].lineno} {frames[-1].name}" if frames else ""
 
 
 def _same_value(one: bytes, other: bytes, kind: Any) -> bool:
@@ -801,16 +733,3 @@ def _same_value(one: bytes, other: bytes, kind: Any) -> bool:
         return bool(read(decode, kind, one) == read(decode, kind, other))
     except UNDECODABLE:
         return False
-
-
-def _shown(known: Known) -> str:
-    if known.wire == "error":
-        return f"{known.body[0]}: {known.body[1]}"[:TEXT_LENGTH_MAX]
-    if isinstance(known.body, Lost):
-        return known.body.because
-    return text_of(decode_any(known.body))
-
-
-def text_of(value: Any) -> str:
-    """Return a value as a replay shows it."""
-    return repr(value)[:TEXT_LENGTH_MAX]

@@ -18,7 +18,7 @@ from zactor.debug.firstfailure import is_first
 from zactor.debug.messages import Messages
 from zactor.debug.recording import NothingRecorded
 from zactor.debug.runlog import Log, stamp_of, time_ns
-from zactor.debug.scan import FAILED, LOST, Scan
+from zactor.debug.scan import ASK, FAILED, LOST, Scan
 from zactor.debug.spans import Line, Spans
 from zactor.debug.trialnote import TRUE_NS, Placed, TrialNote
 from zactor.errors import UserError
@@ -61,6 +61,7 @@ class Run:
         with ThreadPoolExecutor(READERS) as pool:
             scans = [scan for scan in pool.map(self._scan, sorted(folder.glob("*.rec"))) if scan is not None]
         self.nodes = self._nodes(scans)
+        self._durable = {each.name for scan in scans for each in scan.about.instances if each.durable}
         hosts = {node.process: node.host for node in self.nodes.values()}
         offsets: defaultdict[str, list[int]] = defaultdict(list)
         clocks = [Clock(scan, self.note, offsets[hosts.get(scan.head.process, "")]) for scan in scans]
@@ -186,12 +187,6 @@ class Run:
     def _mark(self) -> None:
         """Flag messages that failed or were lost: by the log, or since their target went on without them."""
         messages = self.messages
-        for line in self.lines:
-            if line.event == "handler_failed":
-                self._end(line, FAILED, f"FAILED: {line.fields.get('error')}")
-            elif line.event == "dead_letter":
-                line.message = str(line.fields.get("id"))
-                self._end(line, LOST, f"LOST: {line.fields.get('reason')}")
         missing = np.flatnonzero(messages.came == 0)
         for target in set(messages.target[missing].tolist()):
             node = self.nodes.get(self.lane(messages.names[target]))
@@ -199,6 +194,15 @@ class Run:
             for first_ns, last_ns in self._watched.get(node.process, ()) if node is not None else ():
                 sent = messages.sent[rows]
                 messages.flags[rows[(sent > first_ns) & (sent < last_ns)]] |= LOST
+        durable = [messages.numbers[name] for name in self._durable if name in messages.numbers]
+        if durable:  # an ask that did not reach such a node is repeated, or its asker gets an error
+            messages.flags[np.isin(messages.target, durable) & (messages.flags & ASK != 0)] &= ~np.uint8(LOST)
+        for line in self.lines:
+            if line.event == "handler_failed":
+                self._end(line, FAILED, f"FAILED: {line.fields.get('error')}")
+            elif line.event == "dead_letter":
+                line.message = str(line.fields.get("id"))
+                self._end(line, LOST, f"LOST: {line.fields.get('reason')}")
 
     def _end(self, line: Line, flag: int, text: str) -> None:
         with contextlib.suppress(UserError):  # no message was being handled, or it is an actor's own event

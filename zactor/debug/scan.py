@@ -77,6 +77,7 @@ class Recorded(msgspec.Struct):
     links: dict[str, list[str]] = {}
     record: str = "ring"
     pubsub: Published | None = None
+    durable: int = 0
 
     def targets(self) -> list[str]:
         """Return the other nodes that it links to, or publishes to."""

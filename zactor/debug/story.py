@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import OrderedDict, deque
 from collections.abc import Container, Iterable, Iterator
+from sys import intern
 from typing import Any, NamedTuple
 
 import msgspec
@@ -39,6 +40,9 @@ NESTED = ("boot", "stop", "child")
 """Inputs of turns that may lie within the turn of another actor."""
 
 
+TIMER_FIELDS = 6
+"""Fields of a timer's input. That of a durable actor has its own message there, and then the one that woke it."""
+
 RUN_FIELDS = 7
 """Fields of a row that holds all messages that a handler told in one go; other rows have fewer or more."""
 
@@ -47,7 +51,7 @@ OF_ONE = (MAIL, TAKEN, SETTLED, INPUT, CHECKPOINT)
 """Kinds of entries that belong to one actor, and name it."""
 
 
-class Fed(msgspec.Struct):
+class Fed(msgspec.Struct, gc=False):
     """A message that an actor was fed. `body` is encoded, or `Lost`."""
 
     id: int
@@ -74,7 +78,7 @@ class Known(NamedTuple):
     root: int = 0
 
 
-class Turn(msgspec.Struct):
+class Turn(msgspec.Struct, gc=False):
     """A turn: all that fed an actor at once.
 
     `when` is sequence, token, stamp and time as it began; `ends` is the sequence after it, if that is known.
@@ -115,7 +119,7 @@ class Story:
         self.start: Start | None = None
         self.turns: list[Turn] = []
         self.sent: dict[int, Known] = {}
-        self.answers: dict[int, deque[Known]] = {}
+        self.answers: dict[int, list[Known]] = {}
         """By the id of the ask. A second one is possible, and reaches nobody."""
         self.replies: dict[int, tuple[Letter, str, tuple[bytes, ...]]] = {}
         """Answers from other processes, by the id of the ask: letter, mark of its layout, and pieces of bulk."""
@@ -267,7 +271,7 @@ class Story:
                 fed = _fed(row)
                 wire, body = fed.wire, fed.body
                 if wire == Opaque.wire and not isinstance(body, Lost):
-                    wire, body = row[5][0], _body(row[5][1])
+                    wire, body = row[5][0], body_of(row[5][1])
                 self.sent[fed.id] = Known(name, wire, body, fed.blobs, fed.cause, fed.root)
 
     def _input(self, name: str, when: list[int] | None, kind: str, values: list[Any]) -> None:
@@ -308,16 +312,16 @@ class Story:
     def _their_answer(self, to: str, number: int, how: str, value: Any, blobs: Iterable[bytes] = ()) -> None:
         """An ask of another actor was answered, perhaps by this one."""
         if how == "answer":
-            self._answered(number, Known(to, "", _body(value), tuple(blobs)))
+            self._answered(number, Known(to, "", body_of(value), tuple(blobs)))
         elif how == "opaque":
-            self._answered(number, Known(to, "", _body(value[1]), tuple(blobs)))
+            self._answered(number, Known(to, "", body_of(value[1]), tuple(blobs)))
         elif how == "error" and value[0] == "error":  # other exceptions are results of calls, and no answers
             error = thaw(value)
             if isinstance(error, ActorFailed | Refused):  # others may come from a kernel
                 self._answered(number, Known(to, "error", (error.wire, str(error))))
 
     def _answered(self, number: int, known: Known) -> None:
-        self.answers.setdefault(number, deque()).append(known)
+        self.answers.setdefault(number, []).append(known)
 
     def _received(self, blobs: list[bytes], heard_ns: int, data: bytes | None) -> None:
         if data is None:
@@ -347,7 +351,7 @@ class Story:
             taken += letter.blobs
             if frame.names[letter.sender] != self.name:
                 continue
-            kind, target = frame.names[letter.kind].partition(MARK)[0], frame.names[letter.target]
+            kind, target = intern(frame.names[letter.kind].partition(MARK)[0]), intern(frame.names[letter.target])
             if kind == "$reply":
                 self._answered(letter.id, Known(target, "", bytes(letter.body), pieces))
             elif kind == "$error":
@@ -358,7 +362,8 @@ class Story:
                 self.sent[letter.id] = Known(target, kind, body, pieces, letter.cause, letter.root)
 
 
-def _body(value: Any) -> Any:
+def body_of(value: Any) -> Any:
+    """Return a body of a record in its encoded form, or as `Lost`."""
     return value if isinstance(value, Lost) else encoded(exactly(value))
 
 
@@ -405,15 +410,18 @@ def _fed(row: list[Any]) -> Fed:
     if ask is not None:
         is_idempotent = ask[2:] == [True]
         ask = ask[0], tuple((name, link) for name, link in ask[1])
-    return Fed(number, cause, root, sender, wire, _body(body), ask, tuple(blobs), is_idempotent)
+    return Fed(
+        number, cause, root, sender and intern(sender), intern(wire), body_of(body), ask, tuple(blobs), is_idempotent
+    )
 
 
 def _fed_by(frame: Frame, letter: Letter, heard_ns: int, blobs: tuple[bytes, ...]) -> Fed:
-    sender = frame.names[letter.sender]
+    sender = intern(frame.names[letter.sender])  # a million messages have a few names
     ask, is_idempotent = None, False
     if letter.ask is not None:
         is_idempotent = letter.ask.is_idempotent
         left_ns = min(max(letter.ask.left_ns, 0), 1 << 62)
         ask = heard_ns + left_ns, (*letter.ask.chain, (sender, letter.id))
     wire, _, mark = frame.names[letter.kind].partition(MARK)
-    return Fed(letter.id, letter.cause, letter.root, sender, wire, bytes(letter.body), ask, blobs, is_idempotent, mark)
+    body, numbers = bytes(letter.body), (letter.id, letter.cause, letter.root)
+    return Fed(*numbers, sender, intern(wire), body, ask, blobs, is_idempotent, intern(mark))

@@ -7,30 +7,25 @@ is read than has it. Times are those of the hybrid logical clock, in which no ef
 
 from __future__ import annotations
 
+import contextlib
+import functools
 from collections import deque
-from collections.abc import Container, Iterator
+from collections.abc import Container, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
-from zactor.debug.recording import (
-    DROPPED,
-    INPUT,
-    MAIL,
-    RECEIVED,
-    SENT,
-    SETTLED,
-    NothingRecorded,
-    Search,
-    read,
-)
-from zactor.debug.story import each_row
+from zactor.debug.contents import Contents, short_name
+from zactor.debug.hops import Hop as Hop
+from zactor.debug.hops import gather, hop_of, letters_of, turn_time
+from zactor.debug.recording import DROPPED, HEAD, INPUT, MAIL, RECEIVED, SETTLED, NothingRecorded, Search, read
+from zactor.debug.scan import About
+from zactor.debug.where import Condition, check_fields, paths_in
 from zactor.errors import UserError
 from zactor.hlc import WALL_MASK
-from zactor.kernel.wire import Frame, Letter, decode_frame, targets_of, unfolded
-from zactor.layouts import MARK
-from zactor.message import SEQUENCE_BITS, UNDECODABLE, encode, format_id, parse_id
+from zactor.kernel.wire import targets_of
+from zactor.message import SEQUENCE_BITS, encode, format_id, parse_id
 
 MESSAGES_MAX = 10_000
 """Messages of a tree that are shown; nobody reads more."""
@@ -43,41 +38,8 @@ AHEAD_MAX = 10_000
 """Entries that are read to find out when a message was fed; it waits longer only in a mailbox that is full."""
 
 
-TIMER_FIELDS = 6
-"""Fields of a timer's input."""
-
-
-class Hop(msgspec.Struct):
-    """A message from an actor to another. Times are nanoseconds since 1970, None for what is not known.
-
-    `sent_ns` is not known of one within a process, which takes no time. `lost` says why nobody handled it.
-    """
-
-    id: int
-    cause: int
-    root: int
-    wire: str
-    sender: str
-    target: str
-    body: Any = None
-    process: str = ""
-    is_ask: bool = False
-    is_timer: bool = False
-    sent_ns: int | None = None
-    came: bool = False
-    handled_ns: int | None = None
-    answered_ns: int | None = None
-    failure: str = ""
-    lost: str = ""
-    effects: list[Hop] = []
-    copies: dict[str, Hop] = {}
-    """The same message to further subscribers, by their names."""
-    earlier: int = 0
-    """The number of ticks of the same timer that led to this one, and are left out of the tree."""
-
-    def to(self, target: str) -> Hop:
-        """Return the copy for a subscriber, or else this one."""
-        return self.copies.get(target, self)
+RUN_BITS = 16
+"""Messages that were sent in one go are recorded with the first id alone. They are fewer than 2 ** 16."""
 
 
 class Traces:
@@ -107,26 +69,60 @@ class Traces:
         for _, head in self._heads:
             yield from head[4]["instances"]
 
+    @functools.cached_property
+    def contents(self) -> Contents:
+        """The layouts of the messages. Later heads of a file also have those of children."""
+        contents = Contents()
+        for file in self._files():
+            for entry in (file.head, *(entry for _, entry in file.find(encode("instances")) if entry[0] == HEAD)):
+                with contextlib.suppress(msgspec.MsgspecError):  # damaged: its messages have no names of fields
+                    contents.add(msgspec.convert(entry[4], About))
+        return contents
+
     def root_of(self, number: int) -> int | None:
         """The message with which it began that led to this one; None when it is in no recording."""
         if number >> SEQUENCE_BITS == 0:
             return None  # no process has the number 0; and its bytes would be too few to look for
-        for file in self._files():
-            for _, entry in file.find(_needle(number)):
-                hops: dict[int, Hop] = {}
-                _gather(hops, entry, None, file.head[2])
-                for hop in hops.values():
-                    if hop.root == number or number in (hop.id, hop.cause):
-                        return hop.root
+        for needle in _needles_around(number):
+            for file in self._files():
+                for _, entry in file.find(needle):
+                    hops: dict[int, Hop] = {}
+                    gather(hops, entry, None, file.head[2])
+                    for hop in hops.values():
+                        if hop.wire and number in (hop.id, hop.cause, hop.root):
+                            return hop.root
+        for path in sorted(self._folder.glob("*.jsonl")):  # a dead letter that has left no process
+            for event in events_with(path.read_bytes(), f'"id":"{format_id(number)}"'.encode()):
+                if event.get("event") == "dead_letter" and "root" in event:
+                    return parse_id(event["root"])
         return None
 
-    def last_of(self, name: str) -> int | None:
-        """The id of the last message of a type, by its wire name or the end of it; None when there is none."""
+    def last_of(self, name: str, conditions: Sequence[Condition] = ()) -> int | None:
+        """The id of the last message of a type, by its wire name or the end of it; None when there is none.
+
+        With `conditions`, the last one whose fields fit them. Raises `UserError` for a field that none of them has.
+        """
+        paths = self.contents.paths(name) if conditions else set()
+        if paths:  # a field within a dict is not in the layout
+            check_fields([each for each in conditions if "." not in each.field], paths, f"{name} has no")
         found: Hop | None = None
-        for hop in self._last_hops(name):
+        for hop in self._last_hops(name, conditions, paths):
             if found is None or (hop.handled_ns or hop.sent_ns or 0) >= (found.handled_ns or found.sent_ns or 0):
                 found = hop
+        if found is None and paths:
+            check_fields(conditions, paths, f"{name} has no")
         return None if found is None else found.id
+
+    def causes(self, root: int) -> dict[int, int]:
+        """The cause of each message of one root, by its id."""
+        return {hop.id: hop.cause for hop in self._of_root(root)}
+
+    def _of_root(self, root: int) -> Iterator[Hop]:
+        for file in self._files():
+            for _, entry in file.find(_needle(root)):
+                hops: dict[int, Hop] = {}
+                gather(hops, entry, root, file.head[2])
+                yield from (hop for hop in hops.values() if hop.wire)
 
     def tree(self, root: int, number: int = 0) -> dict[int, Hop]:
         """All messages of one root by their ids, with their effects, in the order in which they were sent.
@@ -149,7 +145,7 @@ class Traces:
         for file in self._files():
             places: list[tuple[int, int]] = []
             for place, entry in file.find(_needle(root)):
-                if _gather(hops, entry, root, file.head[2], wanted) and (not places or places[-1] != place):
+                if gather(hops, entry, root, file.head[2], wanted) and (not places or places[-1] != place):
                     places.append(place)
                 if wanted is None and len(hops) > MESSAGES_MAX:
                     return hops
@@ -164,12 +160,10 @@ class Traces:
         """
         timers: dict[int, tuple[str, str]] = {}
         causes: dict[int, int] = {}
-        for file in self._files():
-            for _, entry in file.find(_needle(root)):
-                hops: dict[int, Hop] = {}
-                _gather(hops, entry, root, file.head[2])
-                causes |= {hop.id: hop.cause for hop in hops.values() if hop.wire}
-                timers |= {hop.id: (hop.wire, hop.target) for hop in hops.values() if hop.is_timer}
+        for hop in self._of_root(root):
+            causes[hop.id] = hop.cause
+            if hop.is_timer:
+                timers[hop.id] = hop.wire, hop.target
         effects: dict[int, list[int]] = {}
         for effect in sorted(causes):
             effects.setdefault(causes[effect], []).append(effect)
@@ -195,7 +189,7 @@ class Traces:
                 if event.get("event") != "dead_letter":
                     continue  # an actor's own
                 number, cause = parse_id(event["id"]), parse_id(event["cause"]) if event["cause"] else 0
-                hop = _hop(hops, number, cause, root, event["message"], event["sender"], event["target"])
+                hop = hop_of(hops, number, cause, root, event["message"], event["sender"], event["target"])
                 hop.lost = event["reason"]
                 hop.sent_ns = hop.sent_ns or _time(event["hlc"])
             for event in events_with(content, b'"event":"handler_failed"'):
@@ -208,15 +202,31 @@ class Traces:
             is_recorded = any(hop.target == name or hop.target.startswith(f"{name}/") for name in recorded)
             if hop.wire and not hop.came and is_recorded:
                 hop.lost = hop.lost or "it was not seen to arrive"
+            if hop.is_kept and (hop.lost or not hop.came):
+                hop.lost = hop.failure = ""
+                hop.came = False
 
-    def _last_hops(self, name: str) -> Iterator[Hop]:
-        """The messages of a type in the last record that has any, of each file. Others may hold its name, too."""
+    def _last_hops(self, name: str, conditions: Sequence[Condition], paths: set[str]) -> Iterator[Hop]:
+        """The fitting messages of a type in the last record that has any, of each file.
+
+        Fields within fields that are looked for, and are met on the way, are added to `paths`.
+        """
+        is_deep = any(each.field not in paths for each in conditions)
+
+        def fits(hop: Hop) -> bool:
+            if not conditions:
+                return True
+            values = self.contents.values(hop.wire + hop.mark, hop.encoded_body())
+            if is_deep:
+                paths.update(paths_in(values))
+            return all(each.holds(values) for each in conditions)
+
         for file in self._files():
-            for entries in file.find_back(name.encode()):
+            for entries in file.find_back(short_name(name).encode()):
                 hops: dict[int, Hop] = {}
                 for _, entry in entries:
-                    _gather(hops, entry, None, file.head[2])
-                found = [hop for hop in hops.values() if name in (hop.wire, hop.wire.rpartition(".")[2])]
+                    gather(hops, entry, None, file.head[2])
+                found = [hop for hop in hops.values() if name in (hop.wire, short_name(hop.wire)) and fits(hop)]
                 yield from found
                 if found:
                     break
@@ -229,7 +239,7 @@ class Traces:
             for _, entry in file.find(_needle(hop.id)):
                 row = _settled_row(entry, hop.id)
                 if row is not None:
-                    hop.answered_ns = None if entry[2] is None else _time(entry[2][2])
+                    hop.answered_ns = turn_time(entry)
                     hop.failure = _text_of(row) if row[1] == "error" else ""
                     break
 
@@ -239,57 +249,16 @@ def _needle(number: int) -> bytes:
     return encode(number)
 
 
+def _needles_around(number: int) -> Iterator[bytes]:
+    """Yield an id, and then the beginnings of ever more ids before it: one of them is the first of its run."""
+    yield _needle(number)
+    for bits in (8, RUN_BITS):
+        for block in (number, number - (1 << bits)):
+            yield _needle(block)[: -bits // 8]
+
+
 def _time(stamp: int) -> int:
     return stamp & WALL_MASK
-
-
-def _gather(
-    hops: dict[int, Hop], entry: list[Any], root: int | None, process: str, wanted: Container[int] | None = None
-) -> list[int]:
-    """Take from an entry what belongs to a root and is wanted, or all. Returns the ids of what came in a frame."""
-
-    def belongs(number: int, of: int) -> bool:
-        return (root is None or root in (of, number)) and (wanted is None or number in wanted)
-
-    came = []
-    if entry[0] in (RECEIVED, SENT):
-        for frame, letter in _letters(entry):
-            if belongs(letter.id, letter.root):
-                _take_letter(hops, frame, letter, process if entry[0] == RECEIVED else "")
-                if entry[0] == RECEIVED and frame.names[letter.kind][:1] != "$":
-                    came.append(letter.id)
-    elif entry[0] == MAIL and entry[4].__class__ is list:
-        for row in each_row(entry[4]):
-            if row.__class__ is list and belongs(row[0], row[2]):
-                number, cause, of, sender, wire, body, *more = row
-                hop = _hop(hops, number, cause, of, wire, sender or "", entry[1])
-                hop.body, hop.is_ask, hop.came, hop.process = body, bool(more and more[0]), True, process
-                hop.handled_ns = None if entry[2] is None else _time(entry[2][2])
-    elif entry[0] == INPUT and entry[3] == "timer" and len(entry[4]) == TIMER_FIELDS:
-        cause, of, _, wire, body, number = entry[4]
-        if belongs(number, of):
-            hop = _hop(hops, number, cause, of or number, wire, entry[1], entry[1])
-            hop.body, hop.came, hop.process, hop.is_timer = body, True, process, True
-            hop.handled_ns = None if entry[2] is None else _time(entry[2][2])
-    return came
-
-
-def _take_letter(hops: dict[int, Hop], frame: Frame, letter: Letter, process: str) -> None:
-    """One letter of a frame that left, or that came to a process."""
-    wire = frame.names[letter.kind].partition(MARK)[0]
-    if wire in ("$reply", "$error"):
-        hop = hops.get(letter.id)
-        if hop is None:  # its ask may be found later, in the recording of another process
-            hop = hops[letter.id] = Hop(letter.id, 0, letter.root, "", "", "")
-        hop.answered_ns = _time(letter.hlc)
-        if wire == "$error":
-            hop.failure = str(msgspec.msgpack.decode(letter.body)[1])
-    elif wire[:1] != "$":
-        for target in targets_of(frame.names[letter.target]):
-            hop = _hop(hops, letter.id, letter.cause, letter.root, wire, frame.names[letter.sender], target)
-            hop.body, hop.is_ask, hop.sent_ns = letter.body, letter.ask is not None, _time(letter.hlc)
-            if process:
-                hop.came, hop.process = True, process
 
 
 def events_with(content: bytes, needle: bytes) -> Iterator[dict[str, Any]]:
@@ -306,31 +275,8 @@ def events_with(content: bytes, needle: bytes) -> Iterator[dict[str, Any]]:
         at = content.find(needle, end)
 
 
-def _hop(hops: dict[int, Hop], number: int, cause: int, root: int, wire: str, sender: str, target: str) -> Hop:
-    hop = hops.get(number)
-    if hop is None:
-        hop = hops[number] = Hop(number, cause, root, wire, sender, target)
-    elif not hop.wire:
-        hop.cause, hop.wire, hop.sender, hop.target = cause, wire, sender, target
-    elif hop.target != target:
-        hop = hop.copies.setdefault(target, Hop(number, cause, root, wire, sender, target))
-    return hop
-
-
 def _with_copies(hops: dict[int, Hop]) -> list[Hop]:
     return [each for hop in hops.values() for each in (hop, *hop.copies.values())]
-
-
-def _letters(entry: list[Any]) -> Iterator[tuple[Frame, Letter]]:
-    if entry[4] is None:
-        return  # too large to be kept
-    try:
-        frame = decode_frame(entry[4])
-        letters = list(unfolded(frame.letters))
-    except UNDECODABLE:
-        return
-    for letter in letters:
-        yield frame, letter
 
 
 def _follow(file: Search, places: list[tuple[int, int]], hops: dict[int, Hop]) -> None:
@@ -344,7 +290,7 @@ def _follow(file: Search, places: list[tuple[int, int]], hops: dict[int, Hop]) -
         for count, (reached, entry) in enumerate(file.after(start)):
             kind = entry[0]
             if kind == RECEIVED:
-                for frame, letter in _letters(entry):
+                for frame, letter in letters_of(entry):
                     for target in targets_of(frame.names[letter.target]) if frame.names[letter.kind][:1] != "$" else ():
                         feed = feeds.get(target)
                         if feed is None:

@@ -6,17 +6,20 @@ as long as they fit: no other actor runs, so nobody can answer a question that w
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable
 from typing import Any
 
 import msgspec
 
 from zactor.debug.replay import Differs, Outcome, Replay, Stopped, text_of
-from zactor.debug.story import Fed, Turn
+from zactor.debug.shown import own_message
+from zactor.debug.story import Fed, Known, Turn
 from zactor.debug.values import FUNCTIONS, operation_digest
 from zactor.errors import UserError
 from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait
 from zactor.kernel.events import STAMPS
+from zactor.kernel.wire import IsDurable
 from zactor.message import Opaque, Ref, format_id
 from zactor.world import Operation
 
@@ -68,8 +71,19 @@ class WhatIf(Replay):
         if self.changed and is_sync and values[0] not in self._kernel.pending:
             return  # see `_play`
         super()._queue(what, values)
-        if what == "timer" and values[-1] == self.number and self._cell.due:
-            self._cell.due[-1].message = self._replaced(self._cell.due[-1].message)
+
+    def input(self, cell: Cell, kind: str, *values: Any) -> None:
+        super().input(cell, kind, *values)
+        if kind == "timer" and (mail := values[0]).id == self.number:
+            own = own_message(cell, mail.message)
+            if own is mail.message:
+                mail.message = self._replaced(own)
+            else:
+                cell.durable.timers.replace(mail.message, self._replaced(own))
+
+    def _compare_timer(self, known: Known, mail: Mail) -> None:
+        if not self.changed:
+            super()._compare_timer(known, mail)
 
     def _replaced(self, message: Any) -> Any:
         if message.__class__ is Opaque:
@@ -116,17 +130,30 @@ class WhatIf(Replay):
 
     def _note(self, does: str, recorded: str = "") -> None:
         mail = self._kernel.current
-        handling = "" if mail.message is None else f"{type(mail.message).__name__} {format_id(mail.id)}"
+        message = own_message(self._cell, mail.message)
+        handling = "" if message is None else f"{type(message).__name__} {format_id(mail.id)}"
         self.deeds.append(Deed(handling, does, recorded))
 
     def _compare_message(self, target: Ref[Any], mail: Mail) -> None:
         known = self._story.sent.get(mail.id)
-        if self.changed and known is not None and (known.to, known.wire) != (target.name, mail.message.wire):
+        wire = mail.message.name if mail.message.__class__ is Opaque else mail.message.wire
+        if self.changed and known is not None and (known.to, known.wire) != (target.name, wire):
             self._unanswerable.add(mail.id)
+        if self.changed and mail.message.__class__ is IsDurable:
+            with contextlib.suppress(Differs):  # zactor's own question, which nobody wants to see
+                super()._compare_message(target, mail)
+            return
         self._list(f"sends {text_of(mail.message)} to {target.name}", super()._compare_message, target, mail)
 
     def _answer(self, cell: Cell | None, ask: RemoteAsk, value: Any, error: BaseException | None) -> None:
-        self._list(f"answers {text_of(error or value)}", super()._answer, cell, ask, value, error)
+        self._list(
+            f"answers {text_of(error or value, getattr(ask.message, 'answer', Any))}",
+            super()._answer,
+            cell,
+            ask,
+            value,
+            error,
+        )
 
     def _missing(self, number: int) -> None:
         known = self._story.sent[number]
@@ -151,7 +178,7 @@ class WhatIf(Replay):
         if not self.changed:
             super()._output(cell, kind, values)
         elif kind != "log":
-            self._note(f"{kind} {text_of(values)}")
+            self._note(self._output_text(kind, values))
 
     def _log(self, level: str, node: str, event: str, fields: dict[str, Any]) -> None:
         self._on_log(level, node, event, fields)

@@ -61,6 +61,8 @@ class Lines:
         self._pending: list[bytes] = []
         self._pending_bytes = 0
         self._stamp = 0  # time of the last event, for the event that reports losses
+        self.read_at = 0
+        """The stamp of the last event that has read the clock. Later ones of its turn get it: time never goes back."""
         self._speaker: tuple[str, str] | None = None  # the node and level whose line is not complete
         self._spoken = 0  # its characters so far
         self.lost = 0
@@ -76,6 +78,8 @@ class Lines:
 
     def add(self, event: dict[str, Any]) -> None:
         """Keep an event for the next write. A value that JSON cannot have is kept as its text."""
+        if self.read_at and event["hlc"].__class__ is int and event["hlc"] < self.read_at:
+            event["hlc"] = self.read_at
         try:
             line = _strict(event)
             if line.count(b"null") > (event.get("cause", "") is None):  # it may stand for a number that JSON lacks

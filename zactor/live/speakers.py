@@ -10,7 +10,6 @@ import atexit
 import os
 import sys
 import threading
-import time
 import weakref
 from contextvars import Context, ContextVar, copy_context
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -22,7 +21,7 @@ from zactor.door import with_traceback
 from zactor.kernel.cell import NOTHING, Cell, Mail
 from zactor.kernel.events import stamps
 from zactor.live import masking
-from zactor.live.logs import PRINTED
+from zactor.live.logs import PRINTED, Lines
 from zactor.values.secret import Secret
 
 if TYPE_CHECKING:
@@ -43,19 +42,19 @@ class Speaker(NamedTuple):
         """Write printed text to the log at once, from any thread. Return whether there is a log."""
         lines = self.world.lines
         if lines is not None:
-            lines.say(self._head(level, PRINTED), text)
+            lines.say(self._head(lines, level, PRINTED), text)
         return lines is not None
 
     def write(self, level: str, event: str, fields: dict[str, Any]) -> None:
         """Write an event to the log at once, from any thread."""
         lines = self.world.lines
         if lines is not None:
-            lines.add(self._head(level, event) | fields)
+            lines.add(self._head(lines, level, event) | fields)
             lines.flush()
 
-    def _head(self, level: str, event: str) -> dict[str, Any]:
+    def _head(self, lines: Lines, level: str, event: str) -> dict[str, Any]:
         kernel = self.world.kernel
-        stamp = max(kernel.hlc, hlc.from_wall(self.world.wall_ns()))
+        stamp = lines.read_at = max(kernel.hlc, hlc.from_wall(self.world.wall_ns()))
         head = {"level": level, "hlc": stamp, "node": self.node, "process": kernel.process, "event": event}
         return head | stamps(stamp, self.mail) if self.mail.id else head
 
@@ -109,7 +108,7 @@ class _Libraries:
 
     def _keep(self, level: str, event: str, fields: dict[str, Any]) -> None:
         if self.early is not None:
-            self.early.append((level, event, fields | {"hlc": hlc.from_wall(time.time_ns())}))
+            self.early.append((level, event, fields))
 
     def beside(self, cell: Cell) -> Write | None:
         world: Any = cell.kernel.world
@@ -167,7 +166,7 @@ def _write_early(world: LiveWorld) -> None:
 def _print_early() -> None:
     """Print the events of a process that ends before it has a log."""
     for level, event, fields in _libraries.early or ():
-        words = [f"{key}={value}" for key, value in fields.items() if key != "hlc"]
+        words = [f"{key}={value}" for key, value in fields.items()]
         sys.stderr.write(" ".join([f"[{level}] {event}", *words]) + "\n")
 
 

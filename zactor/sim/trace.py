@@ -41,7 +41,9 @@ class Trace:
         self.add((now_ns, number, kind, 0, _encode(value)))
 
     def log(self, now_ns: int, number: int, event: str, node: str, fields: Mapping[str, Any]) -> None:
-        """Add a log event."""
+        """Add a log event. That of a library is left out: it may have the real time."""
+        if "logger" in fields:
+            return
         if not UNSTABLE.isdisjoint(fields):
             fields = {name: value for name, value in fields.items() if name not in UNSTABLE}
         self.value(now_ns, number, LOG, (event, node, fields))

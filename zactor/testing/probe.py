@@ -7,14 +7,18 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 import msgspec
+from crc32c import crc32c
 
 from zactor.actor import Actor, Down, Up, on
 from zactor.door import Later
+from zactor.durability.session import Calls
 from zactor.errors import Failure
 from zactor.kernel.cell import Cell, Wait
 from zactor.kernel.wire import split
-from zactor.message import Envelope, Message, Opaque
+from zactor.message import BUILT_IN, Envelope, Message, Opaque
+from zactor.testing.repeated import RepeatedAsk
 from zactor.testing.story import shown, unpacked
+from zactor.units import TimeSpan, to_ns
 from zactor.values.codec import encoded
 
 if TYPE_CHECKING:
@@ -86,12 +90,13 @@ class Probe:
         self._stage = stage
         self._cell = cell
         self._last: Received | None = None
+        self._sessions: dict[str, Calls] = {}  # by durable node
 
     def __repr__(self) -> str:
         return f"Probe({self.name!r})"
 
     # --- what it was sent
-    def expect(self, kind: type[M], within: float = WITHIN_S) -> M:
+    def expect(self, kind: type[M], within: TimeSpan = WITHIN_S) -> M:
         """The next message, which must be of that kind and come within so many seconds. Raises `AssertionError`."""
         __tracebackhide__ = True
         received = self._received()
@@ -104,7 +109,7 @@ class Probe:
             return message
         raise AssertionError(f"{self.name!r} was to get a {kind.__name__}, and got {shown(message)}")
 
-    def expect_nothing(self, within: float = QUIET_S) -> None:
+    def expect_nothing(self, within: TimeSpan = QUIET_S) -> None:
         """Let so many seconds pass, in which nothing may come. Raises `AssertionError`."""
         __tracebackhide__ = True
         received = self._received()
@@ -149,16 +154,27 @@ class Probe:
         cell = self._acting()
         cell.kernel.tell(cell, cell.kernel.ref(name_of(target)), message)
 
-    def start_ask(self, target: Any, message: Message[A], timeout_s: float = 5.0) -> Answer[A]:
-        """Ask somebody, and go on: the ask is under way when time passes."""
-        cell = self._acting()
-        ref = cell.kernel.ref(name_of(target))
-        return Answer(self._stage, cell.kernel.ask(cell, ref, message, int(timeout_s * 1e9)))
+    def start_ask(
+        self, target: Any, message: Message[A], timeout_s: TimeSpan = 5.0, *, retry: bool = False
+    ) -> Answer[A]:
+        """Ask somebody, and go on: the ask is under way when time passes. `retry` is as in `Actor.ask`.
 
-    def ask(self, target: Any, message: Message[A], timeout_s: float = 5.0) -> A:
+        A client repeats an ask to a durable node, as a program does: it takes effect once, or raises `OutcomeUnknown`.
+        """
+        cell, name, timeout_ns = self._acting(), name_of(target), to_ns(timeout_s)
+        kernel = cell.kernel
+        if self.name[:1] == "@" and self._stage.is_durable(name) and not message.wire.startswith(BUILT_IN):
+            if name not in self._sessions:
+                self._sessions[name] = Calls(name, kernel.world.wall_ns(), crc32c(self.name.encode()))
+            return Answer(self._stage, RepeatedAsk(cell, self._sessions[name], message, timeout_ns).result)
+        if retry:
+            return Answer(self._stage, kernel.ask_again(cell, None, kernel.ref(name), message, timeout_ns))
+        return Answer(self._stage, kernel.ask(cell, kernel.ref(name), message, timeout_ns))
+
+    def ask(self, target: Any, message: Message[A], timeout_s: TimeSpan = 5.0, *, retry: bool = False) -> A:
         """Ask somebody, and let time pass until the answer is there. Raises what an ask in an actor does."""
         __tracebackhide__ = True
-        return self.start_ask(target, message, timeout_s).result()
+        return self.start_ask(target, message, timeout_s, retry=retry).result()
 
     def watch(self, target: Any) -> None:
         """Be sent `Down` and `Up` of somebody."""

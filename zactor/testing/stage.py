@@ -20,6 +20,8 @@ from typing import Any, Self, TypeVar
 import msgspec
 
 from zactor.actor import Actor, describe
+from zactor.debug import capture
+from zactor.debug.capture.listeners import InTurns
 from zactor.kernel import Kernel
 from zactor.kernel.cell import Cell
 from zactor.message import Message, Ref
@@ -36,6 +38,7 @@ from zactor.topics import Interest, Interests
 from zactor.topology.model import PEER_TIMEOUT_NS, Instance, Process
 from zactor.topology.read import load
 from zactor.topology.trials import FAULTS, Fault
+from zactor.units import TimeSpan, to_ns, to_seconds
 
 A = TypeVar("A")
 
@@ -67,6 +70,7 @@ class Stage:
         self._waiting: dict[str, list[Instance]] = {}
         self._processes: list[Process] = []
         self._subscriptions: dict[str, dict[str, Interests]] = {}
+        self._libraries = InTurns(is_simulated=True, echoes=True)
         self._is_running = False
         self._escapes: list[str] = []
         self._ground = ground(self, self._story)
@@ -166,36 +170,38 @@ class Stage:
             kernel.life.add_topics(name, self._subscriptions.get(name, {}), subscribers, instance.topics.keep)
 
     # --- what the test does from outside
-    def ask(self, target: Any, message: Message[A], timeout_s: float = 5.0) -> A:
+    def ask(self, target: Any, message: Message[A], timeout_s: TimeSpan = 5.0, *, retry: bool = False) -> A:
         """Ask an actor, and let time pass until the answer is there. Raises the `Failure` that an asker gets."""
         __tracebackhide__ = True
-        return self._outside.ask(target, message, timeout_s)
+        return self._outside.ask(target, message, timeout_s, retry=retry)
 
-    def start_ask(self, target: Any, message: Message[A], timeout_s: float = 5.0) -> Answer[A]:
+    def start_ask(
+        self, target: Any, message: Message[A], timeout_s: TimeSpan = 5.0, *, retry: bool = False
+    ) -> Answer[A]:
         """Ask, and go on: `result()` of the answer lets time pass."""
-        return self._outside.start_ask(target, message, timeout_s)
+        return self._outside.start_ask(target, message, timeout_s, retry=retry)
 
     def tell(self, target: Any, message: Message[Any]) -> None:
         """Tell an actor; it is handled when time passes."""
         self._outside.tell(target, message)
 
     # --- time
-    def run(self, seconds: float, until: Callable[[], bool] = lambda: False) -> None:
+    def run(self, seconds: TimeSpan, until: Callable[[], bool] = lambda: False) -> None:
         """Let so many seconds pass, or fewer if `until` becomes true."""
         __tracebackhide__ = True
         self.begin()
         self._go_on(seconds, until)
 
-    def until(self, condition: Callable[[], bool], within: float | None = PATIENCE_S, what: str = "") -> None:
+    def until(self, condition: Callable[[], bool], within: TimeSpan | None = PATIENCE_S, what: str = "") -> None:
         """Let time pass until the condition is true. Raises `AssertionError` after `within` seconds (None: no end)."""
         __tracebackhide__ = True
         self.begin()
         self._go_on(within, condition)
         if not condition():
-            span = "nothing is left to do" if within is None else f"{within:g} s have passed"
+            span = "nothing is left to do" if within is None else f"{to_seconds(within):g} s have passed"
             raise AssertionError(f"{what or 'the condition is not true'}: {span}")
 
-    def settle(self, within: float = PATIENCE_S) -> None:
+    def settle(self, within: TimeSpan = PATIENCE_S) -> None:
         """Let happen what has begun: messages, answers, disks, restarts. Timers, sleeps and deadlines are not awaited.
 
         Raises `AssertionError` when there is no rest in so many seconds.
@@ -204,7 +210,7 @@ class Stage:
         self.begin()
         self._go_on(within, self._is_settled)
         if not self._is_settled():
-            raise AssertionError(f"no rest in {within:g} s; busiest: {self._busiest()}")
+            raise AssertionError(f"no rest in {to_seconds(within):g} s; busiest: {self._busiest()}")
 
     def _is_settled(self) -> bool:
         return self._ground.heap.every(self._ground.is_timer) and not self._is_greeting()
@@ -219,11 +225,11 @@ class Stage:
         )
 
     def _go_on(
-        self, span_s: float | None, enough: Callable[[], bool], first: Callable[[], None] = lambda: None
+        self, span_s: TimeSpan | None, enough: Callable[[], bool], first: Callable[[], None] = lambda: None
     ) -> None:
         __tracebackhide__ = True
         heap = self._ground.heap
-        end_ns = None if span_s is None else heap.now_ns + int(span_s * SECOND_NS)
+        end_ns = None if span_s is None else heap.now_ns + to_ns(span_s)
         storm = self._storm()
         with self._running():
             first()
@@ -281,6 +287,13 @@ class Stage:
             raise ValueError(f"no process {process!r} is up.{did_you_mean(process, kernels)}")
         return kernels[process]
 
+    def is_durable(self, name: Any) -> bool:
+        """Whether a node is durable."""
+        name = name_of(name)
+        if name in self._kinds:
+            return self._kinds[name][0]._durability is not None
+        return any(each.name == name and each.durable for process in self._processes for each in process.instances)
+
     def logged(self, event: str, node: Any = None) -> list[dict[str, Any]]:
         """The fields of all log events of that name, in their order; of one node, if it is named."""
         name = None if node is None else name_of(node)
@@ -313,11 +326,13 @@ class Stage:
     def __enter__(self) -> Self:
         self._guard = self.guard()
         self._escapes = self._guard.__enter__()
+        capture.listen(self._libraries)
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, place: TracebackType | None
     ) -> None:
+        capture.leave(self._libraries)
         self._guard.__exit__(kind, error, place)
         if error is not None:  # for who uses it without the fixture, beside which a failure is shown
             error.add_note(f"what happened:\n{self.story()}")
@@ -338,11 +353,11 @@ class Simulated(Stage):
     _ground: SimulatedGround
 
     def __init__(
-        self, seed: int, peer_timeout_s: float = PEER_TIMEOUT_NS / SECOND_NS, knobs: Knobs | None = None
+        self, seed: int, peer_timeout_s: TimeSpan = PEER_TIMEOUT_NS / SECOND_NS, knobs: Knobs | None = None
     ) -> None:
         self.seed = seed
         knobs = knobs or swarm.draw_knobs(Heap(seed).stream("knobs"))
-        timeout_ns = int(peer_timeout_s * SECOND_NS)
+        timeout_ns = to_ns(peer_timeout_s)
         super().__init__(
             lambda stage, story: SimulatedGround(Simulation(seed, knobs, timeout_ns), stage.fill, story.heard)
         )
@@ -403,7 +418,7 @@ class Simulated(Stage):
         """Let a process come again that was to `stay` away."""
         self.launcher.let(self._home(node))
 
-    def pause(self, node: Any, for_s: float | None = None) -> None:
+    def pause(self, node: Any, for_s: TimeSpan | None = None) -> None:
         """Let a process run nothing, as SIGSTOP does."""
         self.do("pause", node, for_s=for_s)
 
@@ -414,11 +429,13 @@ class Simulated(Stage):
             with self._running():
                 world.resume()
 
-    def partition(self, node: Any, *others: Any, for_s: float | None = None, one_way: bool = False) -> None:
+    def partition(self, node: Any, *others: Any, for_s: TimeSpan | None = None, one_way: bool = False) -> None:
         """Let nothing pass between a node and others (none: all others, and the test): what is sent waits, at first."""
         self.do("partition", node, others=others or ("*",), for_s=for_s, one_way=one_way)
 
-    def do(self, kind: str, *nodes: Any, others: tuple[Any, ...] = (), for_s: float | None = None, **more: Any) -> None:
+    def do(
+        self, kind: str, *nodes: Any, others: tuple[Any, ...] = (), for_s: TimeSpan | None = None, **more: Any
+    ) -> None:
         """Any fault that a topology's `nemesis` knows, now. `more` are fields of `zactor.topology.trials.Fault`.
 
         Raises ValueError for what no fault is, and for one that would have done nothing.
@@ -437,7 +454,7 @@ class Simulated(Stage):
             text = "it is not running, or its launcher would give it up, or there is nothing to do it to"
             raise ValueError(f"{kind} {', '.join(fault.nodes)}: nothing was done: {text}")
 
-    def trouble(self, seconds: float, *kinds: str) -> None:
+    def trouble(self, seconds: TimeSpan, *kinds: str) -> None:
         """Faults that the seed draws, of these kinds (none: all that destroy nothing durable), while time passes.
 
         The time does not pass here: `run` it, then `heal`.
@@ -448,7 +465,7 @@ class Simulated(Stage):
         chosen = list(kinds) or [kind for kind in FAULTS if kind not in ("refuse", "rot", "misdirect", "stop")]
         nodes = [each.name for process in self._processes for each in process.instances]
         stream = self.sim.stream(f"trouble/{self.now_ns}")
-        drawn = swarm.draw_faults(stream, nodes, [OUTSIDE], int(seconds * SECOND_NS), chosen)
+        drawn = swarm.draw_faults(stream, nodes, [OUTSIDE], to_ns(seconds), chosen)
         self._drawn = [*(self._drawn or ()), *drawn]
         self._ground.nemesis.schedule(drawn)
 
@@ -460,13 +477,13 @@ class Simulated(Stage):
             self._ground.nemesis.bring_back()
 
     def _fault(
-        self, kind: str, nodes: tuple[Any, ...], others: tuple[Any, ...], for_s: float | None, more: dict[str, Any]
+        self, kind: str, nodes: tuple[Any, ...], others: tuple[Any, ...], for_s: TimeSpan | None, more: dict[str, Any]
     ) -> Fault:
         about = _known(kind)
         if (about.aim == "between") != bool(others):
             mend = "name others=(...)" if not others else "leave others out"
             raise ValueError(f"{kind} is done {'between nodes' if not others else 'to nodes'}: {mend}")
-        for_ns = FOR_EVER_NS if for_s is None else int(for_s * SECOND_NS)
+        for_ns = FOR_EVER_NS if for_s is None else to_ns(for_s)
         return Fault(
             at_ns=0,
             do=kind,

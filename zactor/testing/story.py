@@ -13,13 +13,13 @@ from typing import Any
 
 import msgspec
 
-from zactor.actor import Down, Up
+from zactor.actor import Down, LinkChanged, Up
+from zactor.debug.shown import kind_of, own_message, text_of
+from zactor.debug.shown import unpacked as unpacked
 from zactor.kernel.cell import Cell, Mail, sender_name
 from zactor.kernel.events import STAMPS
-from zactor.kernel.wire import unsplit
-from zactor.message import Message, Opaque, bulk_fields, decoder
+from zactor.message import Opaque, bulk_fields
 from zactor.sim.world import Log
-from zactor.values.codec import read
 
 EVENTS_MAX = 40
 """Lines of a story: a screen."""
@@ -94,13 +94,13 @@ class StageStory:
     def settled(self, cell: Cell, count: int) -> int:
         """Add what an actor has waited for and now gets."""
         now_ns = cell.kernel.world.now_ns()
-        if not cell.recorded or (cell.durable is not None and cell.state != "ready"):
-            return count  # journals and states of durable actors
+        if not cell.recorded or cell.durable is not None:
+            return count  # a durable actor waits for nothing: these are its states, syncs and acknowledgements
         for _, value, error in islice(cell.inputs or (), count):
             if error is not None:  # as text: it would keep frames alive
                 self.add(now_ns, cell.name, f"gets {type(error).__name__}: {error}")
             elif value is not None:
-                self.add(now_ns, cell.name, f"gets {_cut(repr(value))}")
+                self.add(now_ns, cell.name, f"gets {shown(value)}")
         return count
 
     def input(self, cell: Cell, kind: str, *values: Any) -> None:
@@ -108,7 +108,7 @@ class StageStory:
         now_ns = cell.kernel.world.now_ns()
         match kind, values:
             case "timer", (mail,):
-                self.add(now_ns, cell.name, kind, mail)
+                self.add(now_ns, cell.name, kind, Mail(own_message(cell, mail.message), 0, 0, 0, 0, mail.sender))
             case "boot", () if cell.generation or (cell.linked is not None and cell.kernel.incarnation > 1):
                 self.mark(now_ns, cell.name, "starts again")
             case "boot", ():
@@ -157,34 +157,21 @@ def _line(what: str, mail: Mail | None) -> str:
     if mail is None:
         return _cut(what)
     if what == "timer":
-        return f"{'is told' if isinstance(mail.message, Down | Up) else 'timer'} {shown(mail.message)}"
+        return f"{'is told' if isinstance(mail.message, Down | Up | LinkChanged) else 'timer'} {shown(mail.message)}"
     return f"<- {shown(mail.message)} from {sender_name(mail) or 'nobody'}"
 
 
 def shown(message: Any) -> str:
     """A message as its author would write it; one that came undecoded, if its class is loaded."""
-    if isinstance(message, Opaque):
-        kind = _kinds(Message).get(message.name)
+    if isinstance(message, Opaque) and message.name:
+        kind = kind_of(message)
         if kind is None:
             return f"{message.name}(...)"
         try:
             message = unpacked(message, kind)
         except (msgspec.MsgspecError, ValueError):
             return f"{message.name}(which does not fit {kind.__module__}.{kind.__qualname__})"
-    return _cut(repr(message))
-
-
-def unpacked(message: Opaque, kind: type[Message[Any]]) -> Any:
-    """The message that an `Opaque` holds. Raises `msgspec.MsgspecError` when it is not of that kind."""
-    return unsplit(read(decoder(kind), kind, message.body), message.blobs)
-
-
-def _kinds(base: type[Message[Any]]) -> dict[str, type[Message[Any]]]:
-    """All kinds of messages that are loaded, by their wire names."""
-    found: dict[str, type[Message[Any]]] = {}
-    for kind in base.__subclasses__():
-        found |= {kind.wire: kind} | _kinds(kind)
-    return found
+    return _cut(text_of(message))
 
 
 def _cut(text: str) -> str:

@@ -1,0 +1,103 @@
+"""Finds and imports the code for a replay, and gives it the surroundings that it had: environment and event loop.
+
+The code is that of today: beside the topology's file or its `.zactor`, also if the project was moved or copied.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import sys
+import tempfile
+from pathlib import Path
+from typing import Self
+
+import msgspec
+
+from zactor import registry
+from zactor.actor import Actor
+from zactor.apart import quietly
+from zactor.debug import capture
+from zactor.debug.capture.listeners import InTurns
+from zactor.debug.recording import Recording
+from zactor.launchers.folders import FILE_SUFFIXES
+from zactor.supervision import Supervision
+from zactor.topology.model import Instance, Topology
+
+
+def instances_of(recording: Recording) -> list[Instance]:
+    """Return the nodes in the head of a recording."""
+    return msgspec.convert(recording.head[4]["instances"], list[Instance])
+
+
+class Project:
+    """The code of a run, within a `with`. `topology` is the word of `-t`."""
+
+    def __init__(self, topology: str | None, run: Path) -> None:
+        self._run = run
+        self._folders: list[Path] = []  # where it may be now, the likeliest first
+        if topology is not None and topology.endswith(FILE_SUFFIXES):
+            self._folders.append(Path(os.path.abspath(topology)).parent)
+        self._folders += [each.parent for each in run.resolve().parents if each.name == ".zactor"][:1]
+        self._stack = contextlib.ExitStack()
+        self._links: dict[Path, Path] = {}
+
+    def __enter__(self) -> Self:
+        # Clients of asyncio libraries ask for the running loop when they are made. This one never runs their tasks.
+        loop = self._stack.enter_context(contextlib.closing(asyncio.new_event_loop()))
+        loop.set_exception_handler(lambda _loop, _context: None)
+        self._stack.callback(asyncio._set_running_loop, None)
+        self._stack.enter_context(capture.listening(InTurns(is_simulated=False)))
+        self._loop = loop
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._stack.close()
+
+    def kind_of(self, recording: Recording, node: str) -> tuple[type[Actor] | None, Supervision | None]:
+        """Return the class of a node and its policy; for a child, only its module is made known."""
+        for instance in instances_of(recording):
+            if node == instance.name or node.startswith(instance.name + "/"):
+                os.environ.update(self._environment(recording.head[2]))
+                with quietly():
+                    kind = registry.find(*self._moved(instance, recording))
+                asyncio._set_running_loop(self._loop)
+                if node == instance.name:
+                    return kind, None if instance.restart is None else instance.restart.supervision()
+        return None, None
+
+    def _environment(self, process: str) -> dict[str, str]:
+        with contextlib.suppress(OSError, msgspec.MsgspecError):  # a simulation has no such file
+            topology = msgspec.json.decode((self._run / "run.json").read_bytes(), type=Topology)
+            return next((each.environment for each in topology.processes if each.name == process), {})
+        return {}
+
+    def _moved(self, instance: Instance, recording: Recording) -> tuple[str, Path]:
+        """Return the kind of a node, and the folder in which its file is now."""
+        before, (file, _, name) = Path(instance.folder), instance.kind.rpartition(":")
+        if not registry.is_file(instance.kind):
+            return instance.kind, (*self._folders, before)[0]  # its settings may name files
+        if Path(file).is_relative_to(before):
+            file = f"./{Path(file).relative_to(before)}"
+        folder = next((each for each in self._folders if (each / file).is_file()), before)
+        if folder == before and not (before / file).is_file() and self._folders:
+            folder = self._folders[0]  # the error names the place at which it is expected
+        elif folder.name != before.name and ".." not in Path(file).parts and _is_named_after(before, folder, recording):
+            folder = self._under_its_old_name(folder, before.name)
+        return f"{file}:{name}", folder
+
+    def _under_its_old_name(self, folder: Path, name: str) -> Path:
+        if folder not in self._links:
+            self._links[folder] = Path(self._stack.enter_context(tempfile.TemporaryDirectory()), name)
+            self._links[folder].symlink_to(folder)
+            self._stack.callback(sys.path_importer_cache.clear)
+        return self._links[folder]
+
+
+def _is_named_after(before: Path, folder: Path, recording: Recording) -> bool:
+    """Return whether the project's folder was a package: then its name is in those of modules and messages."""
+    if (folder / "__init__.py").is_file():
+        return True
+    wires = recording.head[4].get("layouts", ())
+    return any(wire.startswith(f"{before.name}.") for wire in wires) and not (folder / f"{before.name}.py").is_file()

@@ -1,0 +1,87 @@
+"""The surroundings of an actor in a replay: a world in which nothing happens, and inputs from the recording."""
+
+from __future__ import annotations
+
+import random
+from collections import deque
+from collections.abc import Callable
+from typing import Any
+
+from zactor.debug.outcome import Differs
+from zactor.kernel import Kernel
+from zactor.kernel.cell import Cell, Wait
+from zactor.message import format_id
+from zactor.world import Operation
+
+OnLog = Callable[[str, str, str, dict[str, Any]], None]
+"""Level, node, event and fields of a log event."""
+
+
+class ReplayWorld:
+    """A world in which nothing happens but what was recorded."""
+
+    def __init__(self, on_log: OnLog) -> None:
+        self.time_ns = 0
+        self.log = on_log
+
+    def now_ns(self) -> int:
+        return self.time_ns
+
+    raw_ns = now_ns
+
+    def clocks(self) -> tuple[int, int, int]:
+        now_ns = self.now_ns()
+        return now_ns, self.wall_ns(), now_ns
+
+    def wall_ns(self) -> int:
+        return 0
+
+    def random(self, _purpose: str) -> random.Random:
+        return random.Random(0)  # noqa: S311 - its state is recorded
+
+    def wake(self) -> None:
+        pass
+
+    def alarm(self, at_ns: int) -> None:
+        pass
+
+    def send(self, _process: str, _lane: int, _frame: bytes, _blobs: list[bytes]) -> bool:
+        return True
+
+    def disconnect(self, process: str) -> None:
+        pass
+
+    def begin(self, token: int, operation: Operation) -> None:
+        pass
+
+    def cancel(self, token: int) -> None:
+        pass
+
+
+class RecordedInputs(deque[Any]):
+    """A cell's inputs; waits are looked up when their turn comes, as an input may answer what the one before asked."""
+
+    def __init__(self, kernel: Kernel, value_of: Callable[..., tuple[Any, Any]]) -> None:
+        super().__init__()
+        self._kernel = kernel
+        self._value_of = value_of
+
+    def popleft(self) -> tuple[Wait | None, Any, BaseException | None]:
+        number, *values = super().popleft()
+        if number is None:
+            value, error = values
+            return None, value, error
+        wait = self._kernel.pending.pop(number, None)
+        if wait is None:
+            name = format_id(number) if number >> 42 else str(number)
+            raise Differs(f"what {name} answers", "an ask or operation of that number", "none that still waits")
+        wait.cell.outstanding -= 1
+        return wait, *self._value_of(wait, *values)
+
+
+def place_below(cell: Cell, nodes: list[str]) -> None:
+    """Give a child, which has no parent here, the folder that it had below its node: operations name it."""
+    for node in nodes:
+        if cell.name.startswith(f"{node}/") and cell.name not in nodes:
+            folder = node + cell.name.removeprefix(node).replace("/", "/@")
+            cell.__class__ = type("Child", (Cell,), {"__slots__": (), "folder": folder})

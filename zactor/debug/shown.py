@@ -1,0 +1,99 @@
+"""Messages, answers and places in the source as replays and the stories of tests show them: as Python writes them.
+
+Durable actors and balancers hold messages encoded, as an `Opaque`. These are decoded by the classes that are loaded.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+import os
+import sysconfig
+import traceback
+from pathlib import Path
+from types import CodeType
+from typing import Any
+
+from zactor.debug.story import Known
+from zactor.debug.values import Lost
+from zactor.kernel.cell import Cell
+from zactor.kernel.versions import read_message
+from zactor.kernel.wire import unsplit
+from zactor.layouts import layout_of
+from zactor.message import Message, Opaque, decoder
+from zactor.values.codec import decode_any, read
+from zactor.values.secret import hidden
+
+TEXT_LENGTH_MAX = 300
+"""Characters of a value in a report."""
+
+_OWN_FOLDER = str(Path(__file__).parent.parent)
+_LIBRARIES = tuple(sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib"))
+
+
+def text_of(value: Any, answer: Any = Any) -> str:
+    """Return a value as a replay shows it. `answer` is its type, if it is an answer."""
+    if value.__class__ is not Opaque:
+        return repr(value)[:TEXT_LENGTH_MAX]
+    kind = kind_of(value) if value.name else None if answer is Any else answer
+    with contextlib.suppress(Exception):  # it is of another version, or its own checks refuse it
+        if kind is not None:
+            return repr(unpacked(value, kind))[:TEXT_LENGTH_MAX]
+    try:
+        plain = repr(hidden(decode_any(bytes(value.body))))
+    except Exception:  # it may hold anything
+        plain = "..."
+    return (f"{value.name}({plain.removeprefix('[').removesuffix(']')})" if value.name else plain)[:TEXT_LENGTH_MAX]
+
+
+def recorded_text(known: Known, answer: Any = Any) -> str:
+    """Return a message or an answer of a recording as a replay shows it."""
+    if known.wire == "error":
+        return f"{known.body[0]}: {known.body[1]}"[:TEXT_LENGTH_MAX]
+    if isinstance(known.body, Lost):
+        return known.body.because
+    return text_of(Opaque(name=known.wire, body=known.body, blobs=known.blobs), answer)
+
+
+def unpacked(message: Opaque, kind: Any) -> Any:
+    """The value that an `Opaque` holds. Raises `msgspec.MsgspecError` when it is not of that kind."""
+    value = read(decoder(kind), kind, message.body)
+    return unsplit(value, message.blobs) if message.blobs else value
+
+
+def kind_of(message: Opaque) -> type[Message[Any]] | None:
+    """Return the class of the message in an `Opaque`, if it is loaded."""
+    found, waiting = None, list(Message.__subclasses__())
+    for kind in waiting:
+        waiting += kind.__subclasses__()
+        if kind.wire == message.name and (message.layout is None or message.layout.mark == layout_of(kind).mark):
+            found = kind
+    return found
+
+
+def own_message(cell: Cell, message: Any) -> Any:
+    """Return the message of a durable actor's timer in place of the one that wakes it, and any other as it is."""
+    kept = cell.durable.timers.message_of(message) if hasattr(cell.durable, "timers") else None
+    if kept is None:
+        return message
+    with contextlib.suppress(Exception):  # its class has changed
+        return read_message(cell, kept)
+    return kept
+
+
+def code_of(function: Any) -> CodeType:
+    """Return the code that the author of a handler wrote."""
+    code: CodeType = inspect.unwrap(function).__code__
+    return code
+
+
+def place_of(problem: BaseException) -> str:
+    """Return the innermost line outside of zactor's own code, and outside of libraries if there is one."""
+    errors = [each for each in (problem, problem.__context__) if each is not None]
+    for error in errors:
+        frames = [
+            each for each in traceback.extract_tb(error.__traceback__) if not each.filename.startswith(_OWN_FOLDER)
+        ]
+        for frame in reversed([each for each in frames if not each.filename.startswith(_LIBRARIES)] or frames):
+            return f"{os.path.realpath(frame.filename)}:{frame.lineno} {frame.name}"
+    return ""
