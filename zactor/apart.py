@@ -16,7 +16,7 @@ import socket
 import sys
 import threading
 import traceback
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextvars import ContextVar
 from typing import Any, NoReturn, TypeVar, get_type_hints
 
@@ -88,6 +88,24 @@ def before_import() -> None:
     """Announce an import of code that does not ship with zactor. Raises `ForeignCode` within `only_shipped`."""
     if not _may_import.get():
         raise ForeignCode
+
+
+@contextlib.contextmanager
+def within(environment: Mapping[str, str]) -> Iterator[None]:
+    """Set these variables in this block: the file of a kind may need those of its node when it is imported."""
+    before = {name: os.environ.get(name) for name in environment}
+    os.environ.update(environment)
+    if _may_import.get():  # the folders stay, for the imports that the code makes later
+        folders = [os.path.abspath(each) for each in environment.get("PYTHONPATH", "").split(os.pathsep) if each]
+        sys.path[:0] = [folder for folder in folders if folder not in sys.path]
+    try:
+        yield
+    finally:
+        for name, value in before.items():
+            if value is None:
+                os.environ.pop(name, None)
+            else:
+                os.environ[name] = value
 
 
 @contextlib.contextmanager

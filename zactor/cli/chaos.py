@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import shutil
 import sys
 from pathlib import Path
@@ -10,6 +11,7 @@ from typing import Annotated
 
 import typer
 
+from zactor.apart import quietly
 from zactor.cli.common import (
     DEFAULT_FILE,
     FAILED,
@@ -20,8 +22,8 @@ from zactor.cli.common import (
     JsonOption,
     RecordOption,
     catch_signals,
+    given_file,
     home_for,
-    load_file,
     print_json,
     recorded,
     say,
@@ -50,8 +52,12 @@ def chaos(
     Its workload runs while the kills, pauses, partitions and slow ways of its `nemesis` are done, or drawn ones if it
     has none. A kill never waits for a sync, and what goes into a partition is lost. All else of it is for `sim`.
     """
-    topology = recorded(load_file(file), record)
-    runner.check(topology)
+    before = dict(os.environ)
+    topology = recorded(given_file(file).load_to_run(), record)  # its workload runs here
+    with quietly():
+        runner.check(topology)
+    os.environ.clear()  # the nodes do not get what those imports have set
+    os.environ.update(before)
     tell: Say = _nothing if as_json else _show
     with on_a_copy(home_for(topology, folder), file_of(topology)) as (home, run):
         tell(f"{topology.name}: run {run}")

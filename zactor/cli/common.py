@@ -81,6 +81,8 @@ def what_to_do(problem: AlreadyRunning) -> str:
 
 def find_running(topology: str | None, folder: Path | None) -> tuple[Home, Lock]:
     """Return the running topology for `-t` and `--dir`. Raises `NotRunning`, or `UserError` when there are several."""
+    if topology == str(STANDARD):
+        topology = given_file(STANDARD).named().name
     return folders.find_running(topology, folder, "-t NAME or -t FILE")
 
 
@@ -104,6 +106,11 @@ def given_file(file: Path, overrides: Sequence[str] = ()) -> GivenTopology:
     if file == DEFAULT_FILE and not file.exists():
         raise UserError(f"there is no {DEFAULT_FILE} in this folder; say which file is meant")
     return GivenTopology.of(file, overrides)
+
+
+def is_given(path: Path) -> bool:
+    """Return whether a name means a file that is there, or standard input."""
+    return path == STANDARD or path.is_file()
 
 
 def home_of_file(file: Path, folder: Path | None) -> Home:

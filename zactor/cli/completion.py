@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Annotated, Any, NamedTuple
 
-import msgspec
 import typer
 
 from zactor.errors import UserError
@@ -55,6 +54,9 @@ complete -c zactor -a '(__zactor)'
 """
 
 SHELLS = {"bash": BASH, "zsh": ZSH, "fish": FISH}
+
+ANSWER_S = 1.0
+"""Seconds for a node to describe its messages, while somebody waits at the keyboard."""
 
 RUN_ALIAS = "latest"
 
@@ -193,9 +195,24 @@ def _patterns(line: Line) -> list[str]:
 
 
 def _messages_of(line: Line) -> Mapping[str, Any]:
-    from zactor.cli.values import messages_of
+    import asyncio
 
-    return messages_of(line.get("NODE") or "", {each.name: each for each in _instances(line)})
+    from zactor.apart import ForeignCode, only_shipped
+    from zactor.cli.values import messages_of
+    from zactor.kernel.descriptions import described
+
+    node = line.get("NODE") or ""
+    with contextlib.suppress(ForeignCode), only_shipped():
+        known = messages_of(node, {each.name: each for each in _instances(line)})
+        return {name: described(message) for name, message in known.items()}
+    from zactor.cli.asking import Asking  # slow to import, and shipped kinds need no client
+    from zactor.cli.client import TopologyClient
+
+    async def asked() -> Mapping[str, Any]:
+        async with TopologyClient(_running(line)[0]) as client:
+            return await Asking(client, node, ANSWER_S).messages()
+
+    return asyncio.run(asked())
 
 
 def _messages(line: Line) -> list[str]:
@@ -204,7 +221,7 @@ def _messages(line: Line) -> list[str]:
 
 def _fields(line: Line) -> list[str]:
     message = _messages_of(line)[line.get("MESSAGE") or ""]
-    return [f"{field.name}=" for field in msgspec.structs.fields(message)]
+    return [f"{field.name}=" for field in message.fields]
 
 
 def _runs(line: Line) -> list[str]:
@@ -213,8 +230,9 @@ def _runs(line: Line) -> list[str]:
 
 def _kinds(_line: Line) -> list[str]:
     from zactor import registry
+    from zactor.apart import apart
 
-    return registry.names()
+    return apart(registry.names)
 
 
 def _topics(_line: Line) -> list[str]:

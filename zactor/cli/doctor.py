@@ -26,6 +26,7 @@ import typer
 
 import zactor
 from zactor import registry
+from zactor.apart import apart
 from zactor.cli.common import FAILED, DirOption, JsonOption, print_json, print_table, shown
 from zactor.debug.recording import RING_BYTES
 from zactor.debug.tape import not_compiled
@@ -320,11 +321,11 @@ def _shares_numbers(process: Path) -> bool:
 
 # --- what can be put into a topology
 def _kinds(_folder: Path) -> Iterator[Finding]:
-    broken = registry.broken()
+    broken = apart(registry.broken)
     for package, problem in sorted(broken.items()):
         yield Finding("kinds", "wrong", f"{package} cannot be used: {problem}", f"mend {package}, or uninstall it")
     if not broken:
-        yield Finding("kinds", "ok", f"{len(registry.names())} kinds")
+        yield Finding("kinds", "ok", f"{len(apart(registry.names))} kinds")
 
 
 CHECKS: tuple[Callable[[Path], Iterator[Finding]], ...] = (

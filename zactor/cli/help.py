@@ -18,9 +18,11 @@ import typer
 
 import zactor
 from zactor import registry
+from zactor.apart import apart
 from zactor.cli.common import print_table, say
 from zactor.cli.markdown import Section, parted, plain, sections_of, slug, unlinked
 from zactor.errors import UserError
+from zactor.text import read_text
 
 DOCS = Path(zactor.__file__).with_name("docs")
 
@@ -75,7 +77,7 @@ def found(topic: str) -> str:
     """The text for a topic, in Markdown. Raises `UserError` when there is nothing about it."""
     known, wanted = pages(), slug(topic)
     sections = [(page, section) for page, text in known.items() for section in sections_of(text)]
-    kinds = {short: name for name in registry.names() for short in (name.partition(".")[0], slug(name))}
+    kinds = {short: name for name in apart(registry.names) for short in (name.partition(".")[0], slug(name))}
     names = dict.fromkeys([*known, *kinds, *(slug(section.title) for _, section in sections)])
     for likeness in (SURE, LIKELY):
         near = difflib.get_close_matches(wanted, names, n=1, cutoff=likeness)
@@ -83,7 +85,7 @@ def found(topic: str) -> str:
             name = near[0]
             if name != wanted:
                 say(f"there is no page {topic!r}; this is {name!r}")
-            return known.get(name) or readme_of(kinds.get(name)) or titled(name, sections)
+            return known.get(name) or apart(readme_of, kinds.get(name)) or titled(name, sections)
         rows = mentions(topic, sections)
         if rows:
             return "\n".join(["| topic | page | text |", "| --- | --- | --- |", *rows])
@@ -98,7 +100,7 @@ def readme_of(kind: str | None) -> str:
     readme = None if file is None else Path(file).with_name("README.md")
     if readme is None or not readme.is_file():
         return f"There is no page about {kind}. See its settings, links and messages with: zactor kinds {kind}"
-    return readme.read_text()
+    return read_text(readme)
 
 
 def titled(name: str, sections: list[tuple[str, Section]]) -> str:

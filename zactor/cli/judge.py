@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
-from zactor.cli.common import FAILED, OK, USAGE, VIOLATION, JsonOption, print_json, say
+from zactor.apart import quietly
+from zactor.cli.common import FAILED, OK, STANDARD, USAGE, VIOLATION, JsonOption, print_json, say
 from zactor.errors import UserError
 from zactor.judges.history import Operation, Recorded, read
 from zactor.judges.judge import NAMES, holds_for_prefixes, judge_named, model_named
@@ -22,7 +24,9 @@ _CODES = {"ok": OK, "violation": VIOLATION, "unknown": FAILED}
 
 @app.command()
 def judge(
-    file: Annotated[Path, typer.Argument(metavar="HISTORY", help="A recorded history.")],
+    file: Annotated[
+        Path, typer.Argument(metavar="HISTORY", help="A recorded history; - reads it from standard input.")
+    ],
     model: Annotated[
         str | None,
         typer.Option(
@@ -49,12 +53,15 @@ def judge(
 
     Of a damaged one the lines before the damage are judged; without a violation in them the exit code is 2.
     """
-    judge_it = judge_named(level, steps, Path.cwd())
+    with quietly():
+        judge_it = judge_named(level, steps, Path.cwd())
     recorded = _read(file)
     name = model or recorded.model
     if recorded.damage is not None and not holds_for_prefixes(level):
         raise UserError(f"{recorded.damage}; {level!r} can only be judged of a whole history")
-    verdict = judge_it(recorded.operations, model_named(name, Path.cwd()) if name else None)
+    with quietly():
+        found = model_named(name, Path.cwd()) if name else None
+    verdict = judge_it(recorded.operations, found)
     if as_json:
         print_json(_as_object(verdict, recorded, name, level))
     else:
@@ -66,6 +73,8 @@ def judge(
 
 
 def _read(file: Path) -> Recorded:
+    if file == STANDARD:
+        return read(sys.stdin.buffer, "standard input")
     try:
         with file.open("rb") as lines_of_file:
             return read(lines_of_file, str(file))

@@ -10,7 +10,9 @@ from typing import Annotated, NamedTuple, get_args
 import msgspec
 import typer
 
+from zactor.apart import apart
 from zactor.cli.common import (
+    STANDARD,
     DirOption,
     JsonOption,
     TopologyOption,
@@ -67,7 +69,7 @@ def new(
     from zactor.launchers.keyhome import KeyFile
 
     file = output or Path(f"{name}{KEY_SUFFIX}")
-    if file.suffix != KEY_SUFFIX:
+    if file != STANDARD and file.suffix != KEY_SUFFIX:
         raise UserError(f"{file}: the name of a key file ends in {KEY_SUFFIX}, by which it is known")
     place = _find(topology, folder)
     rights = Rights(_checked_name(name), _rights(may), _nodes(place.topology, node or ["*"]))
@@ -80,7 +82,13 @@ def new(
     programs.admitted(place.programs(), "", rights)  # before anything is written
     pair = KeyPair.of(new_secret())
     server = KeyPair.of(place.curve()).public.decode()
-    _write(file, KeyFile(place.home.name, name, pair.secret.decode(), server, at, _behind(place.topology, rights)))
+    content = KeyFile(place.home.name, name, pair.secret.decode(), server, at, apart(_behind, place.topology, rights))
+    if file == STANDARD:
+        place.change(Admit(pair.public.decode(), rights))
+        typer.echo(msgspec.json.format(msgspec.json.encode(content)))
+        say(f"{name}: {rights}; keep it in a file whose name ends in {KEY_SUFFIX}, and that only you can read")
+        return
+    _write(file, content)
     try:
         place.change(Admit(pair.public.decode(), rights))
     except BaseException:
@@ -190,7 +198,9 @@ def _nodes(topology: Topology, patterns: list[str]) -> tuple[str, ...]:
 def _behind(topology: Topology, rights: Rights) -> dict[str, dict[str, tuple[str, ...]]]:
     """The kinds behind the nodes that a program may talk to, so that `ask` knows their messages."""
     from zactor.cli.values import kinds_behind
+    from zactor.topology.instances import kinds_in
 
+    kinds_in(topology.processes)
     instances = {instance.name: instance for process in topology.processes for instance in process.instances}
     return kinds_behind(filter(rights.concern, instances), instances)
 

@@ -12,9 +12,10 @@ import typer
 
 from zactor import registry
 from zactor.actor import Actor, Link, describe
+from zactor.apart import apart
 from zactor.cli.common import JsonOption, OutputOption, print_json, print_table, say, write_out
 from zactor.cli.values import describe_fields
-from zactor.values.words import plain, type_name, written
+from zactor.values.words import plain, to_json, type_name, written
 
 app = typer.Typer()
 
@@ -28,19 +29,22 @@ def kinds(
 ) -> None:
     """List the kinds, or show one: its settings, links and messages."""
     if kind is not None:
-        found = registry.find(kind, Path.cwd())
         if as_json:
-            print_json(_about(kind, found))
-        else:
-            _show(kind, found)
+            sys.stdout.write(apart(_about, kind) + "\n")
+            return
+        text, tables = apart(_page, kind)
+        typer.echo(text)
+        for head, *lines in tables:
+            typer.echo("")
+            print_table(head, lines)
         return
-    rows = [(name, _document(registry.find(name, None)).partition("\n")[0]) for name in registry.names()]
+    rows, broken = apart(_listed)
     if as_json:
         for name, text in rows:
             print_json({"kind": name, "about": text})
     else:
         print_table(("KIND", "ABOUT"), rows)
-    for package, problem in sorted(registry.broken().items()):
+    for package, problem in sorted(broken.items()):
         say(f"{package} cannot be used: {problem}")
 
 
@@ -49,11 +53,20 @@ def schema(
     output: OutputOption = None,
 ) -> None:
     """Print the JSON Schema of topologies with all kinds that are here, for editors."""
+    write_out(apart(_schema), output)
+
+
+def _schema() -> str:
     from zactor.topology import schema as schemas
 
     found = schemas.schema({name: registry.find(name, None) for name in registry.names()})
-    text = msgspec.json.format(msgspec.json.encode(found), indent=2).decode() + "\n"
-    write_out(text, output)
+    return msgspec.json.format(msgspec.json.encode(found), indent=2).decode() + "\n"
+
+
+def _listed() -> tuple[list[tuple[str, str]], dict[str, str]]:
+    """Return each kind with the first line of its text, and the packages that cannot be used."""
+    rows = [(name, _document(registry.find(name, None)).partition("\n")[0]) for name in registry.names()]
+    return rows, registry.broken()
 
 
 def _document(kind: type[Actor]) -> str:
@@ -72,10 +85,12 @@ def _readme(name: str, kind: type[Actor]) -> tuple[str, str] | None:
     return "/".join([*package, "README.md"]), next((part for part in paragraphs if part and part[0] != "#"), "")
 
 
-def _about(name: str, kind: type[Actor]) -> dict[str, object]:
+def _about(name: str) -> str:
+    """Return a kind as JSON."""
+    kind = registry.find(name, Path.cwd())
     about = describe(kind)
     topics = [{"name": topic, "messages": [each.__name__ for each in kinds]} for topic, kinds in about.topics.items()]
-    return {
+    found: dict[str, object] = {
         "kind": name,
         "about": _document(kind),
         "readme": None if (readme := _readme(name, kind)) is None else readme[0],
@@ -93,17 +108,18 @@ def _about(name: str, kind: type[Actor]) -> dict[str, object]:
             {"name": each.__name__, "fields": describe_fields(each), "answer": type_name(each.answer)}
             for each in about.messages.values()
         ],
-    } | ({"topics": topics} if topics else {})
+    }
+    return to_json(found | ({"topics": topics} if topics else {}))
 
 
-def _show(name: str, kind: type[Actor]) -> None:
+def _page(name: str) -> tuple[str, list[list[tuple[str, ...]]]]:
+    """Return the text about a kind, and its tables, each with its head as the first row."""
+    kind = registry.find(name, Path.cwd())
     about = describe(kind)
-    typer.echo(name)
-    if _document(kind):
-        typer.echo(_document(kind))
+    text = f"{name}\n{_document(kind)}".rstrip("\n")
     readme = _readme(name, kind)
     if readme is not None:
-        typer.echo(f"\n{readme[1]}\n({readme[0]})")
+        text += f"\n\n{readme[1]}\n({readme[0]})"
     settings = [
         (
             each.name,
@@ -120,15 +136,13 @@ def _show(name: str, kind: type[Actor]) -> None:
     topics = [
         (topic, " | ".join(each.__name__ for each in kinds) or "anything") for topic, kinds in about.topics.items()
     ]
-    for head, rows in (
+    tables = (
         (("SETTING", "TYPE", "DEFAULT"), settings),
         (("LINK", "SENDS", "TAKES"), links),
         (("TOPIC", "PUBLISHES"), topics),
         (("MESSAGE", "FIELDS", "ANSWER"), messages),
-    ):
-        if rows:
-            typer.echo("")
-            print_table(head, rows)
+    )
+    return text, [[head, *rows] for head, rows in tables if rows]
 
 
 def _sends(link: Link) -> str:

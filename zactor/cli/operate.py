@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Annotated
@@ -26,7 +27,7 @@ from zactor.cli.versions import check_states, warn
 from zactor.errors import UserError
 from zactor.launchers.control import Nodes, Verb, chosen
 from zactor.launchers.folders import Home, Lock
-from zactor.topology.model import Topology
+from zactor.topology.model import Process, Topology
 
 app = typer.Typer()
 
@@ -91,6 +92,7 @@ def _operate(verb: Verb, nodes: list[str], timeout: str | None, topology: str | 
         if verb in ("start", "restart") and (changed := renewed(running, meant)):
             request = replace(request, renewed=changed)
             warn_of_shared(running, changed)
+            running = replace(running, processes=tuple(_with_new(running, changed)))
         if verb in ("start", "restart"):
             warn_of_launcher(lock, running)
         if verb == "restart":
@@ -110,3 +112,10 @@ def _meant(home: Home, lock: Lock, nodes: list[str]) -> tuple[Topology | None, s
         running = home.read_run(lock.run)
         return running, set(chosen(nodes, [each.name for process in running.processes for each in process.instances]))
     return None, set()
+
+
+def _with_new(running: Topology, changed: tuple[Process, ...]) -> Iterator[Process]:
+    """Yield the processes of a topology with the environments in which their code is about to be imported."""
+    environments = {process.name: process.environment for process in changed}
+    for process in running.processes:
+        yield replace(process, environment=environments.get(process.name, process.environment))

@@ -18,15 +18,17 @@ from typing import Annotated, Any
 
 import typer
 
+from zactor.apart import quietly
 from zactor.cli.common import (
     DEFAULT_FILE,
     FAILED,
     OK,
+    STANDARD,
     VIOLATION,
     DirOption,
     JsonOption,
+    given_file,
     home_for,
-    load_file,
     print_json,
     say,
     seconds,
@@ -42,8 +44,9 @@ from zactor.sim.bundle import Bundle, is_bundle, read_bundle
 from zactor.sim.runner import Plan, Result
 from zactor.sim.shrink import shrink
 from zactor.sim.world import Log
+from zactor.topology.environment import shared
+from zactor.topology.loading import GivenTopology
 from zactor.topology.model import Topology
-from zactor.topology.read import load
 from zactor.version import VERSION
 
 app = typer.Typer()
@@ -92,22 +95,39 @@ def sim(
     """Simulate a topology: its workload under faults, a verdict a seed. Exit 3 when something wrong was seen."""
     if record not in (None, *RECORDS):
         raise UserError(f"--record takes {', '.join(RECORDS)}, not {record!r}")
-    if seeds is not None and (seed is not None or is_bundle(file)):
+    given = None if is_bundle(file) else given_file(file)
+    bundle = read_bundle(file) if given is None else None
+    if given is not None and file == STANDARD and '"zactor_bundle"' in given.text:
+        bundle = read_bundle(file, given.text)
+    if seeds is not None and (seed is not None or bundle is not None):
         raise UserError("--seeds: one seed is named already; leave it out, or name the topology's file and no --seed")
-    if is_bundle(file):
-        raise typer.Exit(_again(file, folder, smaller=smaller, story=story, record=record, as_json=as_json))
+    if bundle is not None:
+        raise typer.Exit(_again(bundle, file, folder, smaller=smaller, story=story, record=record, as_json=as_json))
     numbers = range(seed, seed + 1) if seed is not None else _range(seeds or DEFAULT_SEEDS)
-    topology = load_file(file)
-    runner.check(topology)
+    assert given is not None, "a file that is no bundle is a topology"
+    topology = given.load_to_run()
+    _prepare(topology)
     campaign = Campaign(topology, folder, smaller=smaller, record=record, as_json=as_json)
     limit_s = seconds(budget) if budget else None
     kept = campaign.bundles if record == "full" else None
-    results = _stories(topology, numbers, kept, as_json) if story else _results(topology, numbers, kept, jobs, limit_s)
+    results = (
+        _stories(topology, numbers, kept, as_json) if story else _results(given, topology, numbers, kept, jobs, limit_s)
+    )
     for result in results:
         campaign.add(result)
     if not campaign.results:
         raise UserError(f"--for {budget}: no seed was begun in that time")
     raise typer.Exit(campaign.end())
+
+
+def _prepare(topology: Topology) -> None:
+    """Give this process the environment of the nodes, and import the rest of the trial. Raises `UserError`."""
+    environment, differing = shared(process.environment for process in topology.processes)
+    os.environ.update(environment)
+    if differing:
+        say(f"a simulation has one environment, so handlers do not get the different values of {', '.join(differing)}")
+    with quietly():
+        runner.check(topology)
 
 
 def _range(text: str) -> range:
@@ -121,7 +141,7 @@ def _range(text: str) -> range:
 
 
 def _results(
-    topology: Topology, numbers: range, kept: Path | None, jobs: int, limit_s: float | None
+    given: GivenTopology, topology: Topology, numbers: range, kept: Path | None, jobs: int, limit_s: float | None
 ) -> Iterator[Result]:
     end_s = None if limit_s is None else time.monotonic() + limit_s
     if jobs <= 1:
@@ -138,15 +158,18 @@ def _results(
                 numbers_left = list(islice(rest, 1))
                 if not numbers_left:
                     break
-                waiting.append(pool.submit(_one, topology.file, numbers_left[0], kept))
+                waiting.append(pool.submit(_one, given, numbers_left[0], kept))
             if not waiting:
                 return
             yield waiting.pop(0).result()
 
 
-def _one(file: str, number: int, kept: Path | None) -> Result:
+def _one(given: GivenTopology, number: int, kept: Path | None) -> Result:
     """A seed in a process of its own."""
-    return _run(load(Path(file)), number, kept)
+    topology = given.load_to_run()
+    with quietly():
+        runner.check(topology)
+    return _run(topology, number, kept)
 
 
 def _stories(topology: Topology, numbers: range, kept: Path | None, as_json: bool) -> Iterator[Result]:
@@ -322,11 +345,15 @@ def keep(topology: Topology, plan: Plan, result: Result, folder: Path) -> Path:
     return path
 
 
-def _again(path: Path, folder: Path | None, *, smaller: bool, story: bool, record: str | None, as_json: bool) -> int:
+def _again(
+    bundle: Bundle, path: Path, folder: Path | None, *, smaller: bool, story: bool, record: str | None, as_json: bool
+) -> int:
     """Run a failure again."""
-    bundle = read_bundle(path)
-    topology = bundle.topology(path.parent)
-    runner.check(topology)
+    with quietly():
+        topology = bundle.topology(path.parent)
+    _prepare(topology)
+    if path == STANDARD:
+        path = bundles_of(topology, folder) / f"{name_of(bundle.result.seed)}.json"
     kept = bundles_of(topology, folder) / path.stem
     with _telling(as_json) if story else nullcontext() as listen:
         if record == "off":

@@ -26,6 +26,7 @@ from zactor.cli.common import (
     given_file,
     home_for,
     home_of_file,
+    is_given,
     load_file,
     print_json,
     print_table,
@@ -38,6 +39,7 @@ from zactor.cli.common import (
 )
 from zactor.errors import UserError
 from zactor.launchers.folders import Home, Lock, NotRunning, Unreachable, command_name, running
+from zactor.topology.diagnostics import Diagnostic
 from zactor.topology.graph import FORMATS
 from zactor.topology.model import Topology
 
@@ -46,7 +48,7 @@ app = typer.Typer()
 DOWN_S = 10.0
 """Seconds for a launcher to end, beside the time that the stop of its processes may take."""
 
-FileArgument = Annotated[Path, typer.Argument(metavar="FILE", help="The topology.")]
+FileArgument = Annotated[Path, typer.Argument(metavar="FILE", help="The topology; - reads it from standard input.")]
 
 
 @app.command()
@@ -155,7 +157,7 @@ def down(
         home, lock = find_running(topology, folder)
     except NotRunning:
         path = Path(topology or DEFAULT_FILE)
-        if not delete_state or not path.is_file():
+        if not delete_state or not is_given(path):
             raise
         home_found = home_of_file(path, folder)
         confirm_removal(home_found, yes=yes)
@@ -283,7 +285,7 @@ def _is_free(home: Home, deadline_s: float) -> bool:
 def stopped_topology(topology: str | None) -> Topology | None:
     """The topology that `-t` means when it does not run: that of a file, by default of the usual one; None: no file."""
     path = Path(topology or DEFAULT_FILE)
-    return load_file(path) if path.is_file() else None
+    return load_file(path) if is_given(path) else None
 
 
 def confirm_removal(home: Home, *, yes: bool) -> None:
@@ -369,14 +371,21 @@ def graph(
 def _check_determinism(topology: Topology) -> None:
     """Show what its kinds obviously reach for past their door, and give up then."""
     from zactor.apart import apart
-    from zactor.sim.determinism import escapes_of
 
-    found = apart(escapes_of, topology)
+    found = apart(_escapes, topology)
     for each in found:
         sys.stderr.write(f"{msgspec.structs.replace(each, file=shown(Path(each.file)))}\n")
     if found:
         say(f"{_many(len(found), 'escape')} in the kinds of {shown(Path(topology.file))}")
         raise typer.Exit(FAILED)
+
+
+def _escapes(topology: Topology) -> list[Diagnostic]:
+    from zactor.sim.determinism import escapes_of
+    from zactor.topology.instances import kinds_in
+
+    kinds_in(topology.processes)
+    return escapes_of(topology)
 
 
 def _many(count: int, what: str) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection
 
+from zactor.apart import apart, within
 from zactor.cli.client import TopologyClient
 from zactor.cli.common import say
 from zactor.cli.ps import states
@@ -13,36 +14,49 @@ from zactor.durability.copies import read_copy
 from zactor.errors import Failure, Refused, UserError
 from zactor.launchers.folders import Home
 from zactor.sim.virtual import Virtual
-from zactor.topology.instances import add_instance
-from zactor.topology.model import Instance
+from zactor.topology.instances import add_instance, kinds_in
+from zactor.topology.model import Instance, Topology
 
 
-def try_upgrades(home: Home, instances: Collection[Instance], timeout_s: float) -> None:
+def try_upgrades(home: Home, topology: Topology, names: Collection[str], timeout_s: float) -> None:
     """Raise `Refused` if the source of one of these nodes cannot take the state that it has now."""
+    notes, refusal = apart(_tried, home, topology, names, timeout_s)
+    for note in notes:
+        say(note)
+    if refusal:
+        raise Refused(refusal)
 
-    asyncio.run(_try_all(home, instances, timeout_s))
+
+def _tried(home: Home, topology: Topology, names: Collection[str], timeout_s: float) -> tuple[list[str], str]:
+    """Return a note for each node that could not be tried, and the reason to refuse, or ""."""
+    kinds_in(topology.processes, names)  # first, since a client must not stand still for a long import
+    notes: list[str] = []
+    return notes, asyncio.run(_try_all(home, topology, names, timeout_s, notes))
 
 
-async def _try_all(home: Home, instances: Collection[Instance], timeout_s: float) -> None:
+async def _try_all(home: Home, topology: Topology, names: Collection[str], timeout_s: float, notes: list[str]) -> str:
+    chosen = [(process, each) for process in topology.processes for each in process.instances if each.name in names]
     async with TopologyClient(home) as client:
         rows, _ = await states(client)
         # Nobody waits for these. A start that fails leaves the state as it is.
         idle = {row["node"]: row["state"] for row in rows if row["state"] in ("gone", "restarting", "away")}
-        for instance in instances:
+        for process, instance in chosen:
             name = instance.name
             if name not in client.book.durable or name in client.book.stopped:
                 continue
             if name in idle:
-                say(f"{name} is {idle[name]}, so its code was not tried on its state")
+                notes.append(f"{name} is {idle[name]}, so its code was not tried on its state")
                 continue
             try:
                 content = await copy_of(client, name, timeout_s)
             except (Failure, UserError) as problem:
-                say(f"{name} gives no copy of its state, so its code was not tried: {problem}")
+                notes.append(f"{name} gives no copy of its state, so its code was not tried: {problem}")
                 idle |= {row["node"]: "silent" for row in rows if row["process"] == client.book.nodes[name]}
                 continue
-            if because := objection(instance, content):
-                raise Refused(f"nothing was changed: the code of {name} cannot take its state: {because}")
+            with within(process.environment):
+                if because := objection(instance, content):
+                    return f"nothing was changed: the code of {name} cannot take its state: {because}"
+    return ""
 
 
 def objection(instance: Instance, content: bytes) -> str:

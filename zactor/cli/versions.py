@@ -4,22 +4,25 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection
-from pathlib import Path
 
-from zactor import registry
+from zactor.apart import apart
 from zactor.cli.client import TopologyClient
 from zactor.cli.common import say
 from zactor.errors import Failure, UserError
 from zactor.kernel.versions import layouts_of
 from zactor.launchers.folders import Home, command_name
 from zactor.layouts import Layout, misfit
+from zactor.topology.instances import kinds_in
 from zactor.topology.model import Topology
 
 
 def warn(home: Home, topology: Topology, nodes: Collection[str]) -> None:
     """Warn of messages of nodes, as their source is now, that do not fit those of the processes that go on."""
+    going = {each.name for each in topology.processes if any(one.name not in nodes for one in each.instances)}
+    if not going:
+        return
     try:
-        for line in asyncio.run(_misfits(home, topology, nodes)):
+        for line in asyncio.run(_misfits(home, apart(_layouts, topology, nodes), going)):
             say(line)
     except (Failure, UserError, OSError):
         return  # it is about to be said by whoever is asked to do it
@@ -27,25 +30,20 @@ def warn(home: Home, topology: Topology, nodes: Collection[str]) -> None:
 
 def check_states(home: Home, topology: Topology, nodes: Collection[str], timeout_s: float) -> None:
     """Raise `Refused` if the source of a durable one of these nodes cannot take its state."""
-    found = [
-        each for process in topology.processes for each in process.instances if each.durable and each.name in nodes
-    ]
+    found = {each.name for process in topology.processes for each in process.instances if each.durable} & set(nodes)
     if found:
         from zactor.cli.upgrades import try_upgrades  # it brings the simulator along
 
-        try_upgrades(home, found, timeout_s)
+        try_upgrades(home, topology, found, timeout_s)
 
 
-async def _misfits(home: Home, topology: Topology, nodes: Collection[str]) -> list[str]:
-    new: dict[str, tuple[str, Layout]] = {}
-    going = set()
-    for process in topology.processes:
-        chosen = [instance for instance in process.instances if instance.name in nodes]
-        if len(chosen) < len(process.instances):
-            going.add(process.name)
-        for instance in chosen:
-            kind = registry.find(instance.kind, Path(instance.folder))
-            new |= {wire: (instance.name, layout) for wire, layout in layouts_of(kind).items()}
+def _layouts(topology: Topology, nodes: Collection[str]) -> dict[str, tuple[str, Layout]]:
+    """Return the messages of nodes as their source has them now: by wire name, one of the nodes and the layout."""
+    last = {kind: name for name, kind in kinds_in(topology.processes, nodes).items()}
+    return {wire: (name, layout) for kind, name in last.items() for wire, layout in layouts_of(kind).items()}
+
+
+async def _misfits(home: Home, new: dict[str, tuple[str, Layout]], going: set[str]) -> list[str]:
     found: dict[str, None] = {}
     async with TopologyClient(home) as client:
         for name in sorted(going & set(client.book.processes)):

@@ -10,7 +10,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from zactor.cli.common import say, shown
+from zactor.cli.common import STANDARD, say, shown
 from zactor.cli.runs import home_and_run
 from zactor.durable import write_output
 from zactor.errors import UserError
@@ -89,7 +89,7 @@ def times_of(run: Run, since: str | None, until: str | None) -> tuple[int, int]:
 
 def write_pieces(pieces: Iterable[bytes], output: Path | None) -> None:
     """Write to standard output, or to a file that gets its name when it is whole."""
-    if output is None:
+    if output is None or output == STANDARD:
         sys.stdout.buffer.writelines(pieces)
         return
     try:

@@ -11,10 +11,14 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.sim.runner import Plan, Result
+from zactor.text import read_text
 from zactor.topology.model import Topology
 from zactor.topology.read import read
 
 FORMAT = 1
+
+SIZE_MAX = 1 << 30
+"""Largest bundle that is read, in bytes."""
 
 
 class Bundle(msgspec.Struct, frozen=True, kw_only=True):
@@ -46,12 +50,10 @@ def is_bundle(path: Path) -> bool:
     return path.suffix == ".json"
 
 
-def read_bundle(path: Path) -> Bundle:
-    """Read a bundle from its file. Raises `UserError`."""
+def read_bundle(path: Path, text: str | None = None) -> Bundle:
+    """Read a bundle from its file, or from the `text` of that file. Raises `UserError`."""
     try:
-        bundle = msgspec.json.decode(path.read_bytes(), type=Bundle)
-    except OSError as error:
-        raise UserError(f"{path}: cannot be read: {error.strerror}") from error
+        bundle = msgspec.json.decode(read_text(path, SIZE_MAX) if text is None else text, type=Bundle)
     except msgspec.MsgspecError as error:
         raise UserError(f"{path}: this is no bundle of `zactor sim`, or it was damaged: {error}") from error
     if bundle.zactor_bundle > FORMAT:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import ast
 import importlib
+import importlib.util
 import sys
 from collections.abc import Iterator
 from functools import cache
@@ -205,7 +206,7 @@ class _Look(ast.NodeVisitor):
 
 @cache
 def _source(file: str) -> tuple[list[str], ast.Module]:
-    text = Path(file).read_text()
+    text = importlib.util.decode_source(Path(file).read_bytes())
     return text.split("\n"), ast.parse(text, file)
 
 

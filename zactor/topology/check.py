@@ -10,9 +10,9 @@ import msgspec
 
 from zactor import registry
 from zactor.actor import Actor, Placed, describe
+from zactor.apart import within
 from zactor.errors import UserError
 from zactor.topology.diagnostics import Report, join
-from zactor.topology.environment import within
 from zactor.topology.facts import asked_of, secrets_of
 from zactor.topology.links import Links, expand
 from zactor.topology.model import Node

@@ -6,12 +6,10 @@ earlier one. Values may be secret, so no message shows one.
 
 from __future__ import annotations
 
-import contextlib
 import io
 import os
 import re
-import sys
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from decimal import Decimal
 from pathlib import Path
 
@@ -147,23 +145,6 @@ def _wrong(name: str, value: str) -> str:
     if len(f"{name}={value}".encode()) > VARIABLE_SIZE_MAX:
         return f"the value of {name} has more than 128 KiB, which no environment can hold; keep it in a file"
     return ""
-
-
-@contextlib.contextmanager
-def within(environment: Mapping[str, str]) -> Iterator[None]:
-    """Set these variables for a while: a file of a kind may need those of its node when it is imported."""
-    before = {name: os.environ.get(name) for name in environment}
-    os.environ.update(environment)
-    folders = [os.path.abspath(each) for each in environment.get("PYTHONPATH", "").split(os.pathsep) if each]
-    sys.path[:0] = [folder for folder in folders if folder not in sys.path]
-    try:
-        yield
-    finally:
-        for name, value in before.items():
-            if value is None:
-                os.environ.pop(name, None)
-            else:
-                os.environ[name] = value
 
 
 def shared(environments: Iterable[Mapping[str, str]]) -> tuple[dict[str, str], list[str]]:

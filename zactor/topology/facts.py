@@ -12,7 +12,6 @@ import msgspec
 from zactor import registry
 from zactor.actor import HOST_ZONE, Actor, Placed, describe
 from zactor.errors import UserError
-from zactor.message import Opaque
 from zactor.topology.model import Node
 from zactor.values.secret import holds_secret
 
@@ -31,12 +30,6 @@ def with_facts(nodes: dict[str, Node], kinds: dict[str, type[Actor]], placed: di
 def secrets_of(kind: type[Actor]) -> tuple[str, ...]:
     """Return the settings whose types hold a secret."""
     return tuple(name for name, setting in describe(kind).settings.items() if holds_secret(setting.type))
-
-
-def passes_on(kind: type[Actor]) -> tuple[str, ...]:
-    """Return the roles by which a kind passes on the messages that it does not decode."""
-    links = describe(kind).links.values() if Opaque in kind._handlers else ()
-    return tuple(link.name for link in links if Opaque in link.messages)
 
 
 def asked_of(kind: type[Actor], method: str, node: Placed, convert: Callable[[Any], T]) -> T:
@@ -65,7 +58,6 @@ def _of_kind(kind: type[Actor]) -> dict[str, Any]:
         "inherits": bool(kind.inherits),
         "paths": tuple(name for name, each in types.items() if _holds_path(each)),
         "secret_files": declared("secret_files") if isinstance(declared("secret_files"), tuple) else (),
-        "passes_on": passes_on(kind),
     }
 
 

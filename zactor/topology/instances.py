@@ -2,14 +2,31 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection, Iterable
 from pathlib import Path
 
 from zactor import registry
-from zactor.actor import describe
+from zactor.actor import Actor, describe
+from zactor.apart import within
 from zactor.errors import UserError
 from zactor.kernel.life import Life
-from zactor.topology.model import Instance
+from zactor.topology.model import Instance, Process
 from zactor.topology.settings import typed_settings
+
+
+def kinds_in(processes: Iterable[Process], names: Collection[str] | None = None) -> dict[str, type[Actor]]:
+    """Return the classes of these instances, or of all. Each is imported with the environment of its process.
+
+    Commands call this in a throwaway process: see `zactor.apart`. Raises `UserError`.
+    """
+    found = {}
+    for process in processes:
+        chosen = [each for each in process.instances if names is None or each.name in names]
+        with within(process.environment if chosen else {}):
+            known = {each.kind: each.folder for each in chosen}
+            kinds = {kind: registry.find(kind, Path(folder)) for kind, folder in known.items()}
+        found |= {each.name: kinds[each.kind] for each in chosen}
+    return found
 
 
 def add_instance(life: Life, instance: Instance) -> None:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import sys
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
@@ -16,7 +18,7 @@ from zactor.topology.compose import FILE_SIZE_MAX, Overrides, overrides_from, re
 from zactor.topology.diagnostics import Diagnostic, Report, TopologyError
 from zactor.topology.model import Topology
 from zactor.topology.read import composed, read
-from zactor.topology.secrets import piped_secret
+from zactor.topology.secrets import SIZE_MAX, wants_piped
 from zactor.topology.values import is_name
 from zactor.units import format_size
 
@@ -38,11 +40,11 @@ class GivenTopology(msgspec.Struct, frozen=True):
         """Read a file, or standard input for `-`; `words` are those of `--set`. Raises `UserError`."""
         overrides = overrides_from(words)
         if path != Path("-"):
-            return cls(read_text(path), path, overrides, piped_secret(overrides))
-        content = sys.stdin.buffer.read(FILE_SIZE_MAX + 1)
-        if len(content) > FILE_SIZE_MAX:
-            raise UserError(f"standard input: a topology has at most {format_size(FILE_SIZE_MAX)}, this one has more")
-        return cls(decode_text(content), Path(PIPED), overrides)
+            piped = decode_text(sys.stdin.buffer.read(SIZE_MAX)) if wants_piped(overrides) else ""
+            return cls(read_text(path), path, overrides, piped)
+        if wants_piped(overrides):
+            raise UserError("standard input can be read only once; name a file for the topology or for the secret")
+        return cls(_piped_text(sys.stdin), Path(PIPED), overrides)
 
     def load(self, *, inline: bool = False) -> Topology:
         """Return the checked topology, as `read.load` does. Its kinds are imported here only with `inline`."""
@@ -67,6 +69,15 @@ class GivenTopology(msgspec.Struct, frozen=True):
 
     def _read(self, *, inline: bool = False) -> Topology:
         return read(self.text, self.path, inline=inline, overrides=self.overrides, piped=self.piped)
+
+
+@functools.lru_cache(maxsize=1)
+def _piped_text(stream: Any) -> str:
+    """Read a topology from standard input. A command may need it twice, and the stream gives it once."""
+    content = stream.buffer.read(FILE_SIZE_MAX + 1)
+    if len(content) > FILE_SIZE_MAX:
+        raise UserError(f"standard input: a topology has at most {format_size(FILE_SIZE_MAX)}, this one has more")
+    return decode_text(content)
 
 
 def _checked(given: GivenTopology) -> Topology | tuple[Diagnostic, ...]:

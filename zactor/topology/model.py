@@ -136,8 +136,6 @@ class Node(msgspec.Struct, frozen=True):
     """The settings whose types hold a `pathlib` path."""
     secret_files: tuple[str, ...] = ()
     """The settings that name a file with secrets, as its kind declares them."""
-    passes_on: tuple[str, ...] = ()
-    """The roles by which it passes on the messages that it does not decode."""
     listen: str = ""
     """The value of its setting `listen`, if it has one."""
     room_bytes: int = 0

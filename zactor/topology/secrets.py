@@ -7,7 +7,6 @@ keeps the references. No message here shows a value.
 from __future__ import annotations
 
 import os
-import sys
 import typing
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -15,7 +14,7 @@ from typing import Any
 
 from zactor.actor import Actor, describe
 from zactor.errors import UserError
-from zactor.text import decode_text, join, read_text
+from zactor.text import join, read_text
 from zactor.topology.compose import Overrides
 from zactor.topology.diagnostics import Position, Report
 from zactor.topology.environment import Environments
@@ -104,11 +103,9 @@ class SecretReader:
         return os.path.relpath(os.path.abspath(base / name), self._environments.folder)
 
 
-def piped_secret(overrides: Overrides) -> str:
-    """Read standard input if an override ends in `=@-`. Raises `UserError`."""
-    if not any(line.partition("=")[2] == "@-" for lines in overrides.values() for line in lines):
-        return ""
-    return decode_text(sys.stdin.buffer.read(SIZE_MAX))
+def wants_piped(overrides: Overrides) -> bool:
+    """Return whether an override takes its secret from standard input."""
+    return any(line.partition("=")[2] == "@-" for lines in overrides.values() for line in lines)
 
 
 def secret_from(source: SecretSource, environments: Environments, environment: Mapping[str, str]) -> str:

@@ -1,0 +1,213 @@
+"""Messages for `ask` and `send`, made without importing the files of users.
+
+A kind that ships with zactor is imported here. For any other kind the process of the node describes its messages,
+encodes the words and shows the answer (`zactor.kernel.describing`). If none can, a throwaway process does.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Sequence
+from typing import Any, NamedTuple, TypeVar
+
+import msgspec
+
+from zactor.actor import Actor, describe
+from zactor.apart import ForeignCode, apart, only_shipped, quietly
+from zactor.cli.client import TopologyClient
+from zactor.cli.values import not_handled, words_for
+from zactor.errors import (
+    ActorStopped,
+    AskTimeout,
+    ConnectionLost,
+    Failure,
+    Forbidden,
+    OutcomeUnknown,
+    Refused,
+    TooLarge,
+    UserError,
+)
+from zactor.kernel.describing import Describe, Encoded, Question, Show, Write
+from zactor.kernel.descriptions import KindDescription, MessageDescription, Shown, built, shown
+from zactor.kernel.retries import is_passing, pauses_ns
+from zactor.message import Message, Opaque, decoder
+from zactor.topology.instances import kinds_in
+from zactor.topology.model import Instance
+from zactor.units import format_duration
+from zactor.values.codec import encoded
+
+A = TypeVar("A")
+
+ASKED_MAX = 16
+"""Most processes that get the same question at once. Some may be busy, and the first answer counts."""
+
+
+class Found(NamedTuple):
+    """A message, the instances of the kind that handles it, and the description of that kind."""
+
+    message: MessageDescription
+    instances: list[Instance]
+    kind: KindDescription
+
+
+class TooOld(Exception):
+    """The process has a zactor that does not describe messages."""
+
+
+class Asking:
+    """Sends messages to one node of a running topology. Each step may take `timeout_s`. Raises `UserError`."""
+
+    def __init__(self, client: TopologyClient, node: str, timeout_s: float) -> None:
+        client.ref(node)
+        self._client, self._node, self._timeout_s = client, node, timeout_s
+        self._processes = client.topology.processes
+        self._instances = {each.name: each for process in self._processes for each in process.instances}
+        if node not in self._instances:
+            raise UserError(f"{node} is no node of the topology; only nodes can be asked from outside")
+        self._classes: dict[str, type[Actor]] = {}  # the kinds that are imported here
+        self._can_describe: set[str] = set()  # processes
+
+    async def messages(self) -> dict[str, MessageDescription]:
+        """Return all messages that the node handles or passes on."""
+        kinds = [kind async for _, kind in self._kinds()]
+        return {name: message for kind in reversed(kinds) for name, message in kind.messages.items()}
+
+    async def ask(self, name: str, fields: Sequence[str], body: str | None) -> Shown:
+        """Ask the node, and return its answer."""
+        found, message = await self._message(name, fields, body)
+        try:
+            answer = await self._client.ask(self._node, message, self._timeout_s)
+        except Refused as refusal:  # a class that this process does not know is named before the text
+            wire, _, text = str(refusal).partition(": ")
+            raise (Refused(text, refusal.detail) if wire in found.kind.refusals else refusal) from None
+        except (AskTimeout, OutcomeUnknown) as failure:
+            raise type(failure)(str(failure).replace(f"{Opaque.__name__} ", f"{name} ", 1)) from None
+        if not isinstance(answer, Opaque):
+            return shown(answer)
+        if found.message.has_plain_answer and not answer.blobs:
+            return shown(msgspec.msgpack.decode(answer.body))
+        result = Encoded(bytes(answer.body), answer.blobs, answer.layout)
+        return await self._answer(found.instances, Show(node="", message=name, result=result), may_fail=False)
+
+    async def send(self, name: str, fields: Sequence[str], body: str | None) -> None:
+        """Tell the node something, and wait until its process has it."""
+        _, message = await self._message(name, fields, body)
+        await self._client.send(self._node, message, self._timeout_s)
+        await self._client.taken(self._client.book.nodes[self._node], self._timeout_s)
+
+    async def _message(self, name: str, fields: Sequence[str], body: str | None) -> tuple[Found, Message[Any]]:
+        found = await self._find(name)
+        words = words_for(found.message, fields, body)
+        if (kind := self._classes.get(found.instances[0].kind)) is not None:
+            return found, built(describe(kind).messages[name], words)
+        made = await self._answer(found.instances, Write(node="", message=name, words=words))
+        wire, is_idempotent = found.message.wire, found.message.is_idempotent
+        raw = msgspec.Raw(made.body)
+        return found, Opaque(name=wire, body=raw, blobs=made.blobs, is_idempotent=is_idempotent, layout=made.layout)
+
+    async def _find(self, name: str) -> Found:
+        seen: list[KindDescription] = []
+        async for instances, kind in self._kinds():
+            if name in kind.messages:
+                return Found(kind.messages[name], instances, kind)
+            seen.append(kind)
+        raise not_handled(seen[0].name, name, {each for kind in seen for each in kind.messages})
+
+    async def _kinds(self) -> AsyncIterator[tuple[list[Instance], KindDescription]]:
+        """Yield the kind of the node, then the kinds to which it passes messages on, each with its instances."""
+        groups, seen = [[self._instances[self._node]]], {self._node}
+        for instances in groups:  # which grows meanwhile
+            kind = await self._described(instances)
+            yield instances, kind
+            behind: dict[str, list[Instance]] = {}
+            for name in (name for each in instances for role in kind.passes_on for name in each.links.get(role, ())):
+                if name in self._instances and name not in seen:
+                    seen.add(name)
+                    behind.setdefault(self._instances[name].kind, []).append(self._instances[name])
+            groups += behind.values()
+
+    async def _described(self, instances: list[Instance]) -> KindDescription:
+        first = instances[0]
+        try:
+            with only_shipped():
+                self._classes[first.kind] = self._kind_of(first.name)
+        except ForeignCode:
+            try:
+                return await self._answer(instances, Describe(node=""))
+            except TooOld:
+                with quietly():
+                    self._classes[first.kind] = self._kind_of(first.name)
+        return Describe(node=first.name).answered(self._classes[first.kind])
+
+    async def _answer(self, instances: list[Instance], question: Message[A], *, may_fail: bool = True) -> A:
+        """Return the answer to a question about the kind of some instances, from one of their processes if possible.
+
+        `may_fail`: nothing was sent yet, so the command can end if the node itself is out of reach.
+        """
+        is_direct = may_fail and instances[0].name == self._node
+        try:
+            return await self._first_answer(instances, question)
+        except TooOld:
+            if isinstance(question, Describe):
+                raise
+        except AskTimeout:
+            if is_direct:
+                limit = format_duration(int(self._timeout_s * 1e9))
+                raise AskTimeout(
+                    f"the process of {self._node} did not answer within {limit}; nothing was sent"
+                ) from None
+        except (ActorStopped, ConnectionLost, Forbidden, TooLarge) as failure:
+            if is_direct and not isinstance(failure, TooLarge):
+                raise
+        except Refused as refusal:
+            raise UserError(str(refusal)) from None
+        answer: A = decoder(question.answer)(
+            await asyncio.to_thread(apart, self._answered, instances[0].name, question)
+        )
+        return answer
+
+    async def _first_answer(self, instances: list[Instance], question: Message[A]) -> A:
+        book = self._client.book
+        homes = {book.nodes[each.name]: each.name for each in instances if each.name in book.nodes}
+        likely = sorted(homes, key=lambda home: homes[home] in book.stopped or not book.processes[home].endpoint)
+        tasks = [asyncio.create_task(self._ask(home, homes[home], question)) for home in likely[:ASKED_MAX]]
+        problem: Exception = ActorStopped(f"there is no actor {instances[0].name}")
+        try:
+            for next_done in asyncio.as_completed(tasks):
+                try:
+                    return await next_done
+                except (Failure, TooOld) as failure:
+                    if type(failure) is Refused:
+                        raise
+                    problem = failure
+            raise problem
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _ask(self, process: str, node: str, question: Any) -> Any:
+        """Ask one process. While a durable node restarts it is asked again, as the message itself would be."""
+        deadline_s, pauses = time.monotonic() + self._timeout_s, pauses_ns()
+        while True:
+            try:
+                if process not in self._can_describe:
+                    about = await self._client.inspect(process, deadline_s - time.monotonic())
+                    if about.get("version", "0.1.").startswith("0.1."):
+                        raise TooOld
+                    self._can_describe.add(process)
+                asked = msgspec.structs.replace(question, node=node)
+                return await self._client._ask_kernel(process, asked, deadline_s - time.monotonic())
+            except Failure as failure:
+                pause_s = next(pauses) / 1e9
+                is_repeated = node in self._client.book.durable and is_passing(failure)
+                if not is_repeated or time.monotonic() + pause_s >= deadline_s:
+                    raise
+                await asyncio.sleep(pause_s)
+
+    def _kind_of(self, name: str) -> type[Actor]:
+        return kinds_in(self._processes, [name])[name]
+
+    def _answered(self, name: str, question: Question) -> bytes:
+        return encoded(question.answered(self._kind_of(name)))
