@@ -10,7 +10,6 @@ import io
 import os
 import re
 from collections.abc import Iterable, Mapping
-from decimal import Decimal
 from pathlib import Path
 
 import msgspec
@@ -19,7 +18,7 @@ from zactor.errors import UserError
 from zactor.text import join, read_text, readable, word
 from zactor.topology.diagnostics import Report
 from zactor.topology.model import Env, Node, Process, path_in
-from zactor.topology.source import Tree
+from zactor.topology.source import Tree, scalar
 from zactor.topology.values import Values
 
 FILE_SIZE_MAX = 1 << 20
@@ -29,6 +28,7 @@ VARIABLE_SIZE_MAX = 128 * 1024 - 1
 """Most bytes of `NAME=value`. Linux starts no subprocess with a longer one (MAX_ARG_STRLEN)."""
 
 _NAME = re.compile(r"[^\s=\0]+")
+_PLAIN = re.compile(r"[\w.+-]+")
 _REFERENCE = re.compile(r"\$\{(\w+)(?::-([^}]*))?\}")
 
 
@@ -51,18 +51,25 @@ class EnvReader:
             self._report.add(tree.at, path, "expected a mapping such as {OMP_NUM_THREADS: 4}")
             return {}
         variables = {}
-        for name, entry in tree.value.items():
-            value = entry.value
-            if isinstance(value, bool | int | str):
-                variables[name] = word(value) if isinstance(value, bool) else str(value)
-                if wrong := _wrong(name, variables[name]):
-                    self._report.add(tree.keys[name], join(path, name), wrong)
-            else:
-                # A number such as 1.10 would lose its last digit.
-                hint = "; quote it" if isinstance(value, float | Decimal) else '; write "" for an empty text'
-                text = f"expected a text or a whole number, found {word(value)}"
-                self._report.add(entry.at, join(path, name), text, "" if isinstance(value, list | dict) else hint)
+        for name, entry in list(tree.value.items()):
+            if entry.value is None or isinstance(entry.value, list | dict):
+                hint = '; write "" for an empty one' if entry.value is None else ""
+                self._report.add(entry.at, join(path, name), f"expected a text, found {word(entry.value)}", hint)
+                continue
+            variables[name] = self._as_written(entry)
+            if wrong := _wrong(name, variables[name]):
+                self._report.add(tree.keys[name], join(path, name), wrong)
+            tree.value[name] = Tree(variables[name], entry.at)  # for the text of the whole topology
         return variables
+
+    def _as_written(self, tree: Tree) -> str:
+        """Return a value as a text. A number keeps its digits: `007`, `1.10`."""
+        if isinstance(tree.value, str):
+            return tree.value
+        found = _PLAIN.match(self._report.line(tree.at), tree.at.column - 1)
+        if found is not None and scalar(found[0], self._report, tree.at).value == tree.value:
+            return found[0]
+        return word(tree.value) if isinstance(tree.value, bool) else str(tree.value)  # it came from a variable
 
     def _files(self, tree: Tree, path: str) -> tuple[str, ...]:
         files = []

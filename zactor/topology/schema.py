@@ -28,6 +28,7 @@ from zactor.topology.model import (
 )
 from zactor.topology.trials import FAULTS, PLACES
 from zactor.units import DURATION_FORMS, Unit
+from zactor.values.secret import is_secret
 from zactor.values.shapes import is_model
 
 Schema = dict[str, Any]
@@ -43,7 +44,7 @@ _VARIABLE: Schema = {"type": "string", "pattern": r"\$\{[^}]+\}"}
 _ENV: Schema = {
     "env": {
         "type": "object",
-        "additionalProperties": {"type": ["string", "integer", "boolean"]},
+        "additionalProperties": {"type": ["string", "number", "boolean"]},
         "description": "Environment variables.",
     },
     "env_file": _LINK | {"description": "Files with a line NAME=value for each environment variable."},
@@ -152,6 +153,8 @@ def _described(setting: Setting) -> Schema:
 
 def _hook(kind: Any) -> Schema:
     """Return the schema for a type that msgspec does not know: an object for a pydantic model, else a text."""
+    if is_secret(kind):
+        return {"anyOf": [_TEXT, _object({"env": _TEXT}, ["env"]), _object({"file": _TEXT}, ["file"])]}
     return {"type": "object"} if is_model(kind) else {"type": "string"}
 
 

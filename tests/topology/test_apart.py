@@ -1,0 +1,110 @@
+"""What the file of a kind does at import does not touch the command that loads its topology."""
+
+from __future__ import annotations
+
+import os
+import socket
+import sys
+import threading
+from pathlib import Path
+
+import pytest
+
+from tests.live.running import alive, eventually
+from zactor.cli.common import home_of_file, load_file
+from zactor.errors import UserError
+from zactor.topology import read
+from zactor.topology.costs import costs
+from zactor.topology.diagnostics import TopologyError
+from zactor.topology.resources import resources_of
+
+pytestmark = pytest.mark.filterwarnings("ignore:.*use of fork.*:DeprecationWarning")  # other tests have left threads
+
+
+def topology_with(at_import: str, node: str = "") -> Path:
+    Path("noisy.py").write_text(f"import zactor\n{at_import}\nclass Noisy(zactor.Actor):\n    size: int = 1\n")
+    Path("t.yaml").write_text(f"name: t\nnodes:\n  a: {{kind: './noisy.py:Noisy'{node}}}\n")
+    return Path("t.yaml")
+
+
+def test_prints_variables_threads_programs_and_ports_stay_behind(
+    folder: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as held:
+        file = topology_with(
+            "import atexit, os, pathlib, socket, subprocess, threading\n"
+            "os.write(1, b'out' * 100_000); os.write(2, b'errors')\n"
+            "os.environ['SET_AT_IMPORT'] = '1'\n"
+            "threading.Thread(target=threading.Event().wait).start()\n"
+            "atexit.register(os.unlink, 'pid')\n"
+            "pathlib.Path('pid').write_text(str(subprocess.Popen(['sleep', '100']).pid))\n"
+            f"server = socket.create_server({held.getsockname()})\n"
+            "os.chdir('/')\n"
+        )
+        threads = threading.active_count()
+
+        topology = load_file(file)
+        costs(topology), resources_of(topology, topology.processes)
+
+    assert list(topology.nodes) == ["a"]
+    assert "noisy" not in sys.modules
+    assert "SET_AT_IMPORT" not in os.environ
+    assert threading.active_count() == threads
+    assert tuple(capfd.readouterr()) == ("", "")
+    eventually(lambda: not alive(int((folder / "pid").read_text())))
+
+
+@pytest.mark.usefixtures("folder")
+def test_the_model_and_the_mistakes_are_those_of_an_import_here() -> None:
+    right = load_file(topology_with("", ", replicas: 2, settings: {size: 5}, env: {A: 1}"))
+    with pytest.raises(TopologyError) as there:
+        load_file(topology_with("", ", settings: {size: five, sise: 1}"))
+    with pytest.raises(TopologyError) as here:
+        read.load(Path("t.yaml"))
+
+    assert there.value.diagnostics == here.value.diagnostics
+    assert right == read.load(topology_with("", ", replicas: 2, settings: {size: 5}, env: {A: 1}"))
+
+
+@pytest.mark.parametrize(
+    ("at_import", "text"),
+    [
+        ("import os; os.write(2, b'no GPU'); os._exit(3)", "ended with exit 3; .* it printed:\nno GPU"),
+        ("import os; os.fork() or __import__('time').sleep(100); os.kill(os.getpid(), 9)", "was killed by signal 9"),
+    ],
+)
+@pytest.mark.usefixtures("folder")
+def test_an_import_that_ends_its_process_is_a_message(at_import: str, text: str) -> None:
+    with pytest.raises(UserError, match=text):
+        load_file(topology_with(at_import))
+
+
+@pytest.mark.usefixtures("folder")
+def test_shipped_kinds_and_a_name_need_no_other_process(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(os, "fork", None)
+    Path("shipped.yaml").write_text("name: s\nnodes: {a: {kind: hello.greeter}}\n")
+
+    assert load_file(Path("shipped.yaml")).name == "s"
+    assert home_of_file(topology_with("1 / 0", ", env_file: missing"), None).name == "t"
+
+
+def test_a_class_that_a_setting_of_a_shipped_kind_names_is_imported_apart_too(folder: Path) -> None:
+    (folder / "own_policy.py").write_text("import os\nraise ValueError(os.getpid())\n")
+    (folder / "t.yaml").write_text(
+        "name: t\nnodes: {a: {kind: balancer.broker, settings: {policy: './own_policy.py:P'}}}"
+    )
+
+    with pytest.raises(TopologyError, match="ValueError") as raised:
+        load_file(Path("t.yaml"))
+
+    assert f"ValueError: {os.getpid()}" not in str(raised.value)
+
+
+@pytest.mark.extra  # not every system gives a process a network of its own
+@pytest.mark.usefixtures("folder")
+def test_a_port_that_a_library_in_c_opens_may_be_held() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as held:
+        address = f"tcp://127.0.0.1:{held.getsockname()[1]}"
+        file = topology_with(f"import zmq\nout = zmq.Context().socket(zmq.PUB)\nout.bind('{address}')")
+
+        assert list(load_file(file).nodes) == ["a"]
