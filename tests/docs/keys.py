@@ -47,7 +47,8 @@ KEYS: dict[str, dict[str, Key]] = {
         "env": Key("env: {TZ: UTC}", "[Environment variables](#environment) of all processes.", "-"),
         "env_file": Key("env_file: .env", "Files with such variables.", "-"),
         "files": Key(
-            'files: ["*.csv"]', "Data files, folders or patterns that are shipped to [hosts and pods](where.md)."
+            'files: ["*.csv"]',
+            "Data files, folders and patterns that [hosts and pods get](hosts.md#what-hosts-get) beside the code.",
         ),
     },
     "nodes": {

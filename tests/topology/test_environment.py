@@ -52,7 +52,7 @@ def test_the_node_wins_over_its_process_and_that_over_the_topology(folder: Path)
 @pytest.mark.usefixtures("folder")
 def test_a_value_stays_as_it_was_written_also_in_the_text_of_the_whole() -> None:
     topology = load(
-        f"vars: {{n: 4}}\nenv:\n  A: 007\n  B: 1.10\n  C: True\n  D: no\n  E: ''\n  F: ${{n}}\nnodes: {{a: {{{GREETER}}}}}"
+        "vars: {n: 4}\nenv: {A: 007, B: 1.10, C: True, D: no, E: '', F: '${n}'}\nnodes: {a: {kind: hello.greeter}}"
     )
 
     assert environments(topology)["a"] == {"A": "007", "B": "1.10", "C": "True", "D": "no", "E": "", "F": "4"}
@@ -99,8 +99,7 @@ def test_each_mistake_has_its_place_and_shows_no_value(folder: Path) -> None:
     )
 
     assert found == [
-        f"2: env_file[0]: there is no file {folder}/missing.env; create it, or correct the path, which is relative to "
-        "the topology",
+        f"2: env_file[0]: there is no file {folder}/missing.env; create it, or correct its path from the topology",
         f"2: env_file[1]: {folder}/open.env:4: expected NAME=value, with each quote closed; a comment begins with #",
         f"2: env_file[2]: {folder}: cannot be read: Is a directory",
         '3: env.A: expected a text, found nothing; write "" for an empty one',

@@ -35,6 +35,8 @@ from zactor.cli.common import (
     shown,
 )
 from zactor.cli.story import StoryPrinter
+from zactor.debug import capture
+from zactor.debug.capture.listeners import InTurns
 from zactor.errors import UserError
 from zactor.launchers.folders import command_name, make_folder
 from zactor.launchers.trial_runs import run_recorded
@@ -179,6 +181,7 @@ def _stories(topology: Topology, numbers: range, kept: Path | None, as_json: boo
         yield result
 
 
+@capture.listening(InTurns(is_simulated=True))
 def _run(topology: Topology, number: int, kept: Path | None, listen: Callable[[Log], None] | None = None) -> Result:
     """A seed, recorded in a folder of its own below `kept` if there is one."""
     plan = runner.plan_of(topology, number)
@@ -345,6 +348,7 @@ def keep(topology: Topology, plan: Plan, result: Result, folder: Path) -> Path:
     return path
 
 
+@capture.listening(InTurns(is_simulated=True))
 def _again(
     bundle: Bundle, path: Path, folder: Path | None, *, smaller: bool, story: bool, record: str | None, as_json: bool
 ) -> int:

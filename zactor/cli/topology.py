@@ -118,6 +118,7 @@ def up(
     # It gets ready while the topology is read.
     prepared = None if dry_run or inline else Prepared.forked()
     topology = given.load(inline=inline)
+    _check_hosts(topology)
     topology = msgspec.structs.replace(recorded(topology, record), metrics=metrics)
     home = home_for(topology, folder)
     lock = home.running()
@@ -345,6 +346,7 @@ def check(
     from zactor.topology.costs import costs
 
     topology = load_file(file)
+    _check_hosts(topology)
     if determinism:
         _check_determinism(topology)
     for line in costs(topology):
@@ -366,6 +368,15 @@ def graph(
     if form not in FORMATS:
         raise UserError(f"--format takes {', '.join(FORMATS)}, not {form!r}")
     write_out(FORMATS[form](load_file(file)), output)
+
+
+def _check_hosts(topology: Topology) -> None:
+    """Raise `UserError` with each file that another host would lack, and warn of what is not sure."""
+    if topology.hosts:
+        from zactor.launchers.shipping import check_hosts
+
+        for warning in check_hosts(topology):
+            say(warning)
 
 
 def _check_determinism(topology: Topology) -> None:

@@ -56,10 +56,11 @@ class EnvReader:
                 hint = '; write "" for an empty one' if entry.value is None else ""
                 self._report.add(entry.at, join(path, name), f"expected a text, found {word(entry.value)}", hint)
                 continue
-            variables[name] = self._as_written(entry)
-            if wrong := _wrong(name, variables[name]):
+            text = self._as_written(entry)
+            if wrong := _wrong(name, text):
                 self._report.add(tree.keys[name], join(path, name), wrong)
-            tree.value[name] = Tree(variables[name], entry.at)  # for the text of the whole topology
+                continue
+            variables[name], tree.value[name] = text, Tree(text, entry.at)  # the tree becomes the topology's text
         return variables
 
     def _as_written(self, tree: Tree) -> str:
@@ -129,7 +130,7 @@ def _parse(path: Path) -> list[tuple[str, str, bool]]:
     from dotenv.parser import parse_stream  # only topologies with such a file pay for this import
 
     if not os.path.exists(path):
-        raise UserError(f"there is no file {path}; create it, or correct the path, which is relative to the topology")
+        raise UserError(f"there is no file {path}; create it, or correct its path from the topology")
     variables = []
     for binding in parse_stream(io.StringIO(read_text(path, FILE_SIZE_MAX))):
         written = binding.original.string
@@ -149,7 +150,7 @@ def _wrong(name: str, value: str) -> str:
         return "the name of a variable has no = and no space; write NAME: value"
     if "\0" in value:
         return f"the value of {name} has a zero byte, which no environment can hold"
-    if len(f"{name}={value}".encode()) > VARIABLE_SIZE_MAX:
+    if len(f"{name}={value}".encode(errors="replace")) > VARIABLE_SIZE_MAX:
         return f"the value of {name} has more than 128 KiB, which no environment can hold; keep it in a file"
     return ""
 

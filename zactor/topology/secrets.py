@@ -70,9 +70,13 @@ class SecretReader:
         return isinstance(tree.value, str) and tree.value[:1] == "@" and tree.value in self._unquoted
 
     def _literal(self, tree: Tree) -> Any:
-        if not self._is_marked(tree):
-            return tree.plain()
-        return _without_line_end(self._piped, "standard input") if tree.value == "@-" else str(tree.value)[1:]
+        """Return a secret that has no source to read again. The tree gets the form that a file would have."""
+        if self._is_marked(tree) and tree.value == "@-":
+            tree.value = {"file": Tree("/dev/stdin", tree.at)}
+            return _without_line_end(self._piped, "standard input")
+        if self._is_marked(tree):
+            tree.value = str(tree.value)[1:]
+        return tree.plain()
 
     def _source(self, tree: Tree, steps: Steps) -> SecretSource | None:
         """Return the source that a value names, or None for a secret that is written out. Raises `UserError`."""
