@@ -83,7 +83,7 @@ async def _ps(client: TopologyClient, pattern: str | None, as_json: bool) -> Non
     for process, count in sorted(_lost([*answers, {"lost": client.book.lost}]).items()):
         sys.stdout.write(lost_line(process, count) + "\n")
     sys.stdout.writelines(f"{line}\n" for line in _outboxes(answers))
-    sys.stdout.writelines(f"{harmless(line)}\n" for line in _of_durable_nodes(rows))
+    sys.stdout.writelines(f"{harmless(line)}\n" for line in _troubles(rows))
     if len(versions := _versions(every_row)) > 1:
         sys.stdout.write(f"several versions of zactor: {'; '.join(versions)}\n")
 
@@ -150,15 +150,17 @@ def _row(client: TopologyClient, node: str, process: str, about: dict[str, Any])
         "awaits": actor.get("awaits"),
         "restarts_in_all": (actor.get("restarts") or 0) + entry.incarnation - 1,
         **actor.get("durable", {}),
+        **({"warnings": actor["warnings"]} if "warnings" in actor else {}),
     }
 
 
-def _of_durable_nodes(rows: list[dict[str, Any]]) -> Iterator[str]:
-    """Yield lines about messages that are set aside, and about what holds durable nodes up."""
+def _troubles(rows: list[dict[str, Any]]) -> Iterator[str]:
+    """Yield lines about messages that are set aside, what holds durable nodes up, and the warnings of nodes."""
     for row in rows:
         if count := row.get("set_aside"):
             yield f"{row['node']}: {count} set aside; see: {command_name()} lost"
         yield from (f"{row['node']}: {trouble}" for trouble in row.get("troubles", ()))
+        yield from (f"{row['node']}: WARNING {name}: {text}" for name, text in row.get("warnings", {}).items())
 
 
 def for_people(row: dict[str, Any]) -> None:
