@@ -19,7 +19,7 @@ class Compile(BuildHookInterface):  # type: ignore[type-arg]
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         if version != "editable":  # file by file: state folders and caches beside them stay out
             for example in (Path(self.root) / "configs").iterdir():
-                if example.suffix in (".yaml", ".py"):
+                if example.suffix in (".yaml", ".py", ".md"):
                     build_data["force_include"][str(example)] = f"zactor/configs/{example.name}"
         compile_ = runpy.run_path(str(Path(self.root) / "zactor/debug/compile.py"))
         try:

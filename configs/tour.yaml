@@ -1,0 +1,59 @@
+# Every system of zactor in one topology: a small newspaper. The balancer gives each request to an editor (tour.py).
+# The editor draws a number from Paxos, stores the article as a file, enters it in an index on Raft, tells a durable
+# actor, and logs the time by PTP or NTP. Run the lines under `try`; then: zactor sim configs/tour.yaml --seeds 1..10
+name: tour
+nodes:
+  # The load balancer and its workers
+  newspaper: {kind: balancer.broker, links: {workers: editor}, restart: &often {backoff: 50ms..500ms, limit: 20 in 60s}}
+  editor:
+    kind: ./tour.py:Editor
+    replicas: 2
+    links: {numbers: proposer, index: kv, files: metadata, tally: tally}
+    restart: *often
+
+  # Paxos with its roles apart
+  acceptor: {kind: paxos.acceptor, replicas: 3, links: &paxos {acceptors: acceptor, peers: [proposer, learner]}, restart: *often}
+  proposer: {kind: paxos.replica, replicas: 2, links: *paxos, settings: {machine: kv.store}, restart: *often}
+  learner: {kind: paxos.learner, links: {acceptors: acceptor, peers: proposer}, settings: {machine: kv.store}, restart: *often}
+
+  # Raft with the key-value store
+  kv: {kind: raft.peer, replicas: 3, links: {peers: kv}, settings: {machine: kv.store}, restart: *often}
+
+  # The file system
+  metadata: {kind: files.metadata, links: {servers: store}, restart: *often}
+  store: {kind: files.server, replicas: 2, settings: {capacity: 1GiB}, restart: *often}
+
+  # A durable actor
+  tally: {kind: ./tour.py:Tally, restart: *often}
+
+  # Clocks: one editor has the time by PTP, the other one by NTP
+  master: {kind: ptp.clock, links: {peers: slave}, settings: {announce: -3, sync: -3}, restart: *often}
+  slave: {kind: ptp.clock, links: {peers: master}, settings: {announce: -3, sync: -3, slave_only: true, steers: true}, restart: *often}
+  ntp-server: {kind: ntp.server, restart: *often}
+  ntp-client: {kind: ntp.client, links: {servers: ntp-server}, settings: {steers: true}, restart: *often}
+
+processes:  # all other nodes have a process each
+  by-ptp: {nodes: [editor/0, slave]}
+  by-ntp: {nodes: [editor/1, ntp-client]}
+
+sim:  # what `zactor sim` and `zactor chaos` run and judge
+  workload: ./tour.py:Reporter
+  links: {newspaper: newspaper}
+  steady: [master, ntp-server]
+  ppm: 25
+  judges: [linearizable, raft.is_safe, paxos.is_safe, files.is_sound, ntp.truth_inside, ptp.truth_inside]
+  settles: [raft.agree, paxos.agree, ptp.one_grandmaster]
+
+try:
+  - zactor ask newspaper Publish section=news text=Hello
+  - zactor balancer status
+  - zactor paxos status
+  - zactor kv get latest -n learner
+  - zactor kv get news -n kv
+  - zactor fs ls /news
+  - zactor raft transfer kv/0 -n kv
+  - zactor kill kv/0 tally
+  - zactor ask newspaper Read section=news
+  - zactor ask tally Count section=news
+  - zactor logs -n kv --event became_leader
+  - zactor time status

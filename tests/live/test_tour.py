@@ -1,0 +1,89 @@
+"""The tour: its `try` lines word for word by both transports, a seed of its simulation, and chaos."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+
+import pytest
+
+from tests.cli.transcript import Place
+from tests.docs.pages import ROOT
+from tests.live.running import eventually
+from zactor.sim import runner
+from zactor.topology.read import load
+
+TOUR = ROOT / "configs" / "tour.yaml"
+
+SHOWN = {
+    "ask newspaper Publish": r"^2\n",
+    "balancer status": r"1 were answered",
+    "paxos status": r"(?s)acceptor/2 +acceptor.*proposer/\d +leader.*learner +learner",
+    "kv get latest": r"^news",
+    "kv get news": r"^/news/2\.txt",
+    "fs ls": r"5B +2\.txt",
+    "raft transfer": r"kv/0",
+    "kill": r"kv/0: killed\ntally: killed",
+    "ask newspaper Read": r"^Hello\n",
+    "ask tally": r"^1\n",
+    "logs": r"(?s)kv/0 .*became_leader.*\n.*became_leader",
+    "time status": r"(?s)slave .*ntp-client .*master .*ntp-server",
+}
+"""What each of the lines shows, by their first words."""
+
+
+@pytest.fixture
+def place():
+    place = Place()
+    for name in ("tour.yaml", "tour.py"):
+        shutil.copy(TOUR.with_name(name), place.folder)
+    yield place
+    place.close()
+
+
+@pytest.mark.live
+@pytest.mark.parametrize("transport", ["ipc", "tcp"])
+def test_the_lines_of_the_tour_visit_each_system_and_find_a_new_leader(place, transport):
+    with (place.folder / "tour.yaml").open("a") as file:
+        file.write(f"transport: {transport}\n")
+
+    up = place.shell("zactor up -d tour.yaml --timeout 60s")
+
+    assert up.code == 0, up.err
+    lines = [line.strip() for line in up.out.partition("try:\n")[2].splitlines()]
+    for line, (words, shown) in zip(lines, SHOWN.items(), strict=True):
+        if words == "time status":  # the slave needs a second, which the lines before take when people type them
+            eventually(lambda: place.command("zactor time status").code == 0)
+        done = place.shell(line) if " ask " in line else place.command(line)
+        assert line.startswith(f"zactor {words}")
+        assert done.code == 0, (line, done.err)
+        assert re.search(shown, done.out), (line, done.out)
+    (book,) = place.folder.glob(".zactor/tour/**/book.json")
+    assert set(re.findall(rb"(ipc|tcp)://", book.read_bytes())) == {transport.encode()}
+
+
+@pytest.mark.extra
+@pytest.mark.parametrize("seed", range(1, 5))
+def test_a_seed_of_the_tour_is_ok(seed):
+    topology = load(TOUR)
+
+    result = runner.run(topology, runner.plan_of(topology, seed))
+
+    assert result.verdict == "ok", result.because
+
+
+@pytest.mark.live
+@pytest.mark.extra
+def test_the_tour_outlasts_faults_of_real_processes(place):
+    chaos = place.start("zactor chaos tour.yaml --json")
+
+    out, err = chaos.communicate(timeout=600)
+
+    assert json.loads(out)["verdict"] == "ok", (out, err)
+
+
+def test_the_readme_of_configs_names_every_file():
+    named = set(re.findall(r"`([\w.-]+)`", (TOUR.parent / "README.md").read_text()))
+
+    assert named == {path.name for path in TOUR.parent.iterdir() if path.is_file()} - {"README.md"}
