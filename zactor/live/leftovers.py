@@ -25,8 +25,7 @@ END_MS = 500
 
 _PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434  # the same on all machines; Python may lack its own functions
 
-_syscall = ctypes.CDLL(None, use_errno=True).syscall
-_syscall.restype = ctypes.c_long
+_libc = ctypes.CDLL(None, use_errno=True)
 
 
 class Pidfd:
@@ -49,7 +48,8 @@ class Pidfd:
 
 
 def _call(number: int, *values: int) -> int:
-    answer: int = _syscall(*map(ctypes.c_long, (number, *values)))
+    _libc.syscall.restype = ctypes.c_long
+    answer: int = _libc.syscall(*map(ctypes.c_long, (number, *values)))
     if answer < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
     return answer
