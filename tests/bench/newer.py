@@ -34,13 +34,13 @@ def python() -> Path | None:
 
 
 def pythons() -> Iterator[str]:
-    """This Python and those in the PATH or of pyenv that may be newer, some of them twice."""
+    """This Python and those in the PATH or of pyenv from 3.11 on, some of them twice."""
     yield sys.executable
-    for minor in (12, 13, 14):
+    for minor in range(11, 20):
         path = shutil.which(f"python3.{minor}")
         if path is not None:
             yield path
-    yield from map(str, sorted(Path.home().glob(".pyenv/versions/3.1[2-9]*/bin/python")))
+    yield from map(str, sorted(Path.home().glob(".pyenv/versions/3.1[1-9]*/bin/python")))
 
 
 def _succeeds(*command: str) -> bool:

@@ -1,0 +1,98 @@
+"""The pinned versions fit the package, and its wheel works in an empty folder, with old and new dependencies."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import tomllib
+
+import pytest
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
+
+from tests.bench.newer import pythons
+from tests.cli.transcript import Place
+from tests.docs.pages import ROOT
+
+PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+
+
+def required(*extras):
+    groups = [PROJECT["dependencies"], *(PROJECT["optional-dependencies"][extra] for extra in extras)]
+    return [Requirement(line) for group in groups for line in group]
+
+
+def test_each_dependency_is_pinned_within_its_range():
+    lines = (ROOT / "bin" / "constraints.txt").read_text().splitlines()
+    pins = [Requirement(line) for line in lines if not line.startswith("#")]
+
+    for wanted in required("s3", "view", "test", "bench"):
+        found = [each.version for pin in pins if pin.name == canonicalize_name(wanted.name) for each in pin.specifier]
+        assert found, f"{wanted} is not pinned: run bin/pin"
+        assert all(version in wanted.specifier for version in found), f"{wanted} is pinned at {found}: run bin/pin"
+
+
+def by_version():
+    """One Python of each version from 3.11 on that runs here."""
+    found = {}
+    for python in pythons():
+        said = subprocess.run([python, "-c", "import sys, venv; print(*sys.version_info[:2])"], capture_output=True)
+        if said.returncode == 0:
+            found.setdefault(tuple(map(int, said.stdout.split())), python)
+    return found
+
+
+def run(*words, **options):
+    done = subprocess.run(words, stdin=subprocess.DEVNULL, capture_output=True, text=True, **options)
+    assert done.returncode == 0, (words, done.stdout, done.stderr)
+
+
+def try_wheel(python, folder, *versions):
+    """Build the wheel by a Python, install it with these versions, and run the `try` lines of two examples."""
+    run(python, "-m", "venv", folder / "venv")
+    pip = (folder / "venv" / "bin" / "python", "-m", "pip", "--quiet", "--disable-pip-version-check")
+    run(*pip, "wheel", "--no-deps", "--wheel-dir", folder, ROOT)
+    (wheel,) = folder.glob("zactor-*.whl")
+    run(*pip, "install", f"{wheel}[fsspec,s3,view]", *versions)
+    place = Place()
+    try:
+        (place.folder / "empty").mkdir()
+        place.folder /= "empty"
+        place.environment["PATH"] = f"{folder / 'venv' / 'bin'}:{os.environ['PATH']}"
+        place.environment.pop("PYTHONPATH", None)
+
+        def said(line):
+            done = place.shell(line)
+            assert done.code == 0, (python, line, done.err)
+            assert "Warning" not in done.err, (python, line, done.err)
+            return done.out
+
+        said("zactor new configs --examples")
+        for name, answer in (("quickstart", "Hello, world!\n"), ("tour", "Hello\n")):
+            lines = said(f"zactor up -d configs/{name}.yaml --timeout 60s").partition("try:\n")[2].splitlines()
+            assert answer in [said(line) for line in lines]
+            said(f"zactor down && zactor view configs/{name}.yaml --html {name}.html")
+        said("zactor sim configs/quickstart.yaml --seed 1")
+    finally:
+        place.close()
+
+
+@pytest.mark.extra
+@pytest.mark.live
+def test_the_wheel_works_with_the_lowest_dependencies(tmp_path):
+    wanted = required("fsspec", "s3", "view")
+    lowest = [f"{each.name}=={bound.version}" for each in wanted for bound in each.specifier if bound.operator == ">="]
+    assert len(lowest) == len(wanted)
+
+    try_wheel(min(by_version().items())[1], tmp_path, *lowest)
+
+
+@pytest.mark.extra
+@pytest.mark.live
+def test_the_wheel_works_with_the_newest_dependencies_on_each_python(tmp_path, record_property):
+    found = by_version()
+    record_property("pythons", list(found))
+
+    assert found
+    for (_, minor), python in found.items():
+        try_wheel(python, tmp_path / f"3.{minor}")
