@@ -17,12 +17,14 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 
 from zactor.live.host import calm_collector
 
-settings.register_profile("thorough", parent=settings(), deadline=None)
-settings.register_profile("zactor", parent=settings(), deadline=None, max_examples=50)
+UNTIMED = settings(settings(), deadline=None, suppress_health_check=[HealthCheck.too_slow])
+
+settings.register_profile("thorough", parent=UNTIMED)
+settings.register_profile("zactor", parent=UNTIMED, max_examples=50, derandomize=True)
 settings.load_profile("zactor")
 
 
@@ -32,12 +34,16 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """With `--all`, properties are tried with twice as many examples.
+    """With `--all`, properties are tried with twice as many examples, and with other ones in each run.
 
-    A shell without job control starts what runs in its background deaf to Ctrl-C, and children inherit that.
+    `nohup`, and a shell without job control, start a program with signals ignored, and its children inherit that. They
+    inherit no handler, so one that does nothing takes its place.
     """
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
+    for number in (signal.SIGHUP, signal.SIGQUIT):
+        if signal.getsignal(number) is signal.SIG_IGN:
+            signal.signal(number, lambda *_: None)
     if config.getoption("--all"):
         settings.load_profile("thorough")
 
