@@ -23,6 +23,8 @@ class Balance:
     """Call `look` before the questions."""
 
     def __init__(self, namespace: Namespace) -> None:
+        self.going: set[str] = set()
+        """Servers that `up` takes away: while they are leaving, their zone is no reason to stay."""
         self._namespace = namespace
         self._sites = Sites()
         self._up: Collection[str] = ()
@@ -42,7 +44,8 @@ class Balance:
             is_open = server.is_up and name in up and self._rests_until_ns.get(name, 0) <= now_ns
             used = server.used + self._moved[name] + more
             free = servers.free(number) - max(0, more) if is_open else 0
-            sites.append(Site(name, server.zone, server.capacity, used, free, server.is_leaving))
+            is_going = server.is_leaving and name in self.going
+            sites.append(Site(name, server.zone, server.capacity, used, free, server.is_leaving, is_going))
         self._sites = Sites(sites)
 
     # --- what to do

@@ -11,14 +11,18 @@ from collections.abc import AsyncIterator, Iterator
 
 import msgspec
 
-from zactor.errors import Failure, Refused
+from zactor.errors import Failure
 
 from .client import FilesClient
 from .folders import walk
+from .messages import IsAFolder, NotAFolder, NotFound
 from .operations import Chunk, Content, Space
 
 AT_ONCE = 16
 """Files that are looked at, at once, and chunks of each."""
+
+GONE = (NotFound, NotAFolder, IsAFolder)
+"""Refusals which say that a file was removed meanwhile. Any other one, such as `Unavailable`, ends the check."""
 
 
 class Examined(msgspec.Struct, frozen=True):
@@ -89,7 +93,7 @@ async def _check_file(files: FilesClient, path: str, space: Space, verify: bool)
     checked = Checked(files=1)
     try:
         content = await files.content(path)
-    except Refused:
+    except GONE:
         return Checked()  # it was removed meanwhile
     lost = {server.server for server in space.servers if not server.is_up}
     for examined in await examine(files, content, verify=verify):
@@ -106,5 +110,5 @@ async def _is_still(files: FilesClient, path: str, content: Content) -> bool:
     """Whether the file is where it was: one that was replaced, or copied elsewhere, is no problem."""
     try:
         return await files.content(path) == content
-    except Refused:
+    except GONE:
         return False

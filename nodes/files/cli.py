@@ -38,11 +38,12 @@ from zactor.text import harmless, readable
 from zactor.units import format_size
 
 from . import archive, check, folders, report
+from .arguments import Target, path_there, plain_path, stat_itself
 from .client import FilesClient
 from .folders import join
 from .local import progress_bar, read_pieces, whole_file
-from .messages import IsAFolder, NotAFolder, NotFound
-from .operations import Denied, Drain, ServerSpace, Stat
+from .messages import IsAFolder
+from .operations import Denied, Drain, ServerSpace
 from .s3.cli import s3
 
 app = typer.Typer(no_args_is_help=True, add_completion=False, help="Files: put, get, list, move, remove, check.")
@@ -56,6 +57,9 @@ PathsArgument = Annotated[list[str], typer.Argument(metavar="PATH...", help="Fil
 
 LOOK_EVERY_S = 0.5
 """How often `drain` looks how far a server is."""
+
+CHECK_LOOKS = 12
+"""So often `df` looks again while a server that has just started is being checked, which takes two surveys."""
 
 STILL_S = 30.0
 """When nothing has gone for so long, `drain` says what may be the cause. Copies that failed are tried sooner."""
@@ -81,7 +85,7 @@ def put(
         raise UserError(f"{sorted(local_folders)[0]} is a folder; add -r to put it with all that is in it")
 
     async def work(files: FilesClient) -> int:
-        target = await _Target.of(files, path, len(local))
+        target = await Target.of(files, path, len(local))
 
         async def store(each: str) -> list[str]:
             where = target.of_local(each, is_folder=each in local_folders)
@@ -118,7 +122,7 @@ def get(
 
     async def work(files: FilesClient) -> int:
         async def fetch(each: str) -> list[str]:
-            source = await _there(files, each)
+            source = await path_there(files, each)
             if local == "-":
                 await _show(files, source)
                 return []
@@ -144,7 +148,7 @@ def cat(path: PathsArgument, topology: TopologyOption = None, folder: DirOption 
 
     async def work(files: FilesClient) -> int:
         async def show(each: str) -> list[str]:
-            await _show(files, await _there(files, each))
+            await _show(files, await path_there(files, each))
             return []
 
         return await _each(path, show)
@@ -168,7 +172,7 @@ def save(
         raise UserError(f"{file} means a folder; an archive is a file")
 
     async def work(files: FilesClient) -> int:
-        source = await _there(files, path)
+        source = await path_there(files, path)
         with progress_bar(path, None, quiet=quiet) as progress, _sink(file) as sink:
             moved = await archive.save(files, source, sink, progress)
             sink.flush()
@@ -189,7 +193,7 @@ def restore(
 
     async def work(files: FilesClient) -> int:
         with _opened(file) as source, progress_bar(path, None, quiet=quiet) as progress:
-            moved = await archive.restore(files, source, _plain(path), progress)
+            moved = await archive.restore(files, source, plain_path(path), progress)
         return _said("restored", moved)
 
     _run(work, topology, folder)
@@ -207,10 +211,10 @@ def cp(
     """Copy files there."""
 
     async def work(files: FilesClient) -> int:
-        target = await _Target.of(files, to, len(path))
+        target = await Target.of(files, to, len(path))
 
         async def copy(each: str) -> list[str]:
-            source = await _there(files, each)
+            source = await path_there(files, each)
             is_folder = (await files.stat(source)).kind == "folder"
             if is_folder and not recursive:
                 raise IsAFolder(f"{each} is a folder; add -r to copy it with all that is in it")
@@ -235,11 +239,11 @@ def mv(
     """Rename files and folders, each in one step."""
 
     async def work(files: FilesClient) -> int:
-        target = await _Target.of(files, to, len(path))
+        target = await Target.of(files, to, len(path))
 
         async def move(each: str) -> list[str]:
-            found = await _itself(files, each)
-            await files.rename(_plain(each), target.of_path(each, is_folder=found.kind == "folder"))
+            found = await stat_itself(files, each)
+            await files.rename(plain_path(each), target.of_path(each, is_folder=found.kind == "folder"))
             return []
 
         return await _each(path, move)
@@ -256,18 +260,18 @@ def rm(
     folder: DirOption = None,
 ) -> None:
     """Remove files, and with -r folders."""
-    if recursive and not yes and any(_plain(each) == "/" for each in path):
+    if recursive and not yes and any(plain_path(each) == "/" for each in path):
         raise UserError("/ is everything that there is; add --yes if that is meant")
 
     async def work(files: FilesClient) -> int:
         async def remove(each: str) -> list[str]:
-            found = await _itself(files, each)
+            found = await stat_itself(files, each)
             if found.kind == "folder" and not recursive:
                 raise IsAFolder(f"{each} is a folder; add -r to remove it with all that is in it")
             # The root itself stays.
-            below = [join("/", item.name) async for item in files.list("/")] if found.name == "" else [_plain(each)]
-            for path_there in below:
-                await folders.remove_tree(files, path_there)
+            below = [join("/", item.name) async for item in files.list("/")] if found.name == "" else [plain_path(each)]
+            for name in below:
+                await folders.remove_tree(files, name)
             return []
 
         return await _each(path, remove)
@@ -286,7 +290,7 @@ def mkdir(
 
     async def work(files: FilesClient) -> int:
         async def make(each: str) -> list[str]:
-            await files.mkdir(_plain(each), parents=parents)
+            await files.mkdir(plain_path(each), parents=parents)
             return []
 
         return await _each(path, make)
@@ -306,9 +310,9 @@ def ls(
     """List a folder: sizes and names."""
 
     async def work(files: FilesClient) -> int:
-        async for item in files.list(await _there(files, path)):
+        async for item in files.list(await path_there(files, path)):
             if as_json:
-                print_json(report.json_of(item))
+                _print_json(report.json_of(item))
             else:
                 _print(report.long_line(item) if long else report.line(item))
         return 0
@@ -326,10 +330,10 @@ def tree(
     """Show a folder and all that is in it."""
 
     async def work(files: FilesClient) -> int:
-        top = await _there(files, path)
+        top = await path_there(files, path)
         if as_json:
             async for where, item in folders.walk(files, top):
-                print_json({"path": where, **report.json_of(item)})
+                _print_json({"path": where, **report.json_of(item)})
         else:
             _print(path)
             async for line in report.tree(files, top):
@@ -349,16 +353,16 @@ def stat_(
     """Show a file, its chunks, and what each server holds of them; exit 3 if a copy is wrong or missing."""
 
     async def work(files: FilesClient) -> int:
-        where = await _there(files, path)
+        where = await path_there(files, path)
         found = await files.stat(where, follow=False)
         if found.kind != "file":
-            print_json(report.json_of(found)) if as_json else _print(*report.card(found))
+            _print_json(report.json_of(found)) if as_json else _print(*report.card(found))
             return 0
         content = await files.content(where)
         chunks = await check.examine(files, content)
         copies = (await files.space()).copies
         if as_json:
-            print_json(report.json_of(content.stat) | {"chunks": [report.json_of_chunk(each) for each in chunks]})
+            _print_json(report.json_of(content.stat) | {"chunks": [report.json_of_chunk(each) for each in chunks]})
         else:
             _print(*report.card(content.stat), *report.chunk_lines(chunks))
         wrong = [f"chunk {each.chunk.chunk:016x}: {words}" for each in chunks for words in each.problems(copies)]
@@ -380,10 +384,10 @@ def du(
     """Show how large a folder is, and those in it."""
 
     async def work(files: FilesClient) -> int:
-        top = await _there(files, path)
+        top = await path_there(files, path)
         async for where, size in report.sizes(files, top):
             if not summary or where == top:
-                print_json({"path": where, "size": size}) if as_json else _print(report.size_line(size, where))
+                _print_json({"path": where, "size": size}) if as_json else _print(report.size_line(size, where))
         return 0
 
     _run(work, topology, folder)
@@ -391,12 +395,17 @@ def du(
 
 @app.command()
 def df(topology: TopologyOption = None, folder: DirOption = None, as_json: JsonOption = False) -> None:
-    """Show the file servers, and how full they are."""
+    """Show the file servers, how full they are, and what is missing; exit 3 if data is out of reach."""
 
     async def work(files: FilesClient) -> int:
-        space = await files.space()
-        print_json(report.json_of_space(space)) if as_json else print("\n".join(report.space_lines(space)))
-        return 0
+        space, health = await files.space(), await files.health()
+        for _ in range(CHECK_LOOKS):
+            if health is None or all(each.state != "checking" for each in health.servers):
+                break
+            await asyncio.sleep(LOOK_EVERY_S)
+            space, health = await files.space(), await files.health()
+        _print_json(report.json_of_space(space, health)) if as_json else _print(*report.space_lines(space, health))
+        return VIOLATION if health is not None and health.out_of_reach else OK
 
     _run(work, topology, folder)
 
@@ -415,6 +424,9 @@ def drain(
     """
 
     async def work(files: FilesClient) -> int:
+        health = await files.health()
+        if health is not None and all(each.server != server for each in health.servers):
+            raise Refused(f"there is no file server {server}; see: zactor fs df")
         await _set_leaving(files, server, is_leaving=True)
         space = await files.space()
         left = report.left(space, server)
@@ -450,14 +462,14 @@ def fsck(
 
     async def work(files: FilesClient) -> int:
         total = check.Checked()
-        async for found in check.check(files, await _there(files, path), verify=verify):
+        async for found in check.check(files, await path_there(files, path), verify=verify):
             total.files += found.files
             total.chunks += found.chunks
             total.copies += found.copies
             total.problems += found.problems
             for where, chunk, words in found.problems:
                 row = {"path": where, "chunk": f"{chunk:016x}", "problem": words}
-                print_json(row) if as_json else _print(f"{where}: chunk {chunk:016x}: {words}")
+                _print_json(row) if as_json else _print(f"{where}: chunk {chunk:016x}: {words}")
         if not as_json:
             print(report.checked_line(total))
         return VIOLATION if total.problems else 0
@@ -506,101 +518,6 @@ def _say_why(left: ServerSpace | None, because: str) -> None:
 
 
 # --- what they share
-class _Target:
-    """Where sources go: each into a folder that is there, or the only one under a name of its own."""
-
-    def __init__(self, path: str, *, is_folder: bool, is_for_folders: bool) -> None:
-        self._path = path
-        self._is_folder = is_folder
-        self._is_for_folders = is_for_folders  # nothing is there, and only a folder can get that name
-
-    @classmethod
-    async def of(cls, files: FilesClient, path: str, sources: int) -> _Target:
-        """Look at the target. Raises `NotAFolder` if it is none, and several sources or a slash at its end need one."""
-        plain = _plain(path)
-        ends_so = path.endswith("/")
-        is_there, is_folder = True, False
-        try:
-            is_folder = (await files.stat(plain)).kind == "folder"
-        except NotFound:
-            is_there = False
-            # Said before anything is sent: a file that is there has a folder.
-            await _check_folder(files, plain.rpartition("/")[0] or "/")
-        if not is_folder and (sources > 1 or (is_there and ends_so)):
-            need = f"; several sources need one to go into: zactor fs mkdir {plain}" if sources > 1 else ""
-            raise NotAFolder(f"{plain} is no folder{need}")
-        return cls(plain, is_folder=is_folder, is_for_folders=ends_so and not is_there)
-
-    def of_path(self, source: str, *, is_folder: bool) -> str:
-        """Where a file or folder there goes. Raises `NotFound` when a file should go into a folder that is missing."""
-        return self._place(_plain(source).rpartition("/")[2], is_folder=is_folder)
-
-    def of_local(self, source: str, *, is_folder: bool) -> str:
-        """Where a file or folder here goes. `FOLDER/.` is what is in it, as for cp(1)."""
-        if source == "-" and self._is_folder:
-            raise IsAFolder(f"{self._path} is a folder; standard input needs a name in it: {join(self._path, 'NAME')}")
-        name = os.path.basename(source.rstrip("/"))
-        return self._place("" if name in (".", "..") else name, is_folder=is_folder)
-
-    def _place(self, name: str, *, is_folder: bool) -> str:
-        if self._is_for_folders and not is_folder:
-            raise NotFound(f"there is no folder {self._path}; make it with: zactor fs mkdir {self._path}")
-        return join(self._path, name) if self._is_folder and name else self._path
-
-
-async def _check_folder(files: FilesClient, path: str) -> None:
-    try:
-        await files.stat(path)
-    except NotFound as refusal:
-        raise NotFound(f"there is no folder {path}; make it with: zactor fs mkdir -p {path}") from refusal
-
-
-def _plain(path: str) -> str:
-    """Remove the slash at the end of a path, which says that a folder is meant."""
-    return path.rstrip("/") or path[:1]
-
-
-async def _there(files: FilesClient, path: str) -> str:
-    """The path to use for an argument. A slash at its end means a folder, also one to which a link leads.
-
-    Raises `NotAFolder`.
-    """
-    plain = _plain(path)
-    if path == plain:
-        return plain
-    if (await files.stat(plain)).kind != "folder":
-        raise NotAFolder(f"{plain} is no folder")
-    is_link = (await files.stat(plain, follow=False)).kind == "link"
-    return await _without_links(files, plain) if is_link else plain
-
-
-async def _without_links(files: FilesClient, path: str) -> str:
-    """The path of a folder that is there, with every link on the way followed, as realpath(1) does."""
-    here: list[str] = []
-    todo = path.split("/")[::-1]
-    while todo:
-        name = todo.pop()
-        if name == "..":
-            del here[-1:]
-        elif name not in ("", "."):
-            found = await files.stat("/".join(["", *here, name]), follow=False)
-            if found.kind != "link":
-                here.append(name)
-                continue
-            todo += found.target.split("/")[::-1]
-            if found.target.startswith("/"):
-                here.clear()
-    return "/" + "/".join(here)
-
-
-async def _itself(files: FilesClient, path: str) -> Stat:
-    """Stat a name to rename or remove, without following a link. Raises `NotAFolder` for `LINK/` and `FILE/`."""
-    found = await files.stat(_plain(path), follow=False)
-    if path.endswith("/") and found.kind != "folder":
-        raise NotAFolder(f"{_plain(path)} is no folder")
-    return found
-
-
 def _local_source(local: str) -> Path:
     """The local path to put. `LINK/` is the folder to which the link leads, and `LINK` the link."""
     return Path(local).resolve() if local.endswith("/") else Path(local)
@@ -611,7 +528,7 @@ def _local_target(local: str, path: str, *, is_folder: bool) -> Path:
     target = Path(local)
     if local.endswith("/") and not target.is_dir() and (target.exists() or not is_folder):
         raise UserError(f"{local} is no folder")
-    return target / (_plain(path).rpartition("/")[2] or ".") if target.is_dir() else target
+    return target / (plain_path(path).rpartition("/")[2] or ".") if target.is_dir() else target
 
 
 @contextmanager
@@ -647,6 +564,10 @@ def _sink(local: str) -> Iterator[IO[bytes]]:
 async def _show(files: FilesClient, path: str) -> None:
     """Write a file to standard output."""
     await folders.pour(files, path, sys.stdout.buffer)
+
+
+def _print_json(row: dict[str, Any]) -> None:
+    print_json(report.with_bytes(row))
 
 
 def _print(*lines: str) -> None:

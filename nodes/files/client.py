@@ -18,6 +18,7 @@ from zactor.replication.messages import Level
 
 from .chunks import block_checksums, seal_crc, unpack_checksums
 from .download import Copies, Download, Take
+from .health import Health
 from .messages import READ_SIZE, SMALL_SIZE_MAX, IsAFolder, NotAFolder, NotFound, ReadChecksums, ReadChunk, Replaced
 from .names import Names, NewFile
 from .operations import (
@@ -105,7 +106,7 @@ class FilesClient:
         mtime_ns: int | None = None,
         progress: Progress | None = None,
     ) -> Stat:
-        """Store what `source` gives under `path`. It appears whole or not at all, in the place of any that is there.
+        """Store bytes, or what `source` gives, under `path`. It appears whole or not at all, in the place of any file.
 
         `size` in bytes, if it is known, lets a file that does not fit be refused before it is sent. The put goes on
         when file servers die, as long as a copy of each chunk is left, or `source` can `seek`. An async source that
@@ -330,6 +331,10 @@ class FilesClient:
         # This waits until a new leader has asked all servers. `GetSpace` does not, since puts ask it, too.
         await self._names.query(GetProblems(limit=1), Problems)
         return await self._names.query(GetSpace(), Space)
+
+    async def health(self) -> Health | None:
+        """The state of each file server, and how many chunks lack copies. None from an older metadata server."""
+        return await self._names.health()
 
     async def problems(self) -> AsyncIterator[Problem]:
         """Chunks with fewer copies on servers that are up than they should have."""

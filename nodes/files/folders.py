@@ -27,6 +27,7 @@ from .local import part_of, whole_file
 from .messages import READ_SIZE, AlreadyExists, BadPath, NotFound
 from .names import refusal
 from .operations import Content, Denied, Remove, Stat
+from .paths import join as join
 
 SMALL_AT_ONCE = 16
 LARGE_AT_ONCE = 2
@@ -117,11 +118,6 @@ async def copy_tree(files: FilesClient, source: str, to: str, *, progress: TreeP
             else:
                 await work.add(target, found.size, _Copy(files, here, target, work).run)
         return await work.finish()
-
-
-def join(folder: str, name: str) -> str:
-    """The path of a name in a folder."""
-    return f"{folder.rstrip('/')}/{name}"
 
 
 # --- between here and there

@@ -40,7 +40,7 @@ class Holdings:
     def __init__(self) -> None:
         self._buckets: list[dict[int, int]] = [{} for _ in range(BUCKETS)]
         self.digests = [0] * BUCKETS
-        self.used = 0
+        self.used = self.used_in_segments = 0
         self.count = 0
 
     def get(self, chunk: int) -> SealedChunk | None:
@@ -62,6 +62,7 @@ class Holdings:
         self._buckets[bucket][chunk] = packed
         self.digests[bucket] ^= held_digest(chunk, place.size, place.crc)
         self.used += place.size
+        self.used_in_segments += place.size if place.segment else 0
         self.count += 1
 
     def remove(self, chunk: int) -> SealedChunk | None:
@@ -72,6 +73,7 @@ class Holdings:
             del self._buckets[bucket][chunk]
             self.digests[bucket] ^= held_digest(chunk, place.size, place.crc)
             self.used -= place.size
+            self.used_in_segments -= place.size if place.segment else 0
             self.count -= 1
         return place
 

@@ -71,7 +71,7 @@ class IsSound:
 
 # --- at every moment
 def chunks_are_sealed(chunks: Iterable[Chunk], servers: Mapping[str, FileServer]) -> str | None:
-    """Every chunk of every file is sealed on all servers that should have it, are there, and do not call it damaged."""
+    """Every chunk of every file is sealed on all its servers that run, unless they say that it may be missing."""
     for chunk in chunks:
         problem = _misplaced(chunk, servers)
         if problem is not None:
@@ -146,6 +146,8 @@ def _leftovers(namespace: Namespace, servers: dict[str, FileServer]) -> str | No
             continue  # it is gone, or lost its memory and is refused
         if not known.is_up:
             return f"{name} is there, and is taken for lost"
+        if server.is_behind:
+            return f"{name} has lost its folder, or has an older one, and does not have all of its chunks again"
         garbage = [chunk for chunk in _held_by(server) if chunk not in expected[name]]
         if garbage or server.partials():
             return f"{name} keeps {len(garbage)} chunks and {len(server.partials())} partial ones that no file needs"
@@ -178,7 +180,9 @@ def _misplaced(chunk: Chunk, servers: Mapping[str, FileServer]) -> str | None:
     for name in chunk.servers:
         server = servers.get(name)
         found = None if server is None else server.sealed(chunk.chunk)
-        if server is not None and found != (chunk.size, chunk.crc) and chunk.chunk not in server.damaged():
+        if server is None or (found is None and server.is_behind):  # then `is_whole` sees to it
+            continue
+        if found != (chunk.size, chunk.crc) and chunk.chunk not in server.damaged():
             has = "does not have it" if found is None else f"has {found[0]} bytes with {found[1]:08x}"
             needs = f"{chunk.size} bytes with checksum {chunk.crc:08x}"
             return f"chunk {chunk.chunk:016x} should be on {name} with {needs}, which {has}"

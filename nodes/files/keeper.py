@@ -15,15 +15,22 @@ copies or too many, copies in the wrong place, and copies on servers that are fu
 from __future__ import annotations
 
 from collections import Counter, OrderedDict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Collection, Container, Iterable, Sequence
 from itertools import repeat
-from typing import Any, Literal, TypeAlias
-
-import msgspec
+from typing import Any
 
 from zactor.errors import Failure
 
+from .actions import Action as Action
+from .actions import Copy as Copy
+from .actions import Drop as Drop
+from .actions import ListHeld as ListHeld
+from .actions import Note as Note
+from .actions import Propose as Propose
+from .actions import PutAside as PutAside
+from .actions import Settings as Settings
 from .balance import Balance
+from .health import Health, ServerHealth, State, health_of
 from .inodes import Verdict
 from .messages import (
     BUCKETS,
@@ -39,6 +46,8 @@ from .messages import (
 from .namespace import Namespace
 from .operations import Chunk, Denied, Done, Lost, Outcome, Relocate, Report
 from .placement import Move
+from .sweeps import RETRY_NS as RETRY_NS
+from .sweeps import Comparison, KnownServer, Sweep
 from .writes import Freed
 
 SWEEP_NAMES = 128
@@ -48,8 +57,11 @@ SCAN_NAMES = 512
 HELD_MAX = 200_000
 """Chunks of a server that are compared in one walk over the namespace: about 20 MB of their ids."""
 
-RETRY_NS = 15 * 10**9
-"""The time after which a failed copy is tried again."""
+HURRY_NS = 10**9
+"""The time between two sweeps while `up` waits for a server to be empty."""
+
+STOPPED_NS, AWAY_NS = 3 * 10**9, 30 * 10**9
+"""Puts wait so long for a server that was stopped, since it may be a restart, and so long for one that is silent."""
 
 BUSY_NS = 30 * 10**9
 """So long a bucket whose digest differs is left alone while the difference changes, which is what puts and removals
@@ -60,123 +72,6 @@ QUIET_NS_MAX = 60 * 10**9
 time that it was before, up to this."""
 
 
-class Settings(msgspec.Struct, frozen=True):
-    """The settings of a user.
-
-    `repair_after_ns`: for how long a server may be away, or be fuller than others, before copies are made elsewhere.
-    `repairs`: copies that are made at a time. `balance_rate`: bytes a second that are moved from full servers to
-    emptier ones; 0: none. It is no limit for repairs, and none for a server that is leaving: somebody waits for that.
-    """
-
-    repair_after_ns: int
-    repairs: int
-    survey_every_ns: int
-    balance_rate: int = 32 << 20
-
-
-# --- what is to be done
-class ListHeld(msgspec.Struct, frozen=True):
-    """Ask a server for a page of a bucket, and call `on_held` or `on_list_failed`."""
-
-    server: str
-    bucket: int
-    after: int
-
-
-class Drop(msgspec.Struct, frozen=True):
-    """Have chunks removed, and call `on_dropped` with any outcome."""
-
-    server: str
-    chunks: tuple[int, ...]
-
-
-class PutAside(msgspec.Struct, frozen=True):
-    """Have chunks kept apart, and call `on_dropped` with any outcome."""
-
-    server: str
-    chunks: tuple[int, ...]
-
-
-class Copy(msgspec.Struct, frozen=True):
-    """Have a chunk copied to a server from others, and call `on_copied` or `on_copy_failed`.
-
-    `instead`: the server whose place it takes. That one keeps what it has until the namespace knows of the copy.
-    """
-
-    server: str
-    chunk: Chunk
-    sources: tuple[str, ...]
-    instead: str = ""
-    because: str = ""
-
-
-class Propose(msgspec.Struct, frozen=True):
-    """Change the namespace, and call `on_outcome`."""
-
-    change: Report | Lost | Relocate
-
-
-class Note(msgspec.Struct, frozen=True):
-    """Something to log."""
-
-    level: Literal["info", "warning", "error"]
-    event: str
-    fields: dict[str, Any]
-
-
-Action: TypeAlias = ListHeld | Drop | PutAside | Copy | Propose | Note
-
-
-class _Comparison(msgspec.Struct):
-    """Some buckets of a server are compared: first they are listed, one after the other, then the namespace is read."""
-
-    buckets: tuple[int, ...]
-    listed: int = 0  # of them
-    held: set[int] = msgspec.field(default_factory=set)
-    cursor: bytes = b""
-    found: int = 0
-
-    @property
-    def is_listed(self) -> bool:
-        return self.listed == len(self.buckets)
-
-
-class _Server(msgspec.Struct):
-    """The keeper's record of a file server. `lost_ns`: since when it is away; None while it is there."""
-
-    name: str
-    lost_ns: int | None
-    because: str = ""
-    refused: str = ""
-    is_gone: bool = False  # for so long that its chunks are copied elsewhere
-    damaged: frozenset[int] = frozenset()
-    digests: tuple[int, ...] = ()
-    comparison: _Comparison | None = None
-    differences: dict[int, tuple[int, int]] = msgspec.field(default_factory=dict)  # bucket -> of digests, since when
-    quiet: dict[int, tuple[int, int]] = msgspec.field(default_factory=dict)  # bucket -> when again, after how long
-
-
-class _Sweep(msgspec.Struct):
-    """A walk over all names, some at a time, for chunks that `finds` finds; `mend` begins what is to be done."""
-
-    finds: Callable[[Chunk], object]
-    mend: Callable[[Chunk, int], list[Action]]
-    is_due: bool = False  # begin again, if one is under way when it has ended
-    retry_ns: int = 0  # or at this time, if there is one
-    cursor: bytes | None = None  # None: none is under way
-    queue: list[Chunk] = msgspec.field(default_factory=list)  # found
-    is_over: bool = False  # all names were looked at; what was found may still be in the queue
-    pause_ns: int = 0  # nothing is begun before this time
-
-    def again(self, now_ns: int) -> None:
-        """Plan another walk, since something could not be done."""
-        self.retry_ns = self.retry_ns or now_ns + RETRY_NS
-
-    @property
-    def is_busy(self) -> bool:
-        return self.cursor is not None and not self.queue
-
-
 class Keeper:
     """The keeper: call it with all events, and do the actions that it returns."""
 
@@ -184,14 +79,14 @@ class Keeper:
         self._namespace = namespace
         self._settings = settings
         known = [server.name for server in namespace.servers.table]
-        self._servers = {name: _Server(name, now_ns) for name in dict.fromkeys([*known, *servers])}
+        self._servers = {name: KnownServer(name, now_ns) for name in dict.fromkeys([*known, *servers])}
         self._copying: dict[tuple[str, int], Copy] = {}  # until the namespace knows of the copy
         self._dropping: dict[tuple[str, int], None] = {}
         self._heals: OrderedDict[tuple[str, int], None] = OrderedDict()  # what a server should hold and does not
         self._later: OrderedDict[tuple[str, int], int] = OrderedDict()  # the same, and when to try it again
-        self._missing = _Sweep(self._is_wanting, self._repair)
-        self._misplaced = _Sweep(self._better, self._move)
-        self._unequal = _Sweep(lambda chunk: self._better(chunk, is_even=False), self._even_out)
+        self._missing = Sweep(self._is_wanting, self._repair)
+        self._misplaced = Sweep(self._better, self._move)
+        self._unequal = Sweep(lambda chunk: self._better(chunk, is_even=False), self._even_out)
         # When to sweep again. Once all who were to come have come, too: this may have been stopped amid a repair.
         self._missing.retry_ns = now_ns + settings.repair_after_ns
         self._said: tuple[int, list[str]] | None = None  # of these
@@ -204,6 +99,25 @@ class Keeper:
         """Return the servers that are up."""
         return [server.name for server in self._servers.values() if server.lost_ns is None]
 
+    def health(self, linked: Container[str], stopped: Container[str], now_ns: int) -> Health:
+        """Return the state of the servers that are linked or should have chunks, and what is missing."""
+        holding = {each.server for each in self._namespace.servers.space() if each.chunks}
+        found = []
+        for name, server in self._servers.items():
+            state: State = "incomplete" if server.audit.count else "up" if server.audit.is_checked else "checking"
+            if server.lost_ns is not None:
+                is_late = now_ns - server.lost_ns >= (STOPPED_NS if name in stopped else AWAY_NS)
+                state = "lost" if is_late or server.refused or name not in linked else "away"
+            if name in linked or name in holding:
+                found.append(ServerHealth(name, state, server.because, server.audit.count, name in linked))
+        return health_of(self._namespace, found, {name: server.audit for name, server in self._servers.items()})
+
+    def lacking(self, name: str) -> int | None:
+        """Return the number of chunks that a server lacks; None while it may be more than are known."""
+        server = self._servers[name]
+        is_known = server.lost_ns is None and (server.audit.is_checked or server.audit.count)
+        return server.audit.count if is_known else None
+
     @property
     def is_busy(self) -> bool:
         """Whether it has more to check at once: call `tick`."""
@@ -212,6 +126,24 @@ class Keeper:
         )
 
     # --- servers come and go
+    def add(self, name: str, now_ns: int) -> None:
+        """Note that a server is linked from now on."""
+        self._servers.setdefault(name, KnownServer(name, now_ns))
+
+    def hurry(self, going: Collection[str], now_ns: int) -> None:
+        """Note that these servers are taken away. Their copies move soon, also into a zone that has another one."""
+        self._balance.going.update(going)
+        for name in going:
+            if self._servers[name].because and self._balance.is_leaving(name):
+                self._servers[name].is_gone = True
+        is_any_gone = any(server.is_gone for server in self._servers.values())
+        for sweep in (self._misplaced, self._missing) if is_any_gone else (self._misplaced,):
+            sweep.retry_ns = min(sweep.retry_ns or now_ns + HURRY_NS, now_ns + HURRY_NS)
+
+    def stay(self, names: Collection[str]) -> None:
+        """Note that these servers are not taken away after all."""
+        self._balance.going.difference_update(names)
+
     def on_inventory(self, name: str, inventory: Inventory, now_ns: int) -> list[Action]:
         """Handle the inventory of a server."""
         server = self._servers[name]
@@ -236,15 +168,24 @@ class Keeper:
         ]
         self._drop(name, garbage, "partial_of_no_put", actions)
         server.digests = inventory.digests
+        for chunk in server.audit.on_digests(
+            server.digests, self._namespace.expected(name), self._namespace.writes.puts
+        ):
+            if chunk not in server.damaged:
+                self._heals.pop((name, chunk), None)
+                self._later.pop((name, chunk), None)
         self._compare(server, now_ns, actions)
         return actions + self._advance(now_ns)
 
-    def _found(self, server: _Server, inventory: Inventory) -> list[Action]:
+    def _found(self, server: KnownServer, inventory: Inventory) -> list[Action]:
         self._missing.is_due |= server.is_gone
         server.lost_ns, server.because, server.refused = None, "", ""
         server.comparison, server.is_gone = None, False
         server.differences.clear()
         server.quiet.clear()
+        number, puts = self._namespace.servers.numbers.get(server.name), self._namespace.writes.puts.items()
+        writing = [inode for inode, put in puts if any(number in place.given for place in put.places.values())]
+        server.audit.begin(writing if inventory.is_behind else ())
         return [Note("info", "server_found", {"server": server.name, "room": inventory.room, "zone": inventory.zone})]
 
     def on_lost(self, name: str, because: str, now_ns: int) -> list[Action]:
@@ -267,7 +208,7 @@ class Keeper:
         """Handle a server of another volume (`WrongVolume`)."""
         return self._refuse(self._servers[name], because, now_ns)
 
-    def _refuse(self, server: _Server, because: str, now_ns: int) -> list[Action]:
+    def _refuse(self, server: KnownServer, because: str, now_ns: int) -> list[Action]:
         """Refuse a server: it is not used, and counts as lost."""
         actions = self._mark_lost(server.name)
         if server.refused != because:
@@ -278,7 +219,7 @@ class Keeper:
         return actions
 
     # --- what a server holds
-    def _compare(self, server: _Server, now_ns: int, actions: list[Action]) -> None:
+    def _compare(self, server: KnownServer, now_ns: int, actions: list[Action]) -> None:
         """Begin to list the buckets that differ."""
         expected = self._namespace.expected(server.name)
         differing = []
@@ -297,7 +238,9 @@ class Keeper:
             number = self._namespace.servers.numbers.get(server.name)
             chunks = 0 if number is None else self._namespace.servers.loads[number].chunks
             count = max(1, HELD_MAX * BUCKETS // (chunks + 1))
-            server.comparison = _Comparison(tuple(differing[:count]))
+            young = {*self._namespace.writes.puts, *(inode_of(chunk) for _, chunk in self._copying)}
+            is_final = not server.audit.is_waiting
+            server.comparison = Comparison(tuple(differing[:count]), self._namespace.next_inode, young, is_final)
             actions.append(ListHeld(server.name, differing[0], 0))
 
     def on_list_failed(self, action: ListHeld) -> list[Action]:
@@ -329,6 +272,7 @@ class Keeper:
         self._set_aside(name, wrong, "chunk_is_another", actions)
         for chunk in wrong:
             self._heal(name, chunk)
+            self._servers[name].audit.add(chunk)
         if page.more:
             actions.append(ListHeld(name, action.bucket, page.chunks[-1].chunk))
         else:
@@ -337,15 +281,18 @@ class Keeper:
                 actions.append(ListHeld(name, comparison.buckets[comparison.listed], 0))
         return actions + self._advance(now_ns)
 
-    def _look_for_missing(self, server: _Server, comparison: _Comparison, now_ns: int) -> list[Action]:
+    def _look_for_missing(self, server: KnownServer, comparison: Comparison, now_ns: int) -> list[Action]:
         """The next names of the namespace: what it expects there and is not held."""
         scan = self._namespace.scan(comparison.cursor, SCAN_NAMES, comparison.buckets)
         comparison.cursor = scan.cursor
         for chunk in scan.chunks:
             if server.name in chunk.servers and chunk.chunk not in comparison.held:
                 comparison.found += self._heal(server.name, chunk.chunk)
+                if inode_of(chunk.chunk) < comparison.next_inode and inode_of(chunk.chunk) not in comparison.young:
+                    server.audit.add(chunk.chunk)
         if comparison.cursor:
             return []
+        server.audit.on_compared(comparison.buckets if comparison.is_final else ())
         every_ns = self._settings.survey_every_ns
         for bucket in comparison.buckets:
             wait_ns = min(2 * server.quiet.get(bucket, (0, every_ns))[1], QUIET_NS_MAX)
@@ -371,6 +318,7 @@ class Keeper:
         known = self._namespace.find_chunk(chunk)
         if known is not None and name in known.servers:
             self._heal(name, chunk)
+            self._servers[name].audit.add(chunk)
         elif self._namespace.verdict(name, chunk, 0, 0) is Verdict.GARBAGE:
             self._drop(name, [chunk], "damaged_and_no_file_has_it_here", actions)
 
@@ -382,6 +330,7 @@ class Keeper:
         for each in freed:
             for name in each.servers:
                 gone.setdefault(name, []).append(each.chunk)
+                self._servers[name].audit.discard(each.chunk)
         for name, chunks in gone.items():
             if self._servers[name].lost_ns is None:
                 self._drop(name, chunks, "freed", actions)
@@ -503,7 +452,7 @@ class Keeper:
         return server is not None and server.lost_ns is None
 
     # --- sweeps
-    def _walk(self, sweep: _Sweep, now_ns: int) -> None:
+    def _walk(self, sweep: Sweep, now_ns: int) -> None:
         """Look at the next names."""
         self._look(now_ns)
         if sweep.cursor is None:
@@ -518,7 +467,7 @@ class Keeper:
         sweep.cursor = scan.cursor or None
         sweep.is_over = sweep.cursor is None
 
-    def _begin(self, sweep: _Sweep, now_ns: int) -> None:
+    def _begin(self, sweep: Sweep, now_ns: int) -> None:
         if sweep is self._missing:
             self._short = 0
         elif sweep is self._unequal:
@@ -526,7 +475,7 @@ class Keeper:
         elif self._balance.is_unfinished():
             sweep.again(now_ns)
 
-    def _end(self, sweep: _Sweep, now_ns: int) -> list[Action]:
+    def _end(self, sweep: Sweep, now_ns: int) -> list[Action]:
         """All names were looked at: say what could not be done, and plan to try it again."""
         if sweep is self._unequal:
             sweep.is_due = False  # whether there is more to do is seen from how full they are now
@@ -569,7 +518,8 @@ class Keeper:
 
     def _trim(self, chunk: Chunk, staying: list[str], now_ns: int) -> list[Action]:
         """Keep the copies that are spread best, and of those the ones with most room; only if all of them are there."""
-        if not self._are_right(staying, chunk):
+        # A server with an empty folder has most room, and would be kept in the place of one that has the chunk.
+        if not self._are_right(staying, chunk) or not all(self._servers[name].audit.is_checked for name in staying):
             self._missing.again(now_ns)
             return []
         table = self._namespace.servers
@@ -639,6 +589,10 @@ class Keeper:
         """Note that a copy was made and confirmed."""
         name, key = action.server, (action.server, action.chunk.chunk)
         actions: list[Action] = [_copied(action)]
+        server = self._servers[name]
+        server.audit.discard(key[1])
+        if server.comparison is not None:
+            server.comparison.young.add(inode_of(key[1]))
         chunk = self._namespace.find_chunk(key[1])
         if chunk is not None and name not in chunk.servers:
             servers = self._servers_with(chunk, name, action.instead)

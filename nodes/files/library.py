@@ -351,7 +351,10 @@ async def _join(client: AsyncClient, home: Home, node: str | None, level: Level,
         if len(found) > 1:
             raise UserError(f"{home.name} has {len(found)} nodes of kind {KIND}; say which: node={found[0]!r}")
         node = found[0]
-    names = [each.name for each in instances if each.node == node] or [node]
+    names = [each.name for each in instances if node in (each.node, each.name)]
+    if not names:
+        known = ", ".join(dict.fromkeys(each.node for each in instances if each.kind == KIND)) or "none"
+        raise UserError(f"{home.name} has no node {node}; its nodes of kind {KIND}: {known}")
     return FilesClient(client, [client.ref(name) for name in names], level=level, bound_s=bound_s)
 
 

@@ -182,6 +182,7 @@ class Inventory(msgspec.Struct, frozen=True, array_like=True):
     `store` is a number that its disk was given once. `room`: bytes that it can take beside what is sealed; 0 when it
     cannot write. `digests`: of each bucket, all `held_digest` of its sealed chunks in one XOR. `damaged`: chunks that
     were set aside since they are not what was sealed, and wait for a copy. `partials`: a page of those not sealed.
+    `is_behind`: its folder was lost or older, and it has not heard that it has all chunks again.
     """
 
     store: Volume
@@ -192,6 +193,7 @@ class Inventory(msgspec.Struct, frozen=True, array_like=True):
     digests: tuple[int, ...]
     damaged: tuple[ChunkId, ...]
     partials: tuple[ChunkId, ...]
+    is_behind: bool = False
 
 
 # --- from clients, and from server to server along a chain
@@ -283,11 +285,14 @@ class CopyChunk(Message[None]):
 class Survey(Message[Inventory]):
     """Asks for the inventory. The first survey binds a server to its volume. Raises `WrongVolume`, `Superseded`.
 
-    `fence`: that of who leads (see `metadata.py`); it is durable here before this is answered.
+    `fence`: that of who leads (see `metadata.py`); it is durable here before this is answered. `store`: the number by
+    which the namespace knows the server's disk. `lacking`: chunks that the server should have and has not, if known.
     """
 
     volume: Volume
     fence: Size = 0
+    store: Size = 0
+    lacking: Size | None = None
 
 
 class ListBucket(Message[HeldPage]):

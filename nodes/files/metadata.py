@@ -18,19 +18,21 @@ So if a chunk is somewhere where the state of an older leader has it not, its se
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, ClassVar, cast
 
 from nodes.raft.actor import Peer
-from zactor.actor import Down, Need, Placed, Up, link, on
+from zactor.actor import Down, LinkChanged, Need, Placed, Up, link, on
 from zactor.door import Later
 from zactor.errors import Failure, UserError
 from zactor.message import UNDECODABLE, Message, Ref, Refs, encode
 from zactor.replication.messages import Query, Unavailable
+from zactor.resizing import LetGo, MayGo, Verdict, Welcome
 from zactor.units import ByteSize, Duration, format_duration, format_size
 
+from .actions import Settings
 from .former import bring_over
-from .keeper import Settings
+from .health import ASK_HEALTH
 from .messages import (
     BLOCK_SIZE,
     CHUNK_SIZE_MAX,
@@ -61,7 +63,7 @@ class Metadata(Peer):
     settings are those of a Raft peer.
     """
 
-    servers: Refs[Survey | ListBucket | DropChunks | SetAside | CopyChunk] = link(overflow="drop")
+    servers: Refs[Survey | ListBucket | DropChunks | SetAside | CopyChunk] = link(overflow="drop", follow=True)
     machine: ClassVar[str] = "files.namespace"  # type: ignore[misc]  # here it is no setting
     takes_in_all: ClassVar[bool] = True
     chunk_size: ByteSize = CHUNK_SIZE_MAX
@@ -74,6 +76,7 @@ class Metadata(Peer):
     snapshot_bytes: ByteSize = 16 << 20
 
     _stores: dict[str, Ref[Any]]
+    _ended: set[str]
     _reign: Reign | None
     _is_claiming: bool
 
@@ -87,11 +90,17 @@ class Metadata(Peer):
         if placed.settings["copies"] > 1:
             yield Need(placed.links["servers"], 1, "file servers", "takes all copies of each file")
 
+    @classmethod
+    def misplaced(cls, placed: Placed) -> Iterator[tuple[str, str]]:
+        """Refuse settings beyond their limits."""
+        yield from super().misplaced(placed)
+        yield from _wrong_settings(placed.settings)
+
     async def on_start(self) -> None:
         """Recover the namespace, and find the other replicas. Raises `Corrupt`, `UserError`."""
         self._check()
         self._stores = {server.name: server for server in self.servers}
-        self._reign, self._is_claiming = None, False
+        self._reign, self._is_claiming, self._ended = None, False, set()
         await bring_over(self.disk, self.machine, self.ref.name, self.rng, self.log)
         await super().on_start()
         for server in self.servers:
@@ -99,21 +108,8 @@ class Metadata(Peer):
         self.after(self.survey_every / 1e9, SurveyAll())
 
     def _check(self) -> None:
-        if not 0 < self.chunk_size <= CHUNK_SIZE_MAX or self.chunk_size % BLOCK_SIZE:
-            raise UserError(
-                f"chunk_size: expected a multiple of {format_size(BLOCK_SIZE)} up to {format_size(CHUNK_SIZE_MAX)}, "
-                f"found {format_size(self.chunk_size)}"
-            )
-        if not 1 <= self.copies <= COPIES_MAX:
-            raise UserError(f"copies: expected 1 to {COPIES_MAX}, found {self.copies}")
-        for name, span_ns, least_ns in (("lease", self.lease, SECOND_NS), ("survey_every", self.survey_every, 1)):
-            if span_ns < least_ns:
-                raise UserError(
-                    f"{name}: expected at least {format_duration(least_ns)}, found {format_duration(span_ns)}"
-                )
-        for name, count in (("repairs", self.repairs), ("snapshot_bytes", self.snapshot_bytes)):
-            if count < 1:
-                raise UserError(f"{name}: expected at least 1, found {count}")
+        for name, expected in _wrong_settings({name: getattr(self, name) for name in _CHECKED}):
+            raise UserError(f"{name}: {expected}")
         if len(self.servers) < self.copies:
             self.log.warning(
                 "too_few_servers",
@@ -130,7 +126,22 @@ class Metadata(Peer):
             up = len(reign.keeper.up())
             few = f", too few for {self.copies} copies" if up < self.copies else ""
             line += f", servers: {up} of {len(self.servers)}{few}"
+            health = reign.health() if reign.knows_servers else None
+            if health is not None and health.out_of_reach:
+                line = f"{health.out_of_reach} chunks out of reach; {line}"
+            elif health is not None and health.short:
+                line += f", {health.short} chunks lack copies"
         return line if reign is not None and not self.peers else f"{super().status()}; {line}"
+
+    def early_warnings(self, down: frozenset[str]) -> dict[str, str]:
+        """Warn as a Raft peer does; the leader also of file servers that are lost, and of missing copies."""
+        found = super().early_warnings(down)
+        return found if self._reign is None else self._reign.health().warnings() | found
+
+    @property
+    def ended(self) -> set[str]:
+        """The file servers that were stopped, or were given up after failures."""
+        return self._ended
 
     @property
     def namespace(self) -> Namespace:
@@ -191,16 +202,23 @@ class Metadata(Peer):
     # --- file servers
     @on
     def query(self, message: Query) -> Later[bytes]:
-        """Answer a question. One about problems waits for the first survey: all servers are down until then."""
+        """Answer a question. One about problems or health waits for the first survey: no server is up until then."""
         is_early = self._reign is None or not self._reign.knows_servers
-        if is_early and message.level == "linearizable" and _is_about_problems(message.body):
+        is_health = message.body == ASK_HEALTH
+        if is_early and (is_health or (message.level == "linearizable" and _is_about_problems(message.body))):
             self.leading()
             raise Unavailable(f"{self.ref.name} has just begun to lead, and is asking the file servers")
+        if is_health and self._reign is not None:
+            later: Later[bytes] = self.later()
+            later.reply(encode(self._reign.health()))
+            return later
         return super().query(message)
 
     @on
     def down(self, message: Down) -> None:
         """Handle the loss of a file server, or of another replica."""
+        if message.final:
+            self._ended.add(message.ref.name)
         if message.ref.name not in self._stores:
             super().down(message)
         elif self._reign is not None:
@@ -209,9 +227,56 @@ class Metadata(Peer):
     @on
     def up(self, message: Up) -> None:
         """Ask a server that came back for its inventory."""
+        self._ended.discard(message.ref.name)
         if self._reign is not None and message.ref.name in self._stores:
             self._reign.look(message.ref.name)
 
+    @on
+    def link_changed(self, change: LinkChanged) -> None:
+        """Take the file servers, or the replicas, of a changed topology."""
+        if change.link != "servers":
+            super().link_changed(change)
+            return
+        self._stores = {server.name: server for server in self.servers}
+        for server in change.removed:
+            self.unwatch(server)
+        for server in change.added:
+            self.watch(server)
+        if self._reign is not None:
+            self._reign.relink(self._stores)
+
+    # --- `up` changes the numbers of replicas
+    @on
+    def may_go(self, message: MayGo) -> Verdict:
+        """Say whether the file system can do without some file servers and replicas."""
+        going, own = [name for name in message.going if name in self._stores], self.ref.name.partition("/")[0]
+        peers = {own, *(peer.name.partition("/")[0] for peer in self.peers)}
+        coming = [name for name in message.coming if name.partition("/")[0] not in peers]
+        return self._verdict(super().may_go(message), going, lambda reign: reign.may_go(going, coming))
+
+    @on
+    def let_go(self, message: LetGo) -> Verdict:
+        """Drain file servers, and remove replicas."""
+        going = [name for name in message.going if name in self._stores]
+        return self._verdict(super().let_go(message), going, lambda reign: reign.let_go(going))
+
+    @on
+    def welcome(self, message: Welcome) -> Verdict:
+        """Take file servers into service, and add replicas."""
+        coming = [name for name in message.coming if name in self._stores]
+        return self._verdict(super().welcome(message), coming, lambda reign: reign.welcome(coming))
+
+    def _verdict(self, of_peers: Verdict, servers: list[str], about: Callable[[Reign], Verdict]) -> Verdict:
+        """Combine the verdict on the replicas with that on these file servers."""
+        if not servers or of_peers.word in ("no", "pass"):
+            return of_peers
+        if self._reign is None or not self._reign.knows_servers:
+            return Verdict("pass", "it has just begun to lead, and is asking the file servers")
+        both = (of_peers, about(self._reign))
+        word = min((each.word for each in both), key=("no", "wait", "yes").index)
+        return Verdict(word, "; ".join(each.text for each in both if each.word == word and each.text))
+
+    # --- the keeper's work
     @on
     def survey_all(self, message: SurveyAll) -> None:
         """Ask all file servers for their inventories."""
@@ -232,6 +297,24 @@ class Metadata(Peer):
         """Do one action at a file server."""
         if self._reign is not None and self._reign.fence == message.fence:
             await self._reign.act(message.number)
+
+
+_CHECKED = ("chunk_size", "copies", "lease", "survey_every", "repairs")
+
+
+def _wrong_settings(settings: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yield the name of each setting that is beyond its limits, and what is expected."""
+    chunk_size, copies = settings["chunk_size"], settings["copies"]
+    if not 0 < chunk_size <= CHUNK_SIZE_MAX or chunk_size % BLOCK_SIZE:
+        expected = f"a multiple of {format_size(BLOCK_SIZE)} up to {format_size(CHUNK_SIZE_MAX)}"
+        yield "chunk_size", f"expected {expected}, found {format_size(chunk_size)}"
+    if not 1 <= copies <= COPIES_MAX:
+        yield "copies", f"expected 1 to {COPIES_MAX}, found {copies}"
+    for name, least_ns in (("lease", SECOND_NS), ("survey_every", 1)):
+        if settings[name] < least_ns:
+            yield name, f"expected at least {format_duration(least_ns)}, found {format_duration(settings[name])}"
+    if settings["repairs"] < 1:
+        yield "repairs", f"expected at least 1, found {settings['repairs']}"
 
 
 def _is_about_problems(body: bytes) -> bool:

@@ -10,8 +10,9 @@ import msgspec
 from zactor.errors import Failure, Refused
 from zactor.message import Ref, encode
 from zactor.replication.client import Door, Patience, SessionClient, forget
-from zactor.replication.messages import Level
+from zactor.replication.messages import Level, NotLeader, Unavailable
 
+from .health import ASK_HEALTH, Health, decode_health
 from .messages import LeaseExpired, NoRoom
 from .operations import (
     OPERATIONS_MAX,
@@ -151,6 +152,15 @@ class Names:
         """A file and its chunks."""
         return await self.query(GetContent(path), Content)
 
+    async def health(self) -> Health | None:
+        """Ask the leader what is missing. None: it is of an older version, which does not say."""
+        try:
+            return decode_health(await self._session.query(ASK_HEALTH))
+        except (NotLeader, Unavailable):
+            raise
+        except Refused:
+            return None
+
     # --- the session
     async def renew(self) -> None:
         """Renew the session, if there is one."""
@@ -216,7 +226,7 @@ class Names:
         return tuple(some)
 
     async def _place(self, operation: Operation, kind: type[OutcomeT]) -> OutcomeT:
-        """Make a change that needs servers. A lack of room may pass by itself, as long as too few of them are up."""
+        """Make a change that needs servers. A lack of room may pass by itself, while some may be back soon."""
         patience, are_up = Patience(self._door), False
         while True:
             outcome = (await self.change_all((*self.left_over(), operation)))[-1]
@@ -228,8 +238,16 @@ class Names:
             space = await self.query(GetSpace(), Space)
             are_up = sum(server.is_up for server in space.servers) >= space.copies
             if not are_up:  # else one may have come back since: the next refusal counts
+                await self._refuse_hopeless(error)
                 await self.keep_alive()
                 await patience.pause(error)
+
+    async def _refuse_hopeless(self, error: NoRoom) -> None:
+        """Raise `NoRoom` if too few servers are up or may be back soon."""
+        health = await self.health()
+        if health is not None and sum(each.state != "lost" for each in health.servers) < health.copies:
+            warnings = health.warnings()
+            raise NoRoom(f"{error}; {warnings.get('too_few_servers') or warnings['servers_lost']}")
 
 
 class _Outcomes:

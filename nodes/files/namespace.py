@@ -68,6 +68,11 @@ FILE_MODE = 0o644
 FOLDER_MODE = 0o755
 DONE = op.Done()
 
+INODES_MAX = 1 << 47
+CLOCK_STEP = 32
+"""After `recover` and `restore` an index counts microseconds since 1970, too many for an inode. One inode for 32 of
+them is enough until the year 2112, and is more than the puts of a lost log can have taken."""
+
 _Appearance: TypeAlias = op.Create | op.Commit | op.Compose
 
 
@@ -376,7 +381,8 @@ class Namespace:
     def _lead(self, _: op.Lead) -> op.Done:
         self._refuse_client()
         self.fence = self._index
-        self.next_inode = max(self.next_inode, self._index)  # which passes over what a lost log may have given
+        least = self._index if self._index < INODES_MAX else self._index // CLOCK_STEP
+        self.next_inode = max(self.next_inode, least)  # which passes over what a lost log may have given
         self.servers.forget()
         return DONE
 

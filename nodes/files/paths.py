@@ -32,6 +32,11 @@ def split(path: str) -> list[bytes]:
     return names
 
 
+def join(folder: str, name: str) -> str:
+    """The path of a name in a folder."""
+    return f"{folder.rstrip('/')}/{name}"
+
+
 def split_target(target: str) -> list[bytes]:
     """The names in the target of a symbolic link, where '..', '.' and '' may be. Raises `BadPath`."""
     if not target:

@@ -78,6 +78,7 @@ class Site(msgspec.Struct, frozen=True):
     used: int
     free: int
     is_leaving: bool = False
+    is_going: bool = False
 
     def share(self, more: int = 0) -> float:
         """How full it is, or would be with so many bytes more."""
@@ -108,7 +109,7 @@ class Sites:
 
         Away from a server that is leaving is better than to a zone that has no copy, and that is better than from a
         full server to an emptier one, which counts unless `is_even`. No move puts copies together that lay in
-        different zones.
+        different zones, unless their server `is_going` and there is no other place.
         """
         copies = [self.named[name] for name in names]
         if not self._is_amiss(copies) and (is_even or max(map(Site.share, copies)) - self._least < EQUAL):
@@ -123,7 +124,7 @@ class Sites:
             zones = {other.zone for other in copies if other is not source}
             for target in targets:
                 more_zones = (target.zone not in zones) - (source.zone not in zones)
-                if more_zones >= 0:
+                if more_zones >= 0 or source.is_going:
                     relief = source.share(-size) - target.share(size)
                     moves.append((source.is_leaving, more_zones, relief, source, target))
         if not moves:

@@ -7,18 +7,22 @@ reign is dropped: the next leader finds out by itself.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 import msgspec
 
-from zactor.errors import Failure
+from zactor.errors import ActorStopped, ConnectionLost, Failure
 from zactor.message import Message, Ref, encode
 from zactor.replication.messages import NotLeader
+from zactor.resizing import Verdict
 
-from .keeper import Action, Copy, Drop, Keeper, ListHeld, Note, Propose, PutAside, Settings
+from . import draining
+from .actions import Action, Copy, Drop, ListHeld, Note, Propose, PutAside, Settings
+from .health import Health
+from .keeper import Keeper
 from .messages import CopyChunk, DropChunks, Inventory, ListBucket, SetAside, Superseded, Survey, WrongVolume
-from .operations import Report, decode_outcomes
+from .operations import Drain, Report, decode_outcomes
 from .writes import Freed
 
 if TYPE_CHECKING:
@@ -32,6 +36,8 @@ LIST_TIMEOUT_S = 10.0
 DROP_TIMEOUT_S = 30.0
 COPY_TIMEOUT_S = 120.0
 """A chunk of the largest size at half a megabyte a second."""
+
+UNLINKED = "it is not linked any more"
 
 WORK_EVERY_S = 0.004
 """Between two looks at the next names: a look takes about a quarter of it, and the rest is for clients."""
@@ -69,7 +75,8 @@ class Reign:
         self.has_looked = False
         self._volume, self._copies = names.volume, names.copies
         self._actor = actor
-        self._stores = stores
+        self._stores = dict(stores)
+        self._absent: set[str] = set()  # servers that did not run when they were last asked
         self._deeds: dict[int, _Deed] = {}
         self._number = 0
         self._outcomes: list[tuple[Propose, bytes]] = []
@@ -87,12 +94,58 @@ class Reign:
         """Ask all file servers what they hold."""
         table = self._actor.namespace.servers.table
         for name in [server.name for server in table if server.name not in self._stores]:
-            self.do(self.keeper.on_lost(name, "it is not linked any more", self._actor.now_ns()))
+            self.do(self.keeper.on_lost(name, UNLINKED, self._actor.now_ns()))
         self.look_at_all()
 
     def end(self) -> None:
         """Another one may lead by now."""
         self._is_over = True
+
+    def health(self) -> Health:
+        """Return the state of the file servers, and the numbers of chunks that lack copies."""
+        # The survey of a server that starts again waits for it.
+        stopped = (self._absent & self._actor.ended) - self._looking.keys()
+        return self.keeper.health(self._stores, stopped, self._actor.now_ns())
+
+    # --- servers that come and go
+    def relink(self, stores: Mapping[str, Ref[Any]]) -> None:
+        """Take these as the file servers of a changed topology."""
+        before, self._stores, now_ns = self._stores, dict(stores), self._actor.now_ns()
+        for name in before:
+            if name not in stores:
+                self._unseen.pop(name, None)
+                self.do(self.keeper.on_lost(name, UNLINKED, now_ns))
+        added = [name for name in stores if name not in before]
+        for name in added:
+            self.keeper.add(name, now_ns)
+        self.has_looked = self.has_looked or not self._unseen
+        self.welcome(added)
+
+    def may_go(self, going: Collection[str], coming: Collection[str]) -> Verdict:
+        """Say whether the file system can do without these servers."""
+        return draining.may_go(self._actor.namespace, self.health(), going, coming)
+
+    def let_go(self, going: Collection[str]) -> Verdict:
+        """Drain these servers, and say how far that is."""
+        verdict, changes = draining.let_go(self._actor.namespace, self.health(), going)
+        self._mark(changes)
+        self.keeper.hurry(going, self._actor.now_ns())
+        self.tick()
+        return verdict
+
+    def welcome(self, coming: Collection[str]) -> Verdict:
+        """Take these servers into service, and say how far that is."""
+        verdict, changes = draining.welcome(self._actor.namespace, self.health(), coming)
+        self._mark(changes)
+        self.keeper.stay(coming)
+        for name in coming:
+            if name in self._stores and name not in self.keeper.up():
+                self.look(name)
+        return verdict
+
+    def _mark(self, changes: list[Drain]) -> None:
+        if changes:  # after a failure the next round of `up` finds them not made
+            self._actor.propose(encode(tuple(changes)), lambda _answer: None)
 
     # --- what happens
     def on_events(self, freed: list[Freed]) -> None:
@@ -173,16 +226,21 @@ class Reign:
         """The answer of the file server, or the failure."""
         message, timeout_s = self._message(deed)
         try:
-            return await self._actor.ask(self._stores[deed.server], message, timeout_s=timeout_s)
+            return await self._actor.ask(self._ref(deed.server), message, timeout_s=timeout_s)
         except Failure as error:
             return error
+
+    def _ref(self, name: str) -> Ref[Any]:
+        return self._stores.get(name) or Ref(name)  # it may have left the link since the deed was begun
 
     def _message(self, deed: _Deed) -> tuple[Message[Any], float]:
         volume, fence = self._volume, self.fence
         match deed:
             case Look():
                 timeout_s = FIRST_SURVEY_S if deed.server in self._unseen else SURVEY_TIMEOUT_S
-                return Survey(volume=volume, fence=fence), timeout_s
+                servers, lacking = self._actor.namespace.servers, self.keeper.lacking(deed.server)
+                store = servers.table[servers.numbers[deed.server]].store if deed.server in servers.numbers else 0
+                return Survey(volume=volume, fence=fence, store=store, lacking=lacking), timeout_s
             case ListHeld():
                 return ListBucket(volume=volume, bucket=deed.bucket, after=deed.after), LIST_TIMEOUT_S
             case Drop():
@@ -190,7 +248,7 @@ class Reign:
             case PutAside():
                 return SetAside(volume=volume, chunks=deed.chunks, fence=fence), DROP_TIMEOUT_S
             case Copy(chunk=chunk):
-                sources = tuple([self._stores[name] for name in deed.sources])
+                sources = tuple(map(self._ref, deed.sources))
                 message = CopyChunk(chunk=chunk.chunk, size=chunk.size, crc=chunk.crc, sources=sources)
                 return message, COPY_TIMEOUT_S
 
@@ -213,6 +271,9 @@ class Reign:
 
     def _heed_look(self, name: str, answer: Inventory | Failure) -> list[Action]:
         keeper, now_ns = self.keeper, self._actor.now_ns()
+        if name not in self._stores:
+            return []
+        (self._absent.add if isinstance(answer, ActorStopped | ConnectionLost) else self._absent.discard)(name)
         if isinstance(answer, WrongVolume | Superseded):
             actions = keeper.on_refused(name, str(answer), now_ns)
         elif isinstance(answer, Failure):

@@ -5,9 +5,13 @@ The objects are stable: a program that reads `--json` finds these names in every
 
 from __future__ import annotations
 
+import asyncio
+import re
 import stat
 import time
+from base64 import b64encode
 from collections.abc import AsyncIterator, Sequence
+from contextlib import suppress
 from typing import Any
 
 from zactor.cli.common import table
@@ -17,9 +21,15 @@ from zactor.units import format_size
 from .check import Checked, Examined
 from .client import FilesClient
 from .folders import join
+from .health import NEARLY_USED, Health, ServerHealth
+from .messages import NotFound
 from .operations import ServerSpace, Space, Stat
 
 _FILE_TYPES = {"file": stat.S_IFREG, "folder": stat.S_IFDIR, "link": stat.S_IFLNK}
+_NO_UTF8 = re.compile("[\udc80-\udcff]")
+
+LISTED_AT_ONCE = 128
+"""Folders that `du` asks for at a time."""
 
 
 # --- one name
@@ -45,6 +55,12 @@ def card(item: Stat) -> list[str]:
         rows += [("target", item.target)]
     rows += [("mode", f"{item.mode:04o} {_mode(item)}"), ("mtime", _time(item.mtime_ns))]
     return [f"{name:<8}  {value}" for name, value in rows]
+
+
+def with_bytes(row: dict[str, Any]) -> dict[str, Any]:
+    """Add a field such as `name_base64` beside each text that is no UTF-8, which JSON cannot show as it is."""
+    odd = {name: text for name, text in row.items() if isinstance(text, str) and _NO_UTF8.search(text)}
+    return row | {f"{name}_base64": b64encode(odd[name].encode(errors="surrogateescape")).decode() for name in odd}
 
 
 def json_of(item: Stat) -> dict[str, Any]:
@@ -94,24 +110,20 @@ def count(number: int, one: str, many: str = "") -> str:
 # --- folders
 async def tree(files: FilesClient, path: str, indent: str = "") -> AsyncIterator[str]:
     """The lines of a tree below a folder."""
-    previous: Stat | None = None
-    async for item in files.list(path):
-        if previous is not None:
-            async for shown in _branch(files, path, previous, indent, is_last=False):
-                yield shown
-        previous = item
-    if previous is not None:
-        async for shown in _branch(files, path, previous, indent, is_last=True):
-            yield shown
+    todo = await _branches(files, path, indent)
+    while todo:
+        folder, item, above, is_last = todo.pop()
+        arrow = f" -> {item.target}" if item.kind == "link" else ""
+        size = f"  {format_size(item.size)}" if item.kind == "file" else ""
+        yield f"{above}{'└── ' if is_last else '├── '}{_shown(item)}{arrow}{size}"
+        if item.kind == "folder":
+            todo += await _branches(files, join(folder, item.name), above + ("    " if is_last else "│   "))
 
 
-async def _branch(files: FilesClient, folder: str, item: Stat, indent: str, *, is_last: bool) -> AsyncIterator[str]:
-    arrow = f" -> {item.target}" if item.kind == "link" else ""
-    size = f"  {format_size(item.size)}" if item.kind == "file" else ""
-    yield f"{indent}{'└── ' if is_last else '├── '}{_shown(item)}{arrow}{size}"
-    if item.kind == "folder":
-        async for shown in tree(files, join(folder, item.name), indent + ("    " if is_last else "│   ")):
-            yield shown
+async def _branches(files: FilesClient, folder: str, indent: str) -> list[tuple[str, Stat, str, bool]]:
+    """Return the entries of a folder, the last one first."""
+    items = [item async for item in files.list(folder)]
+    return [(folder, item, indent, item is items[-1]) for item in reversed(items)]
 
 
 async def sizes(files: FilesClient, path: str) -> AsyncIterator[tuple[str, int]]:
@@ -120,15 +132,33 @@ async def sizes(files: FilesClient, path: str) -> AsyncIterator[tuple[str, int]]
     if own.kind != "folder":
         yield path, own.size
         return
-    total = 0
-    async for item in files.list(path):
-        if item.kind == "file":
-            total += item.size
-        elif item.kind == "folder":
-            async for where, size in sizes(files, join(path, item.name)):
-                yield where, size
-            total += size  # the last one is that of the folder itself
-    yield path, total
+    paths, read = [path], dict[str, tuple[int, list[str]]]()
+    while some := paths[len(read) : len(read) + LISTED_AT_ONCE]:
+        for folder, found in zip(some, await asyncio.gather(*(_in(files, each) for each in some)), strict=True):
+            read[folder] = found
+            paths += found[1]
+    totals: dict[str, int] = {}
+    todo = [(path, False)]
+    while todo:
+        folder, is_done = todo.pop()
+        size, inner = read[folder]
+        if is_done:
+            totals[folder] = size + sum(map(totals.pop, inner))
+            yield folder, totals[folder]
+        else:
+            todo += [(folder, True), *((each, False) for each in reversed(inner))]
+
+
+async def _in(files: FilesClient, folder: str) -> tuple[int, list[str]]:
+    """Return the bytes of the files that stand in a folder itself, and the paths of its folders."""
+    size, inner = 0, []
+    with suppress(NotFound):  # somebody has removed it meanwhile
+        async for item in files.list(folder):
+            if item.kind == "folder":
+                inner.append(join(folder, item.name))
+            elif item.kind == "file":
+                size += item.size
+    return size, inner
 
 
 def size_line(size: int, path: str) -> str:
@@ -137,35 +167,53 @@ def size_line(size: int, path: str) -> str:
 
 
 # --- the whole
-def space_lines(space: Space) -> list[str]:
-    """The file servers, their sum, and what is on them. One that was emptied and taken away is not shown any more."""
+def space_lines(space: Space, health: Health | None = None) -> list[str]:
+    """The file servers, their sum, what is on them, and what is wrong. An empty one that was taken away is left out."""
+    states = {each.server: each for each in health.servers} if health else {}
     head = ("SERVER", "ZONE", "STATE", "CAPACITY", "USED", "RESERVED", "ROOM", "CHUNKS")
     rows = [
         (
             each.server,
             each.zone or "-",
-            _state(each),
+            _state(each, states.get(each.server)),
             *map(format_size, (each.capacity, each.used, each.reserved, each.room)),
             each.chunks,
         )
         for each in _in_order(space)
-        if each.is_up or not _is_drained(each)
+        if each.is_up or not (_is_drained(each) or (health and each.server not in states))
     ]
+    known = {each.server for each in space.servers}
+    rows += [(name, "-", "lost", "-", "-", "-", "-", 0) for name in states if name not in known]
     up = [each for each in space.servers if each.is_up]
     sums = (sum(getattr(each, name) for each in up) for name in ("capacity", "used", "reserved", "room"))
     copies = count(space.copies, "copy", "copies")
     stored = f"{count(space.files, 'file')} of {format_size(space.bytes)} in {count(space.folders, 'folder')}, {copies}"
     total = ("total", "", f"{len(up)} up", *map(format_size, sums), sum(each.chunks for each in up))
-    return [*table(head, [*rows, total]), stored]
+    return [*table(head, [*rows, total]), stored, *(f"warning: {each}" for each in warnings(space, health).values())]
 
 
-def json_of_space(space: Space) -> dict[str, Any]:
+def warnings(space: Space, health: Health | None) -> dict[str, str]:
+    """Return what is wrong with a file system, by the names of early warnings."""
+    found = health.warnings() if health else {}
+    full = [each.server for each in _in_order(space) if each.is_up and each.used >= NEARLY_USED * each.capacity]
+    if full:
+        found["capacity_nearly_used"] = f"{NEARLY_USED:.0%} or more of the capacity is used on {', '.join(full)}"
+    return found
+
+
+def json_of_space(space: Space, health: Health | None = None) -> dict[str, Any]:
     """The same for programs."""
     names = ("server", "zone", "is_up", "is_leaving", "capacity", "used", "reserved", "room", "chunks")
-    return {
+    found: dict[str, Any] = {
         "servers": [{name: getattr(each, name) for name in names} for each in _in_order(space)],
         **{name: getattr(space, name) for name in ("files", "folders", "bytes", "copies", "chunk_size")},
     }
+    if health is None:
+        return found
+    lacking = {each.server: each.lacking for each in health.servers}
+    for server in found["servers"]:
+        server["lacking"] = lacking.get(server["server"], 0)
+    return found | {"out_of_reach": health.out_of_reach, "short": health.short, "warnings": warnings(space, health)}
 
 
 def _in_order(space: Space) -> list[ServerSpace]:
@@ -178,11 +226,11 @@ def _in_order(space: Space) -> list[ServerSpace]:
     return sorted(space.servers, key=key)
 
 
-def _state(server: ServerSpace) -> str:
-    if not server.is_up:
+def _state(server: ServerSpace, health: ServerHealth | None) -> str:
+    if not server.is_up or (health is not None and not health.is_up):
         return "lost"
     if not server.is_leaving:
-        return "up"
+        return "up" if health is None else health.state
     return "drained" if _is_drained(server) else "leaving"
 
 

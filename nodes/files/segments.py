@@ -182,11 +182,17 @@ def _next_record(content: bytes, start: int) -> int:
 
 # --- what is needed of which segment
 class Segment(msgspec.Struct):
-    """A segment: its bytes, and those of records that are needed."""
+    """A segment: its bytes, those of records that are needed, and those of its index."""
 
     number: int
     size: int = 0
     needed: int = 0
+    closing: int = 0
+
+    @property
+    def spare(self) -> int:
+        """The bytes that are free after it was written anew."""
+        return self.size - self.closing - self.needed
 
 
 class Ledger:
@@ -275,9 +281,19 @@ class Ledger:
             while len(run) > 1 and 2 * sum(self.segments[each].needed for each in run) > segment_size:
                 del run[0]
             needed = sum(self.segments[each].needed for each in run)
-            if 2 * needed < sum(self.segments[each].size for each in run) or len(run) >= MERGED_AT_ONCE:
+            is_sparse = 2 * needed < sum(self.segments[each].size for each in run)
+            # The index of a few tiny chunks is more than half of their segment, also after a merge.
+            if (is_sparse and needed <= sum(self.segments[each].spare for each in run)) or len(run) >= MERGED_AT_ONCE:
                 return run
         return []
+
+    def most_spare(self, spare_max: int) -> int | None:
+        """Return the segment that frees most for what it costs, if all together have more than so many bytes spare."""
+        damaged = set(self._damaged.values())
+        whole = [each for each in self.segments.values() if each.number not in damaged]
+        if sum(each.spare for each in whole) <= spare_max:
+            return None
+        return max(whole, key=lambda each: each.spare / max(1, each.size)).number
 
     def _unneeded(self, number: int, size: int) -> None:
         self.segments[number].needed -= size

@@ -4,7 +4,8 @@ The open segment (`NUMBER.open`) grows; when it is full its index is written and
 `NUMBER.segment`. A crash leaves an open one, which is read whole at the next start and sealed then: nothing of it is
 cut off, and a new one is begun. Segments with little in them are written anew as one, with the lowest of their numbers:
 written, synced, read back, and only then put in the place of the first; the others go after that. At every moment
-each record that is needed is in some file, and one that is there twice does no harm.
+each record that is needed is in some file, and one that is there twice does no harm. The less room the
+server has, the sooner a segment is written anew for the deleted chunks in it.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from .messages import READ_SIZE, Piece
 from .segments import (
     END_SIZE,
     OVERHEAD,
+    RECORD_SIZE_MAX,
     RECORDS_MAX,
     Ledger,
     Segment,
@@ -39,6 +41,10 @@ from .segments import (
 
 FREE_TO_MERGE = 1 << 20
 """Bytes that must be free beside what a merge writes."""
+
+ROOM_PARTS, SIZE_PARTS = 16, 128
+"""Deleted chunks may take this part of a server's room, or that part of its size. The second one keeps a full server
+from writing a segment anew for each chunk that is deleted."""
 
 
 class Growing(msgspec.Struct, eq=False):
@@ -73,6 +79,7 @@ class SegmentStore:
         self._is_tended = False
         self._may_merge = True
         self._is_blocked = False  # by a full disk
+        self._spare_max: int | None = None  # bytes of deleted chunks that may stay; None until the room is known
         self.suspects: dict[int, None] = {}  # chunks whose records a merge could not read
 
     # --- the start
@@ -90,6 +97,8 @@ class SegmentStore:
             entries = await self._index(name, size) if name.kind == "segment" else None
             if entries is None:
                 entries = await self._salvage(name, segment)
+            else:
+                segment.closing = size - max((each.offset + each.record_size for each in entries), default=0)
             for entry in entries:
                 self._note(name.number, entry)
 
@@ -228,9 +237,22 @@ class SegmentStore:
         """Whether `tend` may find something to do."""
         return not (self._is_tended or self._is_blocked) and bool(self._full or self._may_merge)
 
-    def try_again(self) -> None:
-        """Retry work that was prevented until now."""
+    @property
+    def overhead(self) -> int:
+        """The bytes of all segments beside the content of their chunks: heads, indices and deleted chunks."""
+        return sum(each.size for each in self._ledger.segments.values()) - self._holdings.used_in_segments
+
+    @property
+    def reserve(self) -> int:
+        """The bytes that must stay free on the disk, so that any segment can be written anew."""
+        largest = max((each.needed for each in self._ledger.segments.values()), default=0)
+        return largest + FREE_TO_MERGE if largest else 0
+
+    def try_again(self, room: int | None = None, size: int = 0) -> None:
+        """Retry work that was prevented until now. The server has `room` of its `size` left."""
         self._is_blocked, self._may_merge = False, True
+        if room is not None:
+            self._spare_max = max(room // ROOM_PARTS, size // SIZE_PARTS, RECORD_SIZE_MAX)
 
     async def tend(self) -> None:
         """Seal what is full, and merge what has little in it. What a full disk prevents waits for `try_again`.
@@ -241,12 +263,13 @@ class SegmentStore:
             return
         self._is_tended = True
         try:
-            while self._full:
-                await self._seal(self._full[0])
-                self._full.pop(0)
-            self._may_merge = False
-            while await self._merge(self._to_merge()):
-                pass
+            while True:
+                while self._full:
+                    await self._seal(self._full[0])
+                    self._full.pop(0)
+                self._may_merge = False
+                if not await self._merge(self._to_merge()) and not self._full:
+                    break
         except DiskFull as error:
             self._is_blocked = True
             self._actor.log.warning("segments_not_tended", error=str(error))
@@ -261,14 +284,19 @@ class SegmentStore:
         # Durable before it is named: what is called a segment is never read whole again.
         renamed = self._disk.rename(self._file(growing.number), str(SegmentName(growing.number)))
         self._kinds[growing.number] = "segment"
-        segment.size += len(closing)
+        segment.size, segment.closing = segment.size + len(closing), len(closing)
         self._may_merge = True
         await renamed
         await self._disk.sync_folder()
 
     def _to_merge(self) -> list[int]:
         sealed = sorted(number for number, kind in self._kinds.items() if kind == "segment")
-        return self._ledger.to_merge(sealed, self._segment_size)
+        run = self._ledger.to_merge(sealed, self._segment_size)
+        number = None if run or self._spare_max is None else self._ledger.most_spare(self._spare_max)
+        if self._open is not None and number == self._open.number:  # it is sealed first
+            self._full.append(self._open)
+            self._open = None
+        return [number] if number in sealed and number is not None else run
 
     async def _merge(self, run: list[int]) -> bool:
         """Write neighbours anew as one. Returns whether it was done."""
@@ -360,7 +388,8 @@ class SegmentStore:
             del self._ledger.segments[old], self._kinds[old]
         if copied:
             self._kinds[number] = "segment"
-            segment = self._ledger.segments[number] = Segment(number, size)
+            closing = size - sum(each.now.record_size for each in copied)
+            segment = self._ledger.segments[number] = Segment(number, size, closing=closing)
             for each in relocated:
                 segment.needed += each.now.record_size
                 if each.now.is_tombstone:

@@ -12,8 +12,9 @@ nothing of.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Iterator
 from contextlib import suppress
+from typing import ClassVar
 
 import msgspec
 
@@ -21,11 +22,13 @@ from zactor.actor import Actor, Down, Placed, Up, Zone, on
 from zactor.errors import Corrupt, DiskFull
 from zactor.journal import record, scan
 from zactor.message import UNDECODABLE, Envelope, Message, decoder, encode
+from zactor.setbacks import clear_setback, read_setback
 from zactor.units import ByteSize, Duration, format_size
 
 from .chaining import Chaining
 from .chunks import content_crc
 from .copying import fetch
+from .health import NEARLY_USED
 from .messages import (
     BLOCK_SIZE,
     BUCKETS,
@@ -59,6 +62,12 @@ from .store import Store
 
 ROOM_AGAIN = 1 << 20
 """Free bytes with which a server that was full accepts chunks again: a few frames."""
+
+SPARE_PARTS = 64
+"""Beside `capacity`, one such part of it may go to records and to deleted content, and one to a segment that is being
+merged. So a segment is no larger than that, unless it would be below `SEGMENT_SIZE_LEAST`."""
+
+SEGMENT_SIZE_LEAST = 256 << 10
 
 SCRUB_SIZE = 4 << 20
 """Bytes that are verified together, now and then."""
@@ -102,7 +111,7 @@ class FileServer(Actor):
     """Keeps chunks on its disk, up to `capacity` bytes of content, and verifies all of them once in `scrub_every`.
 
     `zone`: servers that fail together, such as those in a rack; by default the zone of its host. `segment_size`: the
-    size of files for small chunks. `scrub_every` 0s: no verification.
+    size of files for small chunks, up to 1/64 of the capacity. `scrub_every` 0s: no verification.
     """
 
     capacity: ByteSize = 10 << 30
@@ -110,7 +119,12 @@ class FileServer(Actor):
     scrub_every: Duration = 7 * 86_400 * 10**9
     segment_size: ByteSize = 64 << 20
 
+    repairs_itself: ClassVar[bool] = True
+
     _store: Store
+    _is_behind: bool
+    _is_surveyed: bool
+    _lacking: int
     _binding: Binding
     _wrong: str
     _is_bound: bool
@@ -126,11 +140,22 @@ class FileServer(Actor):
         """Return its capacity, and an eighth more for checksums and the file system below."""
         return int(placed.settings["capacity"]) * 9 // 8
 
+    @classmethod
+    def misplaced(cls, placed: Placed) -> Iterator[tuple[str, str]]:
+        """Refuse sizes with which it cannot work."""
+        return _wrong_settings(placed.settings["capacity"], placed.settings["segment_size"])
+
     async def on_start(self) -> None:
         """Learn what the disk holds. Raises `Corrupt` for chunks of which it does not say whose they are."""
-        if not RECORD_SIZE_MAX <= self.segment_size <= SEGMENT_SIZE_MAX:
-            raise ValueError(f"segment_size: expected 65KiB to 128MiB, found {format_size(self.segment_size)}")
-        self._store = Store(self, self.segment_size)
+        for name, expected in _wrong_settings(self.capacity, self.segment_size):
+            raise ValueError(f"{name}: {expected}")
+        self._store = Store(self, min(self.segment_size, max(SEGMENT_SIZE_LEAST, self.capacity // SPARE_PARTS)))
+        setback = await read_setback(self)
+        self._is_behind, self._is_surveyed, self._lacking = setback is not None, False, 0
+        if setback is not None:
+            self.log.warning(
+                "folder_behind", cause=setback.cause, because="missing chunks are copied from other servers"
+            )
         self._is_full, self._copying, self._chaining = False, {}, Chaining(self)
         self._wrong = f"{self.ref.name} has not heard from its metadata server yet"
         await self._store.open()
@@ -156,7 +181,31 @@ class FileServer(Actor):
         line = f"chunks: {holdings.count}, {format_size(holdings.used)} of {format_size(self.capacity)}"
         if self._store.damaged:
             line += f", {len(self._store.damaged)} damaged"
+        if self._lacking or self._is_behind:
+            line += f", {self._lacking} missing" if self._lacking else ", its folder is being checked"
+        if self._binding.server not in ("", self.ref.name):
+            line += f", out of service: its folder is that of {self._binding.server}"
         return line + (", full" if self._is_full else "")
+
+    def early_warnings(self, down: frozenset[str]) -> dict[str, str]:  # noqa: ARG002
+        """Warn when its capacity is nearly used, and while it lacks chunks."""
+        found, used = {}, self._store.holdings.used
+        if self._is_full or used >= NEARLY_USED * self.capacity:
+            amount = f"{format_size(used)} of {format_size(self.capacity)} are used"
+            mend = "its disk is full: make room" if self._is_full else "raise `capacity`, add a server, or remove files"
+            found["capacity_nearly_used"] = f"{amount}; {mend}"
+        if self._lacking:
+            found["chunks_missing"] = f"it lacks {self._lacking} chunks; zactor fs df says whether others have them"
+        elif self._is_behind:
+            found["chunks_missing"] = "its folder was lost or older, and is being compared with the metadata"
+        if self._binding.server not in ("", self.ref.name):
+            found["wrong_store"] = self._wrong
+        return found
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether its folder was lost or older, and it may still lack chunks."""
+        return self._is_behind
 
     def sealed(self, chunk: int) -> tuple[int, int] | None:
         """Size and checksum of a sealed chunk; None when it is not here."""
@@ -335,16 +384,23 @@ class FileServer(Actor):
         self._check_reign(message)
         if message.fence > self._binding.fence:  # from here on an older leader is refused
             self._binding, self._is_bound = msgspec.structs.replace(self._binding, fence=message.fence), False
+        if self._is_behind and message.store not in (0, self._binding.store) and self._store.holdings.count:
+            # It ran with an empty folder meanwhile, as when a disk was not mounted. This one has its name and volume.
+            self._binding, self._is_bound = msgspec.structs.replace(self._binding, store=message.store), False
+            self.log.warning("store_returned", chunks=self._store.holdings.count)
         if not self._is_bound:
             await self._written(self._keep_binding())
+        await self._hear_lacking(message.lacking)
         free = await self.disk.free_bytes()
         if self._is_full and free >= ROOM_AGAIN:
             self._is_full = False
             self.log.info("room_again", free=free)
-        self._store.segments.try_again()
+        holdings, partials, segments = self._store.holdings, self._store.files.partials, self._store.segments
+        segments.try_again(room=min(self.capacity - holdings.used, free), size=min(self.capacity, holdings.used + free))
         self._tend()
-        holdings, partials = self._store.holdings, self._store.files.partials
-        room = 0 if self._is_full else min(self.capacity - holdings.used, free + self._store.files.partial_size)
+        excess = max(0, segments.overhead - self.capacity // SPARE_PARTS)
+        on_disk = free + self._store.files.partial_size - segments.reserve
+        room = 0 if self._is_full else min(self.capacity - holdings.used - excess, on_disk)
         return Inventory(
             store=self._binding.store,
             zone=self.zone,
@@ -354,7 +410,19 @@ class FileServer(Actor):
             digests=tuple(holdings.digests),
             damaged=tuple(sorted(self._store.damaged)[:PAGE_SIZE_MAX]),
             partials=tuple(sorted(partials)[:PAGE_SIZE_MAX]),
+            is_behind=self._is_behind,
         )
+
+    async def _hear_lacking(self, lacking: int | None) -> None:
+        """Note how many chunks the metadata server misses here. Its first survey may be from before this start."""
+        is_first, self._is_surveyed = not self._is_surveyed, True
+        if is_first or lacking is None:
+            return
+        self._lacking = lacking
+        if self._is_behind and not lacking:
+            self._is_behind = False
+            self.log.info("folder_complete", chunks=self._store.holdings.count)
+            await self._written(clear_setback(self))
 
     @on
     def list_bucket(self, message: ListBucket) -> HeldPage:
@@ -498,3 +566,10 @@ class FileServer(Actor):
             holdings = self._store.holdings
             looks = 1 + holdings.used // SCRUB_SIZE + holdings.count * BLOCK_SIZE // SCRUB_SIZE
             self.after(min(self.scrub_every / looks / 1e9, SCRUB_PAUSE_MAX_S), Scrub())
+
+
+def _wrong_settings(capacity: int, segment_size: int) -> Iterator[tuple[str, str]]:
+    if not RECORD_SIZE_MAX <= segment_size <= SEGMENT_SIZE_MAX:
+        yield "segment_size", f"expected 65KiB to 128MiB, found {format_size(segment_size)}"
+    if not 0 <= capacity < 1 << 63:
+        yield "capacity", f"expected less than 2^63 bytes, found {capacity}"

@@ -52,6 +52,8 @@ class Servers:
         self.table = list(table)
         self.together_count = 0
         """Chunks that were committed with two copies in one zone and none in another. No snapshot has it."""
+        self.placements: dict[tuple[int, ...], int] = {}
+        """The number of chunks on each set of servers. It follows from the inodes, as `loads` does."""
         self.loads = [Load(0, 0, [0] * BUCKETS) for _ in self.table]
         self.numbers = {server.name: number for number, server in enumerate(self.table)}
 
@@ -159,9 +161,12 @@ class Servers:
     def expect(self, inode: int, chunks: Iterable[Stored], sign: int, first: int = 0) -> None:
         """Chunks of a file, from index `first` on, should be (sign 1) or should no longer be (-1) where they say."""
         bucket, chunk, loads = inode % BUCKETS, chunk_id(inode, first), self.loads
+        placements = self.placements
         for stored in chunks:
             digest = held_digest(chunk, stored.size, stored.crc)
             chunk += 1
+            if count := placements.pop(stored.servers, 0) + sign:
+                placements[stored.servers] = count
             for number in stored.servers:
                 load = loads[number]
                 load.digests[bucket] ^= digest

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable
+from io import BytesIO, TextIOBase
+from pathlib import PurePath
 from typing import Any, Protocol, TypeAlias
 
 
@@ -13,7 +15,7 @@ class Readable(Protocol):
         """Up to `size` bytes; none at the end."""
 
 
-Source: TypeAlias = Readable | Iterable[bytes] | AsyncIterable[bytes]
+Source: TypeAlias = bytes | bytearray | memoryview | Readable | Iterable[bytes] | AsyncIterable[bytes]
 
 
 class SourceReader:
@@ -23,6 +25,11 @@ class SourceReader:
     """
 
     def __init__(self, source: Source, stalled: Callable[[], Awaitable[None]]) -> None:
+        if isinstance(source, bytes | bytearray | memoryview):
+            source = BytesIO(source)
+        elif isinstance(source, str | PurePath | TextIOBase):
+            mend = "encode a text, or open a file in the mode 'rb'"
+            raise TypeError(f"a put takes bytes, a binary file or pieces of bytes, not {type(source).__name__}: {mend}")
         self._file: Any = source if hasattr(source, "read") else None
         self._start = None if self._file is None else _position(source)
         self._pieces = None if self._file is not None else _as_async(source)  # type: ignore[arg-type]
@@ -64,6 +71,8 @@ class SourceReader:
             return piece
         assert self._pieces is not None, "it is a file, or gives pieces"
         async for piece in self._pieces:
+            if isinstance(piece, str | int):
+                raise TypeError(f"the pieces of a put are bytes, not {type(piece).__name__}")
             if piece:
                 return piece
             await self._stalled()

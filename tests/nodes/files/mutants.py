@@ -311,7 +311,7 @@ MUTANTS = (
     Mutant(
         "inodes are given again that a lost log has given",
         NAMESPACE,
-        "        self.next_inode = max(self.next_inode, self._index)",
+        "        self.next_inode = max(self.next_inode, least)",
         "        self.next_inode = self.next_inode",
     ),
     Mutant(

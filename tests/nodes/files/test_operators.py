@@ -1,0 +1,306 @@
+"""What operators do to a file system: they take servers away, lose folders, and fill disks. In virtual time."""
+
+from __future__ import annotations
+
+import asyncio
+from io import StringIO
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pytest
+
+from nodes.files import check, report
+from nodes.files.messages import NoRoom
+from nodes.files.metadata import Metadata
+from nodes.files.namespace import Namespace
+from nodes.files.operations import Create, Lead, Remove, Stat, decode_outcomes
+from nodes.files.source import SourceReader
+from tests.docs.pages import ROOT
+from tests.nodes.files.conftest import System
+from zactor.errors import UserError
+from zactor.message import encode
+from zactor.replication.messages import Unavailable
+from zactor.resizing import LetGo, MayGo, Verdict, Welcome
+from zactor.setbacks import Setback, marking
+from zactor.statemachine import Entry
+from zactor.topology.read import read
+
+SIZES = (1, 5_000, 60_000, 70_000, 300_000)
+
+
+def content_of(size: int) -> bytes:
+    return Random(size).randbytes(size)
+
+
+def filled(**how: Any) -> System:
+    system = System(**how)
+    for size in SIZES:
+        system.put(f"/{size}", content_of(size))
+    return system
+
+
+def check_files(system: System, copies: int = 2) -> None:
+    for size in SIZES:
+        assert system.get(f"/{size}") == content_of(size)
+        system.check_copies(f"/{size}", copies)
+
+
+def warnings(system: System, name: str = "metadata") -> set[str]:
+    return set(system.actors()[name].early_warnings(frozenset()))
+
+
+def until_decided(system: System, message: Any) -> Verdict:
+    for _ in range(200):
+        verdict: Verdict = system.ask(message, "metadata")
+        if verdict.word in ("yes", "no"):
+            break
+        system.run(0.1)
+    return verdict
+
+
+def link(system: System, *servers: str) -> None:
+    system.virtual.processes["metadata"].kernel.following.change("metadata", "servers", servers)
+    system.run(0.1)
+
+
+def folder_of(system: System, name: str) -> dict[tuple[str, str], bytes]:
+    return {key: bytes(file) for key, file in system.disk.files.items() if key[0] == name}
+
+
+def put_back(system: System, name: str, folder: dict[tuple[str, str], bytes]) -> None:
+    """Start a server with another folder, as a launcher does that knows of it."""
+    system.kill(name)
+    for key in folder_of(system, name):
+        del system.disk.files[key]
+    system.disk.files.update({key: bytearray(file) for key, file in folder.items()})
+    for operation in marking(name, Setback("older" if folder else "lost", 1)):
+        system.disk.perform(operation)
+    system.restart(name)
+
+
+# --- servers go and come
+@pytest.mark.parametrize("is_dead", [False, True])
+def test_servers_are_drained_before_they_go_and_take_files_when_they_are_back(is_dead: bool) -> None:
+    system, going = filled(servers=4), ("store/3",) if is_dead else ("store/2", "store/3")
+    if is_dead:
+        system.kill("store/3")
+
+    assert until_decided(system, MayGo(going=going)) == until_decided(system, LetGo(going=going)) == Verdict("yes")
+    link(system, *(name for name in system.servers if name not in going))
+    for name in going[is_dead:]:
+        system.kill(name)
+    check_files(system)
+    assert warnings(system) == set()
+
+    for name in going:
+        system.restart(name)
+    link(system, *system.servers)
+    system.run(3.0)
+    assert [each.server for each in system.space().servers if each.room] == list(system.servers)
+    assert until_decided(system, Welcome(coming=going)) == Verdict("yes")
+
+
+@pytest.mark.parametrize(
+    ("how", "says"), [({"servers": 2}, "lower `copies`"), ({"capacity": 400_000}, "too little for 2 copies")]
+)
+def test_a_server_stays_when_its_copies_have_no_place(how: dict[str, int], says: str) -> None:
+    system = System(**how)
+    for index in range(7):
+        system.put(f"/{index}", content_of(66_000))
+
+    verdict = until_decided(system, MayGo(going=("store/1",)))
+
+    assert (verdict.word, says in verdict.text) == ("no", True)
+    assert until_decided(system, MayGo(going=("store/1",), coming=("other",))).word == "yes"
+    assert not any(each.is_leaving for each in system.space().servers)
+
+
+def test_a_dead_server_with_a_last_copy_stays() -> None:
+    system = filled(servers=2, copies=1)
+    (holder,) = system.content("/1").chunks[0].servers
+    system.kill(holder)
+    system.run(31.0)
+
+    for message in (MayGo(going=(holder,)), LetGo(going=(holder,))):
+        assert "last copies" in until_decided(system, message).text
+    assert "data_out_of_reach" in warnings(system)
+    assert "out of reach" in system.actors()["metadata"].status()
+
+
+def test_the_last_server_of_a_zone_goes_with_a_warning() -> None:
+    system = System()
+    for name, zone in zip(system.servers, "aab", strict=True):
+        system.actors()[name].zone = zone
+    system.run(3.0)
+    system.put("/a", content_of(300_000))
+
+    assert "same zone" in until_decided(system, MayGo(going=("store/2",))).text
+    assert until_decided(system, LetGo(going=("store/2",))).word == "yes"
+    system.check_copies("/a")
+
+
+# --- folders that are lost or older
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_a_folder_that_is_behind_is_filled_again_and_says_so_until_then(is_lost: bool) -> None:
+    system = System(servers=2)
+    system.put("/gone", content_of(70_001))
+    before = {} if is_lost else folder_of(system, "store/0")
+    system.change(Remove("/gone"))
+    for size in SIZES:
+        system.put(f"/{size}", content_of(size))
+
+    put_back(system, "store/0", before)
+    system.run(0.5)
+    assert (warnings(system), warnings(system, "store/0")) == ({"servers_unchecked"}, {"chunks_missing"})
+    system.run(30.0)
+
+    assert warnings(system) == warnings(system, "store/0") == set()
+    check_files(system)
+
+
+def test_data_without_another_copy_is_out_of_reach_until_the_right_folder_is_back() -> None:
+    system = filled(servers=1, copies=1)
+    right = folder_of(system, "store/0")
+
+    put_back(system, "store/0", {})
+    system.run(40.0)
+    leader = system.actors()["metadata"]
+    assert isinstance(leader, Metadata)
+    lines = report.space_lines(system.space(), leader._reign.health())
+    assert ("incomplete" in lines[1], "6 chunks have no copy" in lines[-1]) == (True, True)
+    assert "6 missing" in system.actors()["store/0"].status()
+
+    put_back(system, "store/0", right)
+    system.run(10.0)
+    check_files(system, copies=1)
+    assert warnings(system) == warnings(system, "store/0") == set()
+
+
+def test_fewer_copies_are_not_kept_on_a_server_that_has_lost_them() -> None:
+    system = filled(servers=2)
+    system.kill("metadata")
+    put_back(system, "store/0", {})
+    system.settings |= {"copies": 1, "repair_after": 10**8}
+    system.restart("metadata")
+    system.run(60.0)
+
+    check_files(system, copies=1)
+
+
+def test_a_check_ends_when_the_metadata_is_out_of_reach() -> None:
+    class Leaderless:
+        async def content(self, path: str) -> None:
+            raise Unavailable("nobody leads")
+
+    with pytest.raises(Unavailable):
+        asyncio.run(check._check_file(Leaderless(), "/a", None, False))
+
+
+def test_an_index_of_the_wall_clock_leaves_room_for_inodes() -> None:
+    namespace, index = Namespace(), 4_000_000_000_000_000  # microseconds, in the year 2096
+    changes = [(Lead(),), (Create("/a"),)]
+    _, made = namespace.apply(
+        [Entry(index=index + at, session=at, time_ns=1, body=encode(each)) for at, each in enumerate(changes)]
+    )
+
+    assert decode_outcomes(made)[0].inode > 1 << 40
+
+
+# --- room
+def test_the_room_of_deleted_small_files_comes_back_and_capacity_is_a_bound() -> None:
+    capacity, content = 8 << 20, content_of(60_000)
+    system, sizes = System(servers=1, copies=1, capacity=capacity), []
+
+    def fill(prefix: str) -> int:
+        for count in range(1000):
+            try:
+                system.put(f"/{prefix}{count}", content)
+            except NoRoom:
+                break
+            sizes.append(sum(len(file) for key, file in system.disk.files.items() if key[0] == "store/0"))
+        return count
+
+    gone = [Remove(f"/old{index}") for index in range(fill("old")) if index % 5 < 2]
+    assert warnings(system, "store/0") == {"capacity_nearly_used"}
+    system.change(*gone)
+    system.run(12.0)
+
+    assert warnings(system, "store/0") == set()
+    assert fill("new") >= 0.9 * len(gone)
+    assert max(sizes) < capacity * 1.04
+
+
+def test_a_segment_with_one_tiny_file_is_not_written_again_and_again() -> None:
+    system = System(servers=1, copies=1)
+    system.put("/a", b"x")
+    system.kill("store/0")
+    system.restart("store/0")
+    system.run(3.0)
+
+    assert (system.events("segments_merged"), system.get("/a")) == ([], b"x")
+
+
+def test_a_put_is_refused_at_once_when_too_few_servers_are_linked() -> None:
+    system = System(servers=1)
+    before_ns = system.virtual.now_ns
+
+    with pytest.raises(NoRoom, match="lower `copies`"):
+        system.put("/a", b"x")
+    assert system.virtual.now_ns - before_ns < 10**9
+
+
+# --- what users give
+@pytest.mark.parametrize("source", [b"abc", bytearray(b"abc"), memoryview(b"abc")])
+def test_bytes_are_a_source(source: Any) -> None:
+    assert asyncio.run(SourceReader(source, None).read(9)) == b"abc"
+
+
+@pytest.mark.parametrize("source", ["abc", Path("abc"), StringIO("abc"), ["abc"]])
+def test_a_text_is_refused_as_a_source(source: Any) -> None:
+    with pytest.raises(TypeError, match="bytes"):
+        asyncio.run(SourceReader(source, None).read(9))
+
+
+@pytest.mark.parametrize(
+    ("node", "setting"),
+    [
+        *(
+            ("metadata", each)
+            for each in ("copies: 9", "chunk_size: 100KiB", "lease: 1ms", "repairs: 0", "heartbeat: 1s")
+        ),
+        ("store", "segment_size: 1KiB"),
+    ],
+)
+def test_a_setting_beyond_its_limit_is_refused_with_its_line(node: str, setting: str) -> None:
+    with pytest.raises(UserError, match=r"t\.yaml:2:.*expected"):
+        read(f"include: s3.yaml\nnodes: {{{node}: {{settings: {{{setting}}}}}}}", ROOT / "configs" / "t.yaml")
+
+
+def test_du_asks_for_many_folders_at_once_and_has_no_limit_of_depth() -> None:
+    class Folders:
+        """A chain of 1,500 folders, of which the first has 300 more. Each has a file of one byte."""
+
+        open = most = 0
+
+        async def stat(self, path: str, follow: bool) -> Stat:
+            return Stat("", 1, "folder", 0, 0, 0)
+
+        async def list(self, path: str) -> Any:
+            self.open += 1
+            await asyncio.sleep(0)
+            self.most, self.open = max(self.most, self.open), self.open - 1
+            inner = map(str, range(300)) if path == "/" else ["0"] * (path.startswith("/0") and len(path) < 3000)
+            for each in (Stat("f", 2, "file", 1, 0, 0), *(Stat(name, 2, "folder", 0, 0, 0) for name in inner)):
+                yield each
+
+    async def all_of(files: Any) -> list[tuple[str, int]]:
+        return [each async for each in report.sizes(files, "/")]
+
+    found = asyncio.run(all_of(files := Folders()))
+
+    assert (found[1499:1501], found[-1], files.most) == ([("/0", 1500), ("/1", 1)], ("/", 1800), report.LISTED_AT_ONCE)
+
+
+def test_a_name_that_is_no_utf_8_has_its_bytes_in_json() -> None:
+    assert report.with_bytes({"name": "\udcff", "path": "é"}) == {"name": "\udcff", "path": "é", "name_base64": "/w=="}
