@@ -1,10 +1,12 @@
 """`up` on a topology that runs: shows what the file changes, and has the launcher change it.
 
-A line a change: `+` a node is started, `-` it is stopped and its state kept, `~` it is restarted.
+A line a change: `+` a node is started, `-` it is stopped and its state kept, `~` it is restarted, `=` it goes on
+with a link that follows. Lines without a sign say what happens to state.
 """
 
 from __future__ import annotations
 
+import contextlib
 import sys
 import time
 from collections import Counter
@@ -12,39 +14,42 @@ from collections.abc import Callable, Mapping, Sequence
 
 from zactor.cli.common import DEADLINE, FAILED, OK, say
 from zactor.cli.versions import check_states, warn
-from zactor.launchers.changes import Change, new
+from zactor.errors import UserError
+from zactor.launchers.changes import Change, chosen, new
 from zactor.launchers.control import Apply, Fault, Heal, Nodes, Plan, ask_launcher
 from zactor.launchers.folders import Home, Lock, Unreachable, command_name
+from zactor.launchers.keeper import Keeper
 from zactor.launchers.member import Outcome
 from zactor.launchers.memory import NO_CONSENT, Consent
+from zactor.launchers.stateplan import listing
+from zactor.text import harmless
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
+from zactor.topology.resizes import predecessors, resizes
 
 
 def change_running(
     topology: Topology, home: Home, lock: Lock, timeout_s: float, *, consent: Consent = NO_CONSENT
 ) -> int:
     """Have a launcher run this topology from here on. Returns an exit code when that is done."""
-    del consent
     started_s = time.monotonic()
     planned: list[Change] = []
-    wanted: list[Change] = []
-    ask_launcher_of(home, lock, Apply(topology, True, timeout_s), lambda plan: wanted.extend(plan.changes))
+    wanted = _preview(topology, home, lock, timeout_s, consent).changes
     if wanted:
         warn(home, topology, {change.node for change in wanted if change.sign != "-"})
-        check_states(home, topology, {change.node for change in wanted if change.sign == "~"}, timeout_s)
+        _check_states(topology, home, wanted, timeout_s, consent)
 
     def on_plan(plan: Plan) -> None:
-        planned.extend(plan.changes)
-        _show(planned)
+        planned.extend((*plan.changes, *plan.following))
+        _show(plan)
 
-    outcome = ask_launcher_of(home, lock, Apply(topology, False, timeout_s), on_plan)
-    for node, because in outcome.failed.items():
+    outcome = ask_launcher_of(home, lock, Apply(topology, False, timeout_s, consent), on_plan)
+    for node, because in (outcome.failed | outcome.unfinished()).items():
         say(f"{node}: {because}")
-    if planned:
+    if planned or outcome.failed:
         done = [change for change in planned if change.node not in outcome.failed]
         failed = f"{len(outcome.failed)} failed" if outcome.failed else ""
-        what = _counted(done, {"+": "{} started", "-": "{} stopped", "~": "{} restarted"}, failed)
+        what = _counted(done, {"+": "{} started", "-": "{} stopped", "~": "{} restarted", "=": "{} relinked"}, failed)
         _say(f"changed: {what} in {time.monotonic() - started_s:.2f} s")
     else:
         _say_no_change(home, lock)
@@ -55,19 +60,53 @@ def show_changes(
     topology: Topology, home: Home, lock: Lock | None, timeout_s: float, *, consent: Consent = NO_CONSENT
 ) -> int:
     """Show what `up` would do, and do nothing."""
-    del consent
-    changes: list[Change] = []
     if lock is None:
-        changes = [new(process, instance.name) for process in topology.processes for instance in process.instances]
+        started = (new(process, each.name) for process in topology.processes for each in process.instances)
+        plan = Plan(tuple(started), notes=tuple(Keeper(home).plan_launch(topology, consent, {}).state.notes))
     else:
-        ask_launcher_of(home, lock, Apply(topology, True, timeout_s), lambda plan: changes.extend(plan.changes))
-    _show(changes)
-    check_states(home, topology, {change.node for change in changes if change.sign == "~"}, timeout_s)
-    if changes:
-        _say(f"nothing was done: {_counted(changes, {'+': '{} to start', '-': '{} to stop', '~': '{} to restart'})}")
+        plan = _preview(topology, home, lock, timeout_s, consent)
+    _show(plan)
+    _check_states(topology, home, plan.changes, timeout_s, consent)
+    if changes := (*plan.changes, *plan.following):
+        words = {"+": "{} to start", "-": "{} to stop", "~": "{} to restart", "=": "{} to relink"}
+        _say(f"nothing was done: {_counted(changes, words)}")
     elif lock is not None:
         _say_no_change(home, lock)
     return OK
+
+
+def _preview(topology: Topology, home: Home, lock: Lock, timeout_s: float, consent: Consent) -> Plan:
+    """Return what a launcher would do. Raises `UserError` if an older launcher would lose state by it."""
+    plans: list[Plan] = []
+    try:
+        ask_launcher_of(home, lock, Apply(topology, True, timeout_s, consent), plans.append)
+    except UserError as problem:
+        if "unknown field `consent`" not in str(problem):
+            raise
+        raise _too_old(home, "--discard-state and --adopt-state") from None
+    plan = plans[-1]
+    if not plan.keeps_state:
+        stopped = {change.node for change in plan.changes if change.sign == "-"}
+        going = (name for resize in resizes(home.read_run(lock.run), topology).values() for name in resize.going)
+        if at_risk := [*going, *(former for former, _ in predecessors(topology) if former in stopped)]:
+            raise _too_old(home, f"keeping the state of {listing(at_risk)}")
+    return plan
+
+
+def _too_old(home: Home, purpose: str) -> UserError:
+    mend = f"bring it down first: {command_name()} down -t {home.name}"
+    return UserError(f"nothing was changed: the launcher of {home.name} is too old for {purpose}; {mend}")
+
+
+def _check_states(
+    topology: Topology, home: Home, changes: Sequence[Change], timeout_s: float, consent: Consent
+) -> None:
+    """Try the code of the durable nodes that are restarted on their states, unless those are discarded."""
+    restarted = {change.node for change in changes if change.sign == "~"}
+    for word in consent.discard:
+        with contextlib.suppress(UserError):  # it means a node that is not restarted
+            restarted -= set(chosen([word], restarted))
+    check_states(home, topology, restarted, timeout_s)
 
 
 def ask_launcher_of(
@@ -93,9 +132,9 @@ def exit_code(outcome: Outcome) -> int:
     return DEADLINE if outcome.late else FAILED
 
 
-def _show(changes: Sequence[Change]) -> None:
-    for change in changes:
-        _say(str(change))
+def _show(plan: Plan) -> None:
+    for line in (*plan.changes, *plan.following, *plan.notes):
+        _say(harmless(str(line)))
 
 
 def _say(line: str) -> None:
@@ -109,5 +148,5 @@ def _say_no_change(home: Home, lock: Lock) -> None:
 
 def _counted(changes: Sequence[Change], words: Mapping[str, str], more: str = "") -> str:
     """Count the nodes of each sign; several changes may be about one node."""
-    nodes: Counter[str] = Counter({change.node: change.sign for change in changes}.values())
+    nodes: Counter[str] = Counter({(change.node, change.sign == "="): change.sign for change in changes}.values())
     return ", ".join([word.format(nodes[sign]) for sign, word in words.items() if nodes[sign]] + [more] * bool(more))

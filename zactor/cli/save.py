@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Annotated
 
+import msgspec
 import typer
 
 from zactor.cli.common import DEFAULT_FILE, DirOption, TopologyOption, find_running, home_for, say
@@ -20,9 +21,23 @@ from zactor.errors import UserError
 from zactor.launchers.control import IsThere, with_image
 from zactor.launchers.folders import CLUSTER, AlreadyRunning, Home, NotRunning, make_folder
 from zactor.launchers.hosts import check_free, survey
+from zactor.launchers.memory import forget, write_memory
 from zactor.launchers.places import places_of, sources, targets
-from zactor.launchers.saves import SaveHead, Writer, content_of, has_state, head_of, kinds_of, new_save, read_save
-from zactor.statefolder import DURABLE
+from zactor.launchers.restoring import check_kinds, memory_of
+from zactor.launchers.saves import (
+    STATE,
+    SaveHead,
+    Writer,
+    content_of,
+    has_state,
+    head_of,
+    kinds_of,
+    new_save,
+    read_save,
+)
+from zactor.launchers.statefiles import states_in
+from zactor.setbacks import SETBACK, Setback
+from zactor.statefolder import DURABLE, STATE_NOTE
 from zactor.topology.model import Topology
 from zactor.units import format_size
 
@@ -43,6 +58,7 @@ def save(
     Everything that was answered before is in it. A topology that runs goes on meanwhile; one that does not is found by
     its file: -t FILE.
     """
+    _check_folder(folder)
     started_s = time.monotonic()
     try:
         home, lock = find_running(topology, home_folder)
@@ -102,6 +118,7 @@ def restore(
 
     All of the save is checked before anything is replaced.
     """
+    _check_folder(folder)
     head, files = read_save(folder)
     wanted = stopped_topology(topology)
     if wanted is None:
@@ -109,11 +126,13 @@ def restore(
     home = home_for(wanted, home_folder)
     if (lock := home.running()) is not None:
         raise AlreadyRunning(home.name, lock)
-    kinds = kinds_of(wanted)
-    for node in kinds.keys() & head.nodes.keys():
-        if kinds[node] != head.nodes[node]:
-            was = f"{head.nodes[node]} when it was saved"
-            raise UserError(f"{node} is of the kind {kinds[node]} in {wanted.file}, and was {was}")
+    for file in files:  # before they are parsed
+        if file.path.startswith(f"{DURABLE}/") or file.path.endswith(f"/{STATE_NOTE}"):
+            deque(content_of(folder, file), 0)
+    check_kinds(head, folder / STATE, wanted)
+    saved = states_in(folder / STATE)
+    memory = memory_of(head, saved, wanted)
+    setback = msgspec.json.encode(Setback("restored", time.time_ns()))
     _free_hosts(wanted, home)
     with ExitStack() as opened:
         places = {name: opened.enter_context(each) for name, each in targets(wanted, home).items()}
@@ -122,6 +141,10 @@ def restore(
         for file in files:
             for name in places_of(file.path, wanted):
                 places[name].add(file.path, content_of(folder, file))
+        for path in (f"{node}/{SETBACK}" for node in saved.plain):
+            for name in places_of(path, wanted):
+                places[name].add(path, [setback])
+        forget(home)  # the old one would refuse the restored state as an older copy
         for place in places.values():
             place.commit(is_part=bool(wanted.hosts))
         if wanted.hosts and head.cluster:
@@ -129,10 +152,17 @@ def restore(
             write_whole(home.state / CLUSTER, head.cluster.encode())
         for place in places.values():
             place.done()
+        make_folder(home.folder)
+        write_memory(home, memory)
     size = sum(file.size for file in files)
     typer.echo(f"{home.name}: restored {_counted(len(files), size)}, saved at {head.time}")
-    if idle := sorted(head.nodes.keys() - kinds.keys()):
+    if idle := sorted(head.nodes.keys() - kinds_of(wanted).keys()):
         say(f"{wanted.file} has no {', '.join(idle)}: what they kept is there, too")
+
+
+def _check_folder(folder: Path) -> None:
+    if str(folder) == "-":
+        raise UserError("a save is a folder, so it cannot go through a pipe; name a folder, and pack it with tar")
 
 
 def _free_hosts(topology: Topology, home: Home) -> None:

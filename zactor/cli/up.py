@@ -18,6 +18,7 @@ from pathlib import Path
 from zactor.cli.common import FAILED, INTERRUPTED, OK, catch_signals, shown
 from zactor.cli.metrics import LOOPBACK, PATH, while_serving
 from zactor.cli.take import Left
+from zactor.errors import UserError
 from zactor.launchers.changes import Change
 from zactor.launchers.folders import Home, command_name
 from zactor.launchers.hosts import ALONE_S
@@ -84,7 +85,6 @@ def run_up(
 
     `left`: what another launcher has left on its hosts, to go on with; `yes`: and then to change to this topology.
     """
-    del consent
     wanted = topology if yes else None
     if left is not None:
         topology = left.topology
@@ -96,7 +96,7 @@ def run_up(
             _say(f"  metrics  http://{LOOPBACK}:{topology.metrics}{PATH}")
         if topology.hosts and apart is None:
             _say(f"  hosts  {', '.join(topology.hosts)}; what runs there ends {ALONE_S:g} s after this launcher")
-        work = partial(_serve, topology, home, run, startup_s, prepared, apart, left, wanted)
+        work = partial(_serve, topology, home, run, startup_s, prepared, apart, left, wanted, consent)
         return asyncio.run(while_serving(topology.metrics, home, work))
 
 
@@ -146,14 +146,20 @@ def _signals(asked: asyncio.Event, kill: Callable[[], None]) -> list[int]:
     return caught
 
 
-async def _apply(launcher: Launcher, changes: list[Change], wanted: Topology | None, timeout_s: float) -> None:
+async def _apply(
+    launcher: Launcher, changes: list[Change], wanted: Topology | None, timeout_s: float, consent: Consent
+) -> None:
     """Change what runs to what the file says, if that is wanted, or else show what it says."""
     for change in changes:
         _say(str(change))
     if wanted is None:
         _say(f"the file says otherwise, and nothing of that was done: {command_name()} up applies it")
         return
-    outcome = await launcher.run.change(wanted, lambda _changes: None, timeout_s)
+    try:
+        outcome = await launcher.run.change(wanted, lambda _changes: None, timeout_s, consent)
+    except UserError as problem:  # no reason to end what was taken over
+        _say(str(problem))
+        return
     for node, because in outcome.failed.items():
         _say(f"{node}: {because}")
 
@@ -167,15 +173,27 @@ async def _serve(
     apart: Apart | None,
     left: Left | None,
     wanted: Topology | None,
+    consent: Consent,
 ) -> int:
     started_s = time.monotonic()
 
     def tell(event: str, name: str, state: str, because: str) -> None:
-        _say(f"{time.strftime('%H:%M:%S')} {event} {name} {state}: {because}")
+        is_note = (event, state) == ("state", "noted")
+        _say(because if is_note else f"{time.strftime('%H:%M:%S')} {event} {name} {state}: {because}")
 
     asked = asyncio.Event()
     alone_s = ALONE_S if apart is None else None
-    launcher = Launcher(topology, home, run, tell, asked, prepared, alone_s=alone_s, take=left is not None)
+    launcher = Launcher(
+        topology,
+        home,
+        run,
+        tell,
+        asked,
+        prepared,
+        alone_s=alone_s,
+        take=left is not None or wanted is not None,
+        consent=consent,
+    )
     if is_inline(topology):
         calm_allocator()
         calm_collector()
@@ -187,7 +205,7 @@ async def _serve(
         if await launcher.start(startup_s):
             _banner(topology, launcher.run.pids(), started_s)
             if left is not None and left.changes:
-                await _apply(launcher, left.changes, wanted, startup_s)
+                await _apply(launcher, left.changes, wanted, startup_s, consent)
             notify("READY=1")
             if apart is not None:
                 apart.ready(home.folder / "up.out")
@@ -206,4 +224,6 @@ async def _serve(
         if apart is not None:
             home.release()  # others may run it before a host is back that did not answer
             await launcher.owe()
+    if launcher.run.killed and code == OK:
+        code = FAILED
     return INTERRUPTED if caught[:1] == [signal.SIGINT] else code

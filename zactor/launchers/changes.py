@@ -6,20 +6,19 @@ number, and no number is used twice in a run, since the ids of messages contain 
 
 from __future__ import annotations
 
-import contextlib
+import fnmatch
 import os
 from collections.abc import Collection, Iterator, Mapping
-from pathlib import Path
 from typing import Any, Literal
 
 import msgspec
 
-from zactor import registry
-from zactor.debug.code import secret_settings
 from zactor.errors import UserError
 from zactor.message import CLIENT_NUMBER
+from zactor.registry import did_you_mean
 from zactor.supervision import Supervision
 from zactor.topology.model import Instance, Process, Restart, Topology
+from zactor.topology.resizes import placed
 from zactor.units import format_duration
 
 VALUE_LENGTH_MAX = 60
@@ -27,9 +26,9 @@ VALUE_LENGTH_MAX = 60
 
 
 class Change(msgspec.Struct, frozen=True):
-    """A change to a node: it is started (`+`), stopped (`-`) or restarted (`~`). `text` says why."""
+    """A change to a node: it is started (`+`), stopped (`-`), restarted (`~`), or goes on (`=`). `text` says why."""
 
-    sign: Literal["+", "-", "~"]
+    sign: Literal["+", "-", "~", "="]
     node: str
     text: str = ""
 
@@ -39,37 +38,69 @@ class Change(msgspec.Struct, frozen=True):
 
 def differences(running: Topology, wanted: Topology, idle: Mapping[str, str]) -> list[Change]:
     """Return the changes from one topology to another. `idle` nodes should run but do not: they are started."""
-    before, after = _placed(running), _placed(wanted)
+    before, after = placed(running), placed(wanted)
     changes = [Change("-", name) for name in before if name not in after]
     reloaded = {  # only a new process has new code
         process.name: [f"its process loads the new code of {name}"]
         for name, (process, instance) in after.items()
-        if name in before and before[name][1].durable != instance.durable
+        if name in before and _code(before[name][1]) != _code(instance) and before[name][1].kind == instance.kind
     }
+    pairs = {(before[name][0].name, process.name): name for name, (process, _) in after.items() if name in before}
+    of_processes = {
+        pair: _of_processes(before[name][0], after[name][0], running, wanted) for pair, name in pairs.items()
+    }
+    following: dict[Change, None] = {}
     for name, (process, instance) in after.items():
         if name not in before:
             changes.append(new(process, name))
             continue
-        texts = [*_of_process(before[name][0], process), *_of_host(before[name][0], process, running, wanted)]
-        texts += _of_instance(before[name][1], instance)
-        texts = texts or [*_of_recording(before[name][0], process)] or reloaded.get(process.name, [])
+        old = before[name][1]
+        common, recording = of_processes[before[name][0].name, process.name]
+        nodes = (each.nodes.get(instance.node) for each in (running, wanted))
+        secrets = {setting for node in nodes if node is not None for setting in node.secrets}
+        texts = [*common, *(() if old == instance else _of_instance(old, instance, secrets))]
+        texts = texts or recording[:] or reloaded.get(process.name, [])[:]
         if running.peer_timeout_ns != wanted.peer_timeout_ns:
             ends = (format_duration(each.peer_timeout_ns) for each in (running, wanted))
             texts.append(f"peer_timeout {' -> '.join(ends)}")
         changes += [Change("~", name, text) for text in texts]
         if not texts and name in idle:
             changes.append(Change("+", name, idle[name]))
-    return changes
+        elif not texts and old.links != instance.links:
+            following |= dict.fromkeys(Change("=", instance.node, text) for text in _followed(old, instance))
+    return [*changes, *following]
+
+
+def chosen(wanted: Collection[str], known: Collection[str]) -> list[str]:
+    """Return the nodes that names and patterns mean, each once. Raises `UserError` for a name that means none."""
+    found: dict[str, None] = {}
+    meanings: dict[str, list[str]] = {}
+    for name in known if wanted else ():
+        for word in {name, name.partition("/")[0]}:
+            meanings.setdefault(word, []).append(name)
+    for word in wanted:
+        fitting = meanings.get(word) or [name for name in known if fnmatch.fnmatchcase(name, word)]
+        if not fitting:
+            listed = f" The nodes are {', '.join(sorted(known))}."
+            raise UserError(f"there is no node {word!r}.{did_you_mean(word, sorted(meanings)) or listed}")
+        found |= dict.fromkeys(fitting)
+    return list(found)
+
+
+def check_hosts(running: Topology, wanted: Topology) -> None:
+    """Raise `UserError` if a running topology would get hosts, or lose all of them."""
+    if bool(running.hosts) != bool(wanted.hosts):
+        mend = "bring it down first; the next `up` moves the state of its nodes"
+        raise UserError(f"{running.name} runs {'on' if running.hosts else 'without'} hosts; {mend}")
 
 
 def check_moves(running: Topology, wanted: Topology, keeping: Collection[str]) -> None:
     """Raise `UserError` for nodes that would move to another host and lose their state: `keeping` have state.
 
-    If a node gets replicas, its first replica inherits the state.
+    It is for a run without a memory, which cannot move a state. If a node gets replicas, its first replica inherits.
     """
-    if bool(running.hosts) != bool(wanted.hosts):
-        raise UserError(f"{running.name} runs {'on' if running.hosts else 'without'} hosts; bring it down first")
-    before, after = _placed(running), _placed(wanted)
+    check_hosts(running, wanted)
+    before, after, keeping = placed(running), placed(wanted), set(keeping)
     moves = {
         name: f"{name} ({before[name][0].host} -> {process.host})"
         for after_name, (process, _) in after.items()
@@ -109,8 +140,15 @@ def renumbered(topology: Topology, numbers: Mapping[str, int]) -> Topology:
     return msgspec.structs.replace(topology, processes=tuple(processes))
 
 
-def _placed(topology: Topology) -> dict[str, tuple[Process, Instance]]:
-    return {instance.name: (process, instance) for process in topology.processes for instance in process.instances}
+def _code(instance: Instance) -> tuple[object, ...]:
+    """Return the facts of an instance that come from its class, and that the launcher relies on."""
+    return instance.durable, instance.follows
+
+
+def _of_processes(before: Process, after: Process, running: Topology, wanted: Topology) -> tuple[list[str], list[str]]:
+    """Return the differences of a node's old and new process, and apart from them that of their recordings."""
+    common = [*_of_process(before, after), *_of_host(before, after, running, wanted)]
+    return common, list(_of_recording(before, after))
 
 
 def _of_process(before: Process, after: Process) -> Iterator[str]:
@@ -118,6 +156,10 @@ def _of_process(before: Process, after: Process) -> Iterator[str]:
         yield f"process {before.name} -> {after.name}"
     if before.transport != after.transport:
         yield f"transport {before.transport} -> {after.transport}"
+    old, new = before.environment, after.environment
+    for name in sorted(old.keys() | new.keys()):  # no values: any of them may be a secret
+        if old.get(name) != new.get(name):
+            yield f"env.{name} {'is set' if name not in old else 'changes' if name in new else 'is unset'}"
 
 
 def _of_host(before: Process, after: Process, running: Topology, wanted: Topology) -> Iterator[str]:
@@ -145,7 +187,7 @@ def _recording(process: Process) -> str:
     return next((record for record in ("full", "ring") if record in wanted), "off")
 
 
-def _of_instance(before: Instance, after: Instance) -> Iterator[str]:
+def _of_instance(before: Instance, after: Instance, secrets: Collection[str]) -> Iterator[str]:
     if before.kind != after.kind:
         yield f"kind {before.kind} -> {after.kind}"
     elif before.kind.startswith(".") and before.folder != after.folder:
@@ -155,10 +197,10 @@ def _of_instance(before: Instance, after: Instance) -> Iterator[str]:
     for name in sorted(before.settings.keys() | after.settings.keys()):
         old, new = _setting(before, name), _setting(after, name)
         if old != new:
-            yield f"settings.{name} {'changes' if _is_secret(name, before, after) else _difference(old, new)}"
+            yield f"settings.{name} {'changes' if name in secrets else _difference(old, new)}"
     for role in sorted(before.links.keys() | after.links.keys()):
         targets = [", ".join(each.links.get(role, ())) or "nobody" for each in (before, after)]
-        if targets[0] != targets[1]:
+        if targets[0] != targets[1] and not _follows(role, before, after):
             yield f"links.{role} {_difference(*targets)}"
     if before.topics.subscriptions != after.topics.subscriptions:
         yield f"subscribe {_difference(_subscriptions(before), _subscriptions(after))}"
@@ -166,28 +208,42 @@ def _of_instance(before: Instance, after: Instance) -> Iterator[str]:
         yield f"keep {_difference(str(before.topics.keep or 'nothing'), str(after.topics.keep or 'nothing'))}"
     if before.restart != after.restart:
         yield f"restart {_policy(before.restart)} -> {_policy(after.restart)}"
+    if before.stop_timeout_ns != after.stop_timeout_ns:
+        yield f"stop_timeout {' -> '.join(format_duration(each.stop_timeout_ns) for each in (before, after))}"
     if before.record != after.record:
         yield f"record {before.record} -> {after.record}"
     if before.mailbox != after.mailbox:
         yield f"mailbox {before.mailbox or 'default'} -> {after.mailbox or 'default'}"
-    for target in sorted(before.overflow.keys() | after.overflow.keys()):
-        ends = [each.overflow.get(target, "default") for each in (before, after)]
-        if ends[0] != ends[1]:
-            yield f"overflow of {target} {' -> '.join(ends)}"
+    yield from _of_overflow(before, after)
+
+
+def _of_overflow(before: Instance, after: Instance) -> Iterator[str]:
+    """Yield the differences of `overflow`. A new replica in a link that follows has that of the other replicas."""
+    old, new = ({target for targets in each.links.values() for target in targets} for each in (before, after))
+    known = {target.partition("/")[0]: said for target, said in before.overflow.items()}
+    for target in sorted((before.overflow.keys() | after.overflow.keys()) - (old - new)):
+        had = before.overflow.get(target) if target in old else known.get(target.partition("/")[0])
+        if had != after.overflow.get(target):
+            yield f"overflow of {target} {had or 'default'} -> {after.overflow.get(target, 'default')}"
+
+
+def _follows(role: str, before: Instance, after: Instance) -> bool:
+    return all(role in (each.follows or ()) for each in (before, after))
+
+
+def _followed(before: Instance, after: Instance) -> Iterator[str]:
+    """Yield the changes of the links of an instance that goes on."""
+    for role in sorted(before.links.keys() | after.links.keys()):
+        old, new = (dict.fromkeys(each.links.get(role, ())) for each in (before, after))
+        ends = {"gets": [each for each in new if each not in old], "loses": [each for each in old if each not in new]}
+        if list(old) != list(new):
+            said = " and ".join(f"{verb} {_short(', '.join(names))}" for verb, names in ends.items() if names)
+            yield f"links.{role} {said or 'has another order'}"
 
 
 def _subscriptions(instance: Instance) -> str:
     wanted = [(name, each) for name, interests in instance.topics.subscriptions.items() for each in interests]
     return ", ".join(f"{name}{each.topic and '.'}{each.topic} [{each.key}]" for name, each in wanted) or "nothing"
-
-
-def _is_secret(setting: str, *instances: Instance) -> bool:
-    """Return whether a setting's values must stay out of the log. They do if the file of its kind cannot be read."""
-    kinds = []
-    for each in instances:
-        with contextlib.suppress(UserError):
-            kinds.append(registry.find(each.kind, Path(each.folder)))
-    return setting in secret_settings(kinds) if kinds else any(registry.is_file(each.kind) for each in instances)
 
 
 def _setting(instance: Instance, name: str) -> str:

@@ -10,12 +10,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import fnmatch
 import select
 import socket
 import struct
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from typing import Annotated, Any, Literal
 
 import msgspec
@@ -24,17 +23,18 @@ from zactor.errors import UserError
 from zactor.kernel.rights import Rights
 from zactor.launchers import programs
 from zactor.launchers.changes import Change
+from zactor.launchers.changes import chosen as chosen
 from zactor.launchers.faults import between
 from zactor.launchers.folders import Home, Late, Unreachable, command_name, file_of
 from zactor.launchers.images import TAKE_S
 from zactor.launchers.member import Outcome
+from zactor.launchers.memory import NO_CONSENT, Consent
 from zactor.launchers.run import Busy, Run
 from zactor.live.faults import Kind, ProcessFault
 from zactor.live.host import encode_line
 from zactor.live.leftovers import Pidfd
 from zactor.live.unixpath import reachable
-from zactor.registry import did_you_mean
-from zactor.topology.model import Topology
+from zactor.topology.model import Process, Topology
 from zactor.units import format_size
 
 SOCKET = "launcher"
@@ -65,6 +65,8 @@ class Nodes(msgspec.Struct, frozen=True, tag="nodes", forbid_unknown_fields=True
     verb: Verb
     nodes: Annotated[tuple[str, ...], msgspec.Meta(min_length=1)]
     timeout_s: Seconds
+    renewed: tuple[Process, ...] = ()
+    """The processes of the nodes, with only those instances, if their `env_file`s or secrets have changed."""
 
 
 class Fault(msgspec.Struct, frozen=True, tag="fault", forbid_unknown_fields=True, omit_defaults=True):
@@ -95,6 +97,7 @@ class Apply(msgspec.Struct, frozen=True, tag="apply", forbid_unknown_fields=True
     topology: Topology
     only_show: bool
     timeout_s: Seconds
+    consent: Consent = NO_CONSENT
 
 
 class TakeImage(msgspec.Struct, frozen=True, tag="image", forbid_unknown_fields=True, omit_defaults=True):
@@ -130,9 +133,16 @@ Request = Nodes | Fault | Heal | Apply | TakeImage | Admit | Revoke | Down
 
 
 class Plan(msgspec.Struct, frozen=True, tag="plan"):
-    """The changes by which a topology is applied; this reply comes before they are made."""
+    """The changes by which a topology is applied; this reply comes before they are made. Later ones have only notes.
+
+    `following` are the changes with `=`, which an older command does not know. `keeps_state` is False from an older
+    launcher, which neither asks kinds nor moves state.
+    """
 
     changes: tuple[Change, ...]
+    following: tuple[Change, ...] = ()
+    notes: tuple[str, ...] = ()
+    keeps_state: bool = False
 
 
 class Taken(msgspec.Struct, frozen=True, tag="taken"):
@@ -242,11 +252,11 @@ class Control:
         verb = request.verb
         because = f"{_PAST[verb]} by zactor {verb}"
         if verb == "start":
-            return await run.start_nodes(names, timeout_s)
+            return await run.start_nodes(names, timeout_s, request.renewed)
         if verb == "stop":
             return await run.stop_nodes(names, because, timeout_s)
         if verb == "restart":
-            return await run.restart_nodes(names, because, timeout_s)
+            return await run.restart_nodes(names, because, timeout_s, request.renewed)
         return await run.kill_nodes(names, because, timeout_s)
 
     async def _apply(self, request: Apply, writer: asyncio.StreamWriter) -> Done:
@@ -254,14 +264,25 @@ class Control:
         if wanted.name != run.topology.name:
             raise UserError(f"this launcher runs {run.topology.name}, not {wanted.name}")
 
-        def show(changes: list[Change]) -> None:
+        def show(changes: Sequence[Change], notes: Sequence[str] = ()) -> None:
             if not writer.is_closing():
-                writer.write(encode_line(Plan(tuple(changes))))
+                parts = (tuple(each for each in changes if (each.sign == "=") == goes_on) for goes_on in (False, True))
+                writer.write(encode_line(Plan(next(parts), next(parts), tuple(notes), keeps_state=True)))
 
-        if request.only_show:
-            show(run.plan(wanted))
-            return Done(Outcome())
-        outcome = await run.change(wanted, show, request.timeout_s)
+        async def show_life() -> None:
+            """Keep the client waiting while state is moved or drained, which may take longer than its timeout."""
+            while True:
+                await asyncio.sleep(request.timeout_s + GRACE_S / 2)
+                show(())
+
+        alive = asyncio.create_task(show_life())
+        try:
+            if request.only_show:
+                show(*await run.preview(wanted, request.timeout_s, request.consent))
+                return Done(Outcome())
+            outcome = await run.change(wanted, show, request.timeout_s, request.consent, lambda text: show((), [text]))
+        finally:
+            alive.cancel()
         self._home.note(run.id, file_of(wanted))
         return Done(outcome)
 
@@ -274,6 +295,8 @@ class Control:
         return Done(Outcome())
 
     async def _take_image(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> Done:
+        if self._run.is_moving_state:
+            raise UserError("the state of a node is being moved; try again when `up` has ended")
         images = self._run.images
         number = await images.take()
         waits: list[asyncio.Task[Any]] = []
@@ -291,20 +314,6 @@ class Control:
 _VERB: dict[Kind, str] = {"cut": "cut", "slow": "slow", "slow_disk": "slow", "skew": "skew", "pause": "pause"}
 
 _PAST: dict[Verb, str] = {"start": "started", "stop": "stopped", "restart": "restarted", "kill": "killed"}
-
-
-def chosen(wanted: Collection[str], known: Collection[str]) -> list[str]:
-    """Return the nodes that names and patterns mean, each once. Raises `UserError` for a name that means none."""
-    found: dict[str, None] = {}
-    for word in wanted:
-        fitting = [name for name in known if word in (name, name.partition("/")[0])]
-        fitting = fitting or [name for name in known if fnmatch.fnmatchcase(name, word)]
-        if not fitting:
-            nodes = sorted({name.partition("/")[0] for name in known} | set(known))
-            listed = f" The nodes are {', '.join(sorted(known))}."
-            raise UserError(f"there is no node {word!r}.{did_you_mean(word, nodes) or listed}")
-        found |= dict.fromkeys(fitting)
-    return list(found)
 
 
 def fault_of(

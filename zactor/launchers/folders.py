@@ -143,6 +143,8 @@ class Home:
         """Create the folder, private to the user. Raises `UserError` when that is not possible."""
         make_folder(self.folder)
         make_folder(self.state)
+        if self.folder.parent.name != ".zactor":  # a folder that the user has named may hold other things
+            hide_from_git(self.folder)
         if (self.state / UNFINISHED).exists():
             raise UserError(f"{self.folder}: only some hosts of {self.name} have what was restored; restore it again")
 
@@ -287,7 +289,7 @@ class Home:
         if not path.exists() or given:
             from zactor.live.keys import new_secret
 
-            write_whole(path, (given or new_secret()).encode())
+            write_whole(path, (given or new_secret()).encode(), mode=0o600)
         return path.read_text()
 
     def cluster(self, given: str = "") -> str:
@@ -486,6 +488,16 @@ def make_folder(path: Path) -> None:
         make_folders(path)
     except OSError as error:
         raise UserError(f"{path}: {error.strerror}; name another folder with --dir, or by ZACTOR_DIR") from None
+    for folder in (path, *path.parents[:2]):
+        if folder.name == ".zactor":
+            hide_from_git(folder)
+
+
+def hide_from_git(folder: Path) -> None:
+    """Give a folder a `.gitignore` for all that is in it, unless it has one: state and runs may hold secrets."""
+    with contextlib.suppress(OSError):
+        if not (folder / ".gitignore").exists():
+            write_whole(folder / ".gitignore", b"*\n", durable=False)
 
 
 def _lock(handle: int) -> bool:

@@ -57,6 +57,11 @@ class Images:
         self.number = 0
         """The number of the present image, or 0. A process that starts now must know it."""
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether an image is being taken or read."""
+        return self._is_busy
+
     def hear(self, member: LaunchedProcess, report: Report) -> None:
         """Handle the report of a step from a process."""
         if report.number != self._last:

@@ -101,8 +101,7 @@ class InlineProcess:
     def start_node(self, instance: Instance, expected: dict[str, Expected] | None = None) -> None:
         """Start one more node in it."""
         if self._host is not None:
-            del expected
-            self._host.start_node(instance)
+            self._host.start_node(instance, expected)
 
     def stop_node(self, name: str, because: str) -> None:
         """Stop one of its nodes."""

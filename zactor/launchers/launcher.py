@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import secrets
 import shutil
-from collections.abc import Coroutine, Iterator
+from collections.abc import Coroutine, Iterator, Mapping
 from typing import Any
 
 from zactor.errors import UserError
@@ -19,13 +19,16 @@ from zactor.launchers.control import Control
 from zactor.launchers.folders import AlreadyRunning, Home, file_of
 from zactor.launchers.hosts import ALONE_S, TAKE_BITS, Hosts
 from zactor.launchers.inline import Inline
+from zactor.launchers.keeper import Keeper
 from zactor.launchers.local import Engine, Local
+from zactor.launchers.memory import NO_CONSENT, Consent, Place
 from zactor.launchers.prepared import Prepared
-from zactor.launchers.processes import Tell
+from zactor.launchers.processes import StartFailed, Tell
 from zactor.launchers.run import Run
 from zactor.live.world import Book
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
+from zactor.topology.resizes import placed
 
 ANNOUNCE_S = 60.0
 """Seconds between two renewals of the note, since systems remove old files from their temporary folders."""
@@ -55,7 +58,7 @@ class Launcher:
 
     Its processes are forked from `prepared`, or from one that it starts itself. Those of a topology with hosts are
     started there, and go on for `alone_s` without their launcher. With `take` it takes over the processes of another
-    launcher.
+    launcher. Raises `UserError` if the memory of the topology cannot be read.
     """
 
     def __init__(
@@ -69,12 +72,15 @@ class Launcher:
         *,
         alone_s: float | None = ALONE_S,
         take: bool = False,
+        consent: Consent = NO_CONSENT,
     ) -> None:
         self._hosts: Hosts | None = None
         engine: Engine = Inline() if is_inline(topology) else Local(prepared)
         if topology.hosts and not is_inline(topology):
             engine = self._hosts = Hosts(topology, home.folder.parent, self._on_hosts, self._warn)
-        self.run = Run(topology, home, run, engine, tell)
+        self._keeper = Keeper(home)
+        self.run = Run(topology, home, run, engine, tell, self._keeper)
+        self._consent = consent
         self._alone_s = alone_s
         self._take = take
         self._control = Control(self.run, home, asked.set)
@@ -85,31 +91,68 @@ class Launcher:
     async def start(self, startup_s: float) -> bool:
         """Start all processes, and wait until all nodes are ready or `asked` is set. Return whether they are ready.
 
-        Raises `StartFailed`.
+        Raises `StartFailed`, and `UserError` where state would be lost.
         """
+        self.run.prepared.clear()
         await self._control.open()
         self._announce()
         if self._hosts is None:
-            return await self._before_asked(self.run.start(startup_s))
+            return await self._before_asked(self._launch(startup_s, {}))
         return await self._before_asked(self._start_on(self._hosts, startup_s))
 
     async def _start_on(self, hosts: Hosts, startup_s: float) -> None:
         """Start processes on several computers, or take over those that run there."""
         found = await hosts.open(self._home.cluster, self._alone_s, take=self._take)
+        if not found.met:  # this take would have no number that the hosts accept
+            raise UserError("\n".join(found.away.values()))
         for warning in found.warnings:
             self._warn(warning)
         self.run.first_version = found.take << TAKE_BITS
         newest = found.newest
         if newest is None or newest.book is None:
             self.run.curve, self.run.programs = self._home.curve(), programs.read(self._home)
-            if found.away:  # only with `take`: the processes of those hosts start when they answer
-                await self.run.resume(Book(0, self.run.id, {}, {}, key=secrets.token_hex(16)), startup_s)
-            else:
-                await self.run.start(startup_s)
+            hosts_of = self.run.topology.hosts
+            await self._launch(startup_s, {Place(name, hosts_of[name]).key: why for name, why in found.away.items()})
         else:
             self.run.curve, self.run.programs = self._home.curve(newest.book.curve), newest.book.programs
             programs.write(self._home, newest.book.programs)
+            self._keeper.use(self.run.topology)
+            self.run.prepared.set()
             await self.run.resume(newest.book, startup_s)
+            nodes = self.run.nodes
+            for name, (process, instance) in placed(self.run.topology).items():
+                if nodes[name].state == "ready" and nodes[name].keeps:  # it may have no stamp
+                    self._keeper.keeps(instance, process, self.run.topology)
+
+    async def _launch(self, startup_s: float, away: Mapping[str, str]) -> None:
+        """Give the nodes their state, start them, and let those go that the file has lost since the last run.
+
+        The processes of hosts that are `away` start when these answer.
+        """
+        run, keeper, wanted = self.run, self._keeper, self.run.topology
+        launch = await asyncio.to_thread(keeper.plan_launch, wanted, self._consent, away)
+        forced = keeper.named(self._consent.discard, launch.first)
+        for text in launch.state.notes:
+            run.note(text)
+        run.is_moving_state = True
+        await keeper.carry_out(launch.state, launch.first)
+        run.is_moving_state = False
+        if launch.first is not wanted:
+            run.use(launch.first)
+        keeper.use(launch.first)
+        run.prepared.set()
+        if away:
+            await run.resume(Book(0, run.id, {}, {}, key=secrets.token_hex(16)), startup_s)
+        else:
+            await run.start(startup_s)
+        if launch.resizes:
+            outcome = await run.finish_launch(wanted, launch.resizes, forced, startup_s)
+            texts = [f"{name}: {because}" for name, because in outcome.failed.items()]
+            if run.topology.nodes != wanted.nodes:
+                raise StartFailed("\n".join(texts))
+            for text in texts:
+                run.note(text)
+        keeper.flush()
 
     def _warn(self, text: str) -> None:
         self.run.say("hosts", "@launcher", "warning", text)
@@ -156,7 +199,11 @@ class Launcher:
         if self._announcer is not None:
             self._announcer.cancel()
         await self._control.close()
-        if self.replaced:
-            await self.run.hand_over(self.replaced)
-        else:
-            await self.run.stop()
+        try:
+            if self.replaced:
+                await self.run.hand_over(self.replaced)
+            else:
+                await self.run.stop()
+        finally:
+            self._keeper.flush()
+            self._keeper.close()

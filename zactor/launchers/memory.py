@@ -85,6 +85,7 @@ class Memory(msgspec.Struct, kw_only=True):
     """The records by node, and the last stamps of their folders.
 
     `last` is the part of the last topology that kinds are asked about (`resizes.circles_of`); it may hold secrets.
+    `leaving`: the actors that their kinds were told to let go, and that have not been stopped or welcomed since.
     """
 
     format: int = FORMAT
@@ -92,6 +93,7 @@ class Memory(msgspec.Struct, kw_only=True):
     records: dict[str, Record] = {}
     stamps: dict[str, int] = {}
     last: Topology | None = None
+    leaving: tuple[str, ...] = ()
 
     def stamp_of(self, record: Record) -> int:
         """Return the stamp that the folder of a record has at least."""
@@ -99,7 +101,7 @@ class Memory(msgspec.Struct, kw_only=True):
 
     def copy(self) -> Memory:
         """Return a copy that another thread can read."""
-        return Memory(records=dict(self.records), stamps=dict(self.stamps), last=self.last)
+        return Memory(records=dict(self.records), stamps=dict(self.stamps), last=self.last, leaving=self.leaving)
 
 
 def read_memory(home: Home, file: str = MEMORY) -> Memory | None:

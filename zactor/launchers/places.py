@@ -11,19 +11,26 @@ from __future__ import annotations
 import os
 import struct
 import time
+from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from pathlib import Path
 from typing import IO, Protocol, Self
 
 import msgspec
 
-from zactor.errors import UserError
+from zactor.errors import Corrupt, UserError
 from zactor.launchers import ssh
 from zactor.launchers.folders import Home
 from zactor.launchers.hand import STATE_MODE
+from zactor.launchers.memory import Place
 from zactor.launchers.saves import Replacement
-from zactor.launchers.way import words_for
+from zactor.launchers.statefiles import Files as Files
+from zactor.launchers.statefiles import Job, Result, StateFiles
+from zactor.launchers.way import is_this_computer, words_for
 from zactor.live.image import Image, forget_all_images
+from zactor.live.stamps import STAMP
+from zactor.setbacks import SETBACK
 from zactor.statefolder import DURABLE, durable_folder
 from zactor.topology.model import Topology
 
@@ -31,14 +38,13 @@ HAND_S = 5.0
 """Seconds for a hand to end after it was told to. State is read or replaced only when no process uses it."""
 
 HAS_STATE = b"it has state"
+TAKES_JOBS = b"it takes jobs"
 
 _LENGTH = struct.Struct(">I")
 
-Files = Iterator[tuple[str, Iterable[bytes]]]
-
 
 class Task(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The first frame to a host: whether to replace its state, or which image of it to read.
+    """The first frame to a host: whether to replace its state, which image of it to read, or a job for single nodes.
 
     `without`: nodes that are on other hosts now, so their old state here is useless.
     """
@@ -46,6 +52,7 @@ class Task(msgspec.Struct, frozen=True, omit_defaults=True):
     replace: bool = False
     image: int = 0
     without: tuple[str, ...] = ()
+    job: Job | None = None
 
 
 class Frames:
@@ -132,7 +139,8 @@ class Here:
 
     def files(self) -> Files:
         """Yield each file's path, with its content in pieces. Read each one before the next."""
-        return Image(self._home.state, self._image).files()
+        files = Image(self._home.state, self._image).files()
+        return (each for each in files if each[0].rpartition("/")[2] not in (STAMP, SETBACK))  # they are of this place
 
 
 class There:
@@ -212,6 +220,17 @@ class There:
         with self._there():
             self._frames.send_file(path, pieces)
 
+    def begin_job(self) -> None:
+        """Wait until the host has taken the job of the task."""
+        if self._begun() != TAKES_JOBS:
+            raise UserError(f"host {self._name}: its zactor is too old to move state; upgrade it")
+
+    def end_job(self) -> Result:
+        """Wait for the result of the job, after its files."""
+        with self._there():
+            self._frames.say()
+            return msgspec.json.decode(self._frames.hear(), type=Result)
+
     def commit(self, *, is_part: bool) -> None:
         """Replace the state by the added files."""
         assert is_part, "there is no host alone"
@@ -222,6 +241,42 @@ class There:
         self._ask()
 
 
+class Remote:
+    """The operations of `StateFiles` on a host. They raise `UserError`."""
+
+    def __init__(self, name: str, words: Sequence[str]) -> None:
+        self._name = name
+        self._words = words
+
+    def _there(self, job: Job) -> There:
+        # An older zactor knows no job. With the number of an image it reads at once, and takes no lock.
+        return There(self._name, self._words, Task(image=1, job=job))
+
+    def do(self, job: Job, files: Files | None = None) -> Result:
+        """Do any job but `export`. `files` are for `receive`."""
+        with self._there(job) as there:
+            there.begin_job()
+            for path, pieces in files or ():
+                there.add(path, pieces)
+            return there.end_job()
+
+    def export(self, job: Job) -> Files:
+        """Yield the files of a node's state."""
+        with self._there(job) as there:
+            there.begin_job()
+            yield from there.files()
+
+
+def files_at(place: Place, home: Home) -> StateFiles | Remote:
+    """Return the operations on the states in a place of a topology."""
+    host = place.host
+    if host is None:
+        return StateFiles(home)
+    if not host.pod and is_this_computer(host):
+        return StateFiles(Home(Path(host.folder or home.folder.parent).expanduser() / home.name, home.name))
+    return Remote(place.name, words_for(host, home.name, home.folder.parent, STATE_MODE))
+
+
 def serve(home: Home, source: IO[bytes], sink: IO[bytes]) -> None:
     """Serve as the other end of a `There`, until that ends."""
     frames = Frames(source, sink)
@@ -230,10 +285,28 @@ def serve(home: Home, source: IO[bytes], sink: IO[bytes]) -> None:
         deadline_s = time.monotonic() + HAND_S
         while not task.image and home.running() is not None and time.monotonic() < deadline_s:
             time.sleep(0.01)
-        if task.replace:
+        if task.job is not None:
+            _work(StateFiles(home), frames, task.job)
+        elif task.replace:
             _replace(home, frames)
         else:
             _read(home, frames, task)
+
+
+def _work(state: StateFiles, frames: Frames, job: Job) -> None:
+    frames.say(TAKES_JOBS)
+    try:
+        if job.do == "export":
+            for path, pieces in state.export(job):
+                frames.send_file(path, pieces)
+            frames.say()
+            return
+        files = frames.files()
+        result = state.do(job, files)
+        deque(files, 0)
+        frames.say(msgspec.json.encode(result))
+    except Corrupt as problem:
+        raise UserError(str(problem)) from None
 
 
 def _read(home: Home, frames: Frames, task: Task) -> None:

@@ -11,19 +11,30 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping
 
-from zactor.errors import ZactorError
-from zactor.launchers.changes import Change, check_moves, differences, renumbered
+import msgspec
+
+from zactor.errors import UserError, ZactorError
+from zactor.launchers.changes import Change, check_hosts, check_moves, differences, renumbered
+from zactor.launchers.changing import Changing, Step
+from zactor.launchers.folders import Home, command_name
+from zactor.launchers.keeper import Keeper
+from zactor.launchers.local import Engine
 from zactor.launchers.member import LaunchedProcess, Outcome
+from zactor.launchers.memory import NO_CONSENT, Consent, Place
 from zactor.launchers.processes import LAUNCHER as LAUNCHER
 from zactor.launchers.processes import LOG as LOG
 from zactor.launchers.processes import STARTUP_S as STARTUP_S
-from zactor.launchers.processes import STOP_S, Processes
+from zactor.launchers.processes import STOP_S as STOP_S
+from zactor.launchers.processes import Processes
 from zactor.launchers.processes import StartFailed as StartFailed
 from zactor.launchers.processes import Tell as Tell
 from zactor.launchers.processes import file_stem as file_stem
 from zactor.live.faults import ProcessFault
+from zactor.live.host import Assignment, Report
+from zactor.live.world import Book
 from zactor.supervision import Restarts
 from zactor.topology.model import Process, Topology
+from zactor.topology.resizes import Resize
 
 REMOVED = "removed from the topology"
 CHANGED = "changed in the topology"
@@ -34,11 +45,39 @@ class Busy(ZactorError):
 
 
 class Run(Processes):
-    """A running topology. `tell` is called with each change of its nodes and processes."""
+    """A running topology. `tell` is called with each change of its nodes and processes.
 
-    async def start_nodes(self, names: Collection[str], timeout_s: float) -> Outcome:
+    With a `keeper` it knows where the state of its nodes is, and notices a state that is gone.
+    """
+
+    def __init__(
+        self, topology: Topology, home: Home, run: str, engine: Engine, tell: Tell, keeper: Keeper | None = None
+    ) -> None:
+        super().__init__(topology, home, run, engine, tell)
+        self.keeper = keeper
+        self.is_moving_state = False
+        self.prepared = asyncio.Event()
+        """Cleared while its launcher prepares the first start. Operations wait for it."""
+        self.prepared.set()
+        self._held_back: set[str] = set()  # nodes whose state was moved by a change that then failed
+
+    @property
+    def book(self) -> Book:
+        """The newest book. There is one when the processes have started."""
+        book: Book = self._files.newest["book.json"]
+        return book
+
+    @property
+    def away(self) -> dict[str, str]:
+        """The places whose hosts do not answer, by their keys, each with the reason."""
+        hosts = self._topology.hosts
+        return {Place(name, hosts[name]).key: f"host {name} does not answer" for name in self._away if name in hosts}
+
+    async def start_nodes(self, names: Collection[str], timeout_s: float, renewed: Collection[Process] = ()) -> Outcome:
         """Start nodes that do not run, and wait until they are ready. Their processes' restarts count from 0 again."""
         async with self._one_at_a_time(timeout_s) as deadline_s:
+            self._check_held_back(names)
+            self._renew(renewed)
             nodes = self.nodes
             words = {name: "runs already" if nodes[name].runs else "started" for name in names}
             return (await self._start(names, deadline_s)).with_words(words)
@@ -49,9 +88,13 @@ class Run(Processes):
             stopped = await self._stop(dict.fromkeys(names, because), (), deadline_s)
             return stopped.with_words(dict.fromkeys(names, "stopped"))
 
-    async def restart_nodes(self, names: Collection[str], because: str, timeout_s: float) -> Outcome:
+    async def restart_nodes(
+        self, names: Collection[str], because: str, timeout_s: float, renewed: Collection[Process] = ()
+    ) -> Outcome:
         """Stop nodes in order, and start their next incarnations."""
         async with self._one_at_a_time(timeout_s) as deadline_s:
+            self._check_held_back(names)
+            self._renew(renewed)
             stopped = await self._stop(dict.fromkeys(names, because), names, deadline_s)
             started = await self._start([name for name in names if name not in stopped.failed], deadline_s)
             return stopped.and_then(started).with_words(dict.fromkeys(names, "restarted"))
@@ -97,9 +140,12 @@ class Run(Processes):
             for name in member.nodes
         ]
 
+    # --- changes of the topology
     def plan(self, wanted: Topology) -> list[Change]:
-        """Return the changes that `change` would make. Raises `UserError` for a node that would lose its state."""
-        check_moves(self._topology, wanted, [name for name, node in self.nodes.items() if node.keeps])
+        """Return the differences of another topology. Raises `UserError` for one that this run cannot become."""
+        if self.keeper is None:
+            check_moves(self._topology, wanted, [name for name, node in self.nodes.items() if node.keeps])
+        check_hosts(self._topology, wanted)
         idle = {
             name: member.gone or node.because
             for member in self._members.values()
@@ -108,31 +154,138 @@ class Run(Processes):
         }
         return differences(self._topology, wanted, idle)
 
-    async def change(self, wanted: Topology, show: Callable[[list[Change]], None], timeout_s: float) -> Outcome:
+    async def preview(
+        self, wanted: Topology, timeout_s: float, consent: Consent = NO_CONSENT
+    ) -> tuple[list[Change], list[str]]:
+        """Return the changes that `change` would make, and notes about state. Raises what that would."""
+        notes: list[str] = []
+        async with Changing(self, wanted, consent, timeout_s, notes.append) as changing:
+            step = await changing.prepare()
+        return step.changes, [*step.state.notes, *notes]
+
+    async def change(
+        self,
+        wanted: Topology,
+        show: Callable[[list[Change]], None],
+        timeout_s: float,
+        consent: Consent = NO_CONSENT,
+        note: Callable[[str], None] = lambda _text: None,
+    ) -> Outcome:
         """Change to another topology: nodes are started, stopped and restarted as needed, all others go on.
 
-        `show` is called with the changes before they are made. Raises `UserError` when there are no numbers left for
-        its processes, and the errors of `plan`.
+        `show` is called with the changes before they are made, `note` with what happens to state. Raises `UserError`
+        when there are no numbers left for its processes, and when state would be lost.
         """
-        async with self._one_at_a_time(timeout_s) as deadline_s:
-            wanted = renumbered(wanted, {name: member.process.number for name, member in self._members.items()})
-            changes = self.plan(wanted)
-            show(changes)
-            why = {"-": REMOVED, "~": CHANGED}
-            reasons = {each.node: why[each.sign] for each in changes if each.sign != "+"}
-            returning = {each.node for each in changes if each.sign == "~"}
-            stopped = await self._stop(reasons, returning, deadline_s)
-            self._install(wanted)
-            coming = dict.fromkeys(each.node for each in changes if each.sign != "-")
-            started = await self._start([name for name in coming if name not in stopped.failed], deadline_s)
-            return stopped.and_then(started)
 
+        def noted(text: str) -> None:
+            self.note(text)
+            note(text)
+
+        async with self._one_at_a_time(timeout_s), Changing(self, wanted, consent, timeout_s, noted) as changing:
+            self._renumbered(wanted)
+            step = await changing.prepare()
+            show(step.changes)
+            for text in step.state.notes:
+                noted(text)
+            return await changing.carry_out(step)
+
+    async def finish_launch(
+        self, wanted: Topology, resizes: Mapping[str, Resize], forced: Collection[str], timeout_s: float
+    ) -> Outcome:
+        """Tell kinds of the actors that come and go since the last run. Raises `UserError` if they refuse."""
+        changing = Changing(self, wanted, NO_CONSENT, timeout_s, self.note, forced)
+        async with self._one_at_a_time(timeout_s), changing:
+            return await changing.carry_out(await changing.prepare(resizes))
+
+    def note(self, text: str) -> None:
+        """Say what happens to the state of nodes."""
+        self.say("state", LAUNCHER, "noted", text)
+
+    def use(self, topology: Topology) -> None:
+        """Use another topology from the start. Nothing runs yet."""
+        self._install(self._renumbered(topology))
+
+    async def take_step(self, step: Step, timeout_s: float, released: Collection[str] = ()) -> Outcome:
+        """Stop nodes, move their states, and start nodes, while this change has the turn. Raises `UserError`."""
+        loop, wanted = asyncio.get_running_loop(), self._renumbered(step.topology)
+        if step.stops and self.images.is_busy:
+            raise UserError(f"the state of {wanted.name} is being saved; try again when that is done")
+        deadline_s = loop.time() + timeout_s
+        why = {"-": REMOVED, "~": CHANGED}
+        reasons = {each.node: why[each.sign] for each in step.changes if each.sign in why}
+        returning = {each.node for each in step.changes if each.sign == "~"}
+        ran = [name for name, node in self.nodes.items() if name in reasons and node.runs]
+        self.is_moving_state = bool(step.stops)
+        try:
+            stopped = await self._stop(reasons, returning, deadline_s)
+            began_s = loop.time()
+            await self._move_state(step, stopped, ran, timeout_s)
+            deadline_s += loop.time() - began_s
+        finally:
+            self.is_moving_state = False
+        self._install(wanted)
+        if self.keeper is not None:
+            self.keeper.use(wanted, released)
+        coming = dict.fromkeys(each.node for each in step.changes if each.sign in "+~")
+        started = await self._start([name for name in coming if name not in stopped.failed], deadline_s)
+        if self.keeper is not None:
+            self.keeper.flush()
+        return stopped.and_then(started)
+
+    async def _move_state(self, step: Step, stopped: Outcome, ran: Collection[str], timeout_s: float) -> None:
+        """Carry out the plan for the states. If that fails, start those nodes again whose state is where it was."""
+        if self.keeper is None:
+            return
+        before = self.keeper.memory.copy().records
+        try:
+            for name in step.stops.keys() & stopped.failed.keys():
+                raise UserError(f"{name}: {stopped.failed[name]}")
+            await self.keeper.carry_out(step.state, step.topology)
+        except UserError as problem:
+            records = self.keeper.memory.records
+            is_renaming = any(record.becomes for record in records.values())
+            self._held_back |= {name for name in step.stops if is_renaming or records.get(name) != before.get(name)}
+            again = [name for name in ran if name not in self._held_back and name not in stopped.failed]
+            await self._start(again, asyncio.get_running_loop().time() + timeout_s)
+            idle = ", ".join(name for name in ran if name in self._held_back)
+            rest = f"{idle} stay stopped" if idle else "the nodes run as before"
+            raise UserError(f"{problem}\n  no state is lost, and {rest}; call `up` again when that is mended") from None
+        self._held_back.clear()
+
+    def _check_held_back(self, names: Iterable[str]) -> None:
+        for name in self._held_back.intersection(names):
+            raise UserError(f"the state of {name} is being moved; finish that with: {command_name()} up")
+
+    def _renumbered(self, wanted: Topology) -> Topology:
+        return renumbered(wanted, {name: member.process.number for name, member in self._members.items()})
+
+    # --- the keeper's part in processes
+    def _assignment(self, member: LaunchedProcess) -> Assignment:
+        assignment = super()._assignment(member)
+        if self.keeper is None:
+            return assignment
+        expected = self.keeper.expected(member.process, assignment.instances, self._topology)
+        return msgspec.structs.replace(assignment, expected=expected)
+
+    def _on_report(self, member: LaunchedProcess, incarnation: int, report: Report) -> None:
+        if self.keeper is not None and incarnation == member.incarnation:
+            if (stamped := report.stamped) is not None:
+                owner = member.nodes[stamped.folder].instance if stamped.folder in member.nodes else None
+                self.keeper.stamped(stamped, member.process, owner, self._topology)
+                if stamped.setback:
+                    self.say("state", stamped.folder, stamped.setback, "it repairs itself from its peers")
+            elif report.state == "ready" and (node := member.nodes.get(report.node)) and node.instance.durable:
+                self.keeper.keeps(node.instance, member.process, self._topology)
+        super()._on_report(member, incarnation, report)
+
+    # --- single nodes
     @contextlib.asynccontextmanager
     async def _one_at_a_time(self, timeout_s: float) -> AsyncIterator[float]:
         """Wait until no other change is under way, and yield the deadline. Raises `Busy`."""
         deadline_s = asyncio.get_running_loop().time() + timeout_s
         try:
             async with asyncio.timeout_at(deadline_s):
+                await self.prepared.wait()
                 await self._turn.acquire()
         except TimeoutError:
             raise Busy(f"another change of {self._topology.name} is still under way; try again") from None
@@ -176,11 +329,16 @@ class Run(Processes):
         self._publish()  # before the nodes start, which need their links
         for name, member in inside.items():
             assert member.handle is not None, "nothing has happened since it was looked at"
-            member.handle.start_node(member.nodes[name].instance)
+            instance = member.nodes[name].instance
+            if self.keeper is None:
+                member.handle.start_node(instance)
+            else:
+                member.handle.start_node(instance, self.keeper.expected(member.process, [instance], self._topology))
 
     async def _stop(self, reasons: Mapping[str, str], returning: Collection[str], deadline_s: float) -> Outcome:
         """Stop nodes, each for its reason. For others, `returning` nodes have crashed, and so will come back."""
         homes = self._homes(reasons)
+        running = [name for name, member in homes.items() if member.nodes[name].state != "stopped"]
         outcome = Outcome()
         try:
             async with asyncio.timeout_at(deadline_s):
@@ -199,6 +357,7 @@ class Run(Processes):
             outcome.failed = dict.fromkeys(late, "not stopped in time: its process is busy or hangs")
             for member in late.values():
                 member.returns = False  # no command waits any more to restart it
+        outcome.cut_short = self._cut_short(running)
         self._publish()
         return outcome
 
@@ -222,12 +381,7 @@ class Run(Processes):
         elif member.ending is None:
             member.ending = because
             member.returns = any(name in returning for name in reasons)
-            member.handle.stop(because)
-            asyncio.get_running_loop().call_later(STOP_S, self._overdue, member, member.incarnation)
-
-    def _overdue(self, member: LaunchedProcess, incarnation: int) -> None:
-        if member.incarnation == incarnation:
-            self._kill(member)
+            self._tell_to_stop(member, because)
 
     def _install(self, wanted: Topology) -> None:
         """Use the processes and nodes of a topology. Those that it does not have any more were stopped."""

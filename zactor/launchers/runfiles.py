@@ -21,18 +21,20 @@ class RunFiles:
     """JSON files in one folder. `trouble` is called with the reason why they cannot be written, and with "" when they
     can again.
 
-    They are not synced: a power failure also ends their run.
+    They are not synced: a power failure also ends their run. Only their user can read them: they hold secrets.
     """
 
     def __init__(self, folder: Path, trouble: Callable[[str], None]) -> None:
         self.folder = folder
         self._trouble = trouble
+        self.newest: dict[str, Any] = {}
+        """The last value of each file, written or not."""
         self._waiting: dict[str, bytes] = {}
         self._timer: asyncio.TimerHandle | None = None
 
     def write(self, name: str, value: Any) -> None:
         """Replace a file, now or as soon as there is room."""
-        self._waiting[name] = encode(value)
+        self.newest[name], self._waiting[name] = value, encode(value)
         self._write()
 
     def _write(self) -> None:
@@ -40,7 +42,7 @@ class RunFiles:
         self.close()
         try:
             for name, data in list(self._waiting.items()):
-                write_whole(self.folder / name, data, durable=False)
+                write_whole(self.folder / name, data, durable=False, mode=0o600)
                 del self._waiting[name]
         except OSError as problem:
             self._timer = asyncio.get_running_loop().call_later(RETRY_S, self._write)

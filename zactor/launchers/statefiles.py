@@ -13,6 +13,7 @@ import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
+from typing import Literal
 
 import msgspec
 
@@ -22,7 +23,7 @@ from zactor.errors import UserError
 from zactor.launchers.folders import HandHome, Home
 from zactor.live import homefiles
 from zactor.live.image import IMAGES, PIECE_SIZE
-from zactor.live.stamps import has_content, read_stamp
+from zactor.live.stamps import STAMP, has_content, read_stamp
 from zactor.live.statenote import leave_setback, read_note
 from zactor.message import encode
 from zactor.setbacks import Setback
@@ -84,12 +85,52 @@ def states_in(state: Path) -> Survey:
     )
 
 
+class Job(msgspec.Struct, frozen=True, omit_defaults=True):
+    """An operation on the states of the nodes `names` in one place: a method of `StateFiles`, with its arguments."""
+
+    do: Literal["survey", "discard", "leave", "rename", "rename_durable", "mark", "export", "receive"]
+    names: tuple[str, ...] = ()
+    note: StateNote | None = None
+    renames: dict[str, str] = {}
+    generation: int = 0
+    is_durable: bool = False
+    setback: Setback | None = None
+
+
+class Result(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The result of a job: a survey, or the states that it has written."""
+
+    survey: Survey | None = None
+    written: dict[str, Found] = {}
+
+
 class StateFiles:
     """The operations on one place. They raise OSError, `Corrupt` and `UserError`."""
 
     def __init__(self, home: Home) -> None:
         self._home = home
         self._state = home.state
+
+    def do(self, job: Job, files: Files | None = None) -> Result:
+        """Do any job but `export`. `files` are for `receive`."""
+        match job:
+            case Job(do="survey"):
+                return Result(self.survey())
+            case Job(do="discard"):
+                self.discard(job.names)
+            case Job(do="leave"):
+                self.leave(job.names[0], job.generation)
+            case Job(do="rename", note=StateNote() as note):
+                self.rename(job.names[0], note)
+            case Job(do="rename_durable"):
+                return Result(written=self.rename_durable(job.renames, job.names))
+            case Job(do="mark", setback=Setback() as setback):
+                self.mark(job.names, setback)
+            case Job(do="receive", note=StateNote() as note) if files is not None:
+                return Result(written={note.node: self.receive(note, files)})
+            case _:
+                raise UserError(f"{job.do} is no whole job")
+        return Result()
 
     def survey(self) -> Survey:
         """Return the states that are here."""
@@ -103,16 +144,14 @@ class StateFiles:
         if left := tuple(name for name in names if name in listed and not listed[name].has_left):
             homefiles.write_home(self._state, {}, left)
         for name in names:
-            self._take(name, self._state / LEAVING)
-            _remove(self._state / LEAVING)
+            self._delete(name)
 
     def leave(self, name: str, generation: int) -> None:
         """Remove a state that another place has now: a durable one in that generation, or with 0 a folder."""
         if generation:
             homefiles.write_home(self._state, {}, (name,), generation=generation - 1)
         else:
-            self._take(name, self._state / LEAVING)
-            _remove(self._state / LEAVING)
+            self._delete(name)
 
     def rename(self, old: str, note: StateNote) -> None:
         """Give the folder of a node to the node of a note, which may be the same one with another kind."""
@@ -121,10 +160,10 @@ class StateFiles:
             self._take(old, part)
             if part.exists():
                 self._give(part, note)
-        else:
+        elif has_content(self._state / old):
             write_whole(self._state / old / STATE_NOTE, msgspec.json.encode(note), mode=0o600)
 
-    def rename_durable(self, names: Mapping[str, str], actors: Sequence[str]) -> dict[str, str]:
+    def rename_durable(self, names: Mapping[str, str], actors: Sequence[str]) -> dict[str, Found]:
         """Rename durable actors, also in the books of `actors`, which live here. Return the homes of the renamed."""
         listed = homefiles.listed(self._state)
         here = {name: listed[name] for name in actors if name in listed and not listed[name].has_left}
@@ -137,16 +176,17 @@ class StateFiles:
             self._shadow([names[name] for name in here if name in names])
             homefiles.write_home(self._state, changed, tuple(name for name in here if name in names))
         listed = homefiles.listed(self._state)
-        return {name: listed[names[name]].folder for name in actors if names.get(name) in listed}
+        return {name: Found(listed[names[name]].folder) for name in actors if names.get(name) in listed}
 
     def mark(self, names: Sequence[str], setback: Setback) -> None:
         """Leave a setback for these nodes."""
         for name in names:
             leave_setback(self._state / name, setback)
 
-    def export(self, name: str, *, is_durable: bool) -> Files:
+    def export(self, job: Job) -> Files:
         """Yield the files of a node's state. That of a durable node is one file."""
-        if is_durable:
+        (name,) = job.names
+        if job.is_durable:
             home = homefiles.listed(self._state).get(name)
             if home is None or home.has_left:
                 raise UserError(f"the state of {name} is missing in {self._state / DURABLE}")
@@ -193,6 +233,17 @@ class StateFiles:
         folder = homefiles.write_home(self._state, {name: entries}, above=generation + 1)
         return Found(folder, order=homefiles.listed(self._state)[name].generation)
 
+    def _delete(self, name: str) -> None:
+        """Remove the files of a node. A folder on another disk stays in its place, empty."""
+        folder, part = self._state / name, self._state / LEAVING
+        _remove(part)
+        if folder.is_symlink() or folder.is_mount():
+            for entry in _own(folder, name):
+                _remove(entry)
+        else:
+            self._take(name, part)
+            _remove(part)
+
     def _take(self, name: str, part: Path) -> None:
         """Move the files of a node into a folder. The note goes last, since it shows that more is to be moved."""
         folder = self._state / name
@@ -209,7 +260,7 @@ class StateFiles:
     def _give(self, part: Path, note: StateNote) -> None:
         """Make the files in a folder those of a node."""
         folder = self._state / note.node
-        if (folder / STATE_NOTE).exists():
+        if has_content(folder):
             self._take(note.node, self._aside(note.node))
         write_whole(part / STATE_NOTE, msgspec.json.encode(note), mode=0o600)
         if folder.exists():
@@ -247,7 +298,9 @@ def _folders(parent: Path) -> list[Path]:
 
 def _is_a_replica(path: Path) -> bool:
     """Return whether this is the folder of a replica, and not one that a node has filled itself."""
-    return path.name.isdecimal() and ((path / STATE_NOTE).exists() or not has_content(path.parent))
+    if not (path.name.isdecimal() and path.is_dir()):
+        return False
+    return (path / STATE_NOTE).exists() or (path / STAMP).exists() or not has_content(path.parent)
 
 
 def _own(folder: Path, name: str) -> list[Path]:
@@ -268,8 +321,8 @@ def _move(entries: list[Path], folder: Path) -> None:
 
 
 def _remove(path: Path) -> None:
-    """Remove a folder if it is there. Of a link to a folder only the link goes."""
-    if path.is_symlink():
+    """Remove a file or a folder if it is there. Of a link to a folder only the link goes."""
+    if path.is_symlink() or path.is_file():
         path.unlink()
     elif path.exists():
         shutil.rmtree(path)

@@ -13,7 +13,7 @@ import os
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Literal, NamedTuple
 
@@ -76,9 +76,10 @@ def read_stamp(folder: Path) -> int:
 
 
 def has_content(folder: Path) -> bool:
-    """Return whether a folder has a note, a stamp or files. Folders alone may be those of replicas."""
+    """Return whether a folder has anything but folders with numbers, which may be those of replicas."""
     try:
-        return (folder / STATE_NOTE).exists() or any(not each.is_dir() for each in folder.iterdir())
+        is_noted = (folder / STATE_NOTE).exists()
+        return is_noted or any(not (each.name.isdecimal() and each.is_dir()) for each in folder.iterdir())
     except (FileNotFoundError, NotADirectoryError):
         return False
 
@@ -97,10 +98,11 @@ def trouble_text(cause: str, where: object, found: int, expected: int) -> str:
     return f"in {where} is an older copy{f' of {moment(found)}' if found else ''}; it last ran {moment(expected)}"
 
 
-def mend_text(names: str, cause: str, up: str = "zactor up") -> str:
+def mend_text(names: Sequence[str], cause: str, up: str = "zactor up") -> str:
     """Say what can be done about nodes whose state is `lost` or `older`."""
-    adopt = f"; or go on with this copy: {up} --adopt-state {names}" if cause == "older" else ""
-    return f"put the folder back, or restore a save{adopt}; or start empty: {up} --discard-state {names}"
+    adopt, discard = (up + "".join(f" --{do}-state {name}" for name in names) for do in ("adopt", "discard"))
+    copy = f"; or go on with this copy: {adopt}" if cause == "older" else ""
+    return f"put the folder back, or restore a save{copy}; or start empty: {discard}"
 
 
 class Stamps:
@@ -124,6 +126,7 @@ class Stamps:
         self.forget: Callable[[str], None] = lambda _folder: None
         """Closes the open files of a folder that was replaced."""
         self.expected = dict(expected)
+        self._owners = {self._journals}  # the folders that get stamps
         self._held: dict[str, _Held] = {}
         self._watched: deque[str] = deque()
         self._lock = threading.Lock()
@@ -133,6 +136,7 @@ class Stamps:
         name = instance.name
         setback: Literal["", "lost", "older"] = ""
         folder = self._journals if instance.durable else name
+        self._owners.add(folder)
         expected = self.expected.get(name)
         if instance.durable and folder not in self._held and folder in self.expected:
             self._check(name, self.expected[folder])
@@ -160,7 +164,7 @@ class Stamps:
             return ""
         if not expected.repairs:
             text = trouble_text(cause, path, found, expected.stamp)
-            raise StateMissing(f"the state of {name} {text}; {mend_text(name, cause)}")
+            raise StateMissing(f"the state of {name} {text}; {mend_text([name], cause)}")
         return cause
 
     def _check_listed(self, name: str, expected: Expected) -> None:
@@ -168,12 +172,17 @@ class Stamps:
 
         if not is_listed(self._state, expected.folder, name):
             where = self._state / expected.folder
-            raise StateMissing(f"the state of {name} is missing in {where}; {mend_text(name, 'lost')}")
+            raise StateMissing(f"the state of {name} is missing in {where}; {mend_text([name], 'lost')}")
 
     def hold(self, folder: str, setback: str = "") -> None:
-        """Stamp a folder that is used from now on, in any thread. On a full disk it stays without a stamp."""
+        """Stamp a folder that is used from now on, in any thread; for a child, that of its node.
+
+        On a full disk it stays without a stamp.
+        """
+        while folder and folder not in self._owners:
+            folder = folder.rpartition("/")[0]
         with self._lock, contextlib.suppress(OSError):
-            if folder in self._held:
+            if not folder or folder in self._held:
                 return
             path = self._state / folder
             is_new = not (path / STAMP).exists()

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from zactor.errors import UserError
 from zactor.topology.links import expand
 from zactor.topology.model import CLOCK, Instance, Node, Process, Topology
 
@@ -41,33 +42,44 @@ def predecessors(topology: Topology) -> Iterator[tuple[str, str]]:
                         yield each, name
 
 
-def can_be_renamed(node: Node, former: str) -> bool:
-    """Return whether a state of that name can become one of this node. Peers know each other by their names."""
-    return not node.repairs or (node.inherits and former == node.name)
+def can_be_renamed(node: Node, former: str, name: str) -> bool:
+    """Return whether the state of one actor can become that of another, which is a replica of this node.
+
+    Actors that repair each other know each other by their names. A group can get another name as a whole.
+    """
+    number, new_number = former.partition("/")[2], name.partition("/")[2]
+    return not node.repairs or (node.asked and number == new_number) or (node.inherits and not number)
 
 
-def resizes(before: Topology, after: Topology) -> dict[str, Resize]:
-    """Return the changes of the circles of those nodes that stay and whose kinds are asked. A rename is none."""
-    asked = [
-        name
-        for name, node in after.nodes.items()
-        if node.asked and name in before.nodes and before.nodes[name].kind == node.kind
-    ]
+def resizes(before: Topology, after: Topology, leaving: Collection[str] = ()) -> dict[str, Resize]:
+    """Return the changes of the circles of those nodes that stay and whose kinds are asked. A rename is none.
+
+    `leaving` were being let go: if they stay, they come again. Raises `UserError` if a node is renamed while actors
+    leave its circle, since it could be asked under neither name.
+    """
+    asked = {}
+    for name, node in after.nodes.items():
+        old = before.nodes.get(name) or before.nodes.get(node.was)
+        if node.asked and old is not None and old.kind == node.kind:
+            asked[name] = old.name
     if not asked:
         return {}
-    old, new = _circles(before, asked), _circles(after, asked)
+    olds, news = _circles(before, asked.values()), _circles(after, asked)
     had, has = placed(before), placed(after)
     renames = {
         former: name
         for former, name in predecessors(after)
         if former in had and former not in has and name not in had
-        if can_be_renamed(after.nodes[has[name][1].node], former)
+        if can_be_renamed(after.nodes[has[name][1].node], former, name)
     }
     found = {}
-    for name in asked:
-        kept = dict.fromkeys(renames.get(each, each) for each in old[name])
-        going = tuple(each for each in old[name] if renames.get(each, each) not in new[name])
-        coming = tuple(each for each in new[name] if each not in kept)
+    for name, former in asked.items():
+        kept = {renames.get(each, each) for each in olds[former] if each not in leaving}
+        going = tuple(each for each in olds[former] if renames.get(each, each) not in news[name])
+        coming = tuple(each for each in news[name] if each not in kept)
+        if going and name != former:
+            mend = "make one change after the other, each with an `up`"
+            raise UserError(f"nothing was changed: {former} becomes {name}, and would lose {', '.join(going)}; {mend}")
         if going or coming:
             found[name] = Resize(going, coming)
     return found

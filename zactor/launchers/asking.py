@@ -1,0 +1,168 @@
+"""The launcher asks the kinds of a run about actors that come and go, as a client of that run (`zactor.resizing`)."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections.abc import Callable, Collection, Mapping
+from typing import Any
+
+from zactor.actor import Actor
+from zactor.errors import Refused, Unhandled, UserError
+from zactor.kernel.cell import Wait
+from zactor.launchers.folders import command_name
+from zactor.launchers.member import Outcome
+from zactor.launchers.stateplan import listing
+from zactor.live.world import Book, LiveWorld
+from zactor.message import CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS, Message, Ref
+from zactor.resizing import ROUND_S, LetGo, MayGo, Verdict, Welcome, decide
+from zactor.topology.resizes import Resize
+
+ANSWER_NS = 2_000_000_000
+"""Time for one answer. An actor that needs longer counts as one that passes, in that round."""
+
+PROGRESS_S = 1.0
+"""Least seconds between two lines of progress."""
+
+STOPPED = "it does not run"
+"""The beginning of the reason for a replica that will not answer by itself."""
+
+Replicas = Callable[[str], Mapping[str, str]]
+"""Returns the replicas of a node, each with the reason why it cannot be asked, or ""."""
+
+
+class _Asker(Actor):
+    """Represents the launcher in its kernel."""
+
+
+class Asking:
+    """Asks the kinds of one run. `book` returns the newest book; `note` gets warnings and progress. Call `close`.
+
+    It gives up when nothing new was said for `patience_s`. The actors `forced` go even if their kinds do not agree.
+    """
+
+    def __init__(
+        self,
+        book: Callable[[], Book],
+        replicas: Replicas,
+        note: Callable[[str], None],
+        patience_s: float,
+        forced: Collection[str],
+    ) -> None:
+        self._book, self._replicas, self._note = book, replicas, note
+        self._patience_s, self._forced = patience_s, forced
+        self._unwilling: set[str] = set()  # nodes that did not agree to what is forced
+        self._world: LiveWorld | None = None
+        self._name = f"@{secrets.token_hex(6)}"
+
+    async def may_go(self, resizes: Mapping[str, Resize], up: str) -> None:
+        """Ask whether actors may go. Raises `UserError` if not; `up` is the command for its text."""
+        for node, (going, coming) in resizes.items():
+            if not going:
+                continue
+            verdict = await self._poll(node, MayGo(going=going, coming=coming))
+            if verdict.word != "yes" and self._is_forced(node, going, verdict):
+                continue
+            if verdict.word != "yes":
+                how = "refuses to let" if verdict.word == "no" else "does not say whether it can let"
+                force = up + "".join(f" --discard-state {name}" for name in going)
+                mend = f"to give up their state, whatever that costs: {force}"
+                raise UserError(f"nothing was changed: {node} {how} {listing(going)} go\n  {verdict.text}\n  {mend}")
+            if verdict.text:
+                self._note(verdict.text)
+
+    async def let_go(self, resizes: Mapping[str, Resize]) -> Outcome:
+        """Have kinds remove or drain the actors that go. After a failure all of them count as failed."""
+        for node, (going, _) in resizes.items():
+            if not going or node in self._unwilling:
+                continue
+            verdict = await self._poll(node, LetGo(going=going))
+            if verdict.word == "yes":
+                self._note(f"{node} has let {listing(going)} go" + (f": {verdict.text}" if verdict.text else ""))
+            elif not self._is_forced(node, going, verdict):
+                because = f"it goes on, since {node} has not let {listing(going)} go: {verdict.text}"
+                failed = {name: because for resize in resizes.values() for name in resize.going}
+                return Outcome(failed=failed, late=verdict.word != "no")
+        return Outcome()
+
+    async def welcome(self, coming: Mapping[str, Collection[str]]) -> Outcome:
+        """Have the kinds of these nodes take in actors. One that is not taken in counts as failed."""
+        outcome = Outcome()
+        for node, names in coming.items():
+            verdict = await self._poll(node, Welcome(coming=tuple(names))) if names else Verdict("yes")
+            if verdict.word != "yes":
+                outcome.failed |= dict.fromkeys(names, f"it runs, and {node} has not taken it in: {verdict.text}")
+                outcome.late |= verdict.word != "no"
+            elif verdict.text:
+                self._note(verdict.text)
+        return outcome
+
+    def _is_forced(self, node: str, going: Collection[str], verdict: Verdict) -> bool:
+        if not all(name in self._forced for name in going):
+            return False
+        self._unwilling.add(node)
+        self._note(f"{listing(going)}: discarded, though {node} does not agree: {verdict.text}")
+        return True
+
+    async def _poll(self, node: str, message: Message[Verdict]) -> Verdict:
+        """Ask the replicas of a node until they agree or refuse. Returns `wait` or `pass` when the patience is over."""
+        loop = asyncio.get_running_loop()
+        heard: set[str] = set()
+        shown_s = moved_s = loop.time()
+        while True:
+            replicas = self._replicas(node)
+            if all(because.startswith(STOPPED) for because in replicas.values()):
+                return Verdict("pass", f"{node} does not run; start it with: {command_name()} start {node}")
+            answers = await asyncio.gather(*(self._ask(name, because, message) for name, because in replicas.items()))
+            verdict = decide(dict(zip(replicas, answers, strict=True)))
+            if verdict.word == "wait" and verdict.text not in heard:
+                heard.add(verdict.text)
+                moved_s = loop.time()
+                if verdict.text and moved_s - shown_s >= PROGRESS_S:
+                    shown_s = moved_s
+                    self._note(verdict.text)
+            if verdict.word in ("yes", "no") or loop.time() - moved_s >= self._patience_s:
+                return verdict
+            await asyncio.sleep(ROUND_S)
+
+    async def _ask(self, name: str, because: str, message: Message[Verdict]) -> Verdict:
+        if because:
+            return Verdict("pass", because)
+        kernel = self._joined().kernel
+        answered = asyncio.Event()
+        wait: Wait = kernel.ask(kernel.cells[self._name], Ref(name), message, ANSWER_NS)
+        if not wait.done:
+            wait.notify = lambda _wait: answered.set()
+            await answered.wait()
+        answer: Any = wait.value
+        if wait.error is None:
+            return answer if isinstance(answer, Verdict) else Verdict("no", f"it answers {answer!r}")
+        if isinstance(wait.error, Unhandled):
+            mend = f"if its code is older than its file, call: {command_name()} restart {name}"
+            return Verdict("no", f"it has no handler for {type(message).__name__}; {mend}")
+        return Verdict("no" if isinstance(wait.error, Refused) else "pass", str(wait.error))
+
+    def _joined(self) -> LiveWorld:
+        book = self._book()
+        if self._world is None:
+            self._world = LiveWorld(
+                self._name,
+                number=CLIENT_NUMBER,
+                incarnation=secrets.randbits(INCARNATION_BITS),
+                run=book.run,
+                first_sequence=secrets.randbits(SEQUENCE_BITS - 1),
+                key=book.key,
+                peer_timeout_ns=book.peer_timeout_ns,
+                curve=book.curve,
+            )
+            self._world.kernel.life.spawn(_Asker, self._name)
+        self._world.use_book(book)
+        return self._world
+
+    async def close(self) -> None:
+        """Leave the run."""
+        if self._world is not None:
+            try:
+                await self._world.leave()
+            finally:
+                await self._world.close()

@@ -1,0 +1,167 @@
+"""One change of a running topology, from the questions to the last step.
+
+Without actors that a kind has to let go, it is one step. With them, new actors start and join first, so that they can
+take over. Then the kinds let go, and only then comes the step that stops anything (`zactor.resizing`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping
+from typing import TYPE_CHECKING, NamedTuple, Self
+
+from zactor.launchers.asking import STOPPED, Asking
+from zactor.launchers.changes import Change
+from zactor.launchers.folders import command_name
+from zactor.launchers.member import Outcome
+from zactor.launchers.memory import Consent
+from zactor.launchers.stateplan import StatePlan, Wish
+from zactor.topology.model import Topology
+from zactor.topology.resizes import Resize, placed, predecessors, resizes, widened
+
+if TYPE_CHECKING:
+    from zactor.launchers.run import Run
+
+
+class Step(NamedTuple):
+    """The way from the running topology to another one. The nodes `stops` must not run while `state` is carried out."""
+
+    topology: Topology
+    changes: list[Change]
+    state: StatePlan
+    stops: dict[str, str]
+
+
+class Changing:
+    """The change of a run to `wanted`, for `async with`. `note` gets progress. `forced` go without their kinds' yes."""
+
+    def __init__(
+        self,
+        run: Run,
+        wanted: Topology,
+        consent: Consent,
+        timeout_s: float,
+        note: Callable[[str], None],
+        forced: Collection[str] = (),
+    ) -> None:
+        self._run, self._wanted, self._timeout_s = run, wanted, timeout_s
+        self._discard, self._adopt = set[str](), set[str]()
+        self._up = f"{command_name()} up"
+        if run.keeper is not None:
+            self._discard = run.keeper.named(consent.discard, wanted, run.topology)
+            self._adopt = run.keeper.named(consent.adopt, wanted)
+            self._up = run.keeper.command(wanted)
+        self._asking = Asking(lambda: run.book, self._replicas, note, timeout_s, {*forced, *self._discard})
+        self._resizes: Mapping[str, Resize] = {}
+        self._going: list[str] = []
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_error: object) -> None:
+        await self._asking.close()
+
+    async def prepare(self, known: Mapping[str, Resize] | None = None) -> Step:
+        """Plan the change and ask the kinds, without changing anything. Raises `UserError` if state would be lost.
+
+        `known`: the actors that come and go, if the run has them all already.
+        """
+        run = self._run
+        leaving = () if run.keeper is None else run.keeper.memory.leaving
+        self._resizes = resizes(run.topology, self._wanted, leaving) if known is None else known
+        self._going = list(dict.fromkeys(name for resize in self._resizes.values() for name in resize.going))
+        step = await self._step(self._wanted, run.plan(self._wanted))
+        await self._asking.may_go(self._resizes, self._up)
+        return step
+
+    async def carry_out(self, step: Step) -> Outcome:
+        """Make the change that `prepare` has returned."""
+        coming = {node: resize.coming for node, resize in self._resizes.items()}
+        if self._going:
+            outcome = await self._bring_in(coming)
+            if not outcome.failed:
+                outcome = await self._let_go()
+            if outcome.failed:
+                stay = dict.fromkeys(self._going, "it goes on, since the actors that take over are not there")
+                return Outcome(failed=stay | outcome.failed, late=outcome.late)
+            step = await self._step(self._wanted, self._run.plan(self._wanted))
+        outcome = await self._run.take_step(step, self._timeout_s, self._going)
+        self._note_leaving(self._going, are_leaving=False)
+        started = {node: [name for name in names if name not in outcome.failed] for node, names in coming.items()}
+        return outcome.and_then(await self._welcome(started))
+
+    async def _bring_in(self, coming: dict[str, tuple[str, ...]]) -> Outcome:
+        """Start the new nodes beside those that go, and have them taken in. Remove these from `coming`."""
+        run, wanted = self._run, self._wanted
+        running, there = placed(run.topology), placed(wanted)
+        renamed = running.keys() - there.keys() - set(self._going)
+        heirs = {there[name][1].node for former, name in predecessors(wanted) if former in renamed}
+        guests = {name for name, (_, instance) in there.items() if name not in running and instance.node not in heirs}
+        early = {node: [each for each in names if each in running or each in guests] for node, names in coming.items()}
+        if not any(early.values()):
+            return Outcome()
+        between = widened(run.topology, wanted, guests, self._resizes.keys() & run.topology.nodes.keys())
+        if changes := [each for each in run.plan(between) if each.sign != "+" or each.node in guests]:
+            outcome = await run.take_step(await self._step(between, changes, guests), self._timeout_s)
+            self._discard -= guests
+            self._adopt -= guests
+            if outcome.failed:
+                return outcome
+        coming |= {node: tuple(each for each in coming[node] if each not in early[node]) for node in early}
+        return await self._welcome(early)
+
+    async def _let_go(self) -> Outcome:
+        """Have the kinds let go. If one does not, all take their actors back."""
+        self._note_leaving(self._going, are_leaving=True)
+        outcome = await self._asking.let_go(self._resizes)
+        if outcome.failed:
+            await self._welcome({node: resize.going for node, resize in self._resizes.items()})
+        return outcome
+
+    async def _welcome(self, coming: Mapping[str, Collection[str]]) -> Outcome:
+        outcome = await self._asking.welcome(coming)
+        taken = {name for names in coming.values() for name in names if name not in outcome.failed}
+        self._note_leaving(taken, are_leaving=False)
+        return outcome
+
+    def _note_leaving(self, names: Collection[str], *, are_leaving: bool) -> None:
+        if self._run.keeper is not None:
+            self._run.keeper.let_go(names, are_leaving=are_leaving)
+
+    async def _step(self, topology: Topology, changes: list[Change], only: set[str] | None = None) -> Step:
+        """Add the plan for the states to the changes. The operator's consent counts `only` for these nodes."""
+        run, keeper = self._run, self._run.keeper
+        if keeper is None:
+            return Step(topology, changes, StatePlan(), {})
+        known = keeper.memory.records.keys() if only is None else keeper.memory.records.keys() & only
+        adopt = self._adopt if only is None else self._adopt & only
+        consent = Consent(tuple(sorted(self._discard & known)), tuple(sorted(adopt)))
+        starting = {change.node for change in changes if change.sign in "+~"}
+        state = await keeper.plan(topology, Wish(consent, self._up, starting, self._going), run.away)
+        stops = state.stops(keeper.memory)
+        running, there = placed(run.topology), placed(topology)
+        # Only the end of a process tells that all writes of a plain node have reached its folder.
+        ending = {running[name][0].name: name for name in stops if name in running and not running[name][1].durable}
+        changes = list(changes)
+        for name, node in run.nodes.items() if stops else ():
+            process = running[name][0].name
+            if name in there and node.runs and name not in starting:
+                if name in stops:
+                    changes.append(Change("~", name, stops[name]))
+                elif process in ending:
+                    changes.append(Change("~", name, f"its process ends for the state of {ending[process]}"))
+        return Step(topology, changes, state, stops)
+
+    def _replicas(self, node: str) -> dict[str, str]:
+        """Return the replicas of a node, each with the reason why it cannot be asked."""
+        found = {}
+        book = self._run.book
+        for name, state in self._run.nodes.items():
+            if state.instance.node == node:
+                entry = book.processes.get(book.nodes.get(name, ""))
+                if not state.wanted or (entry is not None and entry.gone):
+                    found[name] = STOPPED
+                elif entry is not None and entry.host in book.away:
+                    found[name] = f"host {entry.host} does not answer"
+                else:
+                    found[name] = "" if state.state == "ready" else "it is not ready"
+        return found

@@ -1,0 +1,100 @@
+"""`export` compares a topology with what it knows of its state: its last export for that target, and its memory.
+
+In Kubernetes the volume of a pod belongs to its process, and no command moves a state between volumes. So a change that
+would need a move is refused. A unit of systemd calls `up` in the same folder, which moves the state or refuses.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+
+from zactor.errors import UserError
+from zactor.launchers.changes import chosen
+from zactor.launchers.folders import Home, command_name, make_folder
+from zactor.launchers.keeper import Keeper
+from zactor.launchers.memory import NO_CONSENT, Memory, Place, Record, read_memory, write_memory
+from zactor.launchers.stateplan import listing
+from zactor.topology.model import CLOCK, Topology
+from zactor.topology.resizes import circles_of, placed, predecessors, resizes
+
+SYSTEMD = "systemd"
+
+
+def check_export(home: Home, topology: Topology, target: str, discard: Collection[str] = ()) -> list[str]:
+    """Return lines about the state of a topology that is exported. Raises `UserError` where state would be lost.
+
+    `target` is `systemd`, or names a namespace. `discard` are the nodes whose state the operator gives up.
+    """
+    nothing = f"{topology.name} has no record of its state in {home.folder}, so there is nothing to compare with"
+    if target == SYSTEMD:
+        if read_memory(home) is None:
+            return [nothing]
+        if discard:
+            raise UserError(f"the unit calls `up` in this folder; call that first: {command_name()} up --discard-state")
+        return Keeper(home).plan_launch(topology, NO_CONSENT, {}).state.notes
+    last = read_memory(home, _file(target))
+    if last is not None:
+        return _compare(last, topology, discard)
+    memory = read_memory(home)
+    if memory is None or not memory.records:
+        return [nothing]
+    return [
+        f"{topology.name} was not exported for {target} from {home.folder}, so there is no export to compare with",
+        (
+            f"{listing(memory.records)}: the state of the last `up` stays where it is, and the pods start without it; "
+            f"`{command_name()} save` and `restore` bring it there"
+        ),
+    ]
+
+
+def remember_export(home: Home, topology: Topology, target: str) -> None:
+    """Note an export, for the next `check_export`. Raises `UserError` and OSError."""
+    if target == SYSTEMD:
+        return
+    last, memory = read_memory(home, _file(target)), read_memory(home)
+    known = {*(last.records if last else ()), *(memory.records if memory else ())}
+    records = {
+        name: Record(each.place, each.folder, each.kind, False) for name, each in (last or Memory()).records.items()
+    }
+    for name, (process, instance) in placed(topology).items():
+        if instance.node != CLOCK and (name in known or _keeps_state(topology, name)):
+            records[name] = Record(Place(), process.name, instance.kind)
+    make_folder(home.folder)
+    write_memory(home, Memory(records=records, last=circles_of(topology)), _file(target))
+
+
+def _keeps_state(topology: Topology, name: str) -> bool:
+    """Return whether the file shows that a node has state. Of others that is known only when they have run here."""
+    node = topology.nodes[name.partition("/")[0]]
+    return bool(node.durable) or node.repairs or node.inherits or bool(node.resources.disk_bytes)
+
+
+def _file(target: str) -> str:
+    return f"export.{re.sub(r'[^a-z0-9-]', '-', target.lower())}.json"
+
+
+def _compare(last: Memory, topology: Topology, discard: Collection[str]) -> list[str]:
+    there = placed(topology)
+    circles = {
+        name for process in (last.last or topology).processes for name in (each.name for each in process.instances)
+    }
+    given_up = set(chosen(discard, {*last.records, *there, *circles}))
+    records = {name: record for name, record in last.records.items() if name not in given_up}
+    problems: dict[str, str] = {}
+    for name, record in records.items():
+        if name in there and there[name][0].name != record.folder:
+            problems[name] = f"{name} would leave its volume: its process {record.folder} becomes {there[name][0].name}"
+    for former, name in predecessors(topology):
+        if former in records and former not in there and records[former].is_active:
+            problems[former] = f"{name} would start without the state of {former}, which stays in its volume"
+    for node, resize in resizes(last.last or topology, topology).items():
+        for name in set(resize.going) - given_up:
+            how = "remove or drain it by the commands of its kind first"
+            problems[name] = f"{name} would go, and nobody would ask {node}; {how}"
+    if problems:
+        flags = "".join(f" --discard-state {name}" for name in sorted(problems))
+        mend = f"undo that change; or, if the state is saved or not needed, export with:{flags}"
+        raise UserError("\n  ".join(["nothing was exported:", *sorted(problems.values()), mend]))
+    kept = [name for name, record in records.items() if record.is_active and name not in there]
+    return [f"{listing(kept)}: not in the file, and the state is kept in the volume"] if kept else []

@@ -1,0 +1,333 @@
+"""The keeper of a topology's state: it has the memory, looks at the places, and carries out a `StatePlan`.
+
+Each step changes the files first and the memory afterwards, and a moved state leaves its old place last. So after an
+interruption the memory still names a place that has the state, and the next `up` does the rest.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import shlex
+import time
+from collections.abc import Callable, Collection, Iterable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import NamedTuple, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from zactor.errors import Corrupt, UserError
+from zactor.launchers.books import BOOK
+from zactor.launchers.folders import Home, command_name
+from zactor.launchers.memory import Consent, Memory, Place, Record, place_of, read_memory, write_memory
+from zactor.launchers.places import files_at
+from zactor.launchers.statefiles import Job, Result, Survey, note_for
+from zactor.launchers.stateplan import Look, StatePlan, Wish, group_of, listing, named, plan_state
+from zactor.live.stamps import Expected, Stamped
+from zactor.setbacks import Setback
+from zactor.statefolder import durable_folder
+from zactor.topology.model import Instance, Process, Topology
+from zactor.topology.resizes import Resize, circles_of, placed, resizes, widened
+
+T = TypeVar("T")
+
+WRITE_S, RETRY_S = 0.1, 1.0
+"""Seconds for which changes of the memory are gathered, and between two attempts on a full disk."""
+
+SURVEYS_MAX = 8
+"""Most hosts that are asked at a time."""
+
+
+class Launch(NamedTuple):
+    """The plan for a topology that is down. `first` starts: the wanted one, with the actors that have to be let go."""
+
+    first: Topology
+    resizes: dict[str, Resize]
+    state: StatePlan
+
+
+class Keeper:
+    """The memory of one topology, for its launcher or for a dry run. Raises `UserError` if it cannot be read."""
+
+    def __init__(self, home: Home) -> None:
+        self._home = home
+        found = read_memory(home)
+        self._is_new = found is None
+        self.memory = found or Memory()
+        self._inodes: dict[str, int] = {}  # of the stamps of processes that have not stopped in order, by key
+        self._timer: asyncio.TimerHandle | None = None
+
+    # --- plans; they wait for hosts
+    def plan_launch(self, wanted: Topology, consent: Consent, away: Mapping[str, str]) -> Launch:
+        """Plan the start of a topology that is down. Raises `UserError`."""
+        look = self._looker(away)
+        places = [place_of(process, wanted) for process in wanted.processes]
+        if self._is_new:
+            self._adopt(wanted, _surveyed(look, [*places, Place()]))
+        records, last = self.memory.records, self.memory.last or wanted
+        _surveyed(look, [records[name].place for name in placed(wanted) if name in records])
+        there, discarded = placed(wanted), self.named(consent.discard, wanted)
+        found = {
+            node: Resize(tuple(each for each in resize.going if each in records), resize.coming)
+            for node, resize in resizes(last, wanted, self.memory.leaving).items()
+        }
+        going = dict.fromkeys(name for resize in found.values() for name in resize.going)
+        asked = [node for node, resize in found.items() if resize.going]
+        guests = [name for name in going if name not in there and name not in discarded]
+        first = widened(wanted, last, set(guests), asked) if asked else wanted
+        plan = plan_state(self.memory, first, Wish(consent, self.command(wanted), None, going), look)
+        if guests:
+            plan.notes.append(f"{listing(guests)}: not in the file; started once more, until {listing(asked)} lets go")
+        return Launch(first, {node: resize for node, resize in found.items() if any(resize)}, plan)
+
+    async def plan(self, wanted: Topology, wish: Wish, away: Mapping[str, str]) -> StatePlan:
+        """Plan a change of a running topology. Raises `UserError`."""
+        return await asyncio.to_thread(plan_state, self.memory.copy(), wanted, wish, self._looker(away))
+
+    def named(self, words: Collection[str], *topologies: Topology) -> set[str]:
+        """Return the nodes that names and patterns mean. Raises `UserError` for one that means none."""
+        return (
+            set(named(words, self.memory, (name for each in topologies for name in placed(each)))) if words else set()
+        )
+
+    def command(self, wanted: Topology) -> str:
+        """Return the command that brings a topology up in this folder."""
+        is_usual = self._home.folder.parent == (Path(wanted.folder) / ".zactor").resolve()
+        folder = [] if is_usual else ["--dir", str(self._home.folder.parent)]
+        return shlex.join([command_name(), "up", "FILE" if wanted.file[:1] == "<" else wanted.file, *folder])
+
+    def _looker(self, away: Mapping[str, str]) -> Look:
+        """Return a function that surveys each place once."""
+        found: dict[str, Survey | str] = {}
+
+        def look(place: Place) -> Survey | str:
+            if place.key not in found:
+                try:
+                    found[place.key] = away.get(place.key) or self._do(place, Job("survey")).survey or "no survey"
+                except UserError as problem:
+                    if place.host is None:
+                        raise
+                    found[place.key] = str(problem)
+            return found[place.key]
+
+        return look
+
+    def _adopt(self, wanted: Topology, surveys: list[tuple[Place, Survey]]) -> None:
+        """Make a memory of the states that are there. The last run tells which of them were in use."""
+        there, last = placed(wanted), _last_run(self._home)
+        active = there if last is None else placed(last)
+        cluster = self._home.known_cluster() or max((survey.cluster for _, survey in surveys), default="")
+        for place, survey in surveys:
+            for name, found in (survey.plain | survey.durable).items() if survey.cluster in ("", cluster) else ():
+                if name in there and not there[name][1].durable:
+                    found = survey.plain.get(name, found)
+                own = place_of(there[name][0], wanted) if name in there else None
+                if name not in self.memory.records or (own is not None and own.key == place.key):
+                    is_active = name in active
+                    self.memory.records[name] = Record(place, found.folder, found.kind, is_active, not is_active)
+        if last is not None and self.memory.records:
+            asked = {name for name, node in wanted.nodes.items() if node.asked}  # an older zactor did not write that
+            nodes = {name: replace(node, asked=name in asked) for name, node in last.nodes.items()}
+            self.memory.last = circles_of(replace(last, nodes=nodes))
+
+    # --- steps
+    async def carry_out(self, plan: StatePlan, wanted: Topology) -> None:
+        """Do the steps of a plan, while its nodes do not run. Raises `UserError`."""
+        there = placed(wanted)
+        kinds = {name: instance.kind for name, (_, instance) in there.items()}
+        await self._discard(plan, there)
+        await self._rename(plan.renames, kinds)
+        for name, place in plan.relocations.items():
+            self._put(name, replace(self.memory.records[name], place=place), self.memory.records[name])
+        for name in plan.adopts:
+            self.memory.stamps.pop(self.memory.records[name].key, None)
+            self._inodes.pop(self.memory.records[name].key, None)
+        for name, place in plan.moves.items():
+            await self._move(name, place)
+        setback = Setback("restored", time.time_ns())
+        for name in plan.adopts:
+            if not (record := self.memory.records[name]).is_durable:
+                await asyncio.to_thread(self._do, record.place, Job("mark", (name,), setback=setback))
+        if plan.adopts or plan.relocations:
+            self._commit()
+
+    async def _discard(self, plan: StatePlan, starting: Collection[str]) -> None:
+        jobs: dict[str, tuple[Place, list[str]]] = {}
+        for name, places in plan.discards.items():
+            for place in places:
+                jobs.setdefault(place.key, (place, []))[1].append(name)
+        for place, names in jobs.values():
+            try:
+                await asyncio.to_thread(self._do, place, Job("discard", tuple(names)))
+            except UserError:
+                if any(plan.discards[name][-1].key == place.key and name in starting for name in names):
+                    raise  # else it is the former place, which is out of reach
+        for name in plan.discards:
+            record = self.memory.records.pop(name)
+            self._inodes.pop(record.key, None)
+            if name in plan.repairing:  # its process finds the folder missing, and tells the actor
+                self.memory.records[name] = replace(record, place=plan.repairing[name])
+        if plan.discards:
+            used = {record.key for record in self.memory.records.values()}
+            self.memory.stamps = {key: stamp for key, stamp in self.memory.stamps.items() if key in used}
+            self._commit()
+
+    async def _rename(self, renames: Mapping[str, str], kinds: Mapping[str, str]) -> None:
+        records = self.memory.records
+        if not renames:
+            return
+        records |= {old: replace(records[old], becomes=new) for old, new in renames.items()}
+        self._commit()
+        durable = {old: new for old, new in renames.items() if records[old].is_durable}
+        after = {old: replace(records[old], becomes="", is_released=False) for old in renames}
+        for old in renames.keys() - durable.keys():
+            new = renames[old]
+            note = note_for(new, kinds[new], self._home.cluster())
+            await asyncio.to_thread(self._do, records[old].place, Job("rename", (old,), note))
+            after[old] = replace(after[old], folder=new, kind=kinds[new])
+        places = {record.place.key: record.place for record in records.values() if record.is_durable and durable}
+        for key, place in places.items():
+            actors = tuple(name for name, record in records.items() if record.is_durable and record.place.key == key)
+            result = await asyncio.to_thread(self._do, place, Job("rename_durable", actors, renames=durable))
+            after |= {old: replace(after[old], folder=found.folder) for old, found in result.written.items()}
+        for old, new in renames.items():
+            before = records.pop(old)
+            self._put(new, after[old], None if before.is_durable else before)
+        self._commit()
+
+    async def _move(self, name: str, place: Place) -> None:
+        record = self.memory.records[name]
+        receive = Job("receive", note=note_for(name, record.kind, self._home.cluster()))
+
+        def copy() -> Result:
+            files = files_at(record.place, self._home).export(Job("export", (name,), is_durable=record.is_durable))
+            return files_at(place, self._home).do(receive, files)
+
+        found = (await asyncio.to_thread(_explained, copy)).written[name]
+        self._put(name, replace(record, place=place, folder=found.folder), None if record.is_durable else record)
+        self._commit()
+        with contextlib.suppress(UserError):  # a copy that stays behind is older, and is put aside if the node returns
+            await asyncio.to_thread(self._do, record.place, Job("leave", (name,), generation=found.order))
+
+    def _put(self, name: str, record: Record, before: Record | None) -> None:
+        """Give a node a record. Its folder has the stamp of the record `before`."""
+        self.memory.records[name] = record
+        if before is not None:
+            known = self.memory.stamp_of(record) if record.is_durable else 0
+            self.memory.stamps[record.key] = max(known, self.memory.stamp_of(before))
+            self._inodes.pop(record.key, None)
+
+    def _do(self, place: Place, job: Job) -> Result:
+        return _explained(functools.partial(files_at(place, self._home).do, job))
+
+    def _commit(self) -> None:
+        _explained(self._write)
+
+    # --- processes
+    def expected(self, process: Process, instances: Iterable[Instance], topology: Topology) -> dict[str, Expected]:
+        """Return what a process has to find before it starts these nodes."""
+        found, records = {}, self.memory.records
+        journals = Record(place_of(process, topology), durable_folder(process.name), "")
+        for instance in instances:
+            record, node = records.get(instance.name), topology.nodes.get(instance.node)
+            if record is not None and record.is_durable == bool(instance.durable):
+                inode = self._inodes.get(record.key, 0) if record.folder == instance.name else 0
+                repairs = node is not None and node.repairs and self._has_peers(instance.name, topology)
+                found[instance.name] = Expected(record.folder, self.memory.stamp_of(record), inode, repairs)
+            if instance.durable and (stamp := self.memory.stamp_of(journals)):
+                found[journals.folder] = Expected(journals.folder, stamp, self._inodes.get(journals.key, 0))
+        return found
+
+    def _has_peers(self, name: str, topology: Topology) -> bool:
+        group = group_of(topology.nodes[name.partition("/")[0]])
+        nodes = (node for node in topology.nodes.values() if node.repairs and group_of(node) == group)
+        return any(each != name and each in self.memory.records for node in nodes for each in node.instances())
+
+    def stamped(self, stamped: Stamped, process: Process, instance: Instance | None, topology: Topology) -> None:
+        """Note a stamp of a process: in the folder of that instance, or in its journals."""
+        record = Record(place_of(process, topology), stamped.folder, "")
+        self.memory.stamps[record.key] = max(stamped.stamp, self.memory.stamp_of(record))
+        self._inodes[record.key] = stamped.inode
+        if instance is not None:
+            self.keeps(instance, process, topology)
+        self._changed()
+
+    def keeps(self, instance: Instance, process: Process, topology: Topology) -> None:
+        """Note that a node has its state in its process's place. A durable one has it there when it is ready."""
+        folder = durable_folder(process.name) if instance.durable else instance.name
+        record = Record(place_of(process, topology), folder, instance.kind)
+        known = self.memory.records.get(instance.name)
+        if known is None or (known.place, known.folder, known.kind) != (record.place, folder, instance.kind):
+            self.memory.records[instance.name] = record
+            self._changed()
+
+    def use(self, topology: Topology, released: Collection[str] = ()) -> None:
+        """Note the topology that runs from now on, and the nodes that their kinds have let go."""
+        there, records = placed(topology), self.memory.records
+        before = self.memory.copy()
+        for name, record in records.items():
+            is_released = name not in there and (record.is_released or name in released)
+            records[name] = replace(record, is_active=name in there, is_released=is_released)
+        self.memory.last = circles_of(topology)
+        if self._is_new or self.memory != before:
+            self._changed()
+
+    def let_go(self, names: Collection[str], *, are_leaving: bool) -> None:
+        """Note durably that kinds are about to let these actors go, or that this is over."""
+        others = [name for name in self.memory.leaving if name not in names]
+        leaving = (*others, *(names if are_leaving else ()))
+        if leaving != self.memory.leaving:
+            self.memory.leaving = leaving
+            self._changed()
+            self.flush()
+
+    # --- the file
+    def _changed(self, delay_s: float = WRITE_S) -> None:
+        self._timer = self._timer or asyncio.get_running_loop().call_later(delay_s, self.flush)
+
+    def flush(self) -> None:
+        """Write the memory now if it has changed. On a full disk it is tried again: an older memory does no harm."""
+        if self._timer is not None:
+            try:
+                self._write()
+            except OSError:
+                self._changed(RETRY_S)
+
+    def _write(self) -> None:
+        self.close()
+        write_memory(self._home, self.memory)
+        self._is_new = False
+
+    def close(self) -> None:
+        """Write no more."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+
+def _explained(work: Callable[[], T]) -> T:
+    """Do something with files, and raise `UserError` if that fails."""
+    try:
+        return work()
+    except (OSError, Corrupt) as problem:
+        raise UserError(str(problem)) from None
+
+
+def _surveyed(look: Look, places: Iterable[Place]) -> list[tuple[Place, Survey]]:
+    """Survey places at the same time, and return those that answer."""
+    distinct = list({place.key: place for place in places}.values())
+    with ThreadPoolExecutor(SURVEYS_MAX) as pool:
+        found = list(pool.map(look, distinct) if len(distinct) > 1 else map(look, distinct))
+    return [(place, survey) for place, survey in zip(distinct, found, strict=True) if isinstance(survey, Survey)]
+
+
+def _last_run(home: Home) -> Topology | None:
+    """Return the topology of the last run whose processes were there."""
+    for run in reversed(home.runs()):
+        with contextlib.suppress(OSError, msgspec.MsgspecError):
+            if (home.run_folder(run) / BOOK).exists():
+                return home.read_run(run)
+    return None

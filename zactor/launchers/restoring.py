@@ -1,0 +1,60 @@
+"""The states in a save, as a topology gets them: whether its kinds can take them, and what it remembers afterwards."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from zactor.durability.entries import CLASS
+from zactor.errors import Corrupt, UserError
+from zactor.launchers.memory import Memory, Place, Record, place_of
+from zactor.launchers.saves import SaveHead
+from zactor.launchers.statefiles import Survey
+from zactor.live import homefiles
+from zactor.topology.model import Instance, Topology
+from zactor.topology.placement import with_replicas
+from zactor.topology.resizes import circles_of, placed
+
+
+def check_kinds(head: SaveHead, state: Path, wanted: Topology) -> None:
+    """Raise `UserError` for a node whose kind cannot take its saved state. `state` is the folder in the save."""
+    listed = homefiles.listed(state)
+    for name, (_, instance) in placed(wanted).items():
+        was = head.nodes.get(name, instance.kind)
+        if was == instance.kind:
+            continue
+        text = f"{name} is of the kind {instance.kind} in {wanted.file}, and was {was} when it was saved"
+        if name in listed and not listed[name].has_left:
+            try:
+                stored = homefiles.read_states(state, {name: listed[name]})[name].get(CLASS)
+            except Corrupt as problem:
+                raise UserError(f"{problem}: the save is damaged") from None
+            if stored is not None and not _can_take(instance, *stored):
+                raise UserError(f"{text}; a durable class with version={stored[1] + 1} takes that state")
+        elif (state / name).exists():
+            raise UserError(text)
+
+
+def _can_take(instance: Instance, name: str, version: int) -> bool:
+    """Return whether a durable class takes the state of that class: it has the same name, or a higher version."""
+    own = instance.durable or 0
+    return own > version or (own == version and instance.kind.rpartition(":")[2] == name)
+
+
+def memory_of(head: SaveHead, saved: Survey, wanted: Topology) -> Memory:
+    """Return the memory of a topology that has got a save. Nodes that the file lacks are on the first host."""
+    there = placed(wanted)
+    first = Place(*next(iter(wanted.hosts.items()), ("", None)))
+    records = {}
+    for name, found in (saved.plain | saved.durable).items():
+        if name in there and not there[name][1].durable:
+            found = saved.plain.get(name, found)
+        place = place_of(there[name][0], wanted) if name in there else first
+        records[name] = Record(place, found.folder, found.kind, is_active=name in head.nodes)
+    # The saved peers are the members of their groups: `up` has to let go of those that the file lacks.
+    counts: dict[str, int] = {}
+    for name in head.nodes:
+        node, _, number = name.partition("/")
+        if number.isdecimal() and node in wanted.nodes and wanted.nodes[node].replicas is not None:
+            counts[node] = max(counts.get(node, 0), int(number) + 1)
+    counts = {node: count for node, count in counts.items() if count != wanted.nodes[node].replicas}
+    return Memory(records=records, last=circles_of(with_replicas(wanted, counts) if counts else wanted))

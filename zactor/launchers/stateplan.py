@@ -1,0 +1,344 @@
+"""The plan for the states of a topology's nodes: what is discarded, renamed and moved before they start.
+
+Pure: it compares the memory with the wanted topology, and looks at places only through `look`. Invariant: when the plan
+is carried out, each node starts with the state that it had last, or repairs itself, or the operator has named it.
+Anything else is refused, with all reasons at once. Read `_Planner.plan` first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable
+from typing import Literal, TypeAlias
+
+import msgspec
+
+from zactor.errors import UserError
+from zactor.launchers.changes import chosen
+from zactor.launchers.memory import Consent, Memory, Place, Record, place_of
+from zactor.launchers.statefiles import Found, Survey
+from zactor.live.stamps import mend_text, trouble_text
+from zactor.statefolder import durable_folder
+from zactor.topology.model import Node, Topology
+from zactor.topology.resizes import can_be_renamed, placed, predecessors
+
+NAMES_MAX = 8
+"""Most names in one line, and most lines of one sort."""
+
+Look: TypeAlias = Callable[[Place], Survey | str]
+"""Returns the survey of a place, or why there is none."""
+
+Cause: TypeAlias = Literal["", "lost", "older"]
+
+
+class StateRefused(UserError):
+    """A node would start without its state. The text has the cause and the commands."""
+
+
+class StatePlan(msgspec.Struct):
+    """The steps, in the order of the fields. After `renames` a state has its new name.
+
+    `discards`: with the places that may have the state. `repairing`: discarded nodes that get their state back from
+    peers. `adopts`: older copies that count from now on. `renames`: to the same name for another kind. `moves`: the
+    files are copied. `relocations`: only the record changes. `notes` are for the operator.
+    """
+
+    discards: dict[str, tuple[Place, ...]] = {}
+    repairing: dict[str, Place] = {}
+    adopts: list[str] = []
+    renames: dict[str, str] = {}
+    moves: dict[str, Place] = {}
+    relocations: dict[str, Place] = {}
+    notes: list[str] = []
+
+    def stops(self, memory: Memory) -> dict[str, str]:
+        """Return the nodes that must not run meanwhile, under their old and new names, each with the reason."""
+        found = {}
+        if any(memory.records[old].is_durable for old in self.renames):
+            because = "it may know a durable node by its former name"
+            found = {name: because for name, record in memory.records.items() if record.is_durable}
+        found |= dict.fromkeys((*self.renames, *self.renames.values()), "its state is renamed")
+        return found | dict.fromkeys(self.moves, "its state moves") | dict.fromkeys(self.discards, "it starts empty")
+
+
+class Wish(msgspec.Struct, frozen=True):
+    """What `up` wants besides its topology. `up` is its command line, for messages.
+
+    `starting`: the nodes that are about to start, or None for all. `going`: nodes that their kinds let go first.
+    """
+
+    consent: Consent
+    up: str
+    starting: Collection[str] | None = None
+    going: Collection[str] = ()
+
+
+def plan_state(memory: Memory, wanted: Topology, wish: Wish, look: Look) -> StatePlan:
+    """Return the steps that give each node its state. Raises `StateRefused`, and `UserError` for an unknown name."""
+    return _Planner(memory, wanted, wish, look).plan()
+
+
+def named(words: Collection[str], memory: Memory, others: Iterable[str]) -> list[str]:
+    """Return the nodes that names and patterns mean. The exact name of a state means that one, and not its replicas."""
+    exact = [word for word in words if word in memory.records]
+    return exact + chosen([word for word in words if word not in exact], {*memory.records, *others})
+
+
+def group_of(node: Node) -> str:
+    """Return a name for the actors that repair each other: the replicas of a node, or all servers of one kind."""
+    return node.name if node.asked else node.kind
+
+
+def listing(names: Collection[str]) -> str:
+    """Join names for a sentence; many are cut short."""
+    more = f" and {len(names) - NAMES_MAX} more" if len(names) > NAMES_MAX else ""
+    return ", ".join(list(names)[:NAMES_MAX]) + more
+
+
+class _Planner:
+    def __init__(self, memory: Memory, wanted: Topology, wish: Wish, look: Look) -> None:
+        self._memory, self._wanted, self._wish, self._look = memory, wanted, wish, look
+        self._placed = placed(wanted)
+        self._records = dict(memory.records)  # by their names in `wanted`, as the steps so far leave them
+        self._former: dict[str, str] = {}  # by new name
+        self._discard = named(wish.consent.discard, memory, (*self._placed, *wish.going))
+        self._adopt = set(named(wish.consent.adopt, memory, self._placed))
+        self._plan = StatePlan()
+        self._problems: list[str] = []
+        self._troubles: dict[str, tuple[Cause, str]] = {}  # states that are lost or older, with a text
+
+    def plan(self) -> StatePlan:
+        for name in self._discard:
+            self._plan_discard(name)
+        for old, new in predecessors(self._wanted):
+            if old in self._records and old not in self._placed and old not in self._wish.going:
+                self._plan_rename(old, new)
+        for name, record in self._records.items():
+            if record.becomes and record.becomes != self._plan.renames.get(self._former.get(name, name)):
+                mend = f"call up with the file that has {record.becomes}"
+                self._problems.append(f"the state of {name} was being renamed to {record.becomes}; {mend}")
+        self._check_renamed_durable()
+        for name in self._to_check():
+            self._plan_place(name, self._records[name])
+        self._judge_troubles()
+        if self._problems:
+            more = [f"and {len(self._problems) - NAMES_MAX} more"] * (len(self._problems) > NAMES_MAX)
+            raise StateRefused("\n  ".join(["nothing was changed:", *self._problems[:NAMES_MAX], *more]))
+        self._note_kept()
+        return self._plan
+
+    def _node(self, name: str) -> Node | None:
+        return self._wanted.nodes.get(self._placed[name][1].node) if name in self._placed else None
+
+    def _place(self, name: str) -> Place:
+        return place_of(self._placed[name][0], self._wanted)
+
+    def _found(self, name: str, record: Record, survey: Survey) -> Found | None:
+        return (survey.durable if record.is_durable else survey.plain).get(self._former.get(name, name))
+
+    # --- names
+    def _plan_discard(self, name: str) -> None:
+        record = self._records.pop(name, None)
+        if record is not None:
+            places = [record.place, *([self._place(name)] if name in self._placed else [])]
+            self._plan.discards[name] = tuple({place.key: place for place in places}.values())
+            self._plan.notes.append(f"{name}: its state is discarded")
+
+    def _plan_rename(self, old: str, new: str) -> None:
+        record, node, up = self._records[old], self._node(new), self._wish.up
+        assert node is not None, "a predecessor is that of a node"
+        is_said = old.partition("/")[0] == node.was and not (record.is_released and node.repairs)
+        if new in self._records and not self._records[new].is_released:
+            if (is_said or record.is_active) and not self._is_empty(old):
+                if not self._is_empty(new):
+                    mend = f"give one up: {up} --discard-state {new}, or {up} --discard-state {old}"
+                    self._problems.append(f"{new} would take over the state of {old}, and has one of its own; {mend}")
+                    return
+            else:
+                return
+        is_wanted = is_said or node.inherits or node.replicas is None or not self._adopt.isdisjoint((old, new))
+        if is_wanted and can_be_renamed(node, old, new):
+            self._plan.renames[old], self._former[new] = new, old
+            self._records[new] = self._records.pop(old)
+            self._plan.notes.append(f"{new}: takes over the state of {old}")
+        elif not record.is_released and not self._is_empty(old):
+            mend = f"give it to {new}: {up} --adopt-state {new}"
+            if node.repairs:
+                mend = f"the peers of a {node.kind} know it by its name, so keep that name"
+            self._problems.append(
+                f"{new} would start without the state of {old}; {mend}; or start empty: {up} --discard-state {old}"
+            )
+
+    def _is_empty(self, name: str) -> bool:
+        """Return whether a node has a folder, and has never written a file there."""
+        record = self._records[name]
+        survey = "" if record.is_durable else self._look(record.place)
+        found = None if isinstance(survey, str) else self._found(name, record, survey)
+        return found is not None and found.is_empty
+
+    def _check_renamed_durable(self) -> None:
+        """Refuse to rename a durable node while the books of another one cannot be changed."""
+        renamed = [new for new in self._former if self._records[new].is_durable]
+        places = {record.place.key: record.place for record in self._records.values() if record.is_durable}
+        for place in places.values() if renamed else ():
+            if isinstance(because := self._look(place), str):
+                needs = f"it is needed to rename the state of {self._former[renamed[0]]}"
+                self._problems.append(f"{because}; {needs}, whose name its durable nodes may know")
+
+    # --- places
+    def _to_check(self) -> list[str]:
+        """Return the nodes with state that start, and those whose state lies in the journals that these will use."""
+        starting = set(self._placed if self._wish.starting is None else self._wish.starting)
+        starting |= {*self._former, *self._discard, *self._adopt}
+        journals = {
+            Record(self._place(name), durable_folder(process.name), "").key
+            for name, (process, instance) in self._placed.items()
+            if instance.durable and name in starting
+        }
+        return [
+            name
+            for name, record in self._records.items()
+            if (name in starting and name in self._placed) or record.key in journals
+        ]
+
+    def _plan_place(self, name: str, record: Record) -> None:
+        place = self._place(name) if name in self._placed else record.place
+        source = self._look(record.place)
+        if name in self._placed:
+            self._plan_kind(name, record)
+        if place.key != record.place.key:
+            self._plan_move(name, record, place, source)
+        elif isinstance(source, Survey):
+            self._check(name, record, source)
+        elif name in self._former:
+            self._problems.append(f"{source}; it has the state of {self._former[name]}, which {name} takes over")
+
+    def _plan_kind(self, name: str, record: Record) -> None:
+        instance, up = self._placed[name][1], self._wish.up
+        if record.is_durable != bool(instance.durable):
+            was = "durable" if record.is_durable else "plain"
+            self._plan.notes.append(f"{name}: starts without the state that it had as a {was} node")
+        elif not record.is_durable and record.kind not in ("", instance.kind):
+            if name in self._adopt or self._is_empty(name):
+                self._plan.renames.setdefault(self._former.get(name, name), name)
+            else:
+                old = self._former.get(name, name)
+                self._problems.append(
+                    f"the state of {old} belongs to the kind {record.kind}, not to {instance.kind}; if that can read "
+                    f"it: {up} --adopt-state {name}; or start empty: {up} --discard-state {old}"
+                )
+
+    def _cause(self, name: str, record: Record, survey: Survey) -> Cause:
+        if record.becomes:
+            return ""
+        if self._found(name, record, survey) is None and record.folder not in survey.damaged:
+            return "lost"
+        if record.folder not in survey.stamps and self._memory.stamp_of(record):
+            return "older"  # an earlier process of the node has left this one
+        return "older" if survey.stamps.get(record.folder, 0) < self._memory.stamp_of(record) else ""
+
+    def _check(self, name: str, record: Record, survey: Survey) -> Cause:
+        cause, node = self._cause(name, record, survey), self._node(name)
+        if name in self._adopt and cause != "lost" and not (node is not None and node.repairs):
+            self._plan.adopts.append(name)
+            self._plan.notes += [f"{name}: goes on with an older state"] * bool(cause)
+            return ""
+        if cause:
+            where = f"{survey.path}/{record.folder}" + (f" on host {record.place.name}" if record.place.name else "")
+            stamps = survey.stamps.get(record.folder, 0), self._memory.stamp_of(record)
+            self._troubles[name] = cause, trouble_text(cause, where, *stamps)
+        return cause
+
+    def _plan_move(self, name: str, record: Record, place: Place, source: Survey | str) -> None:
+        target, node = self._look(place), self._node(name)
+        has_source = isinstance(source, Survey) and not self._cause(name, record, source)
+        if isinstance(target, Survey) and self._is_there(name, record, source, target):
+            if not self._check(name, record, target):
+                self._plan.relocations[name] = place
+        elif isinstance(target, str) and record.place.name == place.name and not has_source:
+            self._plan.relocations[name] = place  # another computer has the host's name; the node's process checks it
+        elif isinstance(target, str):
+            self._problems.append(f"{target}; the state of {name} cannot be moved there from {record.place}")
+        elif isinstance(source, str):
+            self._troubles[name] = "lost", f"is out of reach on {record.place}: {source}"
+        elif source.runs and self._wish.starting is None:
+            self._problems.append(f"{self._wanted.name} still runs on {record.place}, which has the state of {name}")
+        elif target.cluster not in ("", source.cluster or target.cluster):
+            self._problems.append(f"the state of {name} cannot be moved to {place}, which has that of another topology")
+        elif not self._check(name, record, source):
+            self._plan.moves[name] = place
+            self._plan.notes.append(f"{name}: its state moves from {record.place} to {place}")
+        if name in self._troubles and node is not None and node.repairs:
+            self._plan.relocations[name] = place
+
+    def _is_there(self, name: str, record: Record, source: Survey | str, target: Survey) -> bool:
+        """Return whether the new place has the state already: it is the same folder, or somebody has moved it."""
+        if isinstance(source, Survey) and source.identity and source.identity == target.identity:
+            return True
+        there = self._found(name, record, target)
+        if there is None or (self._cause(name, record, target) and name not in self._adopt):
+            return False
+        if isinstance(source, str) or self._cause(name, record, source):
+            return True
+        here = self._found(name, record, source)
+        return here is not None and there.order > here.order
+
+    # --- states that are lost or older
+    def _judge_troubles(self) -> None:
+        """Let a node repair itself if one of its group has its state, and refuse all others."""
+        groups: dict[str, list[str]] = {}
+        for name in self._placed:
+            if (node := self._node(name)) is not None and node.repairs:
+                groups.setdefault(group_of(node), []).append(name)
+        for members in groups.values():
+            troubled = [name for name in members if name in self._troubles]
+            if whole := [name for name in members if name in self._records and name not in self._troubles]:
+                self._plan.repairing |= {name: self._place(name) for name in members if name in self._plan.discards}
+                for name in troubled:
+                    text = self._troubles.pop(name)[1]
+                    self._plan.notes.append(f"{name}: its state {text}; it repairs itself from its peers")
+                self._note_majority(whole, [*troubled, *(name for name in members if name in self._plan.discards)])
+            elif older := [name for name in troubled if name in self._adopt and self._troubles[name][0] == "older"]:
+                self._plan.adopts += older
+                self._plan.notes.append(f"{listing(older)}: go on with an older state")
+                for name in troubled:
+                    del self._troubles[name]
+        for cause in ("lost", "older"):
+            self._refuse([name for name, trouble in self._troubles.items() if trouble[0] == cause], cause)
+
+    def _note_majority(self, whole: list[str], damaged: list[str]) -> None:
+        node = self._node(whole[0])
+        if node is not None and node.asked and len(damaged) >= len(whole):
+            family = "paxos" if node.kind.startswith("paxos") else "raft"
+            self._plan.notes.append(
+                f"{node.name}: only {listing(whole)} has all of its state, which is no majority; if the group finds no "
+                f"leader, `zactor {family} recover {whole[0]}` goes on with what that peer has"
+            )
+
+    def _refuse(self, names: list[str], cause: str) -> None:
+        if not names:
+            return
+        formers = [self._former.get(name, name) for name in names]
+        lines = [f"the state of {old} {self._troubles[name][1]}" for old, name in zip(formers, names, strict=True)]
+        more = [f"and so on, for {len(names)} nodes"] * (len(names) > NAMES_MAX)
+        mend = mend_text(self._shortest(formers), cause, self._wish.up)
+        self._problems.append("\n  ".join([*lines[:NAMES_MAX], *more, mend]))
+
+    def _shortest(self, names: list[str]) -> list[str]:
+        """Return words for exactly these states: the name of a node where all its replicas are meant."""
+        meant = set(names)
+        others = {name.partition("/")[0] for name in self._memory.records if name not in meant}
+        stems = (name.partition("/")[0] for name in names)
+        pairs = zip(names, stems, strict=True)
+        return list({name if stem in others or stem in meant else stem: None for name, stem in pairs})
+
+    def _note_kept(self) -> None:
+        is_launch = self._wish.starting is None
+        kept = [
+            name
+            for name, record in self._records.items()
+            if name not in self._placed and (record.is_active or (is_launch and not record.is_released))
+        ]
+        if kept:
+            whole = [name for name in kept if name.partition("/")[0] not in self._wanted.nodes]
+            was = f"; `was: {whole[0].partition('/')[0]}` gives it to another node" if whole else ""
+            self._plan.notes.append(f"{listing(kept)}: not in the file, and the state is kept{was}")
