@@ -409,6 +409,8 @@ class Peer(ServingMember[Raft]):
     def transfer(self, message: Transfer) -> str:
         """Hand leadership over. Raises `NotLeader`, `Refused`."""
         raft = self.leading()
+        if message.to == self.own_name:
+            return message.to
         to = identity_of(raft.members, message.to, self.node_of) if message.to else self.best_voter(self.nodes)
         because = raft.transfer(to)
         if because:

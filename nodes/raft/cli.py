@@ -99,10 +99,13 @@ def transfer(
     topology: TopologyOption = None,
     folder: DirOption = None,
 ) -> None:
-    """Hand leadership over, without an election timeout."""
+    """Hand leadership over, without an election timeout. The command ends when that peer leads."""
 
     async def work(operator: Operator, _client: AsyncClient) -> int:
-        typer.echo(f"{await operator.transfer(to)} is to lead")
+        if to and await operator.leader() == to:
+            typer.echo(f"{to} leads already")
+        else:
+            typer.echo(f"{await operator.hand_over(to)} is to lead")
         return OK
 
     _run(work, node, topology, folder)

@@ -232,7 +232,8 @@ class Status(Message[PeerStatus]):
 
 
 class Transfer(Message[str]):
-    """Hand leadership over to a voter, or to the one who knows most; answered by its name when it was begun.
+    """Hand leadership over to a voter, or to the one who knows most; answered by its name when it was begun, or if
+    it leads already.
 
     Raises `NotLeader`, `Refused`.
     """

@@ -12,6 +12,7 @@ from typing import Any
 from zactor.errors import Failure, Refused
 from zactor.message import Ref
 from zactor.replication.client import Door, Patience, SessionClient
+from zactor.replication.messages import Unavailable
 from zactor.replication.verbs import RECOVER_S
 
 from .members import NOT_NOW, Members
@@ -28,6 +29,7 @@ class Operator:
     def __init__(self, door: Door, peers: Sequence[Ref[Any]], give_up_s: float = 10.0) -> None:
         self._door = door
         self._peers = tuple(peers)
+        self._give_up_s = give_up_s
         self._client = SessionClient(door, self._peers, give_up_s)  # no session is opened
 
     async def status(self) -> list[tuple[str, PeerStatus | Failure]]:
@@ -48,6 +50,24 @@ class Operator:
         leads.
         """
         return await self._client.ask(Transfer(to=to), attempt_s=CHANGE_S)
+
+    async def leader(self) -> str:
+        """Return the node that leads, as far as the peers say so themselves; "" if none does."""
+        found = [
+            (each.term, name)
+            for name, each in await self.status()
+            if isinstance(each, PeerStatus) and each.role == "leader"
+        ]
+        return max(found, default=(0, ""))[1]
+
+    async def hand_over(self, to: str = "") -> str:
+        """Hand leadership over, and wait until that peer leads. Return it. Raises as `transfer` does."""
+        patience = Patience(self._door, self._give_up_s)
+        to = await self.transfer(to)
+        while await self.leader() != to:
+            await patience.pause(Unavailable(f"{to} was to lead, and does not: it is down, or does not catch up"))
+            await self.transfer(to)
+        return to
 
     async def add(self, node: str) -> Members:
         """Add a node, first as a learner. Raises `Refused`, and the errors that a client gets when nobody leads."""
