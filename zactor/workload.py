@@ -34,6 +34,9 @@ class Workload(Actor):
     needed: ClassVar[tuple[str, ...]] = ()
     """Functions that must succeed after the healing, even if the faults let none of their calls succeed before."""
 
+    beside_group: ClassVar[tuple[str, ...]] = ()
+    """Functions that a node outside of the replicated group answers. A simulated `recover` loses none of them."""
+
     _operations = 0
 
     def on_start(self) -> None:

@@ -19,5 +19,6 @@ JUDGES = {
     "kv.locks": "nodes.kv.judges:judge_locks",
     "kv.once": "nodes.kv.judges:judge_once",
     "kv.leases": "nodes.kv.leasejudge:judge_leases",
+    "kv.revisions": "nodes.kv.revisions:judge_revisions",
 }
 INVARIANTS = {"kv.leases_end": "nodes.kv.invariants:leases_end"}

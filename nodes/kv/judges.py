@@ -12,6 +12,7 @@ from watches. Each value is written only once, so that it identifies its write.
 | `kv.locks` | who holds a lock has a higher token than all who held it before, and no two are sure of it at once |
 | `kv.once` | what a client changed alone was changed as often as it says |
 | `kv.leases` | a lease lives for its ttl at least, and leases end in the order in which they are due: `leasejudge` |
+| `kv.revisions` | no revision or token is given twice, also after `recover` and `restore`: `revisions` |
 """
 
 from __future__ import annotations

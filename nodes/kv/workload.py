@@ -74,6 +74,7 @@ class KvWorkload(Workload):
     bound_ms: int = 300
 
     model = "kv.items"
+    beside_group = ("guard",)
 
     _values = 0
     _lease: HeldLease | None = None

@@ -38,6 +38,9 @@ UNBOUNDED = 1 << 40
 Key = tuple[str, str]
 """A node's folder, and the name of a file in it."""
 
+Files = dict[Key, bytes]
+"""A copy of files."""
+
 
 class MemoryDisk:
     """The files of all nodes, by folder and name. `capacity_bytes` limits their total size."""
@@ -304,6 +307,20 @@ class Machine(MemoryDisk):
                 copy[bit >> 3] ^= 1 << (bit & 7)
         self._acted["rot"] += 1
         return f"bit {bit} of {key[0]}/{key[1]}"
+
+    def copy(self, folder: str | None = None) -> Files:
+        """Return the files of a node's folder, or all, as a program that copies them sees them now."""
+        return {key: bytes(file) for key, file in self.files.items() if folder in (None, key[0])}
+
+    def put_back(self, files: Files, folder: str | None = None) -> None:
+        """Replace a node's folder, or all, by these files, durably."""
+        self.files = {key: file for key, file in self.files.items() if folder not in (None, key[0])}
+        self._folders = {key: names for key, names in self._folders.items() if folder not in (None, key[0])}
+        for key, data in files.items():
+            self.files[key] = content = Content()
+            content += data
+            content.durable += data
+            self._folder(key[0], key[1].rpartition("/")[0]).durable[key] = content
 
     # --- what changes
     def _grow(self, file: bytearray, size: int) -> None:

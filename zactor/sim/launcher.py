@@ -9,13 +9,17 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from msgspec.structs import replace
+
 from zactor.errors import ZactorError
 from zactor.kernel import Kernel
+from zactor.kernel.following import FollowedLinks
 from zactor.kernel.peers import Entry
 from zactor.sim.heap import MILLISECOND_NS, Chance
 from zactor.sim.world import ProcessWorld, Simulation
 from zactor.statefolder import STATE_FORMAT, StateNote
 from zactor.supervision import Restarts, Supervision
+from zactor.topology.following import followed_links
 from zactor.topology.hosts import at_place
 from zactor.topology.instances import add_instance
 from zactor.topology.model import Process, Topology
@@ -65,12 +69,14 @@ class Launcher:
 
     def __init__(self, sim: Simulation, topology: Topology | None = None, fill: Fill = fill) -> None:
         self._sim = sim
-        self._topology = topology
+        self.topology = topology
         self._fill = fill
         self._held: dict[str, bool] = {}  # processes that stay away; True: their next incarnation is due
         self._chance = Chance(sim.stream("launcher"))
         self._policy_stream = sim.stream("supervision")
         self.members = {process.name: SimulatedProcess(process) for process in topology.processes} if topology else {}
+        self._retired: dict[str, SimulatedProcess] = {}  # processes that the topology no longer has
+        self._links: FollowedLinks | None = None  # after a change
         self._pushed_ns: dict[str, int] = {}
         sim.observe = self._observed
 
@@ -83,6 +89,30 @@ class Launcher:
         """Start another process."""
         member = self.members[process.name] = SimulatedProcess(process)
         self._boot(member)
+
+    def change(self, topology: Topology) -> list[str]:
+        """Go on with other numbers of replicas, as `up` does. Return the processes that were stopped for their other
+        links, and wait for `let`. Links that follow are changed without that.
+        """
+        self.topology, self._links = topology, followed_links(topology)
+        wanted = {process.name: process for process in topology.processes}
+        for name in [name for name in self.members if name not in wanted]:
+            self.stop(name)
+            self._retired[name] = self.members.pop(name)
+        waiting = []
+        for name, process in wanted.items():
+            if name not in self.members:
+                number = len(self.members) + len(self._retired) + 1
+                self.members[name] = self._retired.pop(name, None) or SimulatedProcess(replace(process, number=number))
+                self._held[name] = True
+                self.let(name)
+            elif _fixed_links(process) != _fixed_links(self.members[name].process):
+                waiting.append(name)
+            self.members[name].process = replace(process, number=self.members[name].process.number)
+        for name in waiting:
+            self.stop(name)
+        self.publish()
+        return waiting
 
     def hold(self, process: str) -> None:
         """Delay the next incarnation of a process until `let`."""
@@ -120,7 +150,7 @@ class Launcher:
 
     def at_place(self, place: str) -> list[str]:
         """Return the processes at a place, such as `host:b`."""
-        return [process.name for process in at_place(self._topology, place)] if self._topology else []
+        return [process.name for process in at_place(self.topology, place)] if self.topology else []
 
     def _boot(self, member: SimulatedProcess) -> None:
         if self._is_held(member):
@@ -211,7 +241,15 @@ class Launcher:
                 most_ns = CLIENT_LOOK_NS if process[:1] == "@" else MILLISECOND_NS
                 at_ns = self._sim.now_ns + self._chance.between(1, most_ns)
                 self._pushed_ns[process] = at_ns = max(at_ns, self._pushed_ns.get(process, 0))
-                self._sim.push(at_ns, world.use_book, nodes, entries)
+                self._sim.push(at_ns, world.use_book, nodes, entries, self._links)
+
+
+def _fixed_links(process: Process) -> dict[str, dict[str, tuple[str, ...]]]:
+    """Return the links that do not follow, by instance."""
+    return {
+        each.name: {role: names for role, names in each.links.items() if role not in (each.follows or ())}
+        for each in process.instances
+    }
 
 
 Member = SimulatedProcess  # the former name, which programs may import

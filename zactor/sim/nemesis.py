@@ -8,7 +8,7 @@ were prevented are counted as spared.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from functools import partial
 
 from zactor.sim.clock import Clock
@@ -16,7 +16,7 @@ from zactor.sim.disk import Machine
 from zactor.sim.launcher import Launcher
 from zactor.sim.trace import FAULT
 from zactor.sim.world import ProcessWorld, Simulation
-from zactor.topology.trials import DAMAGE, Fault
+from zactor.topology.trials import DAMAGE, FAULTS, Fault
 
 ENDINGS = frozenset({"kill", "power", "blink", "fail_sync"})
 
@@ -36,6 +36,7 @@ class Nemesis:
         self._damage = damage
         self.damaged: set[str] = set()
         self._stopped: dict[str, Fault] = {}
+        self._spared_kinds: Container[str] = ()
         self.faults: Counter[str] = Counter()
         self.spared: Counter[str] = Counter()
         self.did: Callable[[Fault, str], None] = lambda _fault, _what: None
@@ -49,10 +50,29 @@ class Nemesis:
 
     def heal(self) -> None:
         """Undo all faults, and cause no more."""
+        self._sim.forget(lambda event, _values: getattr(event, "__self__", None) is self)
+        self._sim.healed_ns = self._sim.now_ns
+        self._undo_all()
+
+    def calm(self) -> None:
+        """Undo all faults, and cause none until `spare_data` or `spare_nothing`."""
+        if self._spared_kinds is not FAULTS:
+            self._spared_kinds = FAULTS
+            self._sim.forget(lambda event, _values: event == self._undo)
+            self.disarm()
+            self._undo_all()
+
+    def spare_data(self) -> None:
+        """Cause no faults that take a copy of the data away: an operator is doing that."""
+        self._spared_kinds = {"stop", *DAMAGE}
+
+    def spare_nothing(self) -> None:
+        """Cause all faults of the schedule again."""
+        self._spared_kinds = ()
+
+    def _undo_all(self) -> None:
         sim = self._sim
-        sim.forget(lambda event, _values: getattr(event, "__self__", None) is self)
         sim.network.heal()
-        sim.healed_ns = sim.now_ns
         for machine in sim.machines.values():
             machine.failing_syncs = machine.misdirected_reads = 0
             machine.slowness = 1
@@ -97,14 +117,22 @@ class Nemesis:
     def _do(self, fault: Fault) -> None:
         kind, sim = fault.do, self._sim
         sim.trace.value(sim.now_ns, 0, FAULT, str(fault))
-        if fault.others:
+        if kind in self._spared_kinds:
+            done = False
+            self.spared[kind] += 1
+        elif fault.others:
             done = bool(self._shake(fault, self._pairs(fault, self.processes(fault.nodes))))
         else:
             done = [crew for crew in self._crews(fault) if self._hit(fault, crew)] != []
-        if done:
-            self.faults[kind] += 1
+        self.note(fault, is_done=done)
+
+    def note(self, fault: Fault, *, is_done: bool) -> None:
+        """Count a fault that was done, or was spared."""
+        sim = self._sim
+        if is_done:
+            self.faults[fault.do] += 1
             sim.hits.append((sim.now_ns, fault, self.processes(fault.nodes), self.processes(fault.others)))
-        self.did(fault, "done" if done else "spared")
+        self.did(fault, "done" if is_done else "spared")
 
     def _crews(self, fault: Fault) -> list[tuple[str, ...]]:
         """Return the processes to hit, in groups that are hit together: those at a place, or on a computer."""
@@ -130,7 +158,7 @@ class Nemesis:
     # --- faults of processes, their disks and their clocks
     def _hit(self, fault: Fault, crew: tuple[str, ...]) -> bool:
         """Hit a group of processes with a fault. Return whether anything was done."""
-        if not self._may_hit(fault, crew):
+        if not self._sim.machines.keys() >= {*crew} or not self._may_hit(fault, crew):
             self.spared[fault.do] += 1
             return False
         sim, members = self._sim, [self._launcher.members[each] for each in crew]

@@ -29,12 +29,15 @@ from zactor.sim.escapes import guarded
 from zactor.sim.heap import SECOND_NS, Chance
 from zactor.sim.launcher import Launcher, fill
 from zactor.sim.nemesis import Nemesis
+from zactor.sim.operator import Operator
+from zactor.sim.procedures import Procedures
 from zactor.sim.seen import Seen
+from zactor.sim.timelines import timelines
 from zactor.sim.world import Knobs, Log, ProcessWorld, Simulation
 from zactor.topology.hosts import zone_of
 from zactor.topology.model import Instance, Process, Topology
 from zactor.topology.placement import with_replicas
-from zactor.topology.trials import FAULTS, Fault, Trial
+from zactor.topology.trials import FAULTS, OPERATIONS, Fault, Trial
 from zactor.workload import Workload
 
 Word = Literal["ok", "violation", "unknown", "stuck", "idle"]
@@ -118,6 +121,8 @@ def plan_of(topology: Topology, seed: int) -> Plan:
     if trial.away and not topology.nemesis:
         away = _away(topology, trial.away)
         faults = (*faults, *swarm.draw_stop(ground.stream("away"), away, trial.for_ns))
+    if not topology.nemesis:
+        faults = (*faults, *swarm.draw_operations(ground.stream("operators"), trial.operators, trial.for_ns))
     if trial.steady:
         faults = (*swarm.draw_clocks(ground.stream("clocks"), clocks), *faults)
     return Plan(
@@ -234,6 +239,8 @@ class _Run:
         self._nemesis = Nemesis(sim, self._launcher, self._trial.damage)
         self._nemesis.did = self._did
         self._seen = Seen(lambda: sim.now_ns, workload_kind(topology).model, self._accuse)
+        self._operator = Operator(sim, self._launcher, self._nemesis, self._trial.heal_ns)
+        self._procedures = Procedures(self._operator, lambda: self._seen.answers)
         self._in_flight = 0
         self._invariants = invariants_of(topology, self._trial.judges)
         self._local = {name: each for name, each in self._invariants.items() if getattr(each, "is_local", False)}
@@ -276,11 +283,14 @@ class _Run:
             raise _Over("stuck", f"not ready after {READY_NS // SECOND_NS} s: {', '.join(self._launcher.missing())}")
         names = [self._add_client(client) for client in self._clients]
         self._launcher.publish()
-        self._nemesis.schedule(self._plan.faults)
+        self._nemesis.schedule([fault for fault in self._plan.faults if fault.do not in OPERATIONS])
+        self._operator.schedule([fault for fault in self._plan.faults if fault.do in OPERATIONS], self._procedures.do)
+        last_ns = self._sim.now_ns + max((fault.at_ns for fault in self._plan.faults), default=0)
         self._go_on(self._plan.for_ns)
+        while not self._operator.is_done:
+            self._go_on(STEP_NS)
         if self._plan.for_ns >= ENOUGH_S * SECOND_NS:
-            last_ns = max((fault.at_ns for fault in self._plan.faults), default=0)
-            self._go_on(last_ns - self._plan.for_ns, lambda: not self._idle())
+            self._go_on(last_ns - self._sim.now_ns, lambda: not self._idle())
         self._nemesis.heal()
         self._seen.healed(workload_kind(self._topology).needed)
         self._go_on(trial.heal_ns, lambda: not self._seen.late(names))
@@ -332,6 +342,8 @@ class _Run:
                 raise _Over("violation", self._escapes[0], "escape")
             if self._wrong is not None:
                 raise self._wrong
+            if self._operator.stuck:
+                raise _Over("stuck", self._operator.stuck, "operator")
             if sim.inputs() - before > INPUTS_MAX:
                 raise _Over("stuck", f"more than {INPUTS_MAX} events in 0.1 s; busiest: {self._busiest()}", "storm")
 
@@ -392,7 +404,9 @@ class _Run:
     # --- the verdict
     def _judge(self) -> None:
         judges = [name for name in self._trial.judges if name not in self._invariants]
-        found = self._seen.judge(judges, Path(self._topology.folder))
+        rewinds, beside = self._procedures.rewinds, workload_kind(self._topology).beside_group
+        apart = list(timelines(self._seen.history.operations(), rewinds, beside)) if rewinds else []
+        found = self._seen.judge(judges, Path(self._topology.folder), apart)
         if found is not None:
             name, verdict = found
             raise _Over(verdict.word, "\n".join(lines(verdict)), name)
@@ -436,7 +450,7 @@ class _Run:
 
 def classes(acted: Mapping[str, int]) -> list[str]:
     """Return the classes of faults that had an effect. `acted` also counts what a power failure took."""
-    return sorted(name for name, count in acted.items() if count and name in FAULTS)
+    return sorted(name for name, count in acted.items() if count and (name in FAULTS or name in OPERATIONS))
 
 
 def workload_kind(topology: Topology) -> type[Workload]:

@@ -12,7 +12,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from zactor.judges.history import History
+from zactor import registry
+from zactor.judges.history import History, Operation
 from zactor.judges.judge import judge_named, model_named
 from zactor.judges.verdict import Verdict
 from zactor.workload import ANSWERED, BAD_ANSWER, FAILED, INVOKED, UNKNOWN
@@ -111,11 +112,28 @@ class Seen:
         """Return how many operations were answered."""
         return sum(operation.outcome == "ok" for operation in self.history.operations())
 
-    def judge(self, judges: Sequence[str], folder: Path) -> tuple[str, Verdict] | None:
-        """Return the first of these judges that finds a violation, with its verdict. None: there is none."""
+    @property
+    def answers(self) -> int:
+        """The number of operations that were answered since the beginning or the healing."""
+        return self._answered.total()
+
+    def judge(
+        self, judges: Sequence[str], folder: Path, timelines: Sequence[Sequence[Operation]] = ()
+    ) -> tuple[str, Verdict] | None:
+        """Return the first of these judges that finds a violation, with its verdict. None: there is none.
+
+        Each of the `timelines` is judged in the place of the history, except by a judge with `spans_timelines`.
+        """
         model = model_named(self.history.model, folder)
+        whole = [self.history.operations()]
         for name in judges:
-            verdict = judge_named(name, base=folder)(self.history.operations(), model)
-            if verdict.word != "ok":
-                return name, verdict
+            for operations in whole if not timelines or _spans_timelines(name, folder) else timelines:
+                verdict = judge_named(name, base=folder)(operations, model)
+                if verdict.word != "ok":
+                    return name, verdict
         return None
+
+
+def _spans_timelines(judge: str, folder: Path) -> bool:
+    name = registry.judges().get(judge, judge)
+    return (name != judge or registry.is_file(name)) and hasattr(registry.load(name, folder), "spans_timelines")

@@ -7,6 +7,7 @@ With all faults in every run, rare combinations would never come, since they dro
 from __future__ import annotations
 
 import random
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from zactor.sim.heap import MILLISECOND_NS, SECOND_NS, Chance
@@ -20,6 +21,9 @@ CLASSES_MIN = 4
 """The least number of fault classes. With fewer, a seed would seldom count."""
 
 FAULTS_MAX = 400
+
+OPERATION_NS = 5 * SECOND_NS
+"""The time between two faults of operators. One takes two to four seconds, with the repair that follows."""
 
 GAPS_NS = tuple(span * MILLISECOND_NS for span in (250, 600, 1500, 3000))
 LATENCIES_NS = (50_000, 200_000, 1_000_000, 5_000_000, 15_000_000)
@@ -90,6 +94,18 @@ def draw_stop(stream: random.Random, nodes: list[str], span_ns: int) -> tuple[Fa
     if not chance.bits(1):
         return ()
     return (Fault(at_ns=chance.between(FIRST_NS, span_ns), do="stop", nodes=(chance.pick(nodes),)),)
+
+
+def draw_operations(stream: random.Random, operators: Mapping[str, Sequence[str]], span_ns: int) -> tuple[Fault, ...]:
+    """Draw what operators do in `span_ns`. `operators` has the kinds of faults for each node."""
+    chance = Chance(stream)
+    known = [(kind, node) for node, kinds in operators.items() for kind in kinds]
+    chosen = chance.some(known, chance.between(min(2, len(known)), len(known))) if known else []
+    faults = []
+    for begin_ns in range(0, span_ns if chosen else 0, OPERATION_NS):
+        kind, node = chance.pick(chosen)
+        faults.append(Fault(at_ns=begin_ns + chance.between(FIRST_NS, OPERATION_NS // 2), do=kind, nodes=(node,)))
+    return tuple(faults)
 
 
 def _fault(chance: Chance, kind: str, at_ns: int, nodes: list[str], clients: list[str], clocks: Clocks) -> Fault:

@@ -23,6 +23,7 @@ import msgspec
 
 from zactor.kernel import Kernel
 from zactor.kernel.cell import NOTHING, Cell, Mail
+from zactor.kernel.following import FollowedLinks
 from zactor.kernel.peers import Entry
 from zactor.sim.clock import Clock
 from zactor.sim.datagrams import Datagrams, UdpPort
@@ -276,9 +277,9 @@ class ProcessWorld:
         if not self._is_away(self.lost_source, source):
             self.kernel.disconnected(source, "its connection has ended")
 
-    def use_book(self, nodes: dict[str, str], entries: dict[str, Entry]) -> None:
+    def use_book(self, nodes: dict[str, str], entries: dict[str, Entry], links: FollowedLinks | None = None) -> None:
         """Take the launcher's book: disconnect from incarnations that are gone. The first one also starts the nodes."""
-        if self._is_away(self.use_book, nodes, entries):
+        if self._is_away(self.use_book, nodes, entries, links):
             return
         known = {process: entry.incarnation for process, entry in entries.items() if entry.reachable}
         self._trace.value(self.sim.now_ns, self.number, BOOK, known)
@@ -286,7 +287,7 @@ class ProcessWorld:
             if process[:1] != "@" and known.get(process) != self.incarnations.get(process):
                 self.sim.network.disconnect(self, process)
         self.incarnations = known
-        self.kernel.peers.on_book(nodes, entries)
+        self.kernel.peers.on_book(nodes, entries, links)
         if not self.started:
             self.started = True
             self.kernel.life.start()

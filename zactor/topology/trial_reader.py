@@ -19,7 +19,7 @@ from zactor.topology.hosts import zone_of
 from zactor.topology.links import complaint
 from zactor.topology.model import REPLICA_COUNT_MAX, Host, Node
 from zactor.topology.source import Tree
-from zactor.topology.trials import FAULTS, PLACES, Fault, Trial
+from zactor.topology.trials import FAULTS, OPERATIONS, PLACES, Fault, Kind, Trial
 from zactor.units import parse_duration
 from zactor.workload import Workload
 
@@ -65,6 +65,7 @@ class TrialReader:
             "links": ("links", self._links),
             "steady": ("steady", self._names),
             "away": ("away", self._names),
+            "operators": ("operators", self._operators),
             "ppm": ("ppm", lambda each, path: self._number(each, path, 1, PPM_MAX)),
             "settings": ("settings", lambda each, path: each.plain() if self._entries(each, path) is not None else {}),
         }
@@ -132,11 +133,15 @@ class TrialReader:
             found[name] = self._number(entry, join(path, name), 0, REPLICA_COUNT_MAX)
         return found
 
-    def _faults(self, tree: Tree, path: str) -> tuple[str, ...]:
+    def _operators(self, tree: Tree, path: str) -> dict[str, tuple[str, ...]]:
+        entries = self._entries(tree, path, self._nodes) or {}
+        return {name: self._faults(entry, join(path, name), OPERATIONS) for name, entry in entries.items()}
+
+    def _faults(self, tree: Tree, path: str, known: Mapping[str, Kind] = FAULTS) -> tuple[str, ...]:
         found = self._texts(tree, path)
         for index, name in enumerate(found):
-            if name not in FAULTS:
-                hint = did_you_mean(name, FAULTS) or f" There are: {', '.join(FAULTS)}."
+            if name not in known:
+                hint = did_you_mean(name, known) or f" There are: {', '.join(known)}."
                 self._report.add(tree.place(index), join(path, index), f"there is no fault {word(name)}.", hint)
         return found
 
@@ -158,13 +163,14 @@ class TrialReader:
             self._report.add(tree.at, path, f"expected a fault such as {form}, found {word(tree.value)}")
             return None
         do = tree.get("do")
-        kind = FAULTS.get(str(do.value)) if do is not None else None
+        kinds = FAULTS | OPERATIONS
+        kind = kinds.get(str(do.value)) if do is not None else None
         if do is None or kind is None:
             found = "nothing" if do is None else word(do.value)
-            hint = did_you_mean(str(do.value), FAULTS) if do is not None else ""
+            hint = did_you_mean(str(do.value), kinds) if do is not None else ""
             text = f"there is no fault {found}."
             self._report.add(
-                tree.at if do is None else do.at, join(path, "do"), text, hint or f" There are: {', '.join(FAULTS)}."
+                tree.at if do is None else do.at, join(path, "do"), text, hint or f" There are: {', '.join(kinds)}."
             )
             return None
         readers: dict[str, tuple[str, Reader]] = {
@@ -173,11 +179,13 @@ class TrialReader:
             "rate": ("rate", self._percent),
             "times": ("times", lambda each, where: self._number(each, where, 1, TIMES_MAX)),
             "ppm": ("ppm", lambda each, where: self._number(each, where, -PPM_MAX, PPM_MAX)),
+            "to": ("to", lambda each, where: self._number(each, where, 1, REPLICA_COUNT_MAX)),
             "one_way": ("one_way", self._truth),
             "writing": ("writing", self._truth),
             "messages": ("messages", self._texts),
         }
-        aim = next((word for word in PLACES if tree.get(word) is not None), kind.aim)
+        places = PLACES if do.value in FAULTS else ()
+        aim = next((word for word in places if tree.get(word) is not None), kind.aim)
         known = ["at", "do", aim, *kind.needs, *kind.takes]
         entries = self._entries(tree, path, known, ["at", aim, *kind.needs])
         if entries is None or not {"at", aim, *kind.needs} <= entries.keys():

@@ -55,6 +55,17 @@ messages. `lose`, `double` and `reorder` do to frames what ZeroMQ never does. Wi
 next sync. `blink` is `power` for all at once. `stop` ends a process until a time is over, or until the clients have
 succeeded without it."""
 
+OPERATIONS: dict[str, Kind] = {
+    "lose_folder": Kind("node"),
+    "old_folder": Kind("node"),
+    "remove": Kind("node"),
+    "replicas": Kind("node", (), ("to",)),
+    "recover": Kind("node"),
+    "restore": Kind("node"),
+}
+"""The faults that operators cause, by name; see `zactor.sim.procedures`. Each takes one of the instances that it names,
+and waits for the one before. They are drawn only where a trial names them."""
+
 DAMAGE = frozenset({"rot"})
 """Faults that destroy durable data: no protocol survives them without another copy."""
 
@@ -63,7 +74,7 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """One fault, `at_ns` after everything was ready. `nodes` and `others` are names of instances or `*`, or of places,
     such as `host:b`: a fault of a place hits all processes there at once.
 
-    `rate` is in percent; `by_ns` may be negative for `step`.
+    `rate` is in percent; `by_ns` may be negative for `step`. `to` is a number of replicas; 0 draws one.
     """
 
     at_ns: int
@@ -78,6 +89,7 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     by_ns: int = 0
     times: int = 1
     ppm: int = 0
+    to: int = 0
 
     def __str__(self) -> str:
         words = [f"{self.at_ns / SECOND_NS:.3f} s", self.do, " ".join(self.nodes)]
@@ -89,6 +101,7 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         if self.by_ns:
             words.append(f"by {self.by_ns / SECOND_NS:.3f} s")
         words += [f"{self.rate} %"] * bool(self.rate) + [f"{self.ppm} ppm"] * bool(self.ppm)
+        words += [f"to {self.to}"] * bool(self.to)
         words += [f"{self.times} times"] * (self.times > 1) + list(self.messages)
         return " ".join(words)
 
@@ -104,7 +117,8 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True):
     drawn: those of disks, where no node has one. `links` are those of the workload; a role that is not named there is
     linked to the nodes that handle its messages. `steady` are nodes whose machines have the right time: their clocks
     get no faults, and all others begin with an offset and a drift. `ppm` is the largest drift of a clock. `away` are
-    nodes of which one instance may stay away: clients must succeed without it.
+    nodes of which one instance may stay away: clients must succeed without it. `operators` has for some nodes the
+    `OPERATIONS` that are drawn for them.
     """
 
     workload: str
@@ -122,3 +136,4 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True):
     steady: tuple[str, ...] = ()
     ppm: int = 500
     away: tuple[str, ...] = ()
+    operators: dict[str, tuple[str, ...]] = {}

@@ -1,0 +1,261 @@
+"""What operators do to a topology with state: the faults of `zactor.topology.trials.OPERATIONS`.
+
+Each procedure stays within what the manual promises. One folder is lost at a time. An older copy comes back while the
+others are up. Peers that were given up return when they can reach the recovered one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from zactor.replication.member import Member
+from zactor.replication.messages import Recover
+from zactor.resizing import LetGo, MayGo, Welcome
+from zactor.setbacks import Setback, marking
+from zactor.sim.disk import Files, Machine
+from zactor.sim.heap import SECOND_NS, WALL_NS
+from zactor.sim.operator import OPERATOR, Operator, Steps
+from zactor.sim.timelines import Loss
+from zactor.topology.model import Topology
+from zactor.topology.placement import with_replicas
+from zactor.topology.trials import Fault
+
+LEAST = 3
+"""The fewest replicas of which one may lose its data, or be down: the others must be a majority."""
+
+REMOVAL_NS = 4 * SECOND_NS
+"""The time after which the operator takes back a removal that has not ended."""
+
+
+class Save(NamedTuple):
+    """The files of all computers at one moment, and the losses of the timeline that led there."""
+
+    at_ns: int
+    topology: Topology
+    files: dict[Machine, Files]
+    losses: tuple[Loss, ...]
+
+
+class Procedures:
+    """The procedures of one run. `answered` returns how many operations of clients were answered so far.
+
+    `rewinds`: for each `recover` and `restore`, the losses of the timeline after it.
+    """
+
+    def __init__(self, operator: Operator, answered: Callable[[], int]) -> None:
+        self._operator = operator
+        self._sim, self._launcher, self._nemesis = operator.sim, operator.launcher, operator.nemesis
+        self._chance = operator.chance
+        self._answered = answered
+        self._copies: dict[str, Files] = {}
+        self._save: Save | None = None
+        self.rewinds: list[tuple[Loss, ...]] = []
+
+    def do(self, fault: Fault) -> Steps[bool]:
+        """Do a procedure on one of the instances that the fault names. Return whether it was possible."""
+        names = [name for name in self._instances() if {"*", name, name.partition("/")[0]} & {*fault.nodes}]
+        if not names or self._nemesis.damaged:
+            return False
+        for name in self._instances():
+            if name not in self._copies or self._chance.percent(30):
+                self._copies[name] = self._machine(name).copy(name)
+        steps: Steps[bool] = getattr(self, f"_{fault.do}")(self._chance.pick(names), fault)
+        return (yield from steps)
+
+    # --- the topology
+    @property
+    def _topology(self) -> Topology:
+        assert self._launcher.topology is not None
+        return self._launcher.topology
+
+    def _instances(self) -> list[str]:
+        return [each.name for process in self._topology.processes for each in process.instances]
+
+    def _replicas_of(self, name: str) -> list[str]:
+        return self._topology.nodes[name.partition("/")[0]].instances()
+
+    def _asked_about(self, name: str) -> list[str]:
+        """Return the actors that `up` asks when the replicas of a node change."""
+        node = name.partition("/")[0]
+        return [
+            instance
+            for each in self._topology.nodes.values()
+            if each.asked
+            and node
+            in {each.name, *[target.partition("/")[0] for targets in each.links.values() for target in targets]}
+            for instance in each.instances()
+        ]
+
+    def _machine(self, name: str) -> Machine:
+        return self._sim.machines[self._nemesis.processes([name])[0]]
+
+    def _mark(self, name: str, setback: Setback) -> None:
+        for operation in marking(name, setback):
+            self._machine(name).do(operation)
+
+    def _can_repair(self, name: str) -> bool:
+        return self._topology.nodes[name.partition("/")[0]].repairs and len(self._replicas_of(name)) >= LEAST
+
+    # --- folders
+    def _lose_folder(self, name: str, _fault: Fault) -> Steps[bool]:
+        if not self._can_repair(name):
+            return False
+        yield from self._operator.stop([name])
+        self._machine(name).put_back({}, name)
+        yield from self._operator.pause(0, 500)
+        self._operator.start([name])
+        return True
+
+    def _old_folder(self, name: str, _fault: Fault) -> Steps[bool]:
+        if not self._can_repair(name):
+            return False
+        self._nemesis.calm()
+        yield from self._operator.pause(200, 1000)
+        yield from self._operator.until_healthy()
+        yield from self._operator.stop([name])
+        self._machine(name).put_back(self._copies[name], name)
+        if self._chance.bits(1):  # the launcher knows starts and stops only
+            self._mark(name, Setback("older", WALL_NS + self._sim.now_ns))
+        yield from self._operator.pause(0, 500)
+        self._operator.start([name])
+        return True
+
+    # --- members
+    def _remove(self, name: str, _fault: Fault) -> Steps[bool]:
+        """Remove any replica, and add it again. Half of the time another one is down: the rest has to go on."""
+        operator, asked = self._operator, self._asked_about(name)
+        others = [each for each in self._replicas_of(name) if each != name]
+        if not asked or not others:
+            return False
+        down = [self._chance.pick(others)] if len(others) + 1 >= LEAST and self._chance.bits(1) else []
+        if down:
+            self._nemesis.calm()
+            yield from operator.until_healthy()
+            yield from operator.stop(down)
+            yield from operator.pause(0, 500)
+        verdict = yield from operator.agree(asked, LetGo(going=(name,)), REMOVAL_NS)
+        self._sim.acted["removal_refused"] += verdict.word == "no"
+        gone = [name] if verdict.word == "yes" else []
+        yield from operator.stop(gone)
+        yield from self._until_answered()
+        operator.start(down + gone)
+        yield from operator.agree(asked, Welcome(coming=(name,)))
+        return True
+
+    def _until_answered(self) -> Steps[None]:
+        enough = self._answered() + 10
+        yield from self._operator.until(lambda: "" if self._answered() >= enough else "the clients get no answers")
+
+    def _replicas(self, name: str, fault: Fault) -> Steps[bool]:
+        """Change the number of replicas as `up` does. Those that go keep their folders."""
+        operator, node, before = self._operator, name.partition("/")[0], self._replicas_of(name)
+        assert self._topology.sim is not None
+        least, most = self._topology.sim.replicas.get(node, (LEAST, LEAST))
+        least = 1 if isinstance(operator.actor(name), Member) else least  # only a group says when it has too few
+        counts = [fault.to] if fault.to else range(least, max(most, len(before)) + 1)
+        counts = [count for count in counts if count != len(before)]
+        if self._topology.nodes[node].replicas is None or not counts:
+            return False
+        wanted = with_replicas(self._topology, {node: self._chance.pick(counts)})
+        after = wanted.nodes[node].instances()
+        going, coming = tuple(before[len(after) :]), tuple(after[len(before) :])
+        asked = self._asked_about(name)
+        if (yield from operator.agree(asked, MayGo(going=going, coming=coming))).word == "no":
+            return False
+        if going and (yield from operator.agree(asked, LetGo(going=going))).word == "no":
+            yield from operator.agree(asked, Welcome(coming=going))
+            return False
+        changed = self._launcher.change(wanted)
+        yield from operator.pause(20, 100)
+        for process in changed:
+            self._launcher.let(process)
+        if coming and self._chance.bits(1):  # else as in Kubernetes, where only the links say it
+            yield from operator.agree(self._asked_about(name.partition("/")[0]), Welcome(coming=coming))
+        return True
+
+    # --- back in time
+    @property
+    def _losses(self) -> tuple[Loss, ...]:
+        return self.rewinds[-1] if self.rewinds else ()
+
+    def _recover(self, name: str, _fault: Fault) -> Steps[bool]:
+        """Stop a peer while the others go on. Then stop them, recover it, and let them return."""
+        operator, sim = self._operator, self._sim
+        self._nemesis.calm()
+        yield from operator.until_healthy()
+        survivor = operator.actor(name)
+        if not isinstance(survivor, Member) or not survivor.is_proposer or len(survivor.voters) < LEAST - 1:
+            return False
+        others = sorted(survivor.nodes - {name})
+        kept_ns = sim.now_ns
+        applied = max([actor.applied for actor in map(operator.actor, survivor.nodes) if isinstance(actor, Member)])
+        yield from operator.until(lambda: "" if survivor.applied >= applied else f"{name} does not catch up")
+        lost_ns = sim.now_ns
+        yield from operator.stop([name])
+        yield from operator.pause(0, 1200)
+        # One may only be out of reach. It never starts, and so asks nobody whether its log still counts.
+        cut_off = [others.pop()] if len(survivor.voters) >= LEAST and self._chance.bits(1) else []
+        everybody = [process for process in sim.processes if process != OPERATOR]
+        shut = self._shut(cut_off, everybody)
+        yield from operator.stop(others)
+        for each in others:
+            if self._chance.percent(30):
+                self._machine(each).put_back({}, each)
+        operator.start([name])
+        yield from operator.until(lambda: "" if operator.actor(name) else f"{name} is not ready", SECOND_NS // 2)
+        self.rewinds.append((*self._losses, Loss(kept_ns, lost_ns, sim.now_ns, is_whole=False)))
+        answer = (yield from operator.ask([name], Recover(), 30.0))[name]
+        if isinstance(answer, BaseException):
+            yield from operator.until(lambda: f"the recovery of {name} failed: {answer}")
+        yield from self._return(name, others, cut_off, shut)
+        return True
+
+    def _return(self, name: str, stopped: list[str], cut_off: list[str], shut: list[tuple[str, str]]) -> Steps[None]:
+        """Let the peers return that were given up. Until they have heard of it, they answer from their old state."""
+        operator, clients = self._operator, [each for each in self._sim.processes if each[:1] == "@"]
+        if self._chance.bits(1):
+            yield from operator.pause(200, 1000)
+        hidden = self._shut([*stopped, *cut_off], [each for each in clients if each != OPERATOR])
+        self._open(shut)
+        operator.start(stopped)
+
+        def lack() -> str:
+            actors = [operator.actor(each) for each in (name, *stopped, *cut_off)]
+            lineages = {each.lineage if isinstance(each, Member) else None for each in actors}
+            return "" if len(lineages) == 1 else f"the peers are not in the group of {name}"
+
+        yield from operator.until(lack)
+        self._open(hidden)
+
+    def _shut(self, names: list[str], processes: list[str]) -> list[tuple[str, str]]:
+        own = self._nemesis.processes(names)
+        ways = [way for each in own for other in processes if other != each for way in ((each, other), (other, each))]
+        for way in ways:
+            self._sim.network.shut(*way)
+        return ways
+
+    def _open(self, ways: list[tuple[str, str]]) -> None:
+        for way in ways:
+            self._sim.network.open(*way)
+
+    def _restore(self, _name: str, _fault: Fault) -> Steps[bool]:
+        """Restore a save of all nodes. Half of the time it is one that was restored before."""
+        operator, sim = self._operator, self._sim
+        save = self._save
+        if save is None or save.topology is not self._topology or self._chance.bits(1):
+            files = {machine: machine.copy() for machine in sim.machines.values()}
+            save = self._save = Save(sim.now_ns, self._topology, files, self._losses)
+            yield from operator.pause(200, 1500)
+        self._nemesis.calm()
+        names = self._instances()
+        yield from operator.stop(names)
+        yield from operator.pause(200, 500)
+        for machine in dict.fromkeys(sim.machines.values()):
+            machine.put_back(save.files.get(machine, {}))
+        for name in names:
+            self._mark(name, Setback("restored", WALL_NS + sim.now_ns))
+        self.rewinds.append((*save.losses, Loss(save.at_ns, save.at_ns, sim.now_ns, is_whole=True)))
+        operator.start(names)
+        self._nemesis.spare_data()
+        return True

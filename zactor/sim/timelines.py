@@ -1,0 +1,62 @@
+"""Timelines: the history of a run in which an operator went back in time, by `recover` or `restore`.
+
+Such a command says from when on changes may be lost. A timeline is the history without those operations, up to the next
+such command. Each timeline is judged like a whole history. So nothing that was answered may be lost, unless a command
+has said so.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from zactor.judges.history import Operation
+
+NEVER_NS = 1 << 63
+
+
+class Loss(NamedTuple):
+    """A span that is lost. Operations that ended before `kept_ns` are kept. Those that began after `lost_ns` and
+    ended before `end_ns` are lost. The others that ended before `end_ns` may be either.
+
+    `is_whole`: all nodes went back, not only one group.
+    """
+
+    kept_ns: int
+    lost_ns: int
+    end_ns: int
+    is_whole: bool
+
+
+def timelines(
+    operations: Sequence[Operation], rewinds: Sequence[Sequence[Loss]], beside: Collection[str] = ()
+) -> Iterator[list[Operation]]:
+    """Yield the operations of each timeline. `rewinds` has, for each command, all losses of the timeline after it.
+
+    `beside` are the functions that nodes outside of a recovered group answer.
+    """
+    ends_ns = [losses[-1].end_ns for losses in rewinds]
+    for losses, end_ns in zip([(), *rewinds], [*ends_ns, NEVER_NS], strict=True):
+        found = [_until(each, end_ns) for each in operations if each.invoked_ns < end_ns]
+        for loss in losses:
+            found = list(_without(found, loss, () if loss.is_whole else beside))
+        yield found
+
+
+def _until(operation: Operation, end_ns: int) -> Operation:
+    return operation if (operation.ended_ns or 0) < end_ns else _unknown(operation)
+
+
+def _without(operations: Iterable[Operation], loss: Loss, spared: Collection[str]) -> Iterator[Operation]:
+    for each in operations:
+        if not loss.kept_ns <= (each.ended_ns or NEVER_NS) < loss.end_ns or each.call.function in spared:
+            yield each
+        elif each.invoked_ns <= loss.lost_ns:
+            yield each if each.outcome == "failed" else _unknown(each)
+
+
+def _unknown(operation: Operation) -> Operation:
+    call = replace(operation.call, result=None, known=False)
+    return replace(operation, call=call, completed=None, outcome="unknown")
