@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fnmatch
 from itertools import islice
 from typing import Annotated
 
@@ -18,6 +17,7 @@ from zactor.cli.common import (
     UntilOption,
     say,
 )
+from zactor.cli.nodenames import is_like
 from zactor.cli.wholeruns import need_numpy, place_of, read_run, times_of, write_pieces
 from zactor.errors import UserError
 
@@ -53,7 +53,7 @@ def diagram(
     messages, (first_ns, last_ns) = whole.messages, times_of(whole, since, until)
     within = range(messages.sent.searchsorted(first_ns), messages.sent.searchsorted(last_ns, "right"))
     chosen = related(whole, whole.rows_of(message)) if message else within if since else within[::-1]
-    actors = {index for index, name in enumerate(messages.names) if fnmatch.fnmatch(name, node or "*")}
+    actors = {index for index, name in enumerate(messages.names) if is_like(name, node)}
     fitting = (row for row in chosen if row in within and {messages.sender[row], messages.target[row]} & actors)
     rows = list(islice(fitting, MESSAGES_MAX + 1))
     if not rows:

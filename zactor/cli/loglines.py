@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import re
 import sys
+from json.encoder import encode_basestring
 from typing import Any
 
 from zactor.cli.common import clock_of, print_json, to_json, with_units
@@ -22,8 +23,8 @@ LEVEL_STYLES = {"debug": DIM, "info": GREEN, "warning": YELLOW, "error": RED}
 _NO_FIELDS = HIDDEN | {"level", "node", "event", "traceback"}
 _NO_FIELDS_OF_PRINTED = _NO_FIELDS | {"text", "goes_on"}
 
-_needs_quotes = re.compile(r'[ "=\n]|^$').search
-_clock_of_ms = functools.lru_cache(1)(lambda at_ms: clock_of(at_ms * 10**6))
+_is_word = re.compile(r'[^ "=\n]+').fullmatch
+_clock_of_second = functools.lru_cache(1)(lambda second: clock_of(second * 10**9)[:-3])
 
 
 def node_of(event: Event) -> str:
@@ -47,15 +48,23 @@ def text_of(event: Event, is_coloured: bool = False, has_id: bool = False) -> st
     name, left_out = event.get("event", ""), _NO_FIELDS
     if name == PRINTED:
         name, left_out = event.get("text", ""), _NO_FIELDS_OF_PRINTED
-    fields = {key: value for key, value in event.items() if key not in left_out}
-    if has_id and "message_id" in event:
-        fields["message_id"] = event["message_id"]
-    clock, node, level = _clock_of_ms(time_ns(event) // 10**6), node_of(event), str(event.get("level", ""))
-    pairs = [f"{key}={value if value.__class__ is int else _plain(value)}" for key, value in fields.items()]
+    pairs = [
+        f"{key}={value if (kind := value.__class__) is int or (kind is str and _is_word(value)) else _json(value)}"
+        for key, value in event.items()
+        if key not in left_out
+    ]
     words = " ".join(pairs)
     if "_ns=" in words or "_bytes=" in words:
-        pairs = [f"{key}={_plain(value)}" for key, value in with_units(fields).items()]
+        fields = with_units({key: value for key, value in event.items() if key not in left_out})
+        pairs = [
+            f"{key}={each if isinstance(each, str) and _is_word(each) else _json(each)}" for key, each in fields.items()
+        ]
         words = " ".join(pairs)
+    if has_id and "message_id" in event:
+        pairs.append(f"message_id={event['message_id']}")
+        words = " ".join(pairs)
+    second, ms = divmod(time_ns(event) // 10**6, 1000)
+    clock, node, level = f"{_clock_of_second(second)}{ms:03d}", node_of(event), str(event.get("level", ""))
     if is_coloured:
         words = " ".join(CYAN + harmless(pair).replace("=", f"{RESET}=", 1) for pair in pairs)
         head = f"{DIM}{clock}{RESET} {harmless(node):12} [{LEVEL_STYLES.get(level, '')}{harmless(level):7}{RESET}]"
@@ -69,5 +78,5 @@ def text_of(event: Event, is_coloured: bool = False, has_id: bool = False) -> st
     return line
 
 
-def _plain(value: Any) -> str:
-    return value if isinstance(value, str) and not _needs_quotes(value) else to_json(value)
+def _json(value: Any) -> str:
+    return encode_basestring(value) if value.__class__ is str and value.isascii() else to_json(value)

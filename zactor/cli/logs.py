@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import fnmatch
+import re
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -26,6 +27,7 @@ from zactor.cli.common import (
 )
 from zactor.cli.loglines import HIDDEN, node_of, text_of
 from zactor.cli.loglines import show_event as show_event
+from zactor.cli.nodenames import is_like
 from zactor.cli.runs import fetch_hosts, home_and_run
 from zactor.cli.screen import has_colours
 from zactor.debug.runlog import Event, Log, time_ns
@@ -40,6 +42,8 @@ from zactor.units import parse_duration
 app = typer.Typer()
 
 FOLLOW_S = 0.1
+
+_WORDS = re.compile(rb"[A-Za-z0-9_]+").findall
 
 NAMES_COMPARED = 2_000
 """Most names of events among which a similar one is looked for: each message of `logging` is a name."""
@@ -82,11 +86,11 @@ def logs(
     home, where = home_and_run(topology, folder, run, only_logs=number is None)
     tests = [each.holds for each in conditions] + _tests(node, level, span_of(since, until), names or (), grep)
     request = None if number is None else _OfRequest(where, number)
-    needles = [] if request else _needles(conditions, names or ())
+    may_fit = None if request else _sieve(conditions, names or (), grep)
     screen = _Screen(as_json, has_ids=bool(conditions or names or grep or trace))
     with Log(where) as log:
         while True:
-            events: Iterable[Event] = log.read(is_last=not follow, needles=needles)
+            events: Iterable[Event] = log.read(is_last=not follow, may_fit=may_fit)
             for test in tests if request is None else (request.has, *tests):
                 events = filter(test, events)
             sys.stdout.writelines(screen.lines(events))
@@ -118,7 +122,7 @@ def _tests(
         (names, has_name),
         (level != LEVELS[0], lambda event: event.get("level", level) in wanted),
         (span != (0, sys.maxsize), lambda event: span[0] <= time_ns(event) <= span[1]),
-        (node is not None, lambda event: fnmatch.fnmatch(node_of(event), node or "")),
+        (node is not None, lambda event: is_like(node_of(event), node)),
         (grep, lambda event: (grep or "") in _searched(event)),
     ]
     return [test for is_given, test in tests if is_given]
@@ -130,12 +134,22 @@ def _searched(event: Event) -> str:
     return "\n".join([text_of(event).partition("] ")[2], *texts])
 
 
-def _needles(conditions: Sequence[Condition], names: Sequence[str]) -> list[bytes]:
-    """Return bytes of which each wanted line has one, so that others need not be decoded."""
-    words = [each.partition("*")[0] for each in names] or [each.field.partition(".")[0] for each in conditions[:1]]
-    return (
-        [f'"{each}'.encode() for each in words] if all(each.isascii() and each.isidentifier() for each in words) else []
-    )
+def _sieve(conditions: Sequence[Condition], names: Sequence[str], grep: str | None) -> Callable[[bytes], bool] | None:
+    """Return a quick test that each wanted line passes, by the words in it. Others need not be decoded."""
+    texts = [text for each in conditions for text in each.written_words()]
+    texts += names[0].split("*")[:1] if len(names) == 1 and not {"?", "["} & {*names[0]} else ()
+    needed, searched = _WORDS(" ".join(texts).encode(errors="replace")), _WORDS((grep or "").encode(errors="replace"))
+
+    def may_fit(line: bytes) -> bool:
+        for each in needed:
+            if each not in line:
+                return False
+        for each in searched:
+            if each not in line:  # a line for people has other words for amounts
+                return b'_ns"' in line or b'_bytes"' in line
+        return True
+
+    return may_fit if needed or searched else None
 
 
 class _Screen:
@@ -183,11 +197,12 @@ def _explain_nothing(where: Path, conditions: Sequence[Condition], names: Sequen
     """Raise `UserError` for a field that no event has, and suggest a name for an event that may be misspelt."""
     with Log(where) as log:
         missing = {each.field for each in conditions}
+        is_deep = any("." in each for each in missing)
         known_fields: set[str] = set()
         known_names: set[str] = set()
         for event in log.read(is_last=True) if missing or names else ():
             known_names.add(str(event.get("event")))
-            known_fields.update(paths_in(event) if any("." in each for each in missing) else event)
+            known_fields.update(paths_in(event) if is_deep else event)
             if not names and missing <= known_fields:
                 return
     check_fields(conditions, known_fields, f"no event of {where.name} has a")

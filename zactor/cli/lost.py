@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import fnmatch
 import itertools
 import sys
 import time
@@ -33,6 +32,7 @@ from zactor.cli.common import (
     seconds,
 )
 from zactor.cli.logs import span_of
+from zactor.cli.nodenames import is_like
 from zactor.cli.ps import ANSWER_S, states
 from zactor.cli.runs import home_and_run
 from zactor.cli.state import check_durable
@@ -80,15 +80,11 @@ def lost(
     with Log(where) as log:
         first_ns, last_ns = span_of(since, until)
         losses = Losses(_noting_aside(log.read(), logged))
-        found = [
-            loss
-            for loss in losses
-            if first_ns <= loss.at_ns <= last_ns and (node is None or fnmatch.fnmatch(loss.target, node))
-        ]
+        found = [loss for loss in losses if first_ns <= loss.at_ns <= last_ns and is_like(loss.target, node)]
     # A node that runs knows best, also of earlier runs.
     aside = [each for each in logged.values() if each.id.rpartition(":")[0] not in kept]
     aside += itertools.chain(*kept.values())
-    aside = [each for each in aside if first_ns <= each.at_ns <= last_ns and fnmatch.fnmatch(each.target, node or "*")]
+    aside = [each for each in aside if first_ns <= each.at_ns <= last_ns and is_like(each.target, node)]
     if as_json:
         for one in aside:
             print_json(msgspec.structs.asdict(one) | {"reason": SET_ASIDE, "process": "", "count": 1})

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import fnmatch
 import os
 import sys
 from collections import Counter
@@ -15,6 +14,7 @@ import typer
 from zactor.cli import screen
 from zactor.cli.client import TopologyClient, connect
 from zactor.cli.common import DirOption, JsonOption, NodeOption, TopologyOption, lost_line, print_json, print_table
+from zactor.cli.nodenames import is_like
 from zactor.errors import AskTimeout, Failure, UserError
 from zactor.kernel.mailroom import TAKEN_BACK
 from zactor.launchers.folders import command_name
@@ -61,7 +61,7 @@ async def states(client: TopologyClient) -> tuple[list[dict[str, Any]], list[dic
 
 async def _ps(client: TopologyClient, pattern: str | None, as_json: bool) -> None:
     every_row, answers = await states(client)
-    rows = [row for row in every_row if pattern is None or fnmatch.fnmatch(row["node"], pattern)]
+    rows = [row for row in every_row if is_like(row["node"], pattern)]
     if not rows:
         raise UserError(f"no node is like {pattern!r}; the nodes are {', '.join(sorted(client.book.nodes))}")
     if as_json:

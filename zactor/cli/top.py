@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import fnmatch
 import os
 import shutil
 import signal
@@ -34,6 +33,7 @@ from zactor.cli.common import (
     print_table,
     seconds,
 )
+from zactor.cli.nodenames import is_like
 from zactor.cli.ps import states
 from zactor.errors import UserError
 from zactor.kernel.mailroom import TAKEN_BACK
@@ -142,7 +142,7 @@ async def look(client: TopologyClient) -> Look:
 
 def between(before: Look, after: Look, pattern: str | None = None) -> Picture:
     """The activity between two looks, of the nodes like `pattern`. Raises UserError when no node is."""
-    rows = [row for row in after.rows if pattern is None or fnmatch.fnmatch(row["node"], pattern)]
+    rows = [row for row in after.rows if is_like(row["node"], pattern)]
     if not rows:
         known = ", ".join(sorted(row["node"] for row in after.rows))
         raise UserError(f"no node is like {pattern!r}; the nodes are {known}")

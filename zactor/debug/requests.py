@@ -7,7 +7,7 @@ of one, the recordings have the messages between, during which nothing was logge
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from zactor.debug.runlog import Event, Log
@@ -24,7 +24,7 @@ class Request:
         recordings = list(folder.glob("*.rec"))
         traces = Traces(recordings) if recordings else None
         with Log(folder) as log:
-            mentions = log.read(is_last=True, needles=[f'"{self._id}"'.encode()])
+            mentions = log.read(is_last=True, may_fit=_naming(self._id))
             logged = next((root for event in mentions for *ids, root in _links(event) if number in (*ids, root)), 0)
         root = logged or (traces and traces.root_of(number))
         if not root:
@@ -38,7 +38,7 @@ class Request:
             return
         causes = {} if traces is None else traces.causes(root)
         with Log(folder) as log:
-            for event in log.read(is_last=True, needles=[f'"{self.root}"'.encode()]):
+            for event in log.read(is_last=True, may_fit=_naming(self.root)):
                 causes |= {each: cause for each, cause, of in _links(event) if of == root}
         self._follow(causes, number)
 
@@ -72,6 +72,11 @@ class Request:
     def is_beside(self, event: Event) -> bool:
         """Return whether an event that it does not have comes of the same root."""
         return event.get("root_id") == self.root
+
+
+def _naming(number: str) -> Callable[[bytes], bool]:
+    quoted = f'"{number}"'.encode()
+    return lambda line: quoted in line
 
 
 def _links(event: Event) -> Iterator[tuple[int, int, int]]:

@@ -8,8 +8,7 @@ from __future__ import annotations
 
 import heapq
 import os
-import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, BinaryIO, Self
 
@@ -47,11 +46,11 @@ class Log:
         for tail in self._tails.values():
             tail.file.close()
 
-    def read(self, *, is_last: bool = False, needles: Sequence[bytes] = ()) -> Iterator[Event]:
+    def read(self, *, is_last: bool = False, may_fit: Callable[[bytes], object] | None = None) -> Iterator[Event]:
         """The events so far, oldest first; a second call has those that came since.
 
-        With `is_last`, text that was printed without a line's end is an event, too. With `needles`, only lines that
-        have one of these are read.
+        With `is_last`, text that was printed without a line's end is an event, too. Lines that `may_fit` refuses are
+        not decoded.
         """
         # The rotated file comes first: the last stamp there may be the first one of the new file, too.
         for path in sorted(self._folder.glob("*.jsonl"), key=lambda path: (".older." not in path.name, path.name)):
@@ -64,7 +63,7 @@ class Log:
                 file.close()
             else:
                 self._tails[number] = _Tail(path.name, file)
-        return heapq.merge(*(tail.read(is_last, needles) for tail in self._tails.values()), key=stamp_of)
+        return heapq.merge(*(tail.read(is_last, may_fit) for tail in self._tails.values()), key=stamp_of)
 
     def unfinished(self) -> list[str]:
         """The files that end within a line."""
@@ -80,15 +79,14 @@ class _Tail:
         self.rest = b""  # the beginning of a line
         self._stamp = 0
 
-    def read(self, is_last: bool, needles: Sequence[bytes]) -> Iterator[Event]:
-        find = re.compile(b"|".join(map(re.escape, needles))).search if needles else None
+    def read(self, is_last: bool, may_fit: Callable[[bytes], object] | None) -> Iterator[Event]:
         for line in self.file:
             whole = self.rest + line
             if not line.endswith(b"\n"):
                 self.rest = whole
                 break
             self.rest = b""
-            if find is not None and find(whole) is None:
+            if may_fit is not None and not may_fit(whole):
                 continue
             # A line that is no event has no time: it goes after the line before it.
             event = _event(whole) or {

@@ -20,6 +20,9 @@ from zactor.text import did_you_mean, word
 FIELDS_SHOWN = 20
 """Most names of fields that an error lists."""
 
+FLOAT_DIGITS = 16
+"""From so many digits on, JSON has a float with an exponent."""
+
 _WORDS = {"true": True, "false": False, "null": None, "none": None}
 
 _NOTHING = object()
@@ -47,6 +50,12 @@ class Condition:
 
     def __str__(self) -> str:
         return f"{self.field}={self._text}"
+
+    def written_words(self) -> list[str]:
+        """Return texts whose words are in the JSON of all fields for which it holds."""
+        is_whole_number = self._text.isdecimal() and self._text[0] != "0" and len(self._text) < FLOAT_DIGITS
+        is_text = self._number is self._word is self._json is _NOTHING
+        return [self.field, self._text] if is_whole_number or is_text else [self.field]
 
     def holds(self, fields: Mapping[str, Any]) -> bool:
         """Return whether the field is there, and has the value."""

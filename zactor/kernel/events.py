@@ -6,12 +6,13 @@
 from __future__ import annotations
 
 import functools
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeAlias
 
 from zactor.door import with_traceback
 from zactor.kernel.cell import Cell, Mail
 from zactor.kernel.tap import digest_of
-from zactor.message import format_id
+from zactor.message import SEQUENCE_BITS, format_id
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -24,14 +25,18 @@ STAMPS = frozenset({"hlc", "message_id", "cause", "root_id"})
 """The fields that say when an event happened, and for which message. Texts for people leave them out."""
 
 _digest = functools.lru_cache(1024)(digest_of)
-_id = functools.lru_cache(64)(format_id)  # most events of a turn have the same cause and root
+_origin = functools.lru_cache(1024)(lambda origin: format_id(origin << SEQUENCE_BITS)[:-1])
+_SEQUENCE = (1 << SEQUENCE_BITS) - 1
 
 
 class Outlet(Protocol):
     """The part of `self.log` that a kernel cannot know: threads, and the processors that users give to structlog."""
 
-    def took(self, level: str, cell: Cell, event: str, fields: dict[str, Any]) -> bool:
-        """Write an event if a thread or a coroutine of a library logs it, and no handler. Return whether it was so."""
+    has_processors: bool
+    """False while `processed` would change nothing."""
+
+    def beside(self, cell: Cell) -> Callable[[str, str, dict[str, Any]], None] | None:
+        """Return the function that writes an event, if a thread or a coroutine logs it now, and no handler."""
 
     def processed(self, level: str, node: str, event: str, fields: dict[str, Any]) -> tuple[str, dict[str, Any]] | None:
         """Return name and fields of an event after the processors, or None if one of them drops it."""
@@ -48,23 +53,29 @@ def log(kernel: Kernel, level: Level, cell: Cell, event: str, fields: dict[str, 
     if "exc_info" in fields:
         fields = with_traceback(fields)
     through = outlet if is_own else None
-    if through is not None and through.took(level, cell, event, fields):
-        return
-    if kernel.tap is not None and level != "debug":  # a replay can also show events below the log level
+    write = None if through is None else through.beside(cell)
+    if write is None and kernel.tap is not None and level != "debug":  # a replay can also show debug events
         kernel.tap.output(cell, "log", (_digest if event.__class__ is str else digest_of)((level, event)))
-    if through is not None:
+    if through is not None and through.has_processors:
         processed = through.processed(level, cell.name, event, fields)
         if processed is None:
             return
         event, fields = processed
-    kernel.world.log(level, cell.name, event, stamps(kernel.hlc, kernel.current) | fields)
+    if write is None:
+        kernel.world.log(level, cell.name, event, stamps(kernel.hlc, kernel.current) | fields)
+    else:  # a replay runs no thread, so it is no output
+        write(level, event, fields)
 
 
 def stamps(hlc: int, mail: Mail) -> dict[str, Any]:
     """Return the `STAMPS` of an event. Without a message, as in `on_start`, there is only the time."""
-    if not mail.id:
+    number, cause, root = mail.id, mail.cause, mail.root
+    if not number:
         return {"hlc": hlc}
-    number = format_id(mail.id)
-    if not mail.cause:
-        return {"hlc": hlc, "message_id": number, "cause": None, "root_id": number}
-    return {"hlc": hlc, "message_id": number, "cause": _id(mail.cause), "root_id": _id(mail.root or mail.id)}
+    own = f"{_origin(number >> SEQUENCE_BITS)}{number & _SEQUENCE}"  # as `format_id`, in half the time
+    if not cause:
+        return {"hlc": hlc, "message_id": own, "cause": None, "root_id": own}
+    before = first = f"{_origin(cause >> SEQUENCE_BITS)}{cause & _SEQUENCE}"
+    if root != cause:
+        first = f"{_origin(root >> SEQUENCE_BITS)}{root & _SEQUENCE}"
+    return {"hlc": hlc, "message_id": own, "cause": before, "root_id": first}

@@ -12,6 +12,7 @@ import sys
 import threading
 import weakref
 from contextvars import Context, ContextVar, copy_context
+from threading import get_ident
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zactor import hlc
@@ -77,7 +78,7 @@ def speaker() -> Speaker | None:
     """Return the node that prints or logs now, as far as that is known."""
     for reference in worlds:
         world = reference()
-        if world is not None and threading.get_ident() == world.thread and world.kernel.turning is not None:
+        if world is not None and get_ident() == world.thread and world.kernel.turning is not None:
             return Speaker(world, world.kernel.turning.name, world.kernel.current)
     return _works_for.get() if worlds else None
 
@@ -112,15 +113,19 @@ class _Libraries:
 
     def beside(self, cell: Cell) -> Write | None:
         world: Any = cell.kernel.world
-        if getattr(world, "thread", None) in (None, threading.get_ident()):
-            is_running = cell.actor is not None and cell.state in ("starting", "ready")
-            if cell.kernel.turning is not None or not is_running or not hasattr(world, "thread"):
-                return None
+        thread = getattr(world, "thread", None)  # a simulation beside inline nodes has none
+        if thread is None or (thread == get_ident() and (cell.kernel.turning is not None or not _runs(cell))):
+            return None
         known = _works_for.get()
         return Speaker(world, cell.name, NOTHING if known is None else known.mail).write
 
 
 _libraries = _Libraries()
+
+
+def _runs(cell: Cell) -> bool:
+    """Return False while the kernel may call the code of an actor between two turns: to make it, or to stop it."""
+    return cell.actor is not None and cell.state in ("starting", "ready")
 
 
 def _of_the_process(world: LiveWorld) -> Speaker:

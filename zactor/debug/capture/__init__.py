@@ -11,27 +11,21 @@ makes the event. The hooks stay in a process once they are set, and do nothing w
 from __future__ import annotations
 
 import contextlib
+import sys
 from collections.abc import Iterator
-from typing import Any
 
 from zactor.debug.capture import chains, listeners, records
 from zactor.debug.capture.listeners import Listener
 from zactor.kernel import events
-from zactor.kernel.cell import Cell
 
 
 class _Outlet:
     """The `zactor.kernel.events.Outlet` of a process in which a listener takes the events of real threads."""
 
     def __init__(self, listener: Listener) -> None:
-        self._beside = listener.beside
+        self.beside = listener.beside
         self.processed = chains.processed
-
-    def took(self, level: str, cell: Cell, event: str, fields: dict[str, Any]) -> bool:
-        write = self._beside(cell)
-        if write is not None and (processed := chains.processed(level, cell.name, event, fields)) is not None:
-            write(level, *processed)
-        return write is not None
+        self.has_processors = "structlog" in sys.modules
 
 
 def listen(listener: Listener) -> None:

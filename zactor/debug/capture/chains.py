@@ -20,6 +20,7 @@ from typing import Any
 from zactor.debug.capture import listeners
 from zactor.debug.capture.fields import Fields, as_rendered, event_of, number_of
 from zactor.debug.capture.listeners import Write
+from zactor.kernel import events
 
 Processor = Callable[[Any, str, Fields], Any]
 
@@ -69,6 +70,8 @@ class _AfterImport:
 def _hook(structlog: Any) -> None:
     global _structlog
     _structlog = structlog
+    if events.outlet is not None:
+        events.outlet.has_processors = True
     if not structlog.is_configured():
         stamper = structlog.processors.TimeStamper
         _unwanted[:] = [each for each in structlog.get_config()["processors"] if isinstance(each, stamper)]

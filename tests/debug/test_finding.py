@@ -1,0 +1,274 @@
+"""Every recorded message is found, by its id and by its fields, and durable actors are shown as plain ones are."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any, ClassVar
+
+import msgspec
+import pytest
+
+from zactor import Actor, Message, Ref, on
+from zactor.debug.recorder import Recorder
+from zactor.debug.recording import Mapped, read
+from zactor.debug.replay import Replay
+from zactor.debug.requests import Request
+from zactor.debug.run import Run
+from zactor.debug.trace import Traces
+from zactor.debug.whatif import WhatIf
+from zactor.debug.where import Condition
+from zactor.errors import UserError
+from zactor.message import Opaque, format_id
+from zactor.sim.virtual import Virtual
+from zactor.topology.model import Instance
+
+
+class Begin(Message[None]):
+    count: int
+
+
+class Part(msgspec.Struct, frozen=True, array_like=True):
+    sku: str
+
+
+class Job(Message[None]):
+    number: int
+    parts: tuple[Part, ...] = ()
+
+
+class Done(Message[None]):
+    number: int
+
+
+class Boss(Actor):
+    worker: Ref[Job]
+
+    @on
+    def begin(self, message: Begin) -> None:
+        self.log.info("begun")
+        for number in range(message.count):
+            self.tell(self.worker, Job(number=number, parts=(Part(f"p{number}"),)))
+
+    @on
+    def done(self, message: Done) -> None:
+        self.log.info("done", number=message.number)
+
+
+class Worker(Actor):
+    turn_messages: ClassVar[int] = 1000
+
+    @on
+    def job(self, message: Job) -> None:
+        if message.number < 3:
+            self.tell(Ref("boss"), Done(number=message.number))
+
+
+class Passes(Actor):
+    @on
+    def passed(self, message: Opaque) -> Opaque:
+        self.tell(Ref("worker"), message)
+        return message
+
+
+class Clumsy(Actor):
+    """Fails at its first message, while the others wait."""
+
+    def on_start(self) -> None:
+        self.log = self.log.bind(kind="clumsy")
+
+    @on
+    def job(self, message: Job) -> None:
+        self.log.info("tried")
+        if message.number == 0:
+            raise ValueError("no")
+
+
+class Expire(Message[None]):
+    order: int
+
+
+class Settle(Message[None]):
+    sold: bool
+
+
+class Order(Actor, durable=True):
+    ORDER, IS_SOLD = 17, True
+    worker: Ref[Settle]
+
+    @on
+    def begin(self, _message: Begin) -> None:
+        self.after(0.1, Expire(order=self.ORDER))
+
+    @on
+    def expire(self, message: Expire) -> None:
+        self.tell(self.worker, Settle(sold=self.IS_SOLD and message.order == 17))
+
+
+class Stock(Actor, durable=True):
+    @on
+    def settle(self, message: Settle) -> None: ...
+
+
+def recorded(folder: Path, count: int, *processes: dict[str, type[Actor]], size: int = 0) -> Traces:
+    """Run the first actor's `Begin` in rings, with a log beside them. It links to the second."""
+    virtual, recorders = Virtual(3), []
+    first, second, *_ = [name for kinds in processes for name in kinds]
+    for number, kinds in enumerate(processes):
+        kernel = virtual.add(f"p{number}")
+        for name, kind in kinds.items():
+            kernel.life.add(name, kind, links={"worker": second} if name == first else {})
+        about = {"instances": [Instance(name, name, "", "", {}, {}, None) for name in kinds]}
+        sink = Mapped(folder / f"p{number}.1.rec", 4 * (size or 1 << 20), size or 1 << 20)
+        recorders.append(Recorder(kernel, sink, about.copy))
+    virtual.start()
+    virtual.run(seconds=0.01)
+    virtual.outside("p0").say(first, Begin(count=count))
+    virtual.run(seconds=3.0)
+    for recorder in recorders:
+        recorder.close()
+    events = [{"level": level, "node": node, "event": event} | fields for level, node, event, fields in virtual.logs]
+    (folder / "log.jsonl").write_bytes(b"".join(msgspec.json.encode(event) + b"\n" for event in events))
+    return Traces(list(folder.glob("*.rec")))
+
+
+def last(traces: Traces, name: str, *conditions: str) -> Any:
+    return traces.last_of(name, [Condition(each) for each in conditions])
+
+
+@pytest.mark.parametrize(
+    "processes",
+    [
+        [{"boss": Boss, "worker": Worker}],
+        [{"boss": Boss}, {"worker": Worker}],
+        [{"boss": Boss}, {"between": Passes, "worker": Worker}],
+    ],
+    ids=["within a process", "in frames", "passed on unread"],
+)
+def test_each_message_of_a_burst_is_found_by_its_fields_and_by_its_id(tmp_path: Path, processes: list[Any]) -> None:
+    traces = recorded(tmp_path, 700, *processes)
+
+    for number in (0, 1, 127, 300, 699):
+        found = last(traces, "Job", f"number={number}")
+        assert found == last(traces, "Job", f"parts.sku=p{number}", f"number={number}")
+        assert traces.root_of(found) == last(traces, "Begin")
+        hop = traces.tree(last(traces, "Begin"), found)[found]
+        assert (hop.target, hop.lost) == ("worker", "")
+        assert traces.contents.values(hop.wire, hop.encoded_body()) == {
+            "number": number,
+            "parts": [{"sku": f"p{number}"}],
+        }
+    assert last(traces, "Job", "number=700") is None
+    assert traces.root_of(last(traces, "Job") + 5000) is None
+    for wrong in ("numbr=1", "parts.skew=p1"):
+        with pytest.raises(UserError, match=r"Job has no field .* Did you mean"):
+            last(traces, "Job", wrong)
+
+
+def test_a_message_that_waited_while_its_actor_restarted_is_found(tmp_path: Path) -> None:
+    traces = recorded(tmp_path, 200, {"boss": Boss, "worker": Clumsy})
+
+    assert traces.root_of(last(traces, "Job", "number=150")) == last(traces, "Begin")
+
+
+def test_the_events_of_a_part_of_a_request_are_found_over_messages_that_logged_nothing(tmp_path: Path) -> None:
+    traces = recorded(tmp_path, 3, {"boss": Boss}, {"between": Passes}, {"worker": Worker})
+    events = [msgspec.json.decode(line) for line in (tmp_path / "log.jsonl").read_bytes().splitlines()]
+    begin = last(traces, "Begin")
+
+    def shown(number: int) -> list[Any]:
+        request = Request(tmp_path, number)
+        return [event.get("number", event["event"]) for event in events if request.has(event)]
+
+    assert shown(begin) == ["begun", 0, 1, 2]
+    assert shown(traces.tree(begin)[begin].effects[1].id) == ["begun", 1]
+    for path in tmp_path.glob("*.rec"):
+        path.unlink()
+    assert shown(begin) == ["begun", 0, 1, 2]
+    with pytest.raises(UserError, match="there is no such message"):
+        shown(begin + 1000)
+
+
+def test_a_replay_names_the_exceptions_of_handlers(tmp_path: Path) -> None:
+    traces = recorded(tmp_path, 2, {"boss": Boss, "worker": Clumsy})
+    recording, job = read(tmp_path / "p0.1.rec"), format_id(last(traces, "Job", "number=0"))
+
+    class Worse(Clumsy):
+        def on_start(self) -> None:
+            raise OSError("no database")
+
+    assert Replay(recording, "worker").run().failures == (f"Job {job}: worker: ValueError: no",)
+    difference = Replay(recording, "worker", Worse).run().difference
+    assert difference is not None
+    assert difference.replayed == "handler_failed: worker: OSError: no database"
+    assert difference.where.endswith(" on_start")
+
+
+class Ticks(Actor):
+    def on_start(self) -> None:
+        self.log = self.log.bind(kind="clock")
+        self.after(0.001, Done(number=0))
+
+    @on
+    def tick(self, message: Done) -> None:
+        self.log.info("ticked")
+        self.after(0.001, message)
+
+
+def test_an_actor_with_a_bound_log_is_replayed_from_a_checkpoint(tmp_path: Path) -> None:
+    recorded(tmp_path, 0, {"boss": Boss, "worker": Ticks}, size=1 << 14)
+    recording, heard = read(tmp_path / "p0.1.rec"), []
+
+    outcome = Replay(recording, "worker", on_log=lambda *event: heard.append(event[3]["kind"])).run()
+
+    assert (recording.from_start, outcome.difference, heard[0]) == (False, None, "clock")
+
+
+@pytest.fixture(params=["one process", "two"])
+def orders(tmp_path: Path, request: pytest.FixtureRequest) -> Traces:
+    processes: list[Any] = [{"order": Order}, {"stock": Stock}]
+    return recorded(tmp_path, 0, *(processes if request.param == "two" else [processes[0] | processes[1]]))
+
+
+def test_timers_and_messages_of_durable_actors_have_their_types_and_fields(orders: Traces, tmp_path: Path) -> None:
+    begin = last(orders, "Begin")
+    (timer,) = orders.tree(begin)[begin].effects
+
+    assert (timer.id, timer.is_timer) == (last(orders, "Expire", "order=17"), True)
+    assert [hop.id for hop in timer.effects] == [last(orders, "Settle", "sold=true")]
+    messages = Run(tmp_path).messages
+    texts = ["Begin(count=0)", "Expire(order=17)", "Settle(sold=true)"]
+    assert [messages.text(row) for row in range(len(messages))] == texts
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "expected"),
+    [
+        ("IS_SOLD", False, ("Settle(sold=True)", "Settle(sold=False)")),
+        ("ORDER", 5, ("Expire(order=17)", "Expire(order=5)")),
+    ],
+)
+@pytest.mark.usefixtures("orders")
+def test_a_replay_shows_them_so(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, value: Any, expected: tuple[str, str]
+) -> None:
+    recording = read(tmp_path / "p0.1.rec")
+    assert Replay(recording, "order").run().difference is None
+    monkeypatch.setattr(Order, name, value)
+
+    difference = Replay(recording, "order").run().difference
+
+    assert difference is not None
+    assert (difference.recorded, difference.replayed) == expected
+    assert difference.handling.startswith("Expire ")
+    assert difference.where.endswith("Order.expire")
+
+
+@pytest.mark.usefixtures("orders")
+def test_a_replay_goes_on_with_other_values_in_a_durable_timer(tmp_path: Path) -> None:
+    trial = WhatIf("Expire", lambda _message: Expire(order=1), read(tmp_path / "p0.1.rec"), "order")
+
+    trial.run()
+
+    assert [(deed.does, deed.recorded) for deed in trial.deeds] == [
+        ("sends Settle(sold=False) to stock", "Settle(sold=True)")
+    ]

@@ -1,0 +1,95 @@
+"""Conditions find values as people write them, and masks hide secrets as libraries write them."""
+
+from __future__ import annotations
+
+import datetime as dt
+import random
+import uuid
+from decimal import Decimal
+from typing import Any
+
+import msgspec
+import pytest
+
+from zactor.debug.where import Condition, check_fields, paths_in
+from zactor.errors import UserError
+from zactor.live import masking
+
+
+@pytest.mark.parametrize(
+    ("text", "fitting", "other"),
+    [
+        ("17", [17, 17.0, "17", Decimal("17.00"), [1, 17]], [170, "017", True, None, {"a": 17}]),
+        ("1", [1], [True]),
+        ("0.1", [0.1, Decimal("0.10")], [0.11]),
+        ("True", [True, "True"], [1, False]),
+        ("null", [None], [0, ""]),
+        ("", [""], [None, 0]),
+        ('"a b"', ["a b"], ["a"]),
+        ("a=b", ["a=b", b"a=b"], ["a"]),
+        ("[1,2]", [[1, 2]], [[2, 1]]),
+        ("nan", ["nan"], [0, 1.5]),
+        (str(2**70), [2**70], [2**70 + 1]),
+        ("2026-01-02T03:04:05Z", [dt.datetime(2026, 1, 2, 3, 4, 5, tzinfo=dt.UTC)], [dt.date(2026, 1, 2)]),
+        (str(uuid.UUID(int=5)), [uuid.UUID(int=5)], [uuid.UUID(int=6)]),
+    ],
+)
+def test_a_value_is_found_as_people_write_it(text: str, fitting: list[Any], other: list[Any]) -> None:
+    condition = Condition(f"x={text}")
+
+    assert [value for value in (*fitting, *other) if condition.holds({"x": value})] == fitting
+    assert not condition.holds({"y": fitting[0]})
+
+
+def test_a_dot_leads_into_a_field_or_is_a_part_of_its_name() -> None:
+    fields = {"http.status": 200, "items": [{"sku": "a"}, {"sku": "b", "size": {"cm": 3}}]}
+
+    assert all(Condition(each).holds(fields) for each in ("http.status=200", "items.sku=b", "items.size.cm=3"))
+    assert not Condition("items.sku=c").holds(fields)
+    with pytest.raises(
+        UserError, match=r"--where items.sk=a: no event has a field 'items.sk'. Did you mean 'items.sku'"
+    ):
+        check_fields([Condition("items.sk=a")], set(paths_in(fields)), "no event has a")
+
+
+@pytest.mark.parametrize("text", ["order", "=17", "order!=17", "order>=17", "order==17"])
+def test_another_form_is_refused(text: str) -> None:
+    with pytest.raises(UserError, match="--where takes FIELD=VALUE"):
+        Condition(text)
+
+
+def test_any_text_is_a_condition_or_refused() -> None:
+    chance = random.Random(1)
+    for _ in range(2000):
+        text = "".join(chance.choices(['"', "=", ".", "1", "e", "[", "]", "-", "sNaN", "x", "\udcff", "9" * 30], k=4))
+        condition = Condition(f"x=0{text}")
+        assert condition.holds({"x": f"0{text}"})
+        assert condition.holds({"x": [1, 1.5, None, Decimal(2), {"y": b"\xff"}]}) in (True, False)
+
+
+@pytest.fixture
+def masks(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in (("_of_settings", {}), ("_revealed", {}), ("_forms", masking._forms[:1])):
+        monkeypatch.setattr(masking, name, value)
+
+
+@pytest.mark.usefixtures("masks")
+def test_a_secret_is_masked_also_quoted_and_the_event_stays_json() -> None:
+    for secret in ('a"b/c d', "info", "1234", "ab"):
+        masking.hide(secret)
+    event = {"level": "info", "hlc": 1234, "event": "ab", "urls": ["?k=a%22b%2Fc+d", 'say a"b/c d']}
+
+    masked = msgspec.json.decode(masking.masked_line(msgspec.json.encode(event)))
+
+    assert masked == event | {"urls": ["?k=***", "say ***"]}
+
+
+@pytest.mark.usefixtures("masks")
+def test_the_secrets_of_settings_stay_masked_however_many_are_revealed() -> None:
+    from pydantic import SecretStr
+
+    masking.hide_settings({"keys": [SecretStr("of a setting")]})
+    for number in range(masking.REVEALED_MAX + 1):
+        masking.hide(f"<{number:04}>")
+
+    assert masking.masked_text("of a setting <0000> <0001>") == "*** <0000> ***"
