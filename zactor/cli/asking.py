@@ -82,7 +82,7 @@ class Asking:
             wire, _, text = str(refusal).partition(": ")
             raise (Refused(text, refusal.detail) if wire in found.kind.refusals else refusal) from None
         except (AskTimeout, OutcomeUnknown) as failure:
-            raise type(failure)(str(failure).replace(f"{Opaque.__name__} ", f"{name} ", 1)) from None
+            raise type(failure)(str(failure).replace(Opaque.wire, found.message.wire, 1)) from None
         if not isinstance(answer, Opaque):
             return shown(answer)
         if found.message.has_plain_answer and not answer.blobs:
