@@ -6,6 +6,7 @@ replicas usually know each other, and none needs a link to itself.
 
 from __future__ import annotations
 
+import itertools
 import re
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
@@ -21,17 +22,24 @@ from zactor.topology.source import Tree
 SHOWN_COUNT_MAX = 8
 """Most names that an error lists."""
 
+HINTS_MAX = 30
+"""Most mistakes of a file for which the nearest node is looked for, since each search compares all names."""
+
 _INDEX = re.compile(r"0|[1-9][0-9]{0,3}")
 
 
-def complaint(target: str, nodes: dict[str, Node], written: Collection[str]) -> tuple[str, str] | None:
+def complaint(
+    target: str, nodes: dict[str, Node], written: Collection[str], mistakes_count: int = 0
+) -> tuple[str, str] | None:
     """Return the mistake in the name of a node or an instance, and a hint; None if the name is right.
 
     `written` are the names of all nodes of the file. No mistake is reported for a node whose own entry is wrong.
+    `mistakes_count` is the number of mistakes that the file has so far.
     """
     name, slash, index = target.partition("/")
     if name not in written:
-        hint = did_you_mean(name, written) or f" The nodes are: {_listed(list(written))}."
+        hint = did_you_mean(name, written) if mistakes_count < HINTS_MAX else ""
+        hint = hint or f" The nodes are: {_listed(list(itertools.islice(written, SHOWN_COUNT_MAX + 1)))}."
         return f"there is no node {word(name)}.", hint
     node = nodes.get(name)
     if node is None or not slash:
@@ -105,7 +113,7 @@ class Links:
         written = self._tree.value if isinstance(self._tree.value, dict) else {}
         all_known = True
         for index, target in enumerate(node.links[link.name]):
-            wrong = complaint(target, self._nodes, written)
+            wrong = complaint(target, self._nodes, written, self._report.count)
             if wrong is not None:
                 self._complain(node, link.name, *wrong, index=index)
             name = target.partition("/")[0]

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import bisect
 import fnmatch
+import itertools
+import re
 from collections.abc import Iterable, Iterator
 
 import msgspec
@@ -55,12 +58,13 @@ def check_groups(groups: list[Group], nodes: dict[str, Node], tree: Tree, report
     node_tree = tree.get("nodes")
     written = node_tree.value if node_tree is not None and isinstance(node_tree.value, dict) else {}
     homes: dict[str, str] = {}
+    instances = sorted(_all(nodes))
     members = [(group, index, member) for group in groups for index, member in enumerate(group.members)]
     # Patterns come last, since they take only the instances that no group names.
     for group, index, member in sorted(members, key=lambda each: _is_pattern(each[2])):
         path = ("processes", group.name, "nodes", index)
         if _is_pattern(member):
-            found = [name for name in _all(nodes) if fnmatch.fnmatchcase(name, member)]
+            found = _like(member, instances)
             if not found and nodes.keys() == written.keys():
                 report.add(tree.place(*path), join(*path), f"no actor has a name like {word(member)}")
             for instance in found:
@@ -69,7 +73,7 @@ def check_groups(groups: list[Group], nodes: dict[str, Node], tree: Tree, report
                 text = f"all that have a name like {word(member)} are in other processes"
                 report.add(tree.place(*path), join(*path), text)
             continue
-        wrong = complaint(member, nodes, written)
+        wrong = complaint(member, nodes, written, report.count)
         if wrong is not None:
             report.add(tree.place(*path), join(*path), *wrong)
             continue
@@ -78,9 +82,9 @@ def check_groups(groups: list[Group], nodes: dict[str, Node], tree: Tree, report
                 text = f"{instance} is already in process {word(homes[instance])}"
                 report.add(tree.place(*path), join(*path), text)
             homes.setdefault(instance, group.name)
-    instances = _all(nodes)
+    names = set(instances)
     for group in groups:
-        if group.name in instances and homes.get(group.name) != group.name:
+        if group.name in names and homes.get(group.name) != group.name:
             at = tree.place("processes", group.name, of_key=True)
             home = f"process {word(homes[group.name])}" if group.name in homes else "a process of its own"
             text = f"the actor of this name is in {home}, which would have the same name"
@@ -167,6 +171,13 @@ def _all(nodes: dict[str, Node]) -> set[str]:
 
 def _is_pattern(member: str) -> bool:
     return not _PATTERN.isdisjoint(member)
+
+
+def _like(pattern: str, names: list[str]) -> list[str]:
+    """Return the sorted names that fit a pattern. Only those with its plain beginning are compared."""
+    start = "".join(itertools.takewhile(lambda character: character not in _PATTERN, pattern))
+    first, last = bisect.bisect_left(names, start), bisect.bisect_left(names, start + "\U0010ffff")
+    return list(filter(re.compile(fnmatch.translate(pattern)).match, names[first:last]))
 
 
 def _members(member: str, nodes: dict[str, Node]) -> list[str]:
