@@ -25,6 +25,7 @@ from zactor.message import BUILT_IN, Message, Ref, bulk_fields, check_immutable,
 from zactor.supervision import Supervision
 from zactor.table import Table
 from zactor.topics import Topic
+from zactor.units import TimeSpan, to_ns
 from zactor.world import Call, InThread
 
 A = TypeVar("A")
@@ -35,13 +36,16 @@ P = ParamSpec("P")
 SYNC, ASYNC, INTERLEAVED = 0, 1, 2
 WITH_ENVELOPE = 4
 
-COMMON_NAMES = ("count", "observe", "publish")
+COMMON_NAMES = ("count", "every", "observe", "publish")
 """Methods of `Actor` whose names a kind may use for settings, attributes and handlers of its own."""
 
 if typing.TYPE_CHECKING:
     # A checker compares calls with these signatures. As they derive from Any, it accepts every other use of the name.
     class _Count(Any):  # type: ignore[misc]
         def __call__(self, name: str, by: float = 1) -> None: ...
+
+    class _Every(Any):  # type: ignore[misc]
+        def __call__(self, interval: TimeSpan, message: Message[Any]) -> int: ...
 
     class _Observe(Any):  # type: ignore[misc]
         def __call__(self, name: str, value: float) -> None: ...
@@ -498,7 +502,7 @@ class Actor:
         self,
         target: Ref[Any],
         message: Message[A],
-        timeout_s: float = 5.0,
+        timeout_s: TimeSpan = 5.0,
         *,
         later: Later[Any] | None = None,
         retry: bool = False,
@@ -513,20 +517,34 @@ class Actor:
         cell = self._cell
         if retry or later is not None:
             ask = cell.kernel.ask_again if retry else cell.kernel.ask_for
-            done_for: Awaitable[A] = ask(cell, later, target, message, int(timeout_s * 1e9))
+            done_for: Awaitable[A] = ask(cell, later, target, message, to_ns(timeout_s))
             return done_for
-        return cell.kernel.ask(cell, target, message, int(timeout_s * 1e9))  # type: ignore[no-any-return]
+        timeout_ns = int(timeout_s * 1e9) if timeout_s.__class__ is float else to_ns(timeout_s)
+        return cell.kernel.ask(cell, target, message, timeout_ns)  # type: ignore[no-any-return]
 
     if typing.TYPE_CHECKING:
         publish: _Publish | Any
         count: _Count | Any
         observe: _Observe | Any
+        every: _Every | Any
     else:
 
         def publish(self, topic: Topic[M], message: M) -> None:
             """Send a message to all subscribers of a topic, and go on. One without room loses it. Raises `TooLarge`."""
             cell = self._cell
             cell.kernel.publishing.publish(cell, topic, message)
+
+        def every(self, interval: TimeSpan, message: Message[Any]) -> int:
+            """Tell oneself after each interval, until `cancel` gets the result. Raises ValueError for an interval of 0.
+
+            The times do not drift. While the actor is behind, one message waits, and further ones are left out.
+            """
+            cell, span_ns = self._cell, to_ns(interval)
+            if span_ns <= 0:
+                raise ValueError(f"every takes an interval above 0, not {interval!r}")
+            if cell.durable is not None:
+                return cell.durable.stepping().timers.every(span_ns, message)
+            return cell.kernel.waits.every(cell, span_ns, message)
 
         def count(self, name: str, by: float = 1) -> None:
             """Add to a counter of this node, for `top` and `/metrics`."""
@@ -543,12 +561,12 @@ class Actor:
         """
         self._cell.kernel.then(answer, function)
 
-    def ask_soon(self, make: Callable[[], tuple[Ref[Any], Message[A]] | None], timeout_s: float = 5.0) -> Awaitable[A]:
+    def ask_soon(self, make: Callable[[], tuple[Ref[Any], Message[A]] | None], timeout_s: TimeSpan = 5.0) -> Awaitable[A]:
         """Ask at the end of this turn: `make` says then whom and what, or None if nobody wants it any more.
 
         So what the handlers of a turn want can leave as one message. Several of them may await the answer.
         """
-        wait: Awaitable[A] = self._cell.kernel.ask_soon(self._cell, make, int(timeout_s * 1e9))
+        wait: Awaitable[A] = self._cell.kernel.ask_soon(self._cell, make, to_ns(timeout_s))
         return wait
 
     def take_back(self, ask: Awaitable[Any]) -> None:
@@ -558,7 +576,7 @@ class Actor:
         """
         self._cell.kernel.mailroom.take_back(self._cell, ask)
 
-    def send(self, target: Ref[M], message: M, timeout_s: float = 1.0) -> Awaitable[None]:
+    def send(self, target: Ref[M], message: M, timeout_s: TimeSpan = 1.0) -> Awaitable[None]:
         """`tell` that waits for room. Raises `Overloaded` (at the await) when there is none in time."""
         sender, cell = self._cell, target.cell
         if cell is None:
@@ -567,7 +585,7 @@ class Actor:
         elif len(cell.mailbox) < cell.limit:
             self.tell(target, message)
             return _SENT
-        wait: Awaitable[None] = sender.kernel.send(sender, target, message, int(timeout_s * 1e9))
+        wait: Awaitable[None] = sender.kernel.send(sender, target, message, to_ns(timeout_s))
         return wait
 
     def later(self) -> Later[Any]:
@@ -575,18 +593,18 @@ class Actor:
         later: Later[Any] = self._cell.kernel.later(self._cell)
         return later
 
-    def sleep(self, seconds: float) -> Awaitable[None]:
-        """Wait."""
-        wait: Awaitable[None] = self._cell.kernel.waits.sleep(self._cell, int(seconds * 1e9))
+    def sleep(self, seconds: TimeSpan) -> Awaitable[None]:
+        """Wait: for seconds, a `timedelta` or a `Duration` setting, as all timers and timeouts take them."""
+        wait: Awaitable[None] = self._cell.kernel.waits.sleep(self._cell, to_ns(seconds))
         return wait
 
-    def after(self, seconds: float, message: Message[Any]) -> int:
+    def after(self, seconds: TimeSpan, message: Message[Any]) -> int:
         """Tell oneself later. Returns what `cancel` takes."""
-        timer: int = self._cell.kernel.waits.after(self._cell, int(seconds * 1e9), message)
+        timer: int = self._cell.kernel.waits.after(self._cell, to_ns(seconds), message)
         return timer
 
     def cancel(self, timer: int) -> bool:
-        """Take back a timer that has not fired. Returns whether it was in time."""
+        """Take back a timer that has not fired, or end one of `every`. Returns whether it was in time."""
         cancelled: bool = self._cell.kernel.waits.cancel_timer(self._cell, timer)
         return cancelled
 
@@ -689,6 +707,16 @@ def _blank(kind: type[Actor]) -> dict[str, Any]:
     return blank | {name: Topic(name) for name in about.topics}
 
 
+def _own_copy(value: Any) -> Any:
+    """Copy the containers of a default, at any depth, so that no object changes those of another."""
+    if not value or not isinstance(value, list | dict):
+        return copy.copy(value) if isinstance(value, list | dict | set) else value
+    own = copy.copy(value)
+    for key in range(len(own)) if isinstance(own, list) else own:
+        own[key] = _own_copy(own[key])
+    return own
+
+
 def assemble(kind: type[Actor], cell: Any, given: dict[str, Any]) -> Actor:
     """A new object of a kind with its settings and links. Raises TypeError for one that is unknown or missing."""
     if kind._blank is None:
@@ -705,7 +733,7 @@ def assemble(kind: type[Actor], cell: Any, given: dict[str, Any]) -> Actor:
         if name not in given:
             if value is msgspec.UNSET:
                 raise TypeError(f"{kind.__name__} needs {name!r}")
-            setattr(actor, name, copy.copy(value))
+            setattr(actor, name, _own_copy(value))
     for name, value in given.items():
         setattr(actor, name, value)
     if kind._durability is None:

@@ -32,6 +32,7 @@ from zactor.live.world import Book
 from zactor.message import BUILT_IN, Message, Ref
 from zactor.registry import did_you_mean
 from zactor.subscriptions import AsyncSubscription
+from zactor.units import TimeSpan, to_ns, to_seconds
 
 A = TypeVar("A")
 M = TypeVar("M", bound=Message[Any])
@@ -128,7 +129,7 @@ class AsyncClient:
 
     # --- what a program does
     def ask(
-        self, node: str | Ref[Any], message: Message[A], timeout_s: float = 5.0, *, retry: bool = False
+        self, node: str | Ref[Any], message: Message[A], timeout_s: TimeSpan = 5.0, *, retry: bool = False
     ) -> Awaitable[A]:
         """Ask a node, as `Actor.ask` does; the ask is under way when this returns, and ends when it is cancelled.
 
@@ -145,14 +146,14 @@ class AsyncClient:
             calls = self._sessions.get(target.name)
             if calls is None:
                 calls = self._sessions[target.name] = Calls(target.name, time.time_ns(), secrets.randbits(64))
-            return Repeated(loop=self._loop).ask(self._here_and_now, calls, message, _ns(timeout_s), self._unsettled)
+            return Repeated(loop=self._loop).ask(self._here_and_now, calls, message, to_ns(timeout_s), self._unsettled)
         if retry:
             check_repeatable(message)
             first = asyncio.ensure_future(self.ask(target, message, timeout_s))
-            task = asyncio.create_task(self._ask_again(first, target, message, self.now_ns() + _ns(timeout_s)))
+            task = asyncio.create_task(self._ask_again(first, target, message, self.now_ns() + to_ns(timeout_s)))
             task.add_done_callback(lambda done: first.cancel() if done.cancelled() else done.exception())
             return task
-        return self._answer(joined, joined.kernel.ask(joined.cell, target, message, _ns(timeout_s)))
+        return self._answer(joined, joined.kernel.ask(joined.cell, target, message, to_ns(timeout_s)))
 
     async def _ask_again(self, attempt: Awaitable[A], target: Ref[Any], message: Message[A], deadline_ns: int) -> A:
         pauses = pauses_ns()
@@ -168,7 +169,7 @@ class AsyncClient:
                     raise
             attempt = self.ask(target, message, (deadline_ns - self.now_ns()) / 1e9)
 
-    def ask_soon(self, make: Callable[[], tuple[Ref[Any], Message[A]] | None], timeout_s: float = 5.0) -> Awaitable[A]:
+    def ask_soon(self, make: Callable[[], tuple[Ref[Any], Message[A]] | None], timeout_s: TimeSpan = 5.0) -> Awaitable[A]:
         """Ask once all tasks have run that can: then `make` says whom and what, or None, as for `Actor.ask_soon`.
 
         Several tasks may await the answer.
@@ -180,9 +181,9 @@ class AsyncClient:
             made = make()
             return None if made is None else (joined.ref(made[0].name), made[1])
 
-        return Shared(loop, joined, joined.kernel.ask_soon(joined.cell, aimed, _ns(timeout_s)), self._unsettled)
+        return Shared(loop, joined, joined.kernel.ask_soon(joined.cell, aimed, to_ns(timeout_s)), self._unsettled)
 
-    def send(self, node: str | Ref[M], message: M, timeout_s: float = 5.0) -> Awaitable[None]:
+    def send(self, node: str | Ref[M], message: M, timeout_s: TimeSpan = 5.0) -> Awaitable[None]:
         """Tell a node something, waiting for room, as `Actor.send` does; `close` lets it leave.
 
         Raises what `ask` does for a wrong name or message, and at the await `Overloaded` and `ConnectionLost`.
@@ -190,7 +191,7 @@ class AsyncClient:
         joined, target = self._aim(node, message, "tell")
         gone = joined.gone(target.name)
         if gone is None:
-            return self._answer(joined, joined.kernel.send(joined.cell, target, message, _ns(timeout_s)))
+            return self._answer(joined, joined.kernel.send(joined.cell, target, message, to_ns(timeout_s)))
         return self._answer(joined, Wait(joined.cell, 0, done=True, error=ConnectionLost(f"{target.name}: {gone}")))
 
     def watch(self, node: str | Ref[Any]) -> AsyncWatch:
@@ -222,9 +223,9 @@ class AsyncClient:
         self._subscriptions.add(subscription)
         return subscription
 
-    def sleep(self, seconds: float) -> Awaitable[None]:
+    def sleep(self, seconds: TimeSpan) -> Awaitable[None]:
         """Wait, as `Actor.sleep` does: what is written over a door needs no event loop."""
-        return asyncio.sleep(seconds)
+        return asyncio.sleep(to_seconds(seconds))
 
     def now_ns(self) -> int:
         """Nanoseconds of a clock that never goes back, as `Actor.now_ns`."""
@@ -252,26 +253,26 @@ class AsyncClient:
         nodes = sorted(joined.book.nodes)
         raise UserError(f"there is no node {node!r}.{did_you_mean(node, nodes)} The nodes are {', '.join(nodes)}")
 
-    def inspect(self, process: str, timeout_s: float = 1.0) -> Awaitable[dict[str, Any]]:
+    def inspect(self, process: str, timeout_s: TimeSpan = 1.0) -> Awaitable[dict[str, Any]]:
         """Ask the kernel of a process for a report; `book` has the processes."""
         return self._ask_kernel(process, Inspect(), timeout_s)
 
-    def taken(self, process: str, timeout_s: float = 5.0) -> Awaitable[None]:
+    def taken(self, process: str, timeout_s: TimeSpan = 5.0) -> Awaitable[None]:
         """Wait until a process has taken all messages, but for bulk, that were sent to its nodes before."""
         return self._ask_kernel(process, Taken(), timeout_s)
 
-    def layouts(self, process: str, timeout_s: float = 5.0) -> Awaitable[dict[str, bytes]]:
+    def layouts(self, process: str, timeout_s: TimeSpan = 5.0) -> Awaitable[dict[str, bytes]]:
         """Ask for the layouts of the messages of a process's nodes, by wire name; see `zactor.layouts`."""
         return self._ask_kernel(process, Layouts(), timeout_s)
 
-    def _ask_kernel(self, process: str, message: Message[A], timeout_s: float) -> Awaitable[A]:
+    def _ask_kernel(self, process: str, message: Message[A], timeout_s: TimeSpan) -> Awaitable[A]:
         joined = self._here_and_now()
         peers = joined.kernel.peers.links
         if process not in peers:
             raise UserError(f"there is no process {process!r}; the processes are {', '.join(sorted(peers))}")
         target: Ref[Any] = Ref(process)
         target.peer = peers[process]
-        return self._answer(joined, joined.kernel.ask(joined.cell, target, message, _ns(timeout_s)))
+        return self._answer(joined, joined.kernel.ask(joined.cell, target, message, to_ns(timeout_s)))
 
     @property
     def book(self) -> Book:
@@ -437,14 +438,3 @@ def _find(topology: str | os.PathLike[str] | Home | Books | None) -> Books:
 def _is_of(name: str, node: str) -> bool:
     """Whether that is a replica of a node."""
     return name.startswith(f"{node}/")
-
-
-def _ns(timeout_s: float) -> int:
-    return int(timeout_s * 1e9)
-
-
-def check_usable(pid: int, closed: bool) -> None:
-    if pid != os.getpid():
-        raise RuntimeError(f"this client belongs to process {pid}; after a fork, make another one in the child")
-    if closed:
-        raise ClientClosed("the client was closed; make another one")

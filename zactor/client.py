@@ -30,6 +30,7 @@ from zactor.launchers.folders import Home
 from zactor.live.world import Book
 from zactor.message import Message, Ref
 from zactor.subscriptions import AsyncSubscription as AsyncSubscription
+from zactor.units import TimeSpan, to_seconds
 
 A = TypeVar("A")
 M = TypeVar("M", bound=Message[Any])
@@ -97,7 +98,7 @@ class Client:
         if waiting:  # they hear of it in their next step
             await asyncio.wait(waiting, timeout=CLOSE_S)
 
-    def ask(self, node: str | Ref[Any], message: Message[A], timeout_s: float = 5.0, *, retry: bool = False) -> A:
+    def ask(self, node: str | Ref[Any], message: Message[A], timeout_s: TimeSpan = 5.0, *, retry: bool = False) -> A:
         """Ask a node and wait for its answer. Raises what `AsyncClient.ask` raises."""
 
         async def ask() -> A:
@@ -105,7 +106,7 @@ class Client:
 
         return self._wait(ask)
 
-    def send(self, node: str | Ref[M], message: M, timeout_s: float = 5.0) -> None:
+    def send(self, node: str | Ref[M], message: M, timeout_s: TimeSpan = 5.0) -> None:
         """Tell a node something, waiting for room. Raises what `AsyncClient.send` raises."""
 
         async def send() -> None:
@@ -121,7 +122,7 @@ class Client:
 
         return self._wait(run)
 
-    def watch(self, node: str | Ref[Any], timeout_s: float | None = None) -> Watch:
+    def watch(self, node: str | Ref[Any], timeout_s: TimeSpan | None = None) -> Watch:
         """Be told when a node goes `Down` and is `Up` again: `for notice in client.watch("store/1", timeout_s=60)`.
 
         It is as `AsyncClient.watch`; a loop over it ends when nothing was told for `timeout_s`, and another goes on.
@@ -132,7 +133,7 @@ class Client:
 
         return Watch(self._wait, self._wait(watch), timeout_s)
 
-    def subscribe(self, node: str, kind: type[M], key: str = "*", timeout_s: float | None = None) -> Subscription[M]:
+    def subscribe(self, node: str, kind: type[M], key: str = "*", timeout_s: TimeSpan | None = None) -> Subscription[M]:
         """Get what a node publishes: `for reading in client.subscribe("sensor", Reading)`.
 
         It is as `AsyncClient.subscribe`; a loop over it ends when nothing came for `timeout_s`, and another goes on.
@@ -155,7 +156,7 @@ class Client:
         """A ref to a node, or to an actor below it. Raises UserError for a node that the topology does not have."""
         return self._client.ref(node)
 
-    def inspect(self, process: str, timeout_s: float = 1.0) -> dict[str, Any]:
+    def inspect(self, process: str, timeout_s: TimeSpan = 1.0) -> dict[str, Any]:
         """Ask the kernel of a process for a report; `book` has the processes."""
 
         async def inspect() -> dict[str, Any]:
@@ -222,11 +223,11 @@ class Watch:
     """Notices about a node, to be looped over: see `Client.watch`. `missed` counts those that nobody read."""
 
     def __init__(
-        self, wait: Callable[[Callable[[], Coroutine[Any, Any, Any]]], Any], watch: AsyncWatch, timeout_s: float | None
+        self, wait: Callable[[Callable[[], Coroutine[Any, Any, Any]]], Any], watch: AsyncWatch, timeout_s: TimeSpan | None
     ) -> None:
         self._wait = wait
         self._watch = watch
-        self._timeout_s = timeout_s
+        self._timeout_s = None if timeout_s is None else to_seconds(timeout_s)
 
     @property
     def missed(self) -> int:
@@ -255,11 +256,11 @@ class Subscription(Generic[M]):
         self,
         wait: Callable[[Callable[[], Coroutine[Any, Any, Any]]], Any],
         inner: AsyncSubscription[M],
-        timeout_s: float | None,
+        timeout_s: TimeSpan | None,
     ) -> None:
         self._wait = wait
         self._inner = inner
-        self._timeout_s = timeout_s
+        self._timeout_s = None if timeout_s is None else to_seconds(timeout_s)
         self._taken: deque[M] = deque()
 
     @property

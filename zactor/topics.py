@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import enum
 import fnmatch
 from collections import OrderedDict
 from collections.abc import Iterator
@@ -49,14 +50,30 @@ Interests: TypeAlias = Annotated[tuple[Interest, ...], msgspec.Meta(max_length=I
 def wants(interests: Interests, topic: str, kind: type, key: str) -> bool:
     """Return whether one of the interests covers a message."""
     return any(
-        each.topic in ("", topic) and each.message in ("", kind.__name__) and fnmatch.fnmatchcase(key, each.key)
+        each.topic in ("", topic) and each.message in ("", kind.__name__) and matches(each.key, key)
         for each in interests
     )
 
 
+def is_pattern(text: str) -> bool:
+    """Return whether a text matches other keys than itself."""
+    return "*" in text or "?" in text
+
+
+def matches(pattern: str, key: str) -> bool:
+    """Return whether a key is like a pattern: `*` is any text, `?` one character, and all else stands for itself."""
+    return fnmatch.fnmatchcase(key, pattern.replace("[", "[[]")) if is_pattern(pattern) else pattern == key
+
+
 def key_of(message: object) -> str:
-    """Return the key of a message: its field or property `key`, as a text."""
-    key = getattr(message, "key", "")
+    """Return the key of a message: the value of its field or property `key`, as a text."""
+    key: object = getattr(message, "key", "")
+    if key.__class__ is str:
+        return key
+    while isinstance(key, enum.Enum):
+        key = key.value
+    if isinstance(key, str):
+        return str.__str__(key)  # a subclass may print something else
     return key.decode(errors="backslashreplace") if isinstance(key, bytes) else str(key)
 
 

@@ -11,7 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from zactor.durability.entries import EPOCH, NUMBER, OUTGOING, Kept
-from zactor.durability.outbox import Outbox, outboxes
+from zactor.durability.outbox import Outbox, is_too_much, outboxes
 from zactor.errors import Unhandled
 from zactor.kernel.cell import NOTHING, Wait
 from zactor.kernel.numbered import ask_numbered
@@ -43,9 +43,10 @@ class Courier:
         self._waiting: set[str] = set()  # for a pause, or to hear what the receiver is
         self._due = dict.fromkeys(self.outboxes)
 
-    def is_full(self, target: str) -> bool:
-        """Return whether too much waits for a receiver."""
-        return target in self.outboxes and self.outboxes[target].is_full
+    def is_full(self, target: str, count: int, size: int) -> bool:
+        """Return whether too much waits for a receiver, with the messages and bytes of the running handler."""
+        outbox = self.outboxes.get(target)
+        return is_too_much(count, size) if outbox is None else outbox.is_full(count, size)
 
     def add(self, target: str, kept: Kept, message: Message[Any]) -> None:
         """Take a message from a handler that has ended."""

@@ -21,6 +21,7 @@ from zactor.kernel.cell import Cell
 from zactor.message import Message, Opaque, Ref, bulk_fields, decoder
 from zactor.table import Table
 from zactor.topics import Topic
+from zactor.units import TimeSpan, to_ns
 from zactor.values.shapes import arms_of
 
 BESIDE = "do that in a plain actor beside it, which tells it the result"
@@ -88,8 +89,8 @@ class _Door:
     def publish(self, topic: Topic[Any], message: Message[Any]) -> None:
         self._cell.durable.stepping().publish(topic, message)
 
-    def after(self, seconds: float, message: Message[Any]) -> Any:
-        return self._cell.durable.stepping().timers.after(int(seconds * 1e9), message)
+    def after(self, seconds: TimeSpan, message: Message[Any]) -> Any:
+        return self._cell.durable.stepping().timers.after(to_ns(seconds), message)
 
     def cancel(self, timer: int) -> Any:
         return self._cell.durable.stepping().timers.cancel(timer)

@@ -26,6 +26,11 @@ class Outgoing(NamedTuple):
     cause: Any = None
 
 
+def is_too_much(count: int, size: int) -> bool:
+    """Return whether so many messages and bytes fill an outbox."""
+    return count >= MESSAGES_MAX or size >= SIZE_MAX
+
+
 class Outbox:
     """The messages for `target`. Those up to the number `synced` may leave."""
 
@@ -37,10 +42,9 @@ class Outbox:
         self._sent = 0  # the count of messages at the head that are under way
         self._window = WINDOW_FIRST
 
-    @property
-    def is_full(self) -> bool:
-        """Whether a handler may add no more."""
-        return len(self.messages) >= MESSAGES_MAX or self._size >= SIZE_MAX
+    def is_full(self, count: int, size: int) -> bool:
+        """Return whether a handler that has told so many messages and bytes may add no more."""
+        return is_too_much(len(self.messages) + count, self._size + size)
 
     def add(self, kept: Kept, cause: Any) -> int:
         """Add a message, and return its number."""

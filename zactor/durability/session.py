@@ -13,6 +13,7 @@ from zactor.kernel.numbered import ask_numbered
 from zactor.kernel.retries import PAUSE_NS_MAX, PAUSE_NS_MIN, is_passing
 from zactor.kernel.wire import AGAIN, FIRST, Chain, IsDurable
 from zactor.message import Message, Ref
+from zactor.units import TimeSpan, to_ns
 
 A = TypeVar("A")
 
@@ -70,10 +71,10 @@ class Session:
         self._actor = actor
         self._calls: dict[str, Calls] = {}
 
-    async def ask(self, target: Ref[Any], message: Message[A], timeout_s: float = 5.0) -> A:
+    async def ask(self, target: Ref[Any], message: Message[A], timeout_s: TimeSpan = 5.0) -> A:
         """Ask until the answer comes. Raises what `Actor.ask` does, or `OutcomeUnknown` if it may have been done."""
         actor, serving = self._actor, self._actor._cell.kernel.current.ask
-        deadline_ns = actor.now_ns() + int(timeout_s * 1e9)
+        deadline_ns = actor.now_ns() + to_ns(timeout_s)
         if serving is not None:
             deadline_ns = min(deadline_ns, serving.deadline_ns)
         if target.name not in self._calls:

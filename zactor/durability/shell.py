@@ -18,19 +18,22 @@ from typing import Any, TypeAlias
 from crc32c import crc32c
 from msgspec import Raw
 
-from zactor.actor import WITH_ENVELOPE, Actor, Handler, describe
+from zactor.actor import WITH_ENVELOPE, Actor, Handler
 from zactor.door import Later
 from zactor.durability.aside import ASIDE_MAX, SLATE, STRIKES_MAX, Aside
 from zactor.durability.attributes import Attributes
 from zactor.durability.courier import Courier
-from zactor.durability.entries import CHANCE, CLASS, EPOCH, LAYOUT, OWN, STRIKES, TIMER, Entries, Kept, name_of
+from zactor.durability.entries import CHANCE, CLASS, EPOCH, LAYOUT, OWN, STRIKES, Entries, Kept, name_of
 from zactor.durability.inbox import Inbox
 from zactor.durability.messages import Due
 from zactor.durability.operating import Operating
+from zactor.durability.outbox import MESSAGES_MAX, SIZE_MAX, is_too_much
+from zactor.durability.published import Publications
 from zactor.durability.store import store_of
-from zactor.durability.timers import Timers
-from zactor.errors import ActorFailed, ActorStopped, Failure, OutcomeUnknown, Overloaded, Refused, Unhandled, UserError
-from zactor.kernel.cell import NOTHING, Cell, Mail, Wait, chain_of, sender_name
+from zactor.durability.timers import ONCE, Timers
+from zactor.errors import ActorFailed, ActorStopped, Failure, OutcomeUnknown, Overloaded, Refused, TooLarge, Unhandled, UserError
+from zactor.kernel.cell import NOTHING, Cell, Mail, Published, Wait, chain_of, sender_name
+from zactor.kernel.publishing import check_topic
 from zactor.kernel.tap import digest_of
 from zactor.kernel.versions import read_message
 from zactor.kernel.wire import AGAIN, FIRST, TOLD, Chain
@@ -86,6 +89,7 @@ class DurableShell:
         self._is_stepping = self._has_stepped = False
         self._interruption = ""
         self._deeds: list[tuple[Callable[..., None], tuple[Any, ...]]] = []  # of this step
+        self._amounts: dict[str, tuple[int, int]] = {}  # of this step: the count and size of messages by receiver
         self._stream: random.Random | None = None  # of this step
         self._held: list[Deed] = []  # of this turn
         self._unsynced: deque[list[Deed]] = deque()  # of each record
@@ -97,15 +101,15 @@ class DurableShell:
         entries = self.entries
         self._is_stepping = True
         if CLASS in entries.values:
-            self.must_write = self._take_over(self._attributes, entries)
+            self.must_write = self._take_over(self._attributes, entries) or self.must_write
         else:
             chance = self._kernel.rng(self.cell)
             entries.put(EPOCH, f"${chance.getrandbits(63):x}")
             entries.put(CHANCE, (chance.getrandbits(63), 0))
             entries.put(CLASS, (self.cell.kind.__name__, self._about.version))
-            self._create(self._attributes)
+            self._create(self._attributes, entries)
         self.must_write |= self._attributes.commit()
-        self.timers.resume()
+        self.must_write |= self.timers.resume()
         self._finish()
 
     def _use(self, entries: Entries) -> None:
@@ -114,12 +118,15 @@ class DurableShell:
         self._inbox = Inbox(entries)
         self.timers, self.aside = Timers(self.cell, entries), Aside(self.cell, entries)
         self.courier = Courier(self)
+        self._publications = Publications(self.cell, entries)
         self._strikes = {(source, number): count for source, number, count in entries.values.get(STRIKES, ())}
 
-    def _create(self, attributes: Attributes) -> None:
+    def _create(self, attributes: Attributes, source: Entries) -> None:
         attributes.reset(self._about.defaults)
+        self.timers.begin_declaring(source)
         self._actor.__init__()
         self._actor.on_start()
+        self.must_write |= self.timers.declare(source)
 
     def _take_over(self, attributes: Attributes, source: Entries) -> bool:
         """Give the object a stored state. Return whether that was upgraded."""
@@ -128,8 +135,8 @@ class DurableShell:
             raise UserError(f"the state has version {version}, and {own[0]} has {own[1]}: run the newer code")
         if name != own[0] and version == own[1]:
             raise UserError(f"the state is that of a {name}; for {own[0]} to take it, give it version={version + 1}")
-        self._create(attributes)  # for the defaults of new attributes: all else that it does was done at first
-        self._deeds, self.timers.changes, self._stream = [], {}, None
+        self._create(attributes, source)  # for new attributes, and for `every`: all else was done at the first start
+        self._forget_step()
         attributes.load(source)
         if version == own[1]:
             return False
@@ -184,7 +191,7 @@ class DurableShell:
         """Handle a message, unless that was done before."""
         ask = self._kernel.current.ask
         if ask is None:
-            self._unnumbered(handler, message, False)
+            self._heard(handler, message)
             return HELD
         chain: Chain = ask.chain or chain_of(ask)
         how = chain[1][0] if len(chain) == 3 else ""
@@ -197,8 +204,18 @@ class DurableShell:
         self.hold(self.answer, ask, value, error)
         return HELD
 
+    def _heard(self, handler: Handler, message: Message[Any]) -> None:
+        """Handle a message that a plain actor has told, or one that was published, unless that was taken before."""
+        mail = self._kernel.current
+        if self._publications.before and self._publications.was_taken(mail):
+            self._note("published_again")
+            return
+        if mail.__class__ is Published:
+            self._publications.take(mail)
+        self._unnumbered(handler, message, False)
+
     def _unnumbered(self, handler: Handler, message: Message[Any], is_asked: bool) -> Outcome:
-        """Handle a message of a plain actor. It may come again, too: by a retry, or as the last one of its topic."""
+        """Handle a message of a plain actor. One that kills may come again: by a retry, or kept by its topic."""
         if self._may_try(message.wire, digest_of(message)):
             return self._handle(handler, message, is_asked=is_asked)
         return None, None, self._set_aside(self.entries.message(message), None)
@@ -246,20 +263,25 @@ class DurableShell:
         number, name = message.timer, self.cell.name
         if sender_name(self._kernel.current) != name or self.timers.tokens.pop(number, None) is None:
             return  # it was cancelled when it was due already
-        timer = self.entries.values[f"{TIMER}{number}"]
-        self.entries.drop(f"{TIMER}{number}")
+        timer = self.timers.take(number)
         error: Failure | None = None
+        is_unhandled = False
         try:
             if self._may_try("", number):
-                self.handle_kept(timer[2], name)
+                self.handle_kept(timer.kept, name)
             else:
-                error = self._set_aside(timer[2], None)
+                error = self._set_aside(timer.kept, None)
         except Failure as failure:
             self._store.slate[-1] = 0
-            error = failure if isinstance(failure, NoRoom) else self._set_aside(timer[2], failure)
+            is_unhandled = isinstance(failure, Unhandled)
+            if isinstance(failure, NoRoom):
+                error = failure
+            elif timer.sort == ONCE or is_unhandled:  # else its next time is the next attempt
+                error = self._set_aside(timer.kept, failure)
+        if number in self.timers.tokens and (isinstance(error, NoRoom) or is_unhandled):
+            self.timers.end(number)
         if isinstance(error, NoRoom):
-            self.entries.put(f"{TIMER}{number}", timer)
-            self.timers.wake(number, FULL_NS)
+            self.timers.put(number, timer, FULL_NS)
         else:
             self.must_write = True
 
@@ -336,7 +358,9 @@ class DurableShell:
         except Exception as error:
             self._store.slate[-1] = 0
             self._undo()
-            return None, None, self._failed(error, "handler" if values else "on_turn_end")
+            failure = self._failed(error, "handler" if values else "on_turn_end")
+            is_too_large = isinstance(error, TooLarge) and value is not None and asked is not None and kept is None
+            return None, None, TooLarge(f"{self.cell.name}: {error}") if is_too_large else failure
         except BaseException as error:
             # After `sys.exit` or Ctrl-C further turns may run. They must neither keep this half, nor wipe the slate.
             self._interruption, self._store.slate, self.cell.held = repr(error), bytearray(SLATE.size), True
@@ -360,12 +384,16 @@ class DurableShell:
         if self._deeds:
             for function, values in self._deeds:
                 function(*values)
-            self._deeds, self.must_write = [], True
+            self._deeds, self._amounts, self.must_write = [], {}, True
 
     def _undo(self) -> None:
         self._is_stepping = False
-        self._deeds, self.timers.changes, self._stream = [], {}, None
+        self._forget_step()
         self._attributes.undo()
+
+    def _forget_step(self) -> None:
+        self._deeds, self._amounts, self.timers.changes, self._stream = [], {}, {}, None
+        self.timers.forget_declared()
 
     def _failed(self, error: Exception, where: str) -> Failure:
         kernel, mail = self._kernel, self._kernel.current
@@ -386,18 +414,23 @@ class DurableShell:
     def tell(self, target: Ref[Any], message: Message[Any]) -> None:
         """Do an `Actor.tell`."""
         kept = self.entries.message(message)
-        if not self.courier.is_full(target.name):
+        count, size = self._amounts.get(target.name, (0, 0))
+        if not self.courier.is_full(target.name, count, size):
+            self._amounts[target.name] = count + 1, size + len(kept[1])
             self._deeds.append((self.courier.add, (target.name, kept, message)))
         elif target.drop:
             self._deeds.append((self._lose, ("full", target.name, message)))
+        elif is_too_much(count, size):  # no `NoRoom`: it would be the same if the message came again
+            most = f"{MESSAGES_MAX:,} messages or {SIZE_MAX >> 20} MiB"
+            raise Overloaded(f"one handler of {self.cell.name} tells {target.name} more than {most}; tell it in parts")
         else:
             raise NoRoom(f"the outbox of {self.cell.name} for {target.name} is full")
 
     def publish(self, topic: Topic[Any], message: Message[Any]) -> None:
         """Do an `Actor.publish`."""
-        allowed = describe(self.cell.kind).topics.get(topic.name) if topic.__class__ is Topic else None
-        if allowed is None or (allowed and message.__class__ not in allowed):
+        if topic.__class__ is not Topic:
             raise TypeError(f"{self.cell.kind.__name__} has no topic {topic!r} for {type(message).__name__}")
+        check_topic(self.cell.kind, topic.name, message.__class__)
         self.entries.message(message)
         self._deeds.append((self.hold, (self._publish, topic.name, message)))
 
@@ -423,6 +456,8 @@ class DurableShell:
         held, self._held, self._has_stepped = self._held, [], False
         if self.must_write or len(self.entries.changes) > UNWRITTEN_MAX:
             self.must_write = False
+            if self._publications.changes:
+                self.entries.changes |= self._publications.record()
             self._store.keep(self.cell, self.entries.record()).notify = self._synced
             self._unsynced.append(held)
             self.cell.held = len(self._unsynced) >= RECORDS_MAX
@@ -431,6 +466,8 @@ class DurableShell:
             self.cell.held |= len(self._unsynced[-1]) > self.cell.capacity
         else:
             self._release(held)
+        if self._publications.changes:
+            self._store.note(self.cell, self._publications.record())
         self.courier.flush()
 
     def _synced(self, _wait: Wait) -> None:
@@ -472,12 +509,13 @@ class DurableShell:
             raise ValueError("the state is too large for a checkpoint")
         given = {name: value for name, value in self._given.items() if name != "_cell"}
         known = list(self.courier.durable), self.courier.plain, self.timers.tokens, self.operating.copies, self._noted
-        return given, encode((self.entries.values, self.entries.changes, *known))
+        return given, encode((self.entries.values, self.entries.changes, *known, self._publications.before))
 
     def from_checkpoint(self, content: bytes) -> None:
         """Go on from the second part of a `checkpoint`."""
-        values, changes, durable, plain, tokens, copies, self._noted = decode_any(content)
+        values, changes, durable, plain, tokens, copies, self._noted, *newer = decode_any(content)
         self._use(Entries(values))
+        self._publications.before = newer[0] if newer else {}
         self._attributes.reset({})
         self._attributes.load(self.entries)
         self.entries.changes, self.courier.plain, self.timers.tokens = changes, plain, tokens

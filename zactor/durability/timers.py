@@ -1,17 +1,42 @@
-"""The timers of a durable actor. They are entries, so they outlive the process; the kernel's timers only wake it."""
+"""The timers of a durable actor. They are entries, so they outlive the process; the kernel's timers only wake it.
+
+`on_start` runs at each start, so its calls of `every` are declarations: `Timers.declare` compares them with the stored
+ones. A timer that stays keeps its number and its next time, a new one begins, and one that is no longer declared ends.
+"""
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, NamedTuple
 
-from zactor.durability.entries import NUMBER, TIMER, Entries, name_of
+from zactor.durability.entries import NUMBER, TIMER, Entries, Kept, name_of
 from zactor.durability.messages import Due
 from zactor.hlc import WALL_MASK
-from zactor.kernel.cell import Cell
+from zactor.kernel.cell import NOTHING, Cell
+from zactor.kernel.versions import read_message
 from zactor.message import Message, Opaque
 
 SPAN_NS_MAX = 1 << 62
 """The longest timer, of 146 years: its time has to fit into 64 bits."""
+
+SKEW_NS = 50_000_000
+"""The difference between the wall clock and the steady clock from which on the wall clock counts as set back."""
+
+ONCE, PERIODIC, DECLARED, CANCELLED = range(4)
+"""Sorts of timers: of `after`, of `every` in a handler, of `every` in `on_start`, and the latter after `cancel`."""
+
+
+class Timer(NamedTuple):
+    """The entry of a timer. `due_ns` is by the wall clock, `steady_due_ns` by the steady clock of the boot `boot`.
+
+    Entries of version 0.1 end after `kept`.
+    """
+
+    due_ns: int
+    span_ns: int
+    kept: Kept
+    sort: int = ONCE
+    boot: int = 0
+    steady_due_ns: int = 0
 
 
 class Timers:
@@ -20,39 +45,93 @@ class Timers:
     def __init__(self, cell: Cell, entries: Entries) -> None:
         self._cell, self._entries = cell, entries
         self.tokens: dict[int, int] = {}  # the kernel's, by our numbers
-        self.changes: dict[int, Any] = {}
+        self.changes: dict[int, Timer | None] = {}
         self.source = entries  # has the timers that can be cancelled; a copy does while it is upgraded
+        self._stored: dict[int, tuple[Timer, Any]] = {}  # declared ones that `on_start` has not named yet
+        self._declared: dict[int, tuple[Timer, Any]] | None = None  # while `on_start` runs
 
-    def after(self, span_ns: int, message: Message[Any]) -> int:
+    # --- the door of the actor
+    def after(self, span_ns: int, message: Message[Any], sort: int = ONCE) -> int:
         """Do an `Actor.after`."""
-        if type(message) not in self._cell.handlers:
-            raise TypeError(f"{self._cell.kind.__name__} has no handler for {type(message).__name__}")
-        number, span_ns = self._entries.next_number(TIMER), max(0, min(span_ns, SPAN_NS_MAX))
-        self.changes[number] = (self._cell.kernel.hlc & WALL_MASK) + span_ns, span_ns, self._entries.message(message)
+        timer = self._new(span_ns, message, sort)
+        number = self._entries.next_number(TIMER)
+        self.changes[number] = timer
+        return number
+
+    def every(self, span_ns: int, message: Message[Any]) -> int:
+        """Do an `Actor.every`."""
+        if self._declared is None:
+            return self.after(span_ns, message, PERIODIC)
+        timer = self._new(span_ns, message, DECLARED)
+        same = (number for number, (old, its) in self._stored.items() if (old.span_ns, its) == (timer.span_ns, message))
+        number = next(same, 0)
+        if number:
+            timer = self._stored.pop(number)[0]._replace(kept=timer.kept)
+        number = number or self._entries.next_number(TIMER)
+        self._declared[number] = timer, message
         return number
 
     def cancel(self, number: int) -> bool:
         """Do an `Actor.cancel`."""
-        if self.changes.get(number, self.source.values.get(f"{TIMER}{number}")) is None:
+        if self._declared is not None and number in self._declared:
+            del self._declared[number]
+            return True
+        entry = self.changes.get(number, self.source.values.get(f"{TIMER}{number}"))
+        if entry is None or Timer(*entry).sort == CANCELLED:
             return False
-        self.changes[number] = None
+        # The entry of a declared one stays: else the next start would begin it again.
+        self.changes[number] = Timer(*entry)._replace(sort=CANCELLED) if Timer(*entry).sort == DECLARED else None
         return True
+
+    def _new(self, span_ns: int, message: Message[Any], sort: int) -> Timer:
+        if type(message) not in self._cell.handlers:
+            raise TypeError(f"{self._cell.kind.__name__} has no handler for {type(message).__name__}")
+        span_ns = max(0, min(span_ns, SPAN_NS_MAX))
+        return self._due_in(span_ns, Timer(0, span_ns, self._entries.message(message), sort))
+
+    def _due_in(self, left_ns: int, timer: Timer) -> Timer:
+        kernel = self._cell.kernel
+        return Timer((kernel.hlc & WALL_MASK) + left_ns, *timer[1:4], kernel.boot, kernel.now_ns + left_ns)
 
     def commit(self) -> None:
         """Make the changes of a handler that has ended."""
         for number, timer in self.changes.items():
-            if timer is not None:
-                self._entries.put(f"{TIMER}{number}", timer)
-                self.wake(number, timer[1])
+            if timer is not None and timer.sort != CANCELLED:
+                self.put(number, timer, timer.span_ns)
             elif number in self.tokens:
-                self._entries.drop(f"{TIMER}{number}")
-                self._cell.kernel.waits.cancel_timer(self._cell, self.tokens.pop(number))
+                self.end(number)
+                if timer is not None:
+                    self._entries.put(f"{TIMER}{number}", tuple(timer))
         self.changes = {}
 
-    def wake(self, number: int, span_ns: int) -> None:
-        """Have the kernel bring `Due` after that time."""
-        due = Due(message=name_of(self._entries.values[f"{TIMER}{number}"][2]), timer=number)
-        self.tokens[number] = self._cell.kernel.waits.after(self._cell, span_ns, due)
+    # --- timers that are due
+    def take(self, number: int) -> Timer:
+        """Return a timer that is due, and remove it, or set a periodic one for its next time."""
+        timer = Timer(*self._entries.values[f"{TIMER}{number}"])
+        if timer.sort == ONCE:
+            self._entries.drop(f"{TIMER}{number}")
+            return timer
+        kernel = self._cell.kernel
+        late_ns = max(0, (kernel.hlc & WALL_MASK) - timer.due_ns)
+        left_ns = timer.span_ns - late_ns % timer.span_ns  # times that were missed are left out
+        mail, kernel.current = kernel.current, NOTHING  # each time begins a trace of its own
+        self.put(number, self._due_in(left_ns, timer), left_ns)
+        kernel.current = mail
+        return timer
+
+    def put(self, number: int, timer: Timer, left_ns: int) -> None:
+        """Keep a timer, and have the kernel bring `Due` after that time."""
+        self._entries.put(f"{TIMER}{number}", tuple(timer))
+        self._wake(number, timer, left_ns)
+
+    def end(self, number: int) -> None:
+        """Remove a timer that waits."""
+        self._entries.drop(f"{TIMER}{number}")
+        self._cell.kernel.waits.cancel_timer(self._cell, self.tokens.pop(number))
+
+    def _wake(self, number: int, timer: Timer, left_ns: int) -> None:
+        due = Due(message=name_of(timer.kept), timer=number)
+        self.tokens[number] = self._cell.kernel.waits.after(self._cell, left_ns, due)
 
     def message_of(self, due: Message[Any]) -> Opaque | None:
         """Return the message of the timer for which a `Due` comes. None: it is no `Due`, or was cancelled."""
@@ -64,17 +143,86 @@ class Timers:
         timer = self._entries.values[f"{TIMER}{due.timer}"]
         self._entries.put(f"{TIMER}{due.timer}", (*timer[:2], self._entries.message(message), *timer[3:]))
 
-    def resume(self) -> None:
-        """Go on with the timers of the entries. A clock that was set back makes none longer than it was."""
+    # --- starts
+    def begin_declaring(self, source: Entries) -> None:
+        """Take the next calls of `every` for declarations, to be compared with the timers of `source`."""
+        timers = ((int(key), Timer(*entry)) for key, entry in source.of(TIMER))
+        self._stored = {number: (each, self._read(source, each)) for number, each in timers if each.sort >= DECLARED}
+        self._declared = {}
+
+    def declare(self, source: Entries) -> bool:
+        """Make the declared timers of `source` those that `on_start` has named. Return whether that changed any."""
+        stored, declared = self._stored, self._declared or {}
+        self.forget_declared()
+        new = {number: each for number, each in declared.items() if f"{TIMER}{number}" not in source.values}
+        has_changed = bool(new or stored)
+        for number, (timer, message) in new.items():
+            before = _predecessor(stored, new, message)
+            if before:  # it keeps the number, which an attribute may have
+                del declared[number]
+                declared[before] = self._changed(*stored.pop(before), timer, message), message
+        for number in stored:
+            source.drop(f"{TIMER}{number}")
+        for number, (timer, _) in declared.items():
+            source.put(f"{TIMER}{number}", tuple(timer))
+        return has_changed
+
+    def forget_declared(self) -> None:
+        """End the declarations."""
+        self._stored, self._declared = {}, None
+
+    def _changed(self, old: Timer, old_message: Any, new: Timer, message: Any) -> Timer:
+        """Return a timer whose interval or message has changed. It comes no later than either would."""
+        if old.sort == CANCELLED:
+            return new._replace(sort=CANCELLED) if old_message == message else new
+        return self._due_in(min(self._left_ns(old), new.span_ns), new)
+
+    def _read(self, source: Entries, timer: Timer) -> Message[Any] | None:
+        try:
+            return read_message(self._cell, source.opaque(timer.kept))
+        except Exception:  # the new code does not have this message, so it does not declare the timer
+            return None
+
+    def resume(self) -> bool:
+        """Go on with the timers of the entries. Return whether the clock was set back, so that entries have changed."""
         kernel, entries = self._cell.kernel, self._entries
         for token in self.tokens.values():
             kernel.waits.cancel_timer(self._cell, token)
         self.tokens = {}
-        for due_ns, number, span_ns in sorted((each[0], int(key), each[1]) for key, each in entries.of(TIMER)):
-            self.wake(number, max(0, min(span_ns, due_ns - (kernel.hlc & WALL_MASK))))
+        has_changed = False
+        for _, number, entry in sorted((entry[0], int(key), entry) for key, entry in entries.of(TIMER)):
+            timer = Timer(*entry)
+            if timer.sort == CANCELLED:
+                continue
+            left_ns = self._left_ns(timer)
+            if timer.due_ns - (kernel.hlc & WALL_MASK) > left_ns + SKEW_NS:  # else it would begin anew at each start
+                entries.put(f"{TIMER}{number}", tuple(self._due_in(left_ns, timer)))
+                has_changed = True
+            self._wake(number, timer, left_ns)
+        return has_changed
+
+    def _left_ns(self, timer: Timer) -> int:
+        """Return the time until a timer is due, by the clock that has advanced more. It is never more than its span."""
+        kernel = self._cell.kernel
+        left_ns = max(0, min(timer.span_ns, timer.due_ns - (kernel.hlc & WALL_MASK)))
+        steady_left_ns = max(0, timer.steady_due_ns - kernel.now_ns)
+        if not timer.steady_due_ns or steady_left_ns + SKEW_NS > left_ns:
+            return left_ns
+        is_same_boot = int(timer.boot == kernel.boot)
+        if kernel.tap is not None:
+            is_same_boot = kernel.tap.reading(self._cell, is_same_boot)
+        return steady_left_ns if is_same_boot else left_ns
 
     def count_beyond(self, source: Entries) -> None:
         """Give new timers numbers that the actor of a copy has never had."""
         last = source.values.pop(NUMBER + TIMER, 0)
         if last > self._entries.values.get(NUMBER + TIMER, 0):
             self._entries.put(NUMBER + TIMER, last)
+
+
+def _predecessor(stored: dict[int, tuple[Timer, Any]], new: dict[int, tuple[Timer, Any]], message: Any) -> int:
+    """Return the stored timer that a new declaration changes, or 0: one with its message, or the only of its class."""
+    kin = [number for number, (_, its) in stored.items() if its.__class__ is message.__class__]
+    equal = [number for number in kin if stored[number][1] == message]
+    is_alone = len(kin) == sum(its.__class__ is message.__class__ for _, its in new.values()) == 1
+    return equal[0] if equal else kin[0] if is_alone else 0

@@ -37,6 +37,10 @@ class Mail(msgspec.Struct):
     size: int = 0  # bytes of its letter; mail from within the process counts by number alone
 
 
+class Published(Mail):
+    """A published message in a mailbox."""
+
+
 NOTHING = Mail(None, 0, 0, 0, 0, None)
 """A placeholder for the message being handled, when there is none."""
 

@@ -82,7 +82,7 @@ class Life:
         kernel = self._kernel
         if describe(kernel.cells[name].kind).topics:
             kernel.publishing.set_up(name, keep, subscribers)
-            kernel.subscribing.renew()
+            kernel.subscribing.renew_at(name)
         for publisher, interests in subscriptions.items():
             kernel.subscribing.subscribe(kernel.cells[name], publisher, interests)
 

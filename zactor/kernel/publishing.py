@@ -12,9 +12,10 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import msgspec
 
-from zactor.actor import describe
+from zactor.actor import Actor, describe
 from zactor.errors import TooLarge
-from zactor.kernel.cell import Cell, Mail
+from zactor.kernel.audience import Audience
+from zactor.kernel.cell import Cell, Mail, Published
 from zactor.kernel.lane import OUTBOX_BYTES, OUTBOX_MESSAGES, Lane
 from zactor.kernel.link import ENVELOPE_BYTES, Link
 from zactor.kernel.wire import AND, FRAME_BYTES, Letter, audiences, lane_of, split, targets_of
@@ -52,16 +53,6 @@ _subscribe = decoder(tuple[Interests, _Count])
 _progress = decoder(tuple[_Count, _Count])
 
 
-class _Subscriber(msgspec.Struct):
-    """A subscriber of one publisher. `is_away`: its process was lost, and it has not subscribed again."""
-
-    interests: Interests
-    process: str = ""  # empty until it has subscribed by itself: the topology has announced it
-    is_away: bool = False
-    sent: int = 0  # messages of this session
-    done: int = 0  # those that it has reported as handled or dropped
-
-
 class _Way(msgspec.Struct, eq=False):
     """The way of one class of messages to some subscribers in another process. Without a link they are away."""
 
@@ -85,15 +76,26 @@ class _Fan(msgspec.Struct):
     is_plain: bool
 
 
-class _Outlet:
+class _Outlet(Audience):
     """The subscribers and kept messages of one publisher. They outlive a restart within the process."""
 
     def __init__(self) -> None:
-        self.subscribers: dict[str, _Subscriber] = {}
+        super().__init__()
         self.kept: dict[str, Kept[tuple[Mail, bytes, tuple[bytes, ...]]]] = {}
         self.fans: dict[tuple[str, type, str], _Fan] = {}
         self.ways: dict[tuple[type, str], _Way] = {}
-        self.has_patterns = False
+
+
+def check_topic(publisher: type[Actor], topic: str, kind: type) -> None:
+    """Raise TypeError unless a kind has this topic, and the topic carries messages of this class."""
+    allowed = describe(publisher).topics.get(topic)
+    if allowed is None or not issubclass(kind, Message) or kind is Opaque or (allowed and kind not in allowed):
+        names = " | ".join(each.__name__ for each in (*(allowed or ()), kind))
+        is_subclass = issubclass(kind, allowed or ())
+        mend = f": a topic does not carry the subclasses of its messages; write Topic[{names}]" if is_subclass else ""
+        raise TypeError(f"{publisher.__name__} has no topic {topic!r} for {kind.__name__}{mend}")
+    if not allowed:
+        check_immutable(kind)
 
 
 class Publishing:
@@ -115,7 +117,7 @@ class Publishing:
         if topic.__class__ is not Topic:
             raise TypeError(f"publish takes a topic, such as `readings: Topic[Reading]`, not {topic!r}")
         outlet = self._outlets.get(cell.name) or self._outlet_of(cell)
-        place = topic.name, message.__class__, key_of(message) if outlet.has_patterns else ""
+        place = topic.name, message.__class__, key_of(message) if outlet.keyed else ""
         fan = outlet.fans.get(place) or self._find_fan(cell, outlet, place, message)
         value, blobs = (message, ()) if fan.is_plain else split(message)
         body = encoded(value)
@@ -138,7 +140,8 @@ class Publishing:
         for cell in fan.cells:
             kernel.unsent -= 1
             if len(cell.mailbox) < cell.capacity and not cell.waiters:
-                kernel.mailroom.push(cell, Mail(mail.message, number, mail.cause, mail.root, mail.hlc, mail.sender))
+                copy = Published(mail.message, number, mail.cause, mail.root, mail.hlc, mail.sender)
+                kernel.mailroom.push(cell, copy)
             else:
                 kernel.ledger.add("full", mail.message.wire, mail.sender.name, cell.name, number)
                 self._log_soon()
@@ -191,15 +194,10 @@ class Publishing:
 
     def _find_fan(self, cell: Cell, outlet: _Outlet, place: tuple[str, type, str], message: Message[Any]) -> _Fan:
         topic, kind, key = place
-        allowed = describe(cell.kind).topics.get(topic)
-        if allowed is None or not isinstance(message, Message) or kind is Opaque or (allowed and kind not in allowed):
-            raise TypeError(f"{cell.kind.__name__} has no topic {topic!r} for {kind.__name__}")
-        if not allowed:
-            check_immutable(kind)
+        check_topic(cell.kind, topic, kind)
         if len(outlet.fans) >= FANS_MAX or len(outlet.ways) >= FANS_MAX:
             self._renew(outlet)
-        names = [name for name, each in outlet.subscribers.items() if wants(each.interests, *place)]
-        fan = self._fan(cell.name, outlet, names, message)
+        fan = self._fan(cell.name, outlet, outlet.wanting(*place), message)
         if len(key) <= PATTERN_LENGTH_MAX:
             outlet.fans[place] = fan
         return fan
@@ -218,19 +216,23 @@ class Publishing:
         for link, there in far.items():
             lane = Lane(0) if link is None else link.lanes[lane_of(message)]
             for audience in audiences(there):
-                way = _Way(publisher, signed(kind), audience, link, lane)
-                fan.ways.append(outlet.ways.setdefault((kind, audience), way))
+                way = outlet.ways.get((kind, audience))
+                if way is None:
+                    way = outlet.ways[kind, audience] = _Way(publisher, signed(kind), audience, link, lane)
+                    for name in targets_of(audience):
+                        outlet.subscribers[name].ways.append(way)
+                fan.ways.append(way)
         return fan
 
     # --- counting
     def settle(self) -> None:
         """Move the counts of all ways to their subscribers and to the ledger."""
         for outlet in self._outlets.values():
-            self._settle(outlet)
+            self._settle(outlet, outlet.ways.values())
 
-    def _settle(self, outlet: _Outlet) -> None:
-        for way in outlet.ways.values():
-            for name in targets_of(way.audience):
+    def _settle(self, outlet: _Outlet, ways: Iterable[_Way]) -> None:
+        for way in ways:
+            for name in targets_of(way.audience) if way.sent or way.dropped else ():
                 outlet.subscribers[name].sent += way.sent
                 if way.dropped:
                     self._kernel.unsent -= way.dropped
@@ -239,7 +241,10 @@ class Publishing:
 
     def _renew(self, outlet: _Outlet) -> None:
         """Forget who gets what, before subscribers or their connections change."""
-        self._settle(outlet)
+        self._settle(outlet, outlet.ways.values())
+        for way in outlet.ways.values():
+            for name in targets_of(way.audience):
+                outlet.subscribers[name].ways.clear()
         outlet.fans.clear()
         outlet.ways.clear()
 
@@ -266,13 +271,12 @@ class Publishing:
         self._kernel.ledger.is_on = True
         outlet = self._outlets.setdefault(publisher, _Outlet())
         self._renew(outlet)
-        subscriber = outlet.subscribers.setdefault(name, _Subscriber(()))
-        is_new = subscriber.is_away or (not subscriber.process and not subscriber.sent)
-        had = () if is_new else subscriber.interests
-        subscriber.interests, subscriber.process, subscriber.is_away = interests, process, False
         if not interests:
-            del outlet.subscribers[name]
-        outlet.has_patterns = any(each.key != "*" for one in outlet.subscribers.values() for each in one.interests)
+            outlet.remove(name)
+            return
+        known = outlet.subscribers.get(name)
+        had = () if known is None or known.is_away or not (known.process or known.sent) else known.interests
+        outlet.set(name, process, interests)
         if after >> SEQUENCE_BITS != self._kernel.sequence >> SEQUENCE_BITS:
             after = 0  # another process has sent that
         kept = [(topic, *each) for topic, messages in outlet.kept.items() for each in messages]
@@ -293,7 +297,7 @@ class Publishing:
                     unsure[name] = unsure.get(name, 0) + each.sent - each.done
                 each.is_away, each.sent, each.done = True, 0, 0
                 if process[:1] == "@":
-                    del outlet.subscribers[name]
+                    outlet.remove(name)
         return unsure
 
     def on_book(self) -> None:
@@ -304,7 +308,7 @@ class Publishing:
             for name, each in list(outlet.subscribers.items()):
                 process = peers.process_of(name)
                 if peers.gone(process) or (each.is_away and not process):
-                    del outlet.subscribers[name]
+                    outlet.remove(name)
 
     def _on_subscribe(self, link: Link, publisher: str, name: str, letter: Letter) -> None:
         kernel = self._kernel
@@ -317,7 +321,7 @@ class Publishing:
             if name in known and known[name].process in ("", link.process):  # else it has moved
                 self.subscribe(publisher, name, link.process, (), 0)
             return
-        because = self._objection(link, publisher, name, interests, known) if link.is_client else ""
+        because = self._objection(link, publisher, name, interests) if link.is_client else ""
         if not because:
             self.subscribe(publisher, name, link.process, interests, after)
         if link.is_client:
@@ -327,13 +331,12 @@ class Publishing:
         """Return whether a subscriber can be in that process. A node may be newer than the book here."""
         return name.partition("/")[0] == link.process if link.is_client else name[:1] != "@"
 
-    def _objection(
-        self, link: Link, publisher: str, name: str, interests: Interests, known: dict[str, _Subscriber]
-    ) -> str:
+    def _objection(self, link: Link, publisher: str, name: str, interests: Interests) -> str:
         """Return why a program cannot subscribe, or "". The subscriptions of nodes were checked with the topology."""
         if publisher not in self._kernel.peers.nodes:
             return f"there is no node {publisher}"
-        if name not in known and sum(each.process == link.process for each in known.values()) >= SUBSCRIPTIONS_MAX:
+        outlet = self._outlets.get(publisher)
+        if outlet and name not in outlet.subscribers and outlet.of_process[link.process] >= SUBSCRIPTIONS_MAX:
             return f"this program has {SUBSCRIPTIONS_MAX} subscriptions at {publisher} already"
         cell = self._kernel.cells.get(publisher)
         topics = [()] if cell is None else list(describe(cell.kind).topics.values())
@@ -349,7 +352,7 @@ class Publishing:
         subscriber = None if outlet is None else outlet.subscribers.get(name)
         if outlet is None or subscriber is None or not self._may_speak(link, name):
             return
-        self._settle(outlet)
+        self._settle(outlet, subscriber.ways)
         done = min(done, subscriber.sent)
         dropped = min(dropped, done - subscriber.done)
         subscriber.done = max(done, subscriber.done)

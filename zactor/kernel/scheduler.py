@@ -72,6 +72,7 @@ class Kernel:
         "_first_sequence",
         "_last",
         "armed",
+        "boot",
         "busy_ns",
         "bytes_received",
         "cells",
@@ -133,6 +134,7 @@ class Kernel:
         self.world = world
         self.mail = Mail  # kept on the object, where `Actor.tell` finds it faster than on the class
         self.process, self.incarnation = process, incarnation
+        self.boot = 0  # the same in two processes if their `now_ns` is the same clock
         self.tap: Tap | None = None
         self.observer: Callable[[str, str, str], None] = lambda _node, _state, _because: None
         self.log_debug = False

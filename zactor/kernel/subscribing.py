@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from zactor.actor import Handler
-from zactor.kernel.cell import Cell, Mail
+from zactor.kernel.cell import Cell, Mail, Published
 from zactor.kernel.link import Link
 from zactor.kernel.mailroom import MAILBOX_BYTES
 from zactor.kernel.publishing import REPORT_NS
@@ -55,6 +55,7 @@ class Subscribing:
         self._kernel = kernel
         self.feeds: dict[tuple[str, str], Feed] = {}  # by publisher and subscriber
         self._publishers: dict[str, dict[str, None]] = {}  # by subscriber
+        self._subscribers: dict[str, dict[str, Feed]] = {}  # by publisher
         self._is_due = False
 
     def subscribe(self, cell: Cell, publisher: str, interests: Interests) -> Feed:
@@ -63,6 +64,7 @@ class Subscribing:
         feed = self.feeds.setdefault((publisher, cell.name), Feed(cell, interests))
         feed.interests, feed.process = interests, ""
         self._publishers.setdefault(cell.name, {})[publisher] = None
+        self._subscribers.setdefault(publisher, {})[cell.name] = feed
         self._announce(publisher, feed)
         return feed
 
@@ -74,7 +76,7 @@ class Subscribing:
     def unsubscribe(self, cell: Cell, publisher: str) -> None:
         """End the subscription of an actor at one publisher."""
         feed = self.feeds.pop((publisher, cell.name))
-        del self._publishers[cell.name][publisher]
+        del self._publishers[cell.name][publisher], self._subscribers[publisher][cell.name]
         if not self._publishers[cell.name]:
             del self._publishers[cell.name]
         self._report(publisher, feed)
@@ -83,6 +85,11 @@ class Subscribing:
     def renew(self) -> None:
         """Subscribe wherever a publisher does not know of it: after a new book, and in a new session."""
         for (publisher, _), feed in self.feeds.items():
+            self._announce(publisher, feed)
+
+    def renew_at(self, publisher: str) -> None:
+        """Subscribe at a publisher that was added to this process."""
+        for feed in self._subscribers.get(publisher, {}).values():
             self._announce(publisher, feed)
 
     def forget(self, process: str) -> None:
@@ -209,7 +216,7 @@ class Subscribing:
 def _as_mail(messages: list[Any], publisher: str, letter: Letter, size: int) -> list[Mail]:
     cause, root, stamp = letter.cause, letter.root, letter.hlc
     return [
-        Mail(message, number, cause, root, stamp, publisher, None, size)
+        Published(message, number, cause, root, stamp, publisher, None, size)
         for number, message in enumerate(messages, letter.id)
         if message is not None
     ]

@@ -27,6 +27,7 @@ class Waits:
         self.heap: list[tuple[int, int, Any]] = []  # (when, order, token of a timer or a function)
         self.order = 0
         self.timers: dict[int, tuple[Cell, Mail | None]] = {}
+        self._periods: dict[int, int] = {}  # of the timers of `every`
         self.first_deadline_ns = 0
         self._looks: set[int] = set()  # times at which the heap calls `_expire`
         self.alarm_ns = 0  # 0: there is none; -1: `set_alarm` is due
@@ -72,6 +73,23 @@ class Waits:
         self.at(self._kernel.world.now_ns() + span_ns, token)
         return token
 
+    def every(self, cell: Cell, span_ns: int, message: Message[Any]) -> int:
+        """Do an `Actor.every`. Each of its messages begins a trace of its own."""
+        token = self.after(cell, span_ns, message)
+        self.timers[token] = cell, Mail(message, -1, 0, 0, 0, cell)
+        self._periods[token] = span_ns
+        return token
+
+    def _repeat(self, token: int, due_ns: int, cell: Cell, last: Mail) -> None:
+        """Deliver the message of `every`, unless the last one still waits. Times that were missed are left out."""
+        span_ns, now_ns = self._periods[token], self._kernel.now_ns
+        self.order += 1
+        heapq.heappush(self.heap, (now_ns + span_ns - (now_ns - due_ns) % span_ns, self.order, token))
+        if last.id:  # it gets its id when it is handled
+            mail = Mail(last.message, 0, 0, 0, 0, cell)
+            self.timers[token] = cell, mail
+            self._kernel.push_due(cell, mail)
+
     def cancel_timer(self, cell: Cell, token: int) -> bool:
         """Do an `Actor.cancel`."""
         timer = self.timers.get(token)
@@ -81,7 +99,11 @@ class Waits:
         if in_time:
             assert cell.timers is not None
             cell.timers.discard(token)
-            del self.timers[token]
+            mail = self.timers.pop(token)[1]
+            if self._periods.pop(token, 0) and cell.due:
+                place = next((place for place, each in enumerate(cell.due) if each is mail), None)
+                if place is not None:
+                    del cell.due[place]
             self._sweep()
         return in_time
 
@@ -95,6 +117,7 @@ class Waits:
         """Drop the timers of an actor whose object is gone."""
         for token in cell.timers or ():
             del self.timers[token]
+            self._periods.pop(token, 0)
         cell.timers = None
         self._sweep()
 
@@ -149,9 +172,12 @@ class Waits:
         heap = self.heap
         now_ns = self._kernel.now_ns
         while heap and heap[0][0] <= now_ns:
-            what = heapq.heappop(heap)[2]
+            due_ns, _, what = heapq.heappop(heap)
             if callable(what):
                 what()
+                continue
+            if what in self._periods:
+                self._repeat(what, due_ns, *self.timers[what])  # type: ignore[arg-type]
                 continue
             timer = self.timers.pop(what, None)
             if timer is None:

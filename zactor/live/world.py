@@ -8,6 +8,7 @@ import random
 import sys
 import threading
 import time
+import zlib
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -96,6 +97,17 @@ def own_generators() -> None:
     sys.set_asyncgen_hooks(firstiter=None, finalizer=None)
 
 
+def _boot() -> int:
+    """Return a number that changes with the steady clock: at each boot, and in each namespace of time."""
+    try:
+        name = Path("/proc/sys/kernel/random/boot_id").read_bytes()
+    except OSError:
+        return random.SystemRandom().getrandbits(32)
+    with contextlib.suppress(OSError):
+        name += Path("/proc/self/timens_offsets").read_bytes()
+    return zlib.crc32(name)
+
+
 class LiveWorld:
     """A process, or a client, in the real world. `bind` and `use_book` connect it; `close` frees everything."""
 
@@ -141,6 +153,8 @@ class LiveWorld:
             key=key,
             peer_timeout_ns=peer_timeout_ns,
         )
+        if state is not None:
+            self.kernel.boot = _boot()
         self.disk = None if state is None else Disk(state, self._disk_done, prepare, image_lost)
         self.sockets = Sockets(
             process,

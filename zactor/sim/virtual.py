@@ -22,6 +22,7 @@ from zactor.sim.disk import MemoryDisk
 from zactor.sim.escapes import StandIns, stand_in
 from zactor.sim.heap import WALL_NS, Heap
 from zactor.sim.world import Log
+from zactor.units import TimeSpan, to_ns
 from zactor.world import Call, Hear, InThread, Listen, Operation, Say
 
 LATENCY_NS = 100_000
@@ -123,12 +124,12 @@ class Virtual(Heap):
 
     def run(
         self,
-        seconds: float | None = None,
+        seconds: TimeSpan | None = None,
         until: Callable[[], object] | None = None,
         events_max: int = 10_000_000,
     ) -> None:
         """Run until no event is left, `seconds` have passed, or `until` is true."""
-        end_ns = None if seconds is None else self.now_ns + int(seconds * 1e9)
+        end_ns = None if seconds is None else self.now_ns + to_ns(seconds)
         while (at_ns := self.next_ns()) is not None and not (until is not None and until()):
             if end_ns is not None and at_ns > end_ns:
                 break

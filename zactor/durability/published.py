@@ -1,0 +1,72 @@
+"""Recognises the kept messages of a topic that a durable subscriber has taken before its last start.
+
+A publisher sends its kept messages to each subscriber that starts. So the subscriber stores, for each publisher, the
+last message that it took of each class under each set of patterns. Patterns that are added later match messages that it
+has never seen, and it takes those. Kept messages end with their process, so only marks of that process count.
+"""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from zactor.durability.entries import Changes, Entries
+from zactor.kernel.cell import Cell, Mail, Published, sender_name
+from zactor.message import SEQUENCE_BITS
+from zactor.topics import key_of, matches
+
+PUBLISHED = "p"  # with a publisher: its run, and the marks
+
+
+class Mark(NamedTuple):
+    """The id and the stamp of the last message of a class that was taken under these patterns."""
+
+    wire: str
+    patterns: Any
+    id: int
+    hlc: int
+
+
+class Publications:
+    """The marks of one subscriber. `before` has the highest id of each publisher at the start."""
+
+    def __init__(self, cell: Cell, entries: Entries) -> None:
+        self._cell, self._entries = cell, entries
+        self.changes: Changes = {}  # apart from the others: a replay has none, and must write the same records
+        self.before: dict[str, int] = {
+            publisher: max(Mark(*each).id for each in marks) for publisher, (_, marks) in entries.of(PUBLISHED)
+        }
+
+    def was_taken(self, mail: Mail) -> bool:
+        """Return whether a message is a published one that comes again."""
+        if mail.id > self.before.get(sender_name(mail) or "", 0):
+            return False
+        was_taken = mail.__class__ is Published and any(_covers(mark, mail) for mark in self._marks(mail))
+        tap = self._cell.kernel.tap  # a replay knows neither the run nor the subscriptions
+        return was_taken if tap is None else bool(tap.reading(self._cell, int(was_taken)))
+
+    def take(self, mail: Mail) -> None:
+        """Note a published message."""
+        kernel, publisher = self._cell.kernel, sender_name(mail) or ""
+        feed = kernel.subscribing.feeds.get((publisher, self._cell.name))
+        patterns = ["*"] if feed is None else sorted({each.key for each in feed.interests})
+        wire = mail.message.wire
+        others = [tuple(each) for each in self._marks(mail) if (each.wire, list(each.patterns)) != (wire, patterns)]
+        key, entry = PUBLISHED + publisher, (kernel.peers.us.run, [*others, (wire, patterns, mail.id, mail.hlc)])
+        self._entries.values[key] = self.changes[key] = entry
+
+    def record(self) -> Changes:
+        """Return the changes of the marks, and begin anew."""
+        changes, self.changes = self.changes, {}
+        return changes
+
+    def _marks(self, mail: Mail) -> list[Mark]:
+        run, marks = self._entries.values.get(f"{PUBLISHED}{sender_name(mail)}", (None, ()))
+        if run != self._cell.kernel.peers.us.run:
+            return []
+        return [mark for each in marks if (mark := Mark(*each)).id >> SEQUENCE_BITS == mail.id >> SEQUENCE_BITS]
+
+
+def _covers(mark: Mark, mail: Mail) -> bool:
+    if mail.message.wire != mark.wire or mail.id > mark.id or mail.hlc > mark.hlc:
+        return False
+    return any(matches(pattern, key_of(mail.message)) for pattern in mark.patterns)

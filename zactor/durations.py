@@ -1,0 +1,76 @@
+"""Gives the values of `Duration` settings their type, `Nanoseconds`, wherever they come from and however deep they are."""
+
+from __future__ import annotations
+
+import copy
+import dataclasses
+import functools
+import typing
+from datetime import timedelta
+from typing import Any
+
+from zactor.units import Nanoseconds, Unit, parse_duration, to_ns
+from zactor.values.shapes import arms_of, bare
+
+
+def has_durations(annotation: Any, seen: frozenset[type] = frozenset()) -> bool:
+    """Return whether a value of this type can hold a `Duration`."""
+    if _is_duration(annotation):
+        return True
+    kind = bare(annotation)
+    if typing.get_args(kind):
+        return any(has_durations(each, seen) for each in typing.get_args(kind))
+    if not isinstance(kind, type) or kind in seen:
+        return False
+    return any(has_durations(each, seen | {kind}) for each in _fields(kind).values())
+
+
+def with_durations(value: Any, annotation: Any) -> Any:
+    """Return a value with `Nanoseconds` wherever its type says `Duration`. The value itself stays as it is."""
+    for arm in arms_of(annotation):
+        if _is_duration(arm) and value.__class__ in (int, timedelta):
+            return Nanoseconds(value if value.__class__ is int else to_ns(value))
+        if not _is_duration(arm) and has_durations(arm) and (found := _within(value, bare(arm))) is not value:
+            return found
+    return value
+
+
+def _within(value: Any, kind: Any) -> Any:
+    origin, arguments = typing.get_origin(kind), typing.get_args(kind)
+    if len(arms_of(kind)) > 1:
+        return with_durations(value, kind)
+    if origin is None and isinstance(value, kind):
+        fields = {name: with_durations(getattr(value, name), each) for name, each in _fields(kind).items()}
+        if isinstance(value, tuple):
+            return value._replace(**fields)  # type: ignore[attr-defined]
+        if hasattr(value, "__struct_fields__"):
+            return value.__replace__(**fields) if hasattr(value, "__replace__") else value
+        value = copy.copy(value)
+        for name, each in fields.items():
+            object.__setattr__(value, name, each)  # it may be frozen
+        return value
+    if value.__class__ is dict and len(arguments) == 2:
+        return {key: with_durations(each, arguments[1]) for key, each in value.items()}
+    if value.__class__ in (list, tuple, set, frozenset) and arguments:
+        is_fixed = origin is tuple and arguments[-1] is not Ellipsis and len(arguments) == len(value)
+        return value.__class__(map(with_durations, value, arguments if is_fixed else arguments[:1] * len(value)))
+    return value
+
+
+def _is_duration(annotation: Any) -> bool:
+    extras = getattr(annotation, "__metadata__", ())
+    return any(isinstance(each, Unit) and each.parse is parse_duration for each in extras)
+
+
+@functools.lru_cache(1024)
+def _fields(kind: type) -> dict[str, Any]:
+    """Return the types of the fields of a dataclass, a struct, a named tuple or a pydantic model."""
+    if dataclasses.is_dataclass(kind):
+        names: Any = [each.name for each in dataclasses.fields(kind)]
+    else:
+        names = next(filter(None, (getattr(kind, each, ()) for each in ("__struct_fields__", "_fields", "model_fields"))), ())
+    try:
+        hints = typing.get_type_hints(kind, include_extras=True) if names else {}
+    except NameError:  # a class within a function, whose annotations name others there
+        return {}
+    return {name: hints[name] for name in names if name in hints}

@@ -1,0 +1,72 @@
+"""The subscribers of one publisher, indexed so that the work for one subscriber or one key does not grow with all."""
+
+from __future__ import annotations
+
+import itertools
+from collections import Counter
+from typing import Any
+
+import msgspec
+
+from zactor.topics import Interests, is_pattern, wants
+
+
+class Subscriber(msgspec.Struct):
+    """A subscriber of one publisher. `is_away`: its process was lost, and it has not subscribed again."""
+
+    order: int
+    interests: Interests = ()
+    process: str = ""  # empty until it has subscribed by itself: the topology has announced it
+    is_away: bool = False
+    sent: int = 0  # messages of this session
+    done: int = 0  # those that it has reported as handled or dropped
+    ways: list[Any] = []  # those whose counts include it
+
+
+class Audience:
+    """The subscribers of one publisher. Change `subscribers` only by `set` and `remove`."""
+
+    def __init__(self) -> None:
+        self.subscribers: dict[str, Subscriber] = {}
+        self.of_process: Counter[str] = Counter()
+        self.keyed = 0  # the count of interests that depend on the key
+        self._by_key: dict[str | None, dict[str, None]] = {}  # None: those with a pattern
+        self._orders = itertools.count()
+
+    def set(self, name: str, process: str, interests: Interests) -> None:
+        """Add a subscriber, or replace its process and its interests."""
+        subscriber = self.subscribers.get(name)
+        if subscriber is None:
+            subscriber = self.subscribers[name] = Subscriber(next(self._orders))
+        else:
+            self._unlist(name, subscriber)
+        subscriber.interests, subscriber.process, subscriber.is_away = interests, process, False
+        self.of_process[process] += 1
+        self.keyed += sum(each.key != "*" for each in interests)
+        for key in _keys(interests):
+            self._by_key.setdefault(key, {})[name] = None
+
+    def remove(self, name: str) -> None:
+        """Remove a subscriber, if there is one."""
+        if name in self.subscribers:
+            self._unlist(name, self.subscribers.pop(name))
+
+    def _unlist(self, name: str, subscriber: Subscriber) -> None:
+        self.of_process[subscriber.process] -= 1
+        if not self.of_process[subscriber.process]:
+            del self.of_process[subscriber.process]
+        self.keyed -= sum(each.key != "*" for each in subscriber.interests)
+        for key in _keys(subscriber.interests):
+            del self._by_key[key][name]
+            if not self._by_key[key]:
+                del self._by_key[key]
+
+    def wanting(self, topic: str, kind: type, key: str) -> list[str]:
+        """Return the subscribers that want a message, in the order in which they came."""
+        everybody, names = self.subscribers, self._by_key.get(None, {}) | self._by_key.get(key, {})
+        found = [name for name in names if wants(everybody[name].interests, topic, kind, key)]
+        return sorted(found, key=lambda name: everybody[name].order)
+
+
+def _keys(interests: Interests) -> dict[str | None, None]:
+    return dict.fromkeys(None if is_pattern(each.key) else each.key for each in interests)
