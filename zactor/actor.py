@@ -26,7 +26,6 @@ from zactor.supervision import Supervision
 from zactor.table import Table
 from zactor.topics import Topic
 from zactor.units import TimeSpan, to_ns
-from zactor.world import Call, InThread
 
 A = TypeVar("A")
 M = TypeVar("M", bound=Message[Any])
@@ -423,8 +422,8 @@ class Actor:
     def on_start(self) -> Coroutine[Any, Any, None] | None:
         """Called when every link exists. May be async; mail waits until it returns."""
 
-    def on_stop(self) -> None:
-        """Called before the actor goes, unless its process is killed."""
+    def on_stop(self) -> Coroutine[Any, Any, None] | None:
+        """Called before the actor goes, unless it has failed or its process is killed. May be async."""
 
     def on_turn_end(self) -> None:
         """Called once after a turn in which something was handled."""
@@ -561,7 +560,9 @@ class Actor:
         """
         self._cell.kernel.then(answer, function)
 
-    def ask_soon(self, make: Callable[[], tuple[Ref[Any], Message[A]] | None], timeout_s: TimeSpan = 5.0) -> Awaitable[A]:
+    def ask_soon(
+        self, make: Callable[[], tuple[Ref[Any], Message[A]] | None], timeout_s: TimeSpan = 5.0
+    ) -> Awaitable[A]:
         """Ask at the end of this turn: `make` says then whom and what, or None if nobody wants it any more.
 
         So what the handlers of a turn want can leave as one message. Several of them may await the answer.
@@ -654,16 +655,31 @@ class Actor:
     log = _OwnLog()
     """The log of this actor. `self.log = self.log.bind(shop=1)` adds fields to all its events."""
 
-    def call(self, function: Callable[P, Coroutine[Any, Any, A]], *values: P.args, **none: P.kwargs) -> Awaitable[A]:
-        """Run a coroutine function of an asyncio library and wait for its result, an encodable value."""
-        assert not none, "call takes values by position"
-        wait: Awaitable[A] = self._cell.kernel.waits.operate(self._cell, Call(function, values), None)
+    @overload
+    def call(self, coroutine: Awaitable[A], /) -> Awaitable[A]: ...
+    @overload
+    def call(self, function: Callable[P, Awaitable[A]], /, *values: P.args, **named: P.kwargs) -> Awaitable[A]: ...
+    @overload
+    def call(self, function: Callable[P, A], /, *values: P.args, **named: P.kwargs) -> Awaitable[A]: ...
+    def call(self, function: Any = None, /, *values: Any, **named: Any) -> Awaitable[Any]:
+        """Run a coroutine of an asyncio library, or a function with these arguments, and wait for its result."""
+        wait: Awaitable[Any] = self._cell.kernel.waits.call(self._cell, function, values, named)
         return wait
 
-    def in_thread(self, function: Callable[P, A], *values: P.args, **none: P.kwargs) -> Awaitable[A]:
-        """Run a function that blocks in a thread and wait for its result, an encodable value."""
-        assert not none, "in_thread takes values by position"
-        wait: Awaitable[A] = self._cell.kernel.waits.operate(self._cell, InThread(function, values), None)
+    @overload
+    def in_thread(self, coroutine: Coroutine[Any, Any, A], /) -> Awaitable[A]: ...
+    @overload
+    def in_thread(
+        self, function: Callable[P, Coroutine[Any, Any, A]], /, *values: P.args, **named: P.kwargs
+    ) -> Awaitable[A]: ...
+    @overload
+    def in_thread(self, function: Callable[P, A], /, *values: P.args, **named: P.kwargs) -> Awaitable[A]: ...
+    def in_thread(self, function: Any = None, /, *values: Any, **named: Any) -> Awaitable[Any]:
+        """Run a function that blocks in a thread, and wait for its result. A coroutine gets a loop of its own there.
+
+        A kind with the setting `thread_pool_size` has so many threads for itself. With 1 it is always the same one.
+        """
+        wait: Awaitable[Any] = self._cell.kernel.waits.in_thread(self._cell, function, values, named)
         return wait
 
     @overload

@@ -169,7 +169,9 @@ class AsyncClient:
                     raise
             attempt = self.ask(target, message, (deadline_ns - self.now_ns()) / 1e9)
 
-    def ask_soon(self, make: Callable[[], tuple[Ref[Any], Message[A]] | None], timeout_s: TimeSpan = 5.0) -> Awaitable[A]:
+    def ask_soon(
+        self, make: Callable[[], tuple[Ref[Any], Message[A]] | None], timeout_s: TimeSpan = 5.0
+    ) -> Awaitable[A]:
         """Ask once all tasks have run that can: then `make` says whom and what, or None, as for `Actor.ask_soon`.
 
         Several tasks may await the answer.
@@ -438,3 +440,10 @@ def _find(topology: str | os.PathLike[str] | Home | Books | None) -> Books:
 def _is_of(name: str, node: str) -> bool:
     """Whether that is a replica of a node."""
     return name.startswith(f"{node}/")
+
+
+def check_usable(pid: int, closed: bool) -> None:
+    if pid != os.getpid():
+        raise RuntimeError(f"this client belongs to process {pid}; after a fork, make another one in the child")
+    if closed:
+        raise ClientClosed("the client was closed; make another one")

@@ -223,7 +223,10 @@ class Watch:
     """Notices about a node, to be looped over: see `Client.watch`. `missed` counts those that nobody read."""
 
     def __init__(
-        self, wait: Callable[[Callable[[], Coroutine[Any, Any, Any]]], Any], watch: AsyncWatch, timeout_s: TimeSpan | None
+        self,
+        wait: Callable[[Callable[[], Coroutine[Any, Any, Any]]], Any],
+        watch: AsyncWatch,
+        timeout_s: TimeSpan | None,
     ) -> None:
         self._wait = wait
         self._watch = watch

@@ -1,4 +1,4 @@
-"""Gives the values of `Duration` settings their type, `Nanoseconds`, wherever they come from and however deep they are."""
+"""Gives the values of `Duration` settings their type, `Nanoseconds`, also in defaults and at any depth."""
 
 from __future__ import annotations
 
@@ -68,7 +68,9 @@ def _fields(kind: type) -> dict[str, Any]:
     if dataclasses.is_dataclass(kind):
         names: Any = [each.name for each in dataclasses.fields(kind)]
     else:
-        names = next(filter(None, (getattr(kind, each, ()) for each in ("__struct_fields__", "_fields", "model_fields"))), ())
+        names = next(
+            filter(None, (getattr(kind, each, ()) for each in ("__struct_fields__", "_fields", "model_fields"))), ()
+        )
     try:
         hints = typing.get_type_hints(kind, include_extras=True) if names else {}
     except NameError:  # a class within a function, whose annotations name others there

@@ -3,13 +3,26 @@
 from __future__ import annotations
 
 import atexit
+import gc
+import io
 import os
+import signal
 import sys
 import threading
 import traceback
+import weakref
 from collections.abc import Callable
 from contextlib import suppress
-from typing import NoReturn
+from typing import Any, NoReturn
+
+THREADS_S = 1.5
+"""Seconds for which a process with nodes waits for threads when its nodes have stopped."""
+
+_STREAM = io.IOBase.__mro__[1]
+"""The base of all streams. `io.IOBase` is abstract, so a check against it is slow."""
+
+_ARCHIVES = (("zipfile", "ZipFile"), ("tarfile", "TarFile"), ("shelve", "Shelf"), ("wave", "Wave_write"))
+"""Classes of Python's library that are no streams, and whose files are whole only when they were closed."""
 
 
 def end_after(work: Callable[[], object]) -> NoReturn:
@@ -30,7 +43,92 @@ def end_after(work: Callable[[], object]) -> NoReturn:
     with suppress(Exception):
         threading._shutdown()  # type: ignore[attr-defined]
         atexit._run_exitfuncs()
+    _exit(code or 0)
+
+
+def _exit(code: int) -> NoReturn:
     for stream in (sys.stdout, sys.stderr):
         with suppress(OSError, ValueError, AttributeError):  # nobody reads it, or there is none
             stream.flush()
-    os._exit(code or 0)
+    os._exit(code)
+
+
+class NodeEnding:
+    """Ends a process in which code of users has run, and closes their files as the end of a script does.
+
+    Files from before the last `gc.freeze` are not seen, unless `remember` was called. Those of a process from which
+    this one was forked must not be written twice.
+    """
+
+    def __init__(self) -> None:
+        self._remembered: weakref.WeakValueDictionary[int, Any] = weakref.WeakValueDictionary()
+
+    def remember(self) -> None:
+        """Note the files that are open now, before they are hidden by `gc.freeze`."""
+        for file in self._files():
+            with suppress(TypeError):  # its class has slots
+                self._remembered[id(file)] = file
+
+    def end(self, code: int, unfinished: Callable[[str], None]) -> NoReturn:
+        """End the process. `unfinished` is called with each thing that could not be completed."""
+        if names := _wait_for_threads():
+            late = f"had not ended {THREADS_S:g} s after the stop"
+            unfinished(f"the thread {', '.join(names)} {late}; let on_stop end it and wait for it")
+        atexit._run_exitfuncs()
+        for file in sorted(self._files(), key=_depth):
+            try:
+                file.close()
+            except ValueError:  # the file below it was closed by its owner
+                continue
+            except Exception as error:
+                if not isinstance(error, ConnectionError):
+                    unfinished(f"the open file {getattr(file, 'name', type(file).__name__)} was not written: {error}")
+        _exit(code)
+
+    def _files(self) -> list[Any]:
+        """Return the files that may have something to write, except the standard streams."""
+        archives = tuple(getattr(sys.modules[module], name) for module, name in _ARCHIVES if module in sys.modules)
+        objects = gc.get_objects()
+        kinds = {kind for kind in set(map(type, objects)) if issubclass(kind, (_STREAM, *archives))}
+        found = {id(each): each for each in objects if type(each) in kinds} | dict(self._remembered)
+        streams = [sys.stdout, sys.stderr, sys.__stdout__, sys.__stderr__]
+        for stream in (*streams, *(getattr(each, "buffer", None) for each in streams)):
+            found.pop(id(stream), None)
+        return [each for each in found.values() if isinstance(each, archives) or _is_writing(each)]
+
+
+def _is_writing(file: Any) -> bool:
+    if isinstance(file, io.RawIOBase | io.BytesIO | io.StringIO):  # nothing waits in these
+        return False
+    try:
+        return bool(file.writable())
+    except Exception:  # it is closed, or half made
+        return False
+
+
+def _depth(file: Any) -> int:
+    """Return the place of a file in the order of closing: one that writes into another comes before that."""
+    if isinstance(file, io.TextIOBase):
+        return 0
+    if isinstance(file, io.BufferedWriter | io.BufferedRandom):
+        return 4
+    if not isinstance(file, io.IOBase):
+        return 2
+    return 1 if type(file).__module__.startswith("zipfile") else 3  # a member of an archive, or a compressor
+
+
+def _wait_for_threads() -> list[str]:
+    """Wait for the threads that are no daemons, for `THREADS_S` at most. Return the names of those that still run."""
+
+    def give_up(_number: int, _frame: object) -> NoReturn:
+        raise TimeoutError
+
+    signal.signal(signal.SIGALRM, give_up)
+    with suppress(Exception):
+        alarm_s, _ = signal.setitimer(signal.ITIMER_REAL, THREADS_S)
+        threading._shutdown()  # type: ignore[attr-defined]
+        signal.setitimer(signal.ITIMER_REAL, 0)
+    signal.signal(signal.SIGALRM, signal.SIG_DFL)
+    signal.setitimer(signal.ITIMER_REAL, alarm_s)
+    others = [each for each in threading.enumerate() if each is not threading.main_thread()]
+    return sorted(each.name for each in others if each.is_alive() and not each.daemon)

@@ -8,8 +8,9 @@ one of `zactor.errors` or the exception that the called function raised, never o
 
 from __future__ import annotations
 
+import inspect
 import random
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Protocol, runtime_checkable
 
 import msgspec
@@ -110,18 +111,61 @@ class Map(msgspec.Struct, frozen=True):
     size: int
 
 
-class Call(msgspec.Struct, frozen=True):
-    """Run a coroutine function of an asyncio library. Completes with its result."""
-
-    function: Callable[..., Coroutine[Any, Any, Any]]
-    values: tuple[Any, ...]
-
-
-class InThread(msgspec.Struct, frozen=True):
-    """Run a function that blocks, in a thread. Completes with its result."""
+class Call(msgspec.Struct, frozen=True, repr_omit_defaults=True):
+    """Call a function of an asyncio library, and await what it returns. Completes with the result."""
 
     function: Callable[..., Any]
     values: tuple[Any, ...]
+    keywords: dict[str, Any] = {}
+
+
+class Threads:
+    """The threads that one actor has for itself. A world ends them when nobody refers to this object any more."""
+
+    def __init__(self, name: str, count: int) -> None:
+        self.name, self.count = name, count
+
+    def __repr__(self) -> str:
+        return f"Threads({self.name!r}, {self.count})"
+
+
+class InThread(msgspec.Struct, frozen=True, repr_omit_defaults=True):
+    """Run a function that blocks in a thread: of `threads`, or else of its process. Completes with its result."""
+
+    function: Callable[..., Any]
+    values: tuple[Any, ...]
+    keywords: dict[str, Any] = {}
+    threads: Threads | None = None
+
+
+class Given:
+    """Stands for the function of a `Call` or an `InThread` when an actor has given the coroutine itself."""
+
+    def __init__(self, awaitable: Awaitable[Any]) -> None:
+        self.awaitable = awaitable
+        self.__qualname__ = getattr(awaitable, "__qualname__", type(awaitable).__qualname__)
+
+    def __call__(self) -> Awaitable[Any]:
+        """Return the coroutine."""
+        return self.awaitable
+
+    def __repr__(self) -> str:
+        return f"{self.__qualname__}(...)"
+
+    def __del__(self) -> None:
+        """Close a coroutine that never ran, as in a replay: Python would warn of it."""
+        if inspect.iscoroutine(self.awaitable) and inspect.getcoroutinestate(self.awaitable) == inspect.CORO_CREATED:
+            self.awaitable.close()
+
+
+def as_result(error: BaseException) -> BaseException:
+    """Return an error of a called function in a form that can be raised where a handler awaits it."""
+    if isinstance(error, Exception | SystemExit) and not isinstance(error, StopIteration):
+        return error
+    mend = ", which cannot pass through an await; give `next` a default" if isinstance(error, StopIteration) else ""
+    result = RuntimeError(f"the function raised {type(error).__name__}{mend}")
+    result.__cause__ = error
+    return result
 
 
 class Listen(msgspec.Struct, frozen=True):

@@ -100,11 +100,11 @@ def test_a_message_that_kills_its_process_twice_is_set_aside(way: str) -> None:
     assert (ground.ask("self.seen"), ground.ask(ListAside())) == ([1, 2, 0], ())
 
 
-def test_turns_after_sys_exit_keep_nothing_of_its_handler() -> None:
+def test_turns_after_ctrl_c_keep_nothing_of_its_handler() -> None:
     ground = Ground()
-    ground.outside.say("a", Do(code="self.seen.append(0); throw(SystemExit())"))
+    ground.outside.say("a", Do(code="self.seen.append(0); throw(KeyboardInterrupt())"))
     ground.outside.say("a", see(1))
-    with pytest.raises(SystemExit):
+    with pytest.raises(KeyboardInterrupt):
         ground.run()
     ground.run()
 

@@ -7,7 +7,20 @@ from typing import Any
 import pytest
 
 from tests.durability.ground import Do, Doer, Ground, Plain, see
-from zactor import Actor, ActorFailed, Bulk, Forbidden, Message, Opaque, Overloaded, Ref, Refused, Unhandled, on
+from zactor import (
+    Actor,
+    ActorFailed,
+    Bulk,
+    Forbidden,
+    Message,
+    Opaque,
+    Overloaded,
+    Ref,
+    Refused,
+    TooLarge,
+    Unhandled,
+    on,
+)
 from zactor.actor import describe
 from zactor.durability import inbox, outbox
 from zactor.durability.entries import Entries
@@ -66,7 +79,7 @@ def test_names_of_its_own_are_not_refused_and_built_in_messages_are_not_shown() 
         ("self.table['k'] = bytes(2 << 20);", "TooLarge: Doer.table: the row 'k'"),
         ("self.table[2] = Table();", "Doer.table: a Table cannot be kept here"),
         ("self.file = object();", "Doer.file: a object cannot"),
-        ("bytes(9 << 20)", "TooLarge: the answer"),
+        ("bytes(9 << 20)", "the answer has"),
         ("self.disk", "no disk of its own"),
         ("self.publish(self.news, 5)", "no topic"),
     ],
@@ -80,7 +93,7 @@ def test_a_handler_that_fails_never_happened_and_the_others_of_its_turn_did(code
     )
 
     ground.outside.say("a", see("before"))
-    with pytest.raises(ActorFailed, match=text):
+    with pytest.raises(TooLarge if "9 << 20" in code else ActorFailed, match=text):
         ground.ask(everything + code)
     ground.run()
 
@@ -124,14 +137,31 @@ def test_a_full_outbox_holds_up_senders_and_loses_nothing(process: str, monkeypa
     )
     ground.virtual.pause("r")
 
-    ground.ask("""[self.tell(Ref('b'), Do(code=f"self.tell(Ref('c'), see({n}))")) for n in range(20)]""")
-    ground.run()
+    for number in range(6):  # three wait at `b` for `c`, and three at `a` for `b`
+        ground.ask(f"""self.tell(Ref('b'), Do(code="self.tell(Ref('c'), see({number}))"))""")
+        ground.run()
     with pytest.raises(Overloaded, match="outbox of a for b"):
         ground.ask("self.tell(Ref('b'), see(0))")
     ground.virtual.resume("r")
     ground.run(5)
 
-    assert ground.ask("self.seen", "c") == list(range(20))
+    assert ground.ask("self.seen", "c") == list(range(6))
+
+
+def test_the_limit_of_an_outbox_holds_within_one_handler(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(outbox, "SIZE_MAX", 3000)
+    ground = Ground(q={"b": Doer})
+    tell = "[self.tell(Ref('b'), see('x' * 1000)) for _ in range({})];"
+
+    ground.ask(tell.format(3))
+    ground.run()
+    with pytest.raises(ActorFailed, match="Overloaded: one handler of a tells b more than"):
+        ground.ask(tell.format(4))
+    ground.ask(f"self.after(0, Do(code={tell.format(4)!r}));")
+    ground.run()
+
+    assert ground.ask("len(self.seen)", "b") == 3
+    assert len(ground.ask(ListAside())) == 1  # it would never fit, so it does not come again and again
 
 
 def test_a_told_message_that_fails_or_has_no_handler_is_set_aside() -> None:

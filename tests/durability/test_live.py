@@ -13,7 +13,6 @@ import pytest
 import zactor
 from tests.cli.transcript import Place
 from tests.durability.kills import CONFIGS, kill_under_load
-from tests.live.running import eventually
 from zactor import registry
 from zactor.debug.recording import read
 from zactor.debug.replay import Replay
@@ -57,6 +56,7 @@ def test_an_ask_goes_on_in_the_next_run_whose_actor_replays_from_a_checkpoint(
 
 
 LEAVING = """
+import os
 import sys
 from zactor import Actor, Message, Secret, on
 
@@ -78,7 +78,7 @@ class Kept(Actor, durable=True):
     @on
     def quit(self, _message: Quit) -> None:
         self.keys.clear()
-        sys.exit(3)
+        os._exit(3)
 """
 
 
@@ -93,9 +93,8 @@ def place() -> Iterator[Place]:
     made.close()
 
 
-def test_sys_exit_in_a_handler_ends_the_process(place: Place) -> None:
-    place.shell("zactor send plain Quit")
-    eventually(lambda: "exit 3" in place.shell("zactor logs").out)
+def test_sys_exit_fails_an_actor_and_a_message_that_kills_is_set_aside(place: Place) -> None:
+    assert "SystemExit: 3" in place.shell("zactor ask plain Quit --timeout 50s 2>&1").out
 
     assert "killed its process twice" in place.shell("zactor ask kept Quit --timeout 50s 2>&1").out
     assert place.shell("zactor state get kept --json").out == '{"keys":["***"]}\n'

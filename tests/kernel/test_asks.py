@@ -709,7 +709,7 @@ def test_awaiting_something_of_asyncio_says_how_it_is_done(told: str | None, is_
     virtual.start()
     outside = virtual.outside("p")
 
-    with pytest.raises(ActorFailed, match=r"asyncio goes through self\.call\(function, \.\.\.\)"):
+    with pytest.raises(ActorFailed, match=r"write: return str\(await self\.call\(Foreign\(self\.told\)\)\)"):
         virtual.result(outside.ask(outside.to("reaching"), Greet(name="")))
 
 

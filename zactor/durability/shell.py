@@ -31,8 +31,18 @@ from zactor.durability.outbox import MESSAGES_MAX, SIZE_MAX, is_too_much
 from zactor.durability.published import Publications
 from zactor.durability.store import store_of
 from zactor.durability.timers import ONCE, Timers
-from zactor.errors import ActorFailed, ActorStopped, Failure, OutcomeUnknown, Overloaded, Refused, TooLarge, Unhandled, UserError
-from zactor.kernel.cell import NOTHING, Cell, Mail, Published, Wait, chain_of, sender_name
+from zactor.errors import (
+    ActorFailed,
+    ActorStopped,
+    Failure,
+    OutcomeUnknown,
+    Overloaded,
+    Refused,
+    TooLarge,
+    Unhandled,
+    UserError,
+)
+from zactor.kernel.cell import FAILURES, NOTHING, Cell, Mail, Published, Wait, chain_of, sender_name
 from zactor.kernel.publishing import check_topic
 from zactor.kernel.tap import digest_of
 from zactor.kernel.versions import read_message
@@ -157,7 +167,7 @@ class DurableShell:
             if not self._take_over(attributes, copy):
                 attributes.check_rows()
             attributes.commit()
-        except Exception as error:
+        except FAILURES as error:
             self._undo()
             raise Refused(str(error) if isinstance(error, UserError) else _with_place(error)) from None
         finally:
@@ -355,14 +365,14 @@ class DurableShell:
                 if value.__class__ not in PLAIN:  # the next handler could change it while it waits for the disk
                     value = self.entries.opaque(kept)
             self.must_write |= self._attributes.commit()
-        except Exception as error:
+        except FAILURES as error:
             self._store.slate[-1] = 0
             self._undo()
             failure = self._failed(error, "handler" if values else "on_turn_end")
             is_too_large = isinstance(error, TooLarge) and value is not None and asked is not None and kept is None
             return None, None, TooLarge(f"{self.cell.name}: {error}") if is_too_large else failure
         except BaseException as error:
-            # After `sys.exit` or Ctrl-C further turns may run. They must neither keep this half, nor wipe the slate.
+            # After Ctrl-C further turns may run. They must neither keep this half, nor wipe the slate.
             self._interruption, self._store.slate, self.cell.held = repr(error), bytearray(SLATE.size), True
             raise
         self._store.slate[-1] = 0
@@ -395,7 +405,7 @@ class DurableShell:
         self._deeds, self._amounts, self.timers.changes, self._stream = [], {}, {}, None
         self.timers.forget_declared()
 
-    def _failed(self, error: Exception, where: str) -> Failure:
+    def _failed(self, error: BaseException, where: str) -> Failure:
         kernel, mail = self._kernel, self._kernel.current
         if isinstance(error, NoRoom) and (mail.ask is not None or sender_name(mail) == self.cell.name):
             return error
@@ -460,7 +470,7 @@ class DurableShell:
                 self.entries.changes |= self._publications.record()
             self._store.keep(self.cell, self.entries.record()).notify = self._synced
             self._unsynced.append(held)
-            self.cell.held = len(self._unsynced) >= RECORDS_MAX
+            self.cell.held = self.cell.is_closed or len(self._unsynced) >= RECORDS_MAX
         elif self._unsynced:
             self._unsynced[-1] += held
             self.cell.held |= len(self._unsynced[-1]) > self.cell.capacity
@@ -470,8 +480,13 @@ class DurableShell:
             self._store.note(self.cell, self._publications.record())
         self.courier.flush()
 
+    @property
+    def is_syncing(self) -> bool:
+        """Whether answers or messages wait for the disk."""
+        return bool(self._unsynced)
+
     def _synced(self, _wait: Wait) -> None:
-        self.cell.held = False
+        self.cell.held = self.cell.is_closed
         self._release(self._unsynced.popleft())
 
     def _release(self, deeds: list[Deed]) -> None:
@@ -523,7 +538,7 @@ class DurableShell:
         self.operating.copies = copies
 
 
-def _with_place(error: Exception) -> str:
+def _with_place(error: BaseException) -> str:
     """Return the text of an error, with the last line of the actor's code that led to it."""
     own = __file__.rsplit("/", 2)[0] + "/"
     frames = [each for each in traceback.extract_tb(error.__traceback__) if not each.filename.startswith(own)]

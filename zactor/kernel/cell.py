@@ -44,6 +44,12 @@ class Published(Mail):
 NOTHING = Mail(None, 0, 0, 0, 0, None)
 """A placeholder for the message being handled, when there is none."""
 
+ON_STOP = Mail(None, 0, 0, 0, 0, None)
+"""The same for an async `on_stop`."""
+
+FAILURES = (Exception, SystemExit)
+"""What fails an actor when its code raises it. Libraries such as argparse and click raise `SystemExit`."""
+
 
 def sender_name(mail: Mail) -> str | None:
     """The name of the actor that sent a message."""
@@ -180,6 +186,7 @@ class Cell:
         "has_turn_end",
         "held",
         "inputs",
+        "is_closed",
         "kernel",
         "kind",
         "lane",
@@ -238,6 +245,7 @@ class Cell:
         self.track: Any = None  # the tap's own data about it
         self.queued = False
         self.held = True  # mail waits: not ready yet, or a handler awaits
+        self.is_closed = False  # it stops, and takes no more mail
         self.tasks: list[Task] | None = None
         self.lane: deque[tuple[str, Any]] | None = None  # start, stop, cancel
         self.inputs: deque[tuple[Wait | None, Any, BaseException | None]] | None = None

@@ -7,17 +7,21 @@ failure, and this module does it.
 
 from __future__ import annotations
 
+import inspect
 import re
 import traceback
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from zactor.actor import Actor, Down, Up, assemble, describe
 from zactor.errors import ActorFailed, ActorStopped, AskTimeout, ConnectionLost, DiskFailed, Failure, Refused
-from zactor.kernel.cell import NOTHING, Cell, Mail, Task, sender_name
+from zactor.kernel.awaiting import advice_for
+from zactor.kernel.cell import FAILURES, NOTHING, ON_STOP, Cell, Mail, Task, sender_name
+from zactor.kernel.stopping import KILLED, UNFINISHED
+from zactor.kernel.tasks import begin
 from zactor.message import NAME_LENGTH_MAX, Ref
 from zactor.supervision import Restarts, Supervision
 from zactor.text import readable
@@ -28,6 +32,9 @@ if TYPE_CHECKING:
 
 AWAY = (ActorStopped, AskTimeout, ConnectionLost)
 """Errors that an `on_start` may get when it asks an actor that is not running."""
+
+CHILDREN_NS = 10_000_000
+"""The time between two looks whether the children of an actor that restarts have gone."""
 
 NAME = re.compile(r"[a-z0-9@][a-z0-9_-]*")
 
@@ -40,6 +47,9 @@ class Life:
         self.has_failed = False  # whether a handler has; the owner of the recording resets it
         self.told: Callable[[str], str] = str
         """Returns the detail for an asker, from the traceback of a handler that failed."""
+        self.leaving: dict[Cell, str] = {}
+        """The actors that wait for their async `on_stop`, or for that of a child, with the reasons for their stops."""
+        self._settings: dict[str, Callable[[], dict[str, Any]]] = {}
 
     def add(
         self,
@@ -51,12 +61,19 @@ class Life:
         *,
         mailbox_size: int | None = None,
         drops: Mapping[str, bool] | None = None,
+        stop_timeout_ns: int | None = None,
+        settings: Callable[[], dict[str, Any]] | None = None,
     ) -> Ref[Any]:
         """Create a node; it starts when `start` is called. A link is a name, whose actor need not exist.
 
-        `mailbox_size` and `drops` (whether a full target drops, by its name) override what kinds say.
+        `mailbox_size` and `drops` (whether a full target drops, by its name) override what kinds say. `settings`
+        makes the settings anew for a restart, since the object before may have changed a list among them.
         """
         cell = self._create(name, kind, dict(given or {}))
+        if stop_timeout_ns is not None:
+            self._kernel.stopping.timeouts_ns[name] = stop_timeout_ns
+        if settings is not None:
+            self._settings[name] = settings
         if policy is not None:
             # The kind's directives apply to errors, and not to restarts.
             cell.policy = msgspec.structs.replace(policy, directives=(*policy.directives, *kind.supervision.directives))
@@ -108,7 +125,7 @@ class Life:
     def _spawn(self, cell: Cell) -> Ref[Any]:
         try:
             self._begin(cell)
-        except Exception:  # a missing or unknown setting or link, or an `__init__` that raises
+        except FAILURES:  # a missing or unknown setting or link, or an `__init__` that raises
             self.stop_now(cell, "it could not be made")
             raise
         return cell.ref()
@@ -167,7 +184,7 @@ class Life:
             return
         again = cell.generation > 0
         cell.state = "ready"
-        cell.held = cell.busy() is not None
+        cell.held = cell.is_closed or cell.busy() is not None
         if cell.parent is None:
             self._kernel.observer(cell.name, "ready", f"restart {cell.generation}" if again else "started")
         if cell.name in self._kernel.watching.watchers:
@@ -196,16 +213,70 @@ class Life:
         self._kernel.direct(target, "stop", "stopped by itself" if target is cell else f"stopped by {cell.name}")
 
     def stop_now(self, cell: Cell, because: str) -> None:
-        """Stop an actor, after its children. Fail all asks to it; its messages become dead letters."""
-        if cell.state == "stopped":
+        """Stop an actor, after its children. It is gone at once, unless it or a child has an async `on_stop`."""
+        if cell.state == "stopped" or (self.leaving and cell in self.leaving):
             return
         cell.state = "stopping"
         if cell.children:
             for child in list(cell.children.values()):
                 self.stop_now(child, because)
-        if cell.actor is not None:
-            self._call_on_stop(cell, because)
-        error = ActorStopped(f"{cell.name}: {because}")
+            if cell.children:  # it goes on when the last of them has gone
+                cell.held, self.leaving[cell] = True, because
+                return
+        self._leave(cell, because)
+
+    def _leave(self, cell: Cell, because: str) -> None:
+        """Give `on_stop` its turn, in an actor that has no children any more."""
+        coroutine = None if cell.actor is None else self._call_on_stop(cell, because)
+        if coroutine is None:
+            self._remove(cell, because)
+            return
+        kernel, before = self._kernel, self._kernel.current
+        cell.held, self.leaving[cell] = True, because
+        self._end_handlers(cell, ActorStopped(f"{cell.name}: {because}"))
+        left_ns = kernel.stopping.left_ns(cell)
+        kernel.current = NOTHING
+        begin(kernel, cell, self._on_stop(cell, coroutine), ON_STOP, True)
+        kernel.current = before
+        if cell.state != "stopped":
+            kernel.waits.at(kernel.world.now_ns() + left_ns, lambda: kernel.direct(cell, "cancel", 0))
+
+    async def _on_stop(self, cell: Cell, coroutine: Awaitable[None]) -> None:
+        try:
+            await coroutine
+        except FAILURES as error:
+            self._on_stop_failed(cell, error)
+
+    def go_on_leaving(self, cell: Cell) -> None:
+        """Go on with the stop of an actor whose last child has gone."""
+        if cell in self.leaving:
+            self._leave(cell, self.leaving[cell])
+
+    def finish(self, cell: Cell) -> None:
+        """Remove an actor whose async `on_stop` has ended."""
+        self._remove(cell, self.leaving[cell])
+
+    def cut_off(self, cell: Cell) -> None:
+        """Remove an actor whose async `on_stop` has not ended in time."""
+        if cell not in self.leaving:
+            return
+        if self._kernel.tap is not None:
+            self._kernel.tap.input(cell, "cancel", 0)
+        self._kernel.log("error", cell, "on_stop_cut_off", {})
+        node = cell
+        while node.parent is not None and node.parent in self.leaving:
+            node = node.parent
+        whose = "its on_stop" if node is cell else f"the on_stop of {cell.name}"
+        self.leaving[node] = f"{KILLED}{whose} was cut off; raise its stop_timeout"
+        self.finish(cell)
+
+    def _remove(self, cell: Cell, because: str) -> None:
+        """Fail all asks to an actor that has stopped, make dead letters of its messages, and forget it."""
+        if self.leaving:
+            because = self.leaving.pop(cell, because)
+        if self._kernel.waits.threads:
+            self._kernel.waits.threads.pop(cell, None)
+        parent, error = cell.parent, ActorStopped(f"{cell.name}: {because}")
         self._abandon(cell, error)
         left = cell.mailbox
         if cell.bytes:
@@ -234,29 +305,51 @@ class Life:
         cell.actor = cell.durable = cell.reference = cell.parent = cell.children = None
         cell.given = {}
         if "/" not in cell.name or cell.linked is not None:
+            self._settings.pop(cell.name, None)
             self._kernel.observer(cell.name, "stopped", because)
+            if cell in self._kernel.stopping.stops:
+                self._kernel.stopping.gone(cell)
+        elif self.leaving and parent in self.leaving and not parent.children:
+            self._kernel.direct(parent, "leave", None)
 
-    def _call_on_stop(self, cell: Cell, because: str) -> None:
+    def _call_on_stop(self, cell: Cell, because: str) -> Awaitable[None] | None:
+        """Call `on_stop`. Return its coroutine if it is async."""
         assert cell.actor is not None
-        if self._kernel.tap is not None:
-            self._kernel.fresh = True
-            self._kernel.tap.input(cell, "stop", because)
+        kernel = self._kernel
+        if kernel.tap is not None:
+            kernel.fresh = True
+            kernel.tap.input(cell, "stop", because)
         if cell.durable is not None:
             cell.durable.stop(because)
         elif cell.kind.on_stop is not Actor.on_stop:
             try:
-                cell.actor.on_stop()
-            except Exception as error:
-                self._kernel.log("error", cell, "on_stop_failed", {"error": repr(error)})
+                result = cell.actor.on_stop()
+            except FAILURES as error:
+                self._on_stop_failed(cell, error)
+            else:
+                return result if inspect.iscoroutine(result) else None
+        return None
 
-    def _abandon(self, cell: Cell, error: Failure) -> None:
-        """Close suspended handlers, fail the asks that they serve, and drop all that the actor waits for."""
-        for task in cell.tasks or ():
+    def _on_stop_failed(self, cell: Cell, error: BaseException) -> None:
+        fields = {"error": repr(error) + _advice(error), "traceback": _rendered(error)}
+        self._kernel.log("error", cell, "on_stop_failed", fields)
+        if cell in self._kernel.stopping.stops:
+            self.leaving[cell] = f"{UNFINISHED}its on_stop raised {readable(fields['error'])}"
+
+    def _end_handlers(self, cell: Cell, error: Failure) -> None:
+        """Close suspended handlers, and fail the asks that they serve."""
+        tasks, cell.tasks = cell.tasks, None
+        for task in tasks or ():
             if task.mail.ask is not None:
                 self._kernel.serving.pop(task.mail.ask.id, None)
             task.wait.leave(task)
             self._close(cell, task)
             self._kernel.answer(cell, task.mail.ask, None, error)
+
+    def _abandon(self, cell: Cell, error: Failure) -> None:
+        """End the handlers and promises of an actor, and drop all that it waits for."""
+        if cell.tasks:
+            self._end_handlers(cell, error)
         if cell.laters:
             for ask in list(cell.laters.values()):
                 self._kernel.answer(cell, ask, None, error)
@@ -282,7 +375,7 @@ class Life:
         self._kernel.current = task.mail
         try:
             task.coroutine.close()
-        except Exception as problem:  # a `finally` that raises, or awaits
+        except FAILURES as problem:  # a `finally` that raises, or awaits
             self._kernel.log("error", cell, "close_failed", {"error": repr(problem)})
         self._kernel.current = NOTHING
 
@@ -303,8 +396,8 @@ class Life:
 
     def report(self, cell: Cell, mail: Mail, error: BaseException, where: str) -> ActorFailed:
         """Log an error of a handler, and return the failure for its asker."""
-        text = readable(f"{cell.name}: {type(error).__name__}: {error}")
-        rendered = readable("".join(traceback.format_exception(error)))
+        text = readable(f"{cell.name}: {type(error).__name__}: {error}{_advice(error)}")
+        rendered = _rendered(error)
         cell.last_error, self.has_failed = text, True
         self._kernel.log(
             "error",
@@ -339,6 +432,9 @@ class Life:
             self.stop_now(cell, f"failed: {error}")
         elif directive == "escalate":
             parent = cell.parent
+            if parent is None and cell in self._kernel.stopping.stops:
+                self.stop_now(cell, f"{UNFINISHED}it failed during its stop: {error}")
+                return
             if parent is None:
                 self.end(cell, f"{cell.name} failed: {decision.because}, the last: {error}")
                 return
@@ -371,9 +467,14 @@ class Life:
     def _revive(self, cell: Cell) -> None:
         if cell.state != "restarting":
             return
+        if cell.children:  # they are still in their `on_stop`, and the new object may spawn their names
+            self._kernel.waits.at(self._kernel.world.now_ns() + CHILDREN_NS, lambda: self._revive(cell))
+            return
         try:
+            if cell.name in self._settings:
+                cell.given = cell.given | self._settings[cell.name]()
             self._begin(cell)
-        except Exception as error:  # a setting that its `__init__` refuses now
+        except FAILURES as error:  # a setting that its `__init__` refuses now
             self.failed(cell, NOTHING, error, "on_start")
 
     def end(self, cell: Cell | None, because: str) -> None:
@@ -407,3 +508,12 @@ class Life:
         """Deliver a notice to a watcher here, even if its mailbox is full, if it still watches."""
         if cell.watching is not None and notice.ref.name in cell.watching and type(notice) in cell.handlers:
             self._kernel.push_due(cell, Mail(notice, 0, 0, 0, 0, notice.ref.name))
+
+
+def _advice(error: BaseException) -> str:
+    advice = advice_for(error)
+    return advice and f"; {advice}"
+
+
+def _rendered(error: BaseException) -> str:
+    return readable("".join(traceback.format_exception(error)))

@@ -23,7 +23,7 @@ from zactor.errors import ActorStopped, ConnectionLost
 from zactor.hlc import merge
 from zactor.kernel.cell import Mail, Wait
 from zactor.kernel.lane import Lane, greeting
-from zactor.kernel.ledger import reason_of
+from zactor.kernel.ledger import reason_of, sent_again
 from zactor.kernel.link import CLOSED, GAP, GREETING, OLD, Event, Link, Lost, Say, Us
 from zactor.kernel.mailroom import PROCESS_BYTES
 from zactor.kernel.rights import Rights
@@ -465,20 +465,22 @@ class Peers:
 
     def lose(self, link: Link, because: str, *, final: bool = False, again: bool = True) -> None:
         """Handle the loss of a connection, for ever if `final`. All waits for it fail now, and a new session begins."""
+        is_parting = self.leaving or link.is_leaving
         lost = link.close(because) if final else link.lose(because)
         if lost is not None:
-            self._lost(link, lost, final=final, again=again and not final)
+            self._lost(link, lost, final=final, again=again and not final, is_parting=is_parting)
 
-    def _lost(self, link: Link, lost: Lost, *, again: bool, final: bool = False) -> None:
+    def _lost(self, link: Link, lost: Lost, *, again: bool, final: bool = False, is_parting: bool = False) -> None:
         kernel, process, because = self._kernel, link.process, lost.because
         asks = self._asks_of(link)
         if not lost.stays:
             unsure = self._forget(link, lost, "peer lost", ConnectionLost(because, "not sent"))
-            at_most = lost.under_way + sum(unsure.values())
+            at_most = max(0, lost.under_way - sent_again(asks, lost.lanes)) + sum(unsure.values())
             peer = PROGRAM if link.is_client else process
             if at_most:
                 self.lost_messages[peer] += at_most
-            if not link.is_client or (at_most and kernel.ledger.is_on):  # clients come and go
+            is_usual = link.is_client or (is_parting and not lost.waiting)  # clients come and go; a goodbye may cross
+            if not is_usual or (at_most and (kernel.ledger.is_on or not link.is_client)):
                 fields = {"peer": peer, "because": because, "outbox": lost.waiting, "lost_at_most": at_most}
                 kernel.world.log("warning", "", "peer_lost", fields | ({"subscribers": unsure} if unsure else {}))
                 kernel.ledger.flush()

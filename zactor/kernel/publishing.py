@@ -285,6 +285,10 @@ class Publishing:
             if mail.id > after and wants(interests, *place) and not wants(had, *place):
                 self.spread(self._fan(publisher, outlet, [name], mail.message), mail, body, blobs)
 
+    def subscribers_of(self, publisher: str) -> Iterable[str]:
+        """Return the names of a node's subscribers."""
+        return self._outlets[publisher].subscribers if publisher in self._outlets else ()
+
     def forget(self, process: str) -> dict[str, int]:
         """End the session with a process. Return how many messages each subscriber there may not have handled."""
         unsure: dict[str, int] = {}

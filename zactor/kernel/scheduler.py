@@ -27,7 +27,7 @@ from zactor.clock import Clock
 from zactor.door import Later
 from zactor.errors import ActorStopped, AskTimeout, Overloaded, Unhandled
 from zactor.kernel import asks, events, retries
-from zactor.kernel.cell import NOTHING, Cell, Mail, RemoteAsk, Task, Wait, sender_name, without_ask
+from zactor.kernel.cell import FAILURES, NOTHING, Cell, Mail, RemoteAsk, Task, Wait, sender_name, without_ask
 from zactor.kernel.cycles import Cycles
 from zactor.kernel.following import Following
 from zactor.kernel.inspection import SLOW_NS, Slow, inspect, inspect_for
@@ -38,6 +38,7 @@ from zactor.kernel.mailroom import PROCESS_BYTES, TAKEN_BACK, Mailroom
 from zactor.kernel.peers import Peers
 from zactor.kernel.publishing import Publishing
 from zactor.kernel.rights import Rights
+from zactor.kernel.stopping import Stopping
 from zactor.kernel.subscribing import Subscribing
 from zactor.kernel.tap import Tap, digest_of
 from zactor.kernel.tasks import ask_now, begin, call, cancel, go_on, resume, synced
@@ -108,6 +109,7 @@ class Kernel:
         "serving",
         "shipped",
         "slow",
+        "stopping",
         "subscribing",
         "tap",
         "turning",
@@ -164,6 +166,7 @@ class Kernel:
         self.publishing = Publishing(self)
         self.subscribing = Subscribing(self)
         self.life = Life(self)
+        self.stopping = Stopping(self)
         self.following = Following(self)
         self.waits = Waits(self)
         self.cycles = Cycles(self)
@@ -332,7 +335,7 @@ class Kernel:
         now_ns = self.world.now_ns()
         busy_ns = now_ns - self.now_ns  # the time that was read when the last turn ended
         cell.busy_ns += busy_ns
-        if busy_ns > SLOW_NS:
+        if busy_ns > SLOW_NS and not cell.is_closed:
             self.slow.add(cell, self._last, busy_ns, cell.handled - handled)
         self._last = NOTHING
         if (cell.waiters or cell.paused) and len(cell.mailbox) <= cell.capacity >> 1:
@@ -361,7 +364,7 @@ class Kernel:
                     self.answer(cell, ask, result, None)
             else:
                 call(self, cell, handler, mail)
-        except Exception as error:
+        except FAILURES as error:
             self._handler_raised(cell, mail, error)
         self._last, self.current = mail, NOTHING
         self.handled += 1
@@ -398,7 +401,7 @@ class Kernel:
                         self.answer(cell, ask, result, None)
                 else:
                     call(self, cell, handler, mail)
-            except Exception as error:
+            except FAILURES as error:
                 self._handler_raised(cell, mail, error)
             if cell.held:
                 break
@@ -421,7 +424,7 @@ class Kernel:
         if was >= PROCESS_BYTES > self.held_bytes:
             self.peers.relieved()
 
-    def _handler_raised(self, cell: Cell, mail: Mail, error: Exception) -> None:
+    def _handler_raised(self, cell: Cell, mail: Mail, error: BaseException) -> None:
         if not isinstance(error, KeyError) or type(mail.message) in cell.handlers:
             self.life.failed(cell, mail, error, "handler")
         elif not self._convert(cell, mail):
@@ -429,7 +432,7 @@ class Kernel:
         else:
             try:
                 call(self, cell, cell.handlers[type(mail.message)], mail)
-            except Exception as problem:
+            except FAILURES as problem:
                 self.life.failed(cell, mail, problem, "handler")
 
     def _convert(self, cell: Cell, mail: Mail) -> bool:
@@ -507,7 +510,7 @@ class Kernel:
                 if mail.message.__class__ is LinkChanged:
                     mail.message = self.following.apply(cell, mail.message)
                 call(self, cell, cell.handlers[mail.message.__class__], mail)
-            except Exception as error:
+            except FAILURES as error:
                 self.life.failed(cell, mail, error, "handler")
             self._last = mail
         self.current = NOTHING
@@ -518,9 +521,13 @@ class Kernel:
             what, argument = cell.lane.popleft()
             if what == "stop":
                 self.life.stop_now(cell, argument)
+            elif what == "leave":
+                self.life.go_on_leaving(cell)
+            elif what == "cancel" and not argument:  # no message has this id
+                self.life.cut_off(cell)
             elif what == "cancel":
                 cancel(self, cell, argument)
-            elif what == "start" and cell.actor is not None:
+            elif what == "start" and cell.actor is not None and cell.state != "stopping":
                 self._start(cell, cell.actor)
 
     def _start(self, cell: Cell, actor: Actor) -> None:
@@ -532,11 +539,11 @@ class Kernel:
                 self.life.ready(cell)
             else:
                 begin(self, cell, coroutine, NOTHING, True)
-        except Exception as error:
+        except FAILURES as error:
             self.life.failed(cell, NOTHING, error, "on_start")
 
     def _turn_end(self, cell: Cell, actor: Actor) -> None:
-        if cell.state not in ("ready", "stopping"):
+        if cell.state not in ("ready", "stopping") or cell in self.life.leaving:
             return
         self.current = without_ask(self._last)
         try:
@@ -544,7 +551,7 @@ class Kernel:
                 actor.on_turn_end()
             else:
                 cell.durable.end_turn()
-        except Exception as error:
+        except FAILURES as error:
             self.life.failed(cell, NOTHING, error, "on_turn_end")
         self.current = NOTHING
 

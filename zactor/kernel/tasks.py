@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Any
 from zactor.actor import ASYNC, SYNC, WITH_ENVELOPE
 from zactor.door import Later
 from zactor.errors import Cancelled
-from zactor.kernel.cell import NOTHING, Cell, Mail, Task, Wait, without_ask
+from zactor.kernel.awaiting import misplaced
+from zactor.kernel.cell import FAILURES, NOTHING, ON_STOP, Cell, Mail, Task, Wait, without_ask
 from zactor.kernel.cycles import PROBE_NS
 from zactor.message import Envelope, Ref
 
@@ -51,7 +52,7 @@ def resume(kernel: Kernel, cell: Cell, wait: Wait) -> None:
             go_on(kernel, cell, task)
     elif wait.notify is not None:
         _notify(kernel, cell, wait, wait.notify)
-    elif wait.operation is not None and not wait.awaited and isinstance(wait.error, Exception):
+    elif wait.operation is not None and not wait.awaited and isinstance(wait.error, FAILURES):
         _disk_failed(kernel, cell, wait.error)
 
 
@@ -59,7 +60,7 @@ def _notify(kernel: Kernel, cell: Cell, wait: Wait, notify: Callable[[Wait], Non
     kernel.current = mail = wait.mail or NOTHING
     try:
         notify(wait)
-    except Exception as error:
+    except FAILURES as error:
         kernel.life.failed(cell, mail, error, "handler")
     kernel._last, kernel.current = mail, NOTHING
 
@@ -72,7 +73,7 @@ def ask_now(kernel: Kernel, cell: Cell) -> None:
             asked = None if wait.done else make()
             if asked is not None:
                 kernel.ask(cell, *asked, timeout_ns, wait)
-        except Exception as error:
+        except FAILURES as error:
             wait.done, wait.error = True, error
             if wait.is_awaited or wait.notify is not None:
                 resume(kernel, cell, wait)
@@ -93,16 +94,16 @@ def synced(kernel: Kernel, cell: Cell, write_id: int | None, error: BaseExceptio
         assert cell.disk is not None
         kernel.current = kernel._last = without_ask(cell.disk.synced_cause)
         cell.actor.on_synced(write_id)
-    except Exception as problem:
+    except FAILURES as problem:
         kernel.life.failed(cell, NOTHING, problem, "on_synced")
     kernel.current = NOTHING
 
 
-def _disk_failed(kernel: Kernel, cell: Cell, error: Exception) -> None:
+def _disk_failed(kernel: Kernel, cell: Cell, error: Any) -> None:
     try:
         assert cell.actor is not None
         cell.actor.on_disk_failed(error)
-    except Exception as problem:
+    except FAILURES as problem:
         kernel.life.failed(cell, NOTHING, problem, "on_disk_failed")
 
 
@@ -125,7 +126,7 @@ def begin(kernel: Kernel, cell: Cell, coroutine: Any, mail: Mail, busy: bool) ->
     if wait.__class__ is Wait and wait.cell is cell:
         go_on(kernel, cell, task, wait=wait)
     else:
-        go_on(kernel, cell, task, _misplaced(cell, wait))
+        go_on(kernel, cell, task, misplaced(cell, wait, coroutine))
 
 
 def go_on(
@@ -141,7 +142,7 @@ def go_on(
         if wait is None:
             wait = coroutine.send(None) if thrown is None else coroutine.throw(thrown)
         while wait.__class__ is not Wait or wait.cell is not cell:
-            wait = coroutine.throw(_misplaced(cell, wait))
+            wait = coroutine.throw(misplaced(cell, wait, coroutine))
         task.wait = wait
         if wait.task is None:
             wait.task = task
@@ -159,16 +160,9 @@ def go_on(
                 _returned(kernel, cell, mail, ended.value)
             elif not isinstance(ended, Cancelled):
                 raise
-        except Exception as error:
+        except FAILURES as error:
             kernel.life.failed(cell, mail, error, "on_start" if mail is NOTHING else "handler")
     kernel._last, kernel.current = mail, NOTHING
-
-
-def _misplaced(cell: Cell, wait: Any) -> TypeError:
-    """Return the error for a handler that awaits an object that the kernel does not know."""
-    if wait.__class__ is Wait:
-        return TypeError(f"{cell.name} awaited what {wait.cell.name} waits for")
-    return TypeError(f"a handler awaited {wait!r}; asyncio goes through self.call(function, ...)")
 
 
 def _returned(kernel: Kernel, cell: Cell, mail: Mail, value: Any) -> None:
@@ -177,6 +171,8 @@ def _returned(kernel: Kernel, cell: Cell, mail: Mail, value: Any) -> None:
         kernel.answer(cell, mail.ask, value, None)
     elif mail is NOTHING:
         kernel.life.ready(cell)
+    elif mail is ON_STOP:
+        kernel.life.finish(cell)
 
 
 def _ended(kernel: Kernel, cell: Cell, task: Task) -> None:
@@ -184,7 +180,7 @@ def _ended(kernel: Kernel, cell: Cell, task: Task) -> None:
     assert cell.tasks is not None
     cell.tasks.remove(task)
     if task.busy:
-        cell.held = cell.state != "ready"
+        cell.held = cell.is_closed or cell.state != "ready"
     if task.mail.ask is not None:
         kernel.serving.pop(task.mail.ask.id, None)
 
@@ -215,5 +211,5 @@ def _forget_later(kernel: Kernel, cell: Cell, number: int) -> None:
         kernel.tap.input(cell, "cancel", number)
     try:
         cell.actor.on_given_up(number)
-    except Exception as error:
+    except FAILURES as error:
         kernel.life.failed(cell, NOTHING, error, "on_given_up")

@@ -6,13 +6,14 @@ Deadlines of asks are checked together, at the earliest of them, so that an ask 
 from __future__ import annotations
 
 import heapq
+import inspect
 from collections import deque
 from typing import TYPE_CHECKING, Any
 
 from zactor.errors import AskTimeout, DiskFailed
 from zactor.kernel.cell import NOTHING, Cell, DiskState, Mail, Wait
 from zactor.message import Message, format_id
-from zactor.world import Operation, Remove, Rename, Say, Sync, SyncFolder
+from zactor.world import Call, Given, InThread, Operation, Remove, Rename, Say, Sync, SyncFolder, Threads
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -31,6 +32,7 @@ class Waits:
         self.first_deadline_ns = 0
         self._looks: set[int] = set()  # times at which the heap calls `_expire`
         self.alarm_ns = 0  # 0: there is none; -1: `set_alarm` is due
+        self.threads: dict[Cell, Threads] = {}  # of the actors that have their own
         self.commits: list[Cell] = []
         self.syncs: dict[int, tuple[Cell, int, int | None, list[Wait]]] = {}
 
@@ -220,6 +222,21 @@ class Waits:
         self._kernel.world.begin(wait.id, operation)
         return wait
 
+    def call(self, cell: Cell, function: Any, values: tuple[Any, ...], named: dict[str, Any]) -> Wait:
+        """Do an `Actor.call`."""
+        if function.__class__ is Wait:  # such as `self.call(self.ask(...))`
+            wait: Wait = function
+            return wait
+        return self.operate(cell, Call(_callable("call", function, values, named), values, named), None)
+
+    def in_thread(self, cell: Cell, function: Any, values: tuple[Any, ...], named: dict[str, Any]) -> Wait:
+        """Do an `Actor.in_thread`. The threads of an actor outlive its restarts."""
+        count = getattr(cell.actor, "thread_pool_size", None)
+        if cell not in self.threads and isinstance(count, int) and count > 0:
+            self.threads[cell] = Threads(cell.name, count)
+        function = _callable("in_thread", function, values, named)
+        return self.operate(cell, InThread(function, values, named, self.threads.get(cell)), None)
+
     def say(self, cell: Cell, operation: Say) -> None:
         """Do a `Port.say`, for whose end nobody waits."""
         if self._kernel.tap is not None:
@@ -301,3 +318,18 @@ class Waits:
             self.commits.append(cell)
             if not self._kernel.armed:
                 self._kernel.arm()
+
+
+def _callable(method: str, function: Any, values: tuple[Any, ...], named: dict[str, Any]) -> Any:
+    """Return the function that `call` or `in_thread` is to run. Raises TypeError."""
+    if function is None and "function" in named:
+        function = named.pop("function")
+    if inspect.isawaitable(function):
+        given = Given(function)
+        if values or named:
+            raise TypeError(f"self.{method} got a coroutine and arguments: write self.{method}(function(arguments))")
+        return given
+    if not callable(function):
+        mend = f"write self.{method}(function, arguments), and do not call the function yourself"
+        raise TypeError(f"self.{method} takes a function or a coroutine, and got a {type(function).__name__}: {mend}")
+    return function

@@ -22,9 +22,11 @@ from zactor.durable import make_folders
 from zactor.errors import UserError
 from zactor.kernel.mailroom import TAKEN_BACK
 from zactor.kernel.rights import Rights
+from zactor.kernel.stopping import UNFINISHED
 from zactor.kernel.versions import layouts_of
 from zactor.layouts import Layout
 from zactor.live import addresses, masking
+from zactor.live.collector import COLLECT_AFTER
 from zactor.live.faults import ProcessFault
 from zactor.live.image import ImageStep
 from zactor.live.lookout import LOOK_S, Lookout
@@ -41,11 +43,8 @@ BECAUSE_LENGTH_MAX = 1000
 """Most characters of a reason in a report. The log has all of it."""
 
 STOP_S = 0.8
-"""Seconds for nodes to stop and for their last messages to be sent."""
+"""Seconds for the last messages of nodes that have stopped to be sent."""
 
-
-COLLECT_AFTER = 50_000
-"""The number of new objects between two runs of Python's garbage collector over the young ones. Its default is 700."""
 
 KEEP_BYTES = 2 * MESSAGE_SIZE_MAX
 """Bytes of freed memory that each heap of a process keeps for the next messages. No message is larger than half of
@@ -89,6 +88,8 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True):
     """The working directory of the process, if it is not that of its launcher."""
     expected: dict[str, Expected] = {}
     """The launcher's record of the states of its nodes."""
+    open_files: int = 0
+    """The limit of open files with which its launcher was started, for the programs that actors start."""
 
 
 class Command(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -145,6 +146,11 @@ class NodeProcess:
         self._report = report
         self._started = False
         self._ended = asyncio.Event()
+        self._all_stopped = asyncio.Event()
+        self._running: set[str] = set()
+        self._last_report: list[Report] | None = None  # a list from the start of `stop` on
+        self.looked: Callable[[], None] = lambda: None  # called each second
+        self.progressed: Callable[[], None] = lambda: None  # called when a node has stopped
         self._recorder: Recorder | None = None
         self.failure: str | None = None
         self.because = "the topology goes down"  # the reason to give when it is told to stop
@@ -197,6 +203,7 @@ class NodeProcess:
         if because := self._stamps.look():
             self.world.kernel.life.end(None, because)
         self._report_crash()
+        self.looked()
 
     def _report_crash(self) -> None:
         """Tell the launcher that a crash report is due."""
@@ -216,6 +223,9 @@ class NodeProcess:
     def _add(self, instance: Instance) -> None:
         add_instance(self.world.kernel.life, instance)
         self._instances[instance.name] = instance
+        self._running.add(instance.name)
+        self._all_stopped.clear()
+        self.world.kernel.stopping.timeouts_ns[instance.name] = instance.stop_timeout_ns
         self.world.folder = Path(instance.folder)
         cell = self.world.kernel.cells[instance.name]
         masking.hide_settings(cell.given)
@@ -284,12 +294,11 @@ class NodeProcess:
         """Create a folder before its first use. This is called in any thread."""
         if folder in self._instances:
             prepare_folder(path, folder, self._instances[folder].kind, self._assignment.cluster)
-            self._stamps.hold(folder)
         elif folder == durable_folder(self._assignment.process):
             prepare_folder(path, folder, DURABLE, self._assignment.cluster)
-            self._stamps.hold(folder)
         else:  # a folder of an actor that a node has spawned
             make_folders(path)
+        self._stamps.hold(folder)
         with contextlib.suppress(RuntimeError):  # the loop is closed: the process ends
             self._loop.call_soon_threadsafe(self._keep, folder)
 
@@ -307,12 +316,21 @@ class NodeProcess:
         if state == "failed":
             self.failure = because
             self._ended.set()
-        if node in self._instances:
-            if state == "stopped":
-                self._stamps.release(node)
-            self._report(Report("life", node=node, state=state, because=because, keeps=node in self._keeping))
-        if state == "stopped" and not any(name in self.world.kernel.cells for name in self._instances):
+        if node not in self._instances:
+            return
+        report = Report("life", node=node, state=state, because=because, keeps=node in self._keeping)
+        if state == "stopped":
+            self._stamps.release(node)
+            self._running.discard(node)
+            self.progressed()
+        if state == "stopped" and not self._running:
             self._ended.set()
+            self._all_stopped.set()
+            if self._last_report is not None:
+                # With it the launcher stops the receivers, which must first have all that was sent to them.
+                self._last_report.append(report)
+                return
+        self._report(report)
 
     def bind(self) -> str:
         """Bind the inbox. Return the endpoint."""
@@ -344,7 +362,7 @@ class NodeProcess:
 
     def stop_node(self, name: str, because: str) -> None:
         """Stop one node while the others go on."""
-        self.world.kernel.life.stop(name, because)
+        self.world.kernel.stopping.stop_node(name, because)
 
     def use_faults(self, faults: tuple[ProcessFault, ...], number: int, because: str) -> None:
         """Set the faults, and report that."""
@@ -372,6 +390,18 @@ class NodeProcess:
     def _lose_image(self, because: str) -> None:
         self._report(Report("image", number=self._image, state="lost", because=because))
 
+    @property
+    def stop_timeout_s(self) -> float:
+        """The longest `stop_timeout` of its nodes."""
+        return max((each.stop_timeout_ns for each in self._instances.values()), default=0) / 1e9
+
+    def report_unfinished(self, what: str) -> None:
+        """Report work that the end of the process has cut short, under the name of its first node."""
+        for node in list(self._instances)[:1]:
+            self._report(
+                Report("life", node=node, state="stopped", because=UNFINISHED + what, keeps=node in self._keeping)
+            )
+
     async def ended(self) -> None:
         """Wait until every node has stopped, or one has failed for good."""
         await self._ended.wait()
@@ -379,10 +409,16 @@ class NodeProcess:
     async def stop(self) -> None:
         """Stop all nodes, say goodbye to the other processes, and free everything."""
         kernel = self.world.kernel
+        self._last_report = []
+        if self.failure is None and self._running:
+            kernel.stopping.stop_nodes([name for name in self._instances if name in self._running], self.because)
+            await self._all_stopped.wait()
         if self.failure is None:
-            for name in list(kernel.cells):
+            for name in list(kernel.cells):  # those that are no nodes, such as the store of durable actors
                 kernel.life.stop(name, self.because)
         await self.world.leave(STOP_S)
+        for report in self._last_report:
+            self._report(report)
         kernel.ledger.flush()
         kernel.world.log("info", "", "books", kernel.books() | {"dead_letters": dict(kernel.dead)})
         self._report_crash()
@@ -400,8 +436,7 @@ class NodeProcess:
 def calm_collector() -> None:
     """Run Python's garbage collector less often, and never over the imported modules.
 
-    Actors and messages leave no cycles, so it finds nothing. At its usual pace it costs three quarters of the rate at
-    which actors can be spawned.
+    Only for a process without code of users. One with nodes has a `Collector`.
     """
     gc.collect()
     gc.freeze()

@@ -10,24 +10,39 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import faulthandler
+import math
 import os
 import signal
 import sys
-from typing import Any
+from collections.abc import Callable
+from functools import partial
+from typing import NoReturn, TypeAlias
 
 import msgspec
 
+from zactor.ending import NodeEnding
 from zactor.errors import UserError
 from zactor.live import printed
-from zactor.live.host import Assignment, Command, NodeProcess, Report, calm_allocator, calm_collector, die_with_parent
+from zactor.live.collector import Collector
+from zactor.live.host import Assignment, Command, NodeProcess, Report, calm_allocator, die_with_parent
 from zactor.live.leftovers import MARK, end_leftovers
+from zactor.live.loop import NodeLoop
+from zactor.live.openfiles import first_limit
+from zactor.live.subprocesses import ScriptLimit, ignore_interrupts
 
 EXIT_FAILED = 1
 EXIT_USAGE = 2
 EXIT_ENDED = 70  # sysexits' EX_SOFTWARE: a failure went beyond the actors
 
-GRACE_S = 2
-"""Seconds after which a process that was told to stop, and hangs, is ended by an alarm."""
+GRACE_S = 3
+"""Seconds beyond the `stop_timeout` of its nodes after which a process that hangs in its stop is ended by an alarm."""
+
+ALARM_S_MAX = (1 << 31) - 1
+
+TASKS_S = 0.3
+"""Seconds for the tasks of libraries to end when they are cancelled."""
+
+Unfinished: TypeAlias = Callable[[str], None]
 
 
 _decode_command = msgspec.json.Decoder(Command).decode
@@ -103,54 +118,82 @@ class Pipes:
         await self._stopped.wait()
 
 
-async def _serve(pipes: Pipes, assignment: Assignment) -> int:
-    broken: list[BaseException] = []
+async def _serve(pipes: Pipes, host: NodeProcess, loop: NodeLoop) -> int:
+    """Run the nodes until they end or are told to, and stop them. Return the exit code."""
     mark = os.environ.get(MARK, "none")
-    loop = asyncio.get_running_loop()
-    try:
-        host = NodeProcess(assignment, pipes.report)
-        endpoint = host.bind()
-    except (UserError, TypeError, OSError) as error:
-        pipes.report(Report("failed", because=str(error)))
-        return EXIT_USAGE
-
-    def on_error(_loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        loop.default_exception_handler(context)
-        if "handle" not in context:
-            return  # not a callback of the loop: a neglected task or transport of some library
-        # A mistake in zactor itself: the kernel's state may be wrong, so the process ends.
-        broken.append(context.get("exception") or RuntimeError(context["message"]))
-        ended.cancel()
-
-    calm_allocator()
-    calm_collector()
-    loop.set_exception_handler(on_error)
-    pipes.report(Report("bound", endpoint=endpoint))
     ended = loop.create_task(host.ended())
     stopped = loop.create_task(pipes.stopped())
+
+    def on_broken(error: BaseException) -> None:
+        host.failure = host.failure or f"zactor itself failed: {error!r}"
+        ended.cancel()
+        signal.alarm(GRACE_S)
+
+    loop.broken = on_broken
     pipes.attend(host)
     await asyncio.wait((ended, stopped), return_when=asyncio.FIRST_COMPLETED)
-    signal.alarm(GRACE_S)
+    patience_s = GRACE_S if host.failure else GRACE_S + math.ceil(host.stop_timeout_s)
+    host.progressed = partial(_set_alarm, patience_s)
+    host.progressed()
     await host.stop()
     # Not only by the launcher afterwards: exit functions and threads of this process may wait for them.
     end_leftovers({os.getpid(): mark})
     stopped.cancel()
     ended.cancel()
-    failure = host.failure or (f"zactor itself failed: {broken[0]!r}" if broken else None)
-    if failure is not None:
-        pipes.report(Report("failed", because=failure))
+    await _end_tasks()
+    if host.failure is not None:
+        pipes.report(Report("failed", because=host.failure))
         return EXIT_ENDED
     return 0
 
 
-def main() -> int:
-    """Run one process of a topology. Returns its exit code."""
+def _set_alarm(seconds: int) -> None:
+    signal.alarm(min(seconds, ALARM_S_MAX))
+
+
+async def _end_tasks() -> None:
+    """Cancel the tasks that libraries have left, as `asyncio.run` does. One that does not end is not waited for."""
+    tasks = asyncio.all_tasks() - {asyncio.current_task()}
+    for task in tasks:
+        task.cancel()
+    if tasks:
+        await asyncio.wait(tasks, timeout=TASKS_S)
+
+
+async def _run(pipes: Pipes, assignment: Assignment, loop: NodeLoop, ending: NodeEnding) -> tuple[int, Unfinished]:
+    """Load the nodes and run them. Return the exit code, and the function that reports what its end cuts short."""
+    try:
+        host = NodeProcess(assignment, pipes.report)
+        endpoint = host.bind()
+    except (UserError, TypeError, OSError) as error:
+        pipes.report(Report("failed", because=str(error)))
+        return EXIT_USAGE, _print
+    kernel = host.world.kernel
+    collector = Collector(lambda: kernel.sequence + kernel.received + kernel.waits.token + len(kernel.cells))
+    calm_allocator()
+    ending.remember()
+    collector.begin()
+    host.looked = collector.look
+    pipes.report(Report("bound", endpoint=endpoint))
+    code = await _serve(pipes, host, loop)
+    return code, _print if code else host.report_unfinished
+
+
+def _print(what: str) -> None:
+    print(what, file=sys.stderr)  # the log is closed, and the launcher keeps this
+
+
+def main() -> NoReturn:
+    """Run one process of a topology, and end it."""
     die_with_parent(int(sys.argv[2]))
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is handled by the launcher alone
+    ignore_interrupts()
     pipes = Pipes()
     assignment = msgspec.json.decode(pipes.first_line(), type=Assignment)
-    return asyncio.run(_serve(pipes, assignment))
+    ScriptLimit(assignment.open_files or first_limit()).install()
+    ending, loop = NodeEnding(), NodeLoop()
+    asyncio.set_event_loop(loop)
+    ending.end(*loop.run_until_complete(_run(pipes, assignment, loop, ending)))
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -8,6 +8,7 @@ file left for one. So a thread takes their addresses away for a moment. Clients 
 from __future__ import annotations
 
 import contextlib
+import functools
 import os
 import resource
 import select
@@ -20,8 +21,8 @@ PLENTY = 16_384
 """A limit that the largest number of clients and processes does not reach, so that no check is needed."""
 
 ENOUGH = 65_536
-"""The most to which a process raises its limit, though containers often allow a billion. Programs that it starts have
-the same limit, and some first close each possible descriptor."""
+"""The most to which a process raises its limit, though containers often allow a billion. Some programs that it starts
+first close each possible descriptor."""
 
 PER_CLIENT = 3
 """Open files for each client: a connection for each lane."""
@@ -41,8 +42,15 @@ ASIDE = "~"
 """Appended to the name of a socket while it must not be reachable."""
 
 
+@functools.cache
+def first_limit() -> int:
+    """Return the limit of open files from before this process, or the one from which it was forked, raised it."""
+    return resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+
+
 def raise_limit() -> int:
     """Raise the limit of open files as far as the system allows, up to `ENOUGH`. Return the limit."""
+    first_limit()
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     most = ENOUGH if hard == resource.RLIM_INFINITY else min(hard, ENOUGH)
     if soft != resource.RLIM_INFINITY and soft < most:

@@ -16,14 +16,15 @@ from typing import Any
 import msgspec
 
 from zactor import hlc
-from zactor.errors import ZactorError
 from zactor.kernel import Kernel
 from zactor.kernel.peers import Entry
 from zactor.kernel.rights import Rights
 from zactor.live import printed
+from zactor.live.calls import CallCancelled as CallCancelled
+from zactor.live.calls import Calls
 from zactor.live.disk import Disk
 from zactor.live.faults import Faults, ProcessFault
-from zactor.live.logs import PRINTED, Lines
+from zactor.live.logs import Lines
 from zactor.live.ports import Ports
 from zactor.live.rawclock import clocks, raw_ns
 from zactor.live.reception import Reception
@@ -37,10 +38,6 @@ LEAVE_S = 0.5
 
 ALARM_SLACK_S = 0.0002
 """Seconds added to an alarm, since a loop's timer may come a little early, and an alarm must not."""
-
-
-class CallCancelled(ZactorError):
-    """A coroutine of `self.call` was cancelled by its library."""
 
 
 class BookEntry(msgspec.Struct, frozen=True):
@@ -132,7 +129,7 @@ class LiveWorld:
         self.book: Book | None = None
         self.listeners, self.folder = "", Path()  # for `zactor.beside`
         self._timer: asyncio.TimerHandle | None = None
-        self._tasks: dict[int, asyncio.Future[Any]] = {}
+        self._calls = Calls(self._call_done)
         self._operations: set[int] = set()
         self._lines = None if log is None else Lines(log)
         self.thread = threading.get_ident()
@@ -232,8 +229,7 @@ class LiveWorld:
             self._faults.close()
         if self._timer is not None:
             self._timer.cancel()
-        for task in self._tasks.values():
-            task.cancel()
+        self._calls.close()
         self._ports.close()
         self.sockets.close()
         if self.disk is not None:
@@ -289,12 +285,8 @@ class LiveWorld:
         self.sockets.disconnect(process)
 
     def begin(self, token: int, operation: Operation) -> None:
-        if isinstance(operation, Call):
-            coroutine = operation.function(*operation.values)
-            self._watch(token, self.loop.create_task(coroutine, context=printed.context_of(self)))
-        elif isinstance(operation, InThread):
-            run = printed.context_of(self).run
-            self._watch(token, self.loop.run_in_executor(None, run, operation.function, *operation.values))
+        if isinstance(operation, Call | InThread):
+            self._calls.begin(token, operation, printed.context_of(self))
         elif isinstance(operation, PortOperation):
             self._ports.begin(token, operation)
         else:
@@ -305,27 +297,9 @@ class LiveWorld:
     def write_synced(self, write: Write) -> bool:
         return self.disk is not None and self.disk.write_synced(write)
 
-    def say(self, level: str, node: str, text: str) -> bool:
-        """Write printed text to the log at once, from any thread. Return whether there is a log."""
-        if self._lines is None or self._closed:
-            return False
-        stamp = max(self.kernel.hlc, hlc.from_wall(self.wall_ns()))
-        event = {"level": level, "hlc": stamp, "node": node, "process": self.kernel.process, "event": PRINTED}
-        self._lines.say(event, text)
-        return True
-
-    def _watch(self, token: int, task: asyncio.Future[Any]) -> None:
-        self._tasks[token] = task
-        task.add_done_callback(lambda done: self._done(token, done))
-
-    def _done(self, token: int, done: asyncio.Future[Any]) -> None:
-        wanted = self._tasks.pop(token, None) is not None
-        if done.cancelled():
-            error: BaseException | None = CallCancelled("the coroutine was cancelled")
-        else:
-            error = done.exception()
-        if wanted and not self._closed:
-            self.kernel.complete(token, None if error is not None else done.result(), error)
+    def _call_done(self, token: int, value: Any, error: BaseException | None) -> None:
+        if not self._closed:
+            self.kernel.complete(token, value, error)
 
     def _port_done(self, token: int, value: Any, error: BaseException | None) -> None:
         self._take_in(self.kernel.complete, token, value, error)
@@ -338,9 +312,7 @@ class LiveWorld:
     def cancel(self, token: int) -> None:
         self._operations.discard(token)
         self._ports.cancel(token)
-        task = self._tasks.pop(token, None)
-        if task is not None:
-            task.cancel()
+        self._calls.cancel(token)
 
     def log(self, level: str, node: str, event: str, fields: dict[str, Any]) -> None:
         if self._lines is None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import builtins
 import datetime
+import inspect
 import io
 import os
 import random
@@ -25,7 +26,7 @@ from types import FrameType, FunctionType
 from typing import Any
 
 from zactor.errors import ZactorError
-from zactor.world import Call, InThread
+from zactor.world import Call, InThread, as_result
 
 
 class SimulationEscape(ZactorError):
@@ -69,14 +70,31 @@ StandIns = dict[Callable[..., Any], Callable[..., Any]]
 
 def stand_in(operation: Call | InThread, stand_ins: StandIns) -> tuple[Any, BaseException | None]:
     """Return what `self.call` or `self.in_thread` gives. Functions run at once; coroutines need a stand-in."""
-    function: Callable[..., Any] | None = stand_ins.get(operation.function)
-    if function is None and isinstance(operation, Call):
-        name = getattr(operation.function, "__qualname__", repr(operation.function))
-        return None, SimulationEscape(f"self.call({name}) needs a stand-in here: stand_ins[{name}] = function")
+    function = stand_ins.get(operation.function, operation.function)
     try:
-        return (function or operation.function)(*operation.values), None
-    except Exception as error:
-        return None, error
+        value = function(*operation.values, **operation.keywords)
+        return _instead_of(value, stand_ins) if inspect.isawaitable(value) else value, None
+    except (Exception, SystemExit) as error:
+        return None, as_result(error)
+
+
+def _instead_of(awaitable: Any, stand_ins: StandIns) -> Any:
+    """Call the stand-in of a coroutine's function, with the arguments of the coroutine."""
+    name = getattr(awaitable, "__qualname__", type(awaitable).__qualname__)
+    if inspect.iscoroutine(awaitable):
+        code, known = awaitable.cr_code, dict(inspect.getcoroutinelocals(awaitable))
+        awaitable.close()
+        for function, instead in stand_ins.items():
+            if getattr(function, "__code__", None) is code:
+                signature = inspect.signature(function, follow_wrapped=False)
+                given = {  # the stand-in may not have the parameters that the actor leaves out
+                    each.name: known[each.name]
+                    for each in signature.parameters.values()
+                    if known[each.name] is not each.default
+                }
+                arguments = inspect.BoundArguments(signature, given)  # type: ignore[arg-type]
+                return instead(*arguments.args, **arguments.kwargs)
+    raise SimulationEscape(f"self.call({name}) needs a stand-in here: stand_ins[{name}] = function")
 
 
 def _always() -> bool:

@@ -1,0 +1,116 @@
+"""Explains the error of a handler that has awaited an asyncio library directly, and shows its line as it should be.
+
+The kernel runs handlers itself, so they are no tasks of asyncio. A library notices that in one of two ways: it waits
+for an object that the kernel does not know, or it fails at once, since it finds no task or no loop.
+"""
+
+from __future__ import annotations
+
+import ast
+import itertools
+import linecache
+import re
+from collections.abc import Iterator
+from types import FrameType
+from typing import Any
+
+from zactor.actor import Actor
+from zactor.kernel.cell import Cell, Wait
+
+_LIBRARIES = frozenset({"asyncio", "anyio", "sniffio", "trio"})
+_NO_TASK = re.compile(r"inside (of )?a task|(running|current) event loop|async library|bad yield", re.IGNORECASE)
+
+Place = tuple[FrameType, int]
+"""A frame, and the offset of the instruction at which it stands."""
+
+
+class DirectAwait(TypeError):
+    """A handler has awaited something of asyncio without `self.call`."""
+
+
+def misplaced(cell: Cell, wait: Any, coroutine: Any) -> TypeError:
+    """Return the error for a handler that awaits an object that the kernel does not know."""
+    if wait.__class__ is Wait:
+        return TypeError(f"{cell.name} awaited what {wait.cell.name} waits for")
+    places = []
+    while (frame := getattr(coroutine, "cr_frame", None)) is not None:
+        places.append((frame, frame.f_lasti))
+        coroutine = coroutine.cr_await
+    return DirectAwait(_advice(places))
+
+
+def advice_for(error: BaseException) -> str:
+    """Return what to write instead if a direct await has caused an error whose text does not say so; else ""."""
+    if isinstance(error, DirectAwait):
+        return ""
+    for each in _causes(error):
+        if isinstance(each, DirectAwait):  # the library has raised an error of its own for it
+            return str(each)
+    places, trace = [], error.__traceback__
+    while trace is not None:
+        if trace.tb_frame.f_code is Wait.__await__.__code__:
+            return ""  # it is the result of a call, of a thread or of an ask
+        places.append((trace.tb_frame, trace.tb_lasti))
+        trace = trace.tb_next
+    modules = {frame.f_globals.get("__name__", "").partition(".")[0] for frame, _ in places}
+    finds_no_task = isinstance(error, RuntimeError) and _NO_TASK.search(str(error))
+    fails_in_asyncio = isinstance(error, RuntimeError | TypeError | AssertionError | AttributeError)
+    return _advice(places) if finds_no_task or (fails_in_asyncio and modules & _LIBRARIES) else ""
+
+
+def _causes(error: BaseException) -> Iterator[BaseException]:
+    waiting, seen = [error], set()
+    while waiting:
+        each = waiting.pop()
+        if id(each) not in seen:
+            seen.add(id(each))
+            yield each
+            waiting += [one for one in (each.__cause__, each.__context__) if one is not None]
+            waiting += each.exceptions if isinstance(each, BaseExceptionGroup) else ()
+
+
+def _advice(places: list[Place]) -> str:
+    rule = "a handler cannot await asyncio directly; it goes through self.call"
+    own = [place for place in places if _is_of_an_actor(place[0])]
+    if not own:
+        return f"{rule}: await self.call(function(...))"
+    frame, offset = own[-1]
+    code = frame.f_code
+    line, end_line, column, end_column = next(itertools.islice(code.co_positions(), max(0, offset) // 2, None))
+    where = f"{code.co_filename.rpartition('/')[2]}:{line}"
+    try:
+        tree = ast.parse("".join(linecache.getlines(code.co_filename, frame.f_globals)))
+    except (SyntaxError, ValueError):  # the file has changed since it was imported
+        tree = ast.parse("")
+    return f"{rule}. In {where} write: {_mended(tree, (line or 0, column or 0), (end_line or 0, end_column or 0))}"
+
+
+def _is_of_an_actor(frame: FrameType) -> bool:
+    code = frame.f_code
+    is_foreign = not frame.f_globals.get("__name__", "").startswith("zactor.")
+    return is_foreign and code.co_argcount > 0 and isinstance(frame.f_locals.get(code.co_varnames[0]), Actor)
+
+
+def _mended(tree: ast.AST, start: tuple[int, int], end: tuple[int, int]) -> str:
+    """Return the statement that has this span of the source, with `self.call`."""
+    around = [node for node in ast.walk(tree) if _covers(node, start, end)]  # the outermost first
+    statement = next((node for node in reversed(around) if isinstance(node, ast.stmt)), None)
+    awaited = next((node for node in reversed(around) if isinstance(node, ast.Await)), None)
+    if awaited is None and isinstance(statement, ast.AsyncWith | ast.AsyncFor):
+        head = ast.unparse(statement).partition("\n")[0]
+        return f"await self.call(work()), where `async def work()` has the block `{head}`"
+    if statement is None:
+        return "await self.call(function(...))"
+    if awaited is None:
+        head = ast.unparse(statement).partition("\n")[0]
+        return f"await self.call(work()), where `async def work()` does what `{head}` does"
+    if re.search(r"\bself\.(ask|send|sleep|call|in_thread)\(", ast.unparse(awaited)):
+        return "an await for each call of self; begin them all first, then they are under way together"
+    awaited.value = ast.Call(ast.Attribute(ast.Name("self"), "call"), [awaited.value], [])
+    return ast.unparse(statement).partition("\n")[0]
+
+
+def _covers(node: ast.AST, start: tuple[int, int], end: tuple[int, int]) -> bool:
+    if not isinstance(node, ast.stmt | ast.expr):
+        return False
+    return (node.lineno, node.col_offset) <= start and end <= (node.end_lineno or 0, node.end_col_offset or 0)

@@ -1,0 +1,226 @@
+"""The orderly stop of nodes: they work off the mail that waited, and then `life.py` gives `on_stop` its turn.
+
+Nodes stop in waves, senders before their receivers, so that the work of one still reaches the next. Each node has its
+`stop_timeout` from the start of its wave. Invariant: nothing here is an input of an actor. It only decides when an
+actor takes no more mail, and when it stops; so a replay needs none of it.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING
+
+from zactor.actor import Actor
+from zactor.kernel.cell import Cell, Mail, Task
+from zactor.units import format_duration
+
+if TYPE_CHECKING:
+    from zactor.kernel.scheduler import Kernel
+
+STOP_TIMEOUT_NS = 10_000_000_000
+"""The time for the stop of a node, unless its topology sets another."""
+
+MAIL_SHARE = 0.75
+"""The share of that time for the mail of a kind that has an `on_stop`."""
+
+LEAST_NS = 1_000_000_000
+"""The time that an `on_stop` gets even if the `stop_timeout` is over. A node that restarts, and a handler that has
+begun after the stop, are waited for so long."""
+
+LOOK_NS = 2_000_000
+"""The time between two looks at a node that works off its mail. So the turns of actors need no check of their own."""
+
+KILLED, UNFINISHED = "killed: ", "unfinished: "
+"""The beginnings of the reason of a stop in which code was cut off, and of one that left work undone."""
+
+
+def waves(receivers: Mapping[str, Iterable[str]]) -> list[list[str]]:
+    """Return names in groups, so that each comes before its receivers. Rings, and all between them, are one group."""
+    onward = {
+        name: [each for each in dict.fromkeys(targets) if each != name and each in receivers]
+        for name, targets in receivers.items()
+    }
+    first = _peel(onward)
+    backward: dict[str, list[str]] = {name: [] for name in onward}
+    for name, targets in onward.items():
+        for target in targets:
+            backward[target].append(name)
+    last = _peel(backward)
+    return [*first, *([list(backward)] if backward else []), *reversed(last)]
+
+
+def _peel(edges: dict[str, list[str]]) -> list[list[str]]:
+    """Remove and return the names to which no edge leads, again and again (Kahn 1962)."""
+    counts = Counter(target for targets in edges.values() for target in targets)
+    found, wave = [], [name for name in edges if not counts[name]]
+    while wave:
+        found.append(wave)
+        wave = []
+        for target in [target for name in found[-1] for target in edges.pop(name)]:
+            counts[target] -= 1
+            if not counts[target]:
+                wave.append(target)
+    return found
+
+
+class _Backlog:
+    """The messages that waited for one actor at a moment, and the handlers that worked for others then."""
+
+    def __init__(self, cell: Cell, now_ns: int) -> None:
+        self.cell = cell
+        self.running = [task for task in cell.tasks or () if _is_for_another(cell, task)]
+        self._mail: dict[int, Mail] = {id(mail): mail for mail in (*cell.mailbox, *(t.mail for t in self.running))}
+        self._up_ns = now_ns
+
+    def waits(self) -> bool:
+        """Return whether some of the messages were not begun."""
+        return bool(self.cell.mailbox) and id(self.cell.mailbox[0]) in self._mail
+
+    def tasks(self) -> list[Task]:
+        """Return the handlers that work on the messages."""
+        return [task for task in self.cell.tasks or () if id(task.mail) in self._mail]
+
+    def left(self) -> int:
+        """Return the number of the messages that are not done."""
+        return sum(id(mail) in self._mail for mail in self.cell.mailbox) + len(self.tasks())
+
+    def goes_on(self, now_ns: int) -> bool:
+        """Return whether there is work left, and an actor to do it."""
+        cell = self.cell
+        if cell.state == "ready" or (cell.state == "starting" and not cell.generation):
+            self._up_ns = now_ns
+        is_up = cell.state != "created" and now_ns - self._up_ns < LEAST_NS
+        return is_up and (self.waits() or any(id(task.mail) in self._mail for task in cell.tasks or ()))
+
+
+def _is_for_another(cell: Cell, task: Task) -> bool:
+    """Return whether another actor has caused a handler. What an actor begins by itself may be a loop without end."""
+    return task.mail.sender is not None and task.mail.sender is not cell
+
+
+class _NodeStop:
+    """The stop of one node. Its own mail comes first, then that of its children, generation by generation."""
+
+    def __init__(self, cell: Cell, because: str, now_ns: int, timeout_ns: int) -> None:
+        self.cell, self.because = cell, because
+        self.end_ns = now_ns + timeout_ns
+        self._mail_ns = timeout_ns if cell.kind.on_stop is Actor.on_stop else int(timeout_ns * MAIL_SHARE)
+        self._until_ns = now_ns + self._mail_ns
+        self._generation, self._backlogs = [cell], [_Backlog(cell, now_ns)]
+        self._given_up: list[_Backlog] = []
+        self.is_linked = False  # another node of its wave may still need it
+
+    def works(self, now_ns: int) -> bool:
+        """Return whether mail that waited is still being worked off."""
+        while self._generation and now_ns < self._until_ns:
+            while self._backlogs and not self._backlogs[-1].goes_on(now_ns):
+                self._given_up.append(self._backlogs.pop())
+            if self._backlogs:
+                self._close_early(self._backlogs[-1])
+                return True
+            self._generation = [child for each in self._generation for child in (each.children or {}).values()]
+            self._backlogs = [_Backlog(each, now_ns) for each in self._generation if each.mailbox or each.tasks]
+        return False
+
+    def _close_early(self, backlog: _Backlog) -> None:
+        """Keep an actor from beginning a newer message when it is done with the last one that waited."""
+        cell = backlog.cell
+        if not (self.is_linked or cell.children or backlog.waits()) and any(task.busy for task in backlog.tasks()):
+            cell.is_closed = True
+
+    def is_quiet(self, now_ns: int) -> bool:
+        """Let the node take no more mail. Return whether the handlers that it has begun meanwhile are done."""
+        cell = self.cell
+        cell.is_closed = cell.held = True
+        self._until_ns = min(self._until_ns, now_ns + LEAST_NS)
+        is_syncing = cell.durable is not None and cell.durable.is_syncing
+        return now_ns >= self._until_ns or not (is_syncing or any(_is_for_another(cell, t) for t in cell.tasks or ()))
+
+    def reason(self) -> str:
+        """Return the reason for the stop, or what was left undone."""
+        backlogs = (*self._backlogs, *self._given_up)
+        left = sum(each.left() for each in backlogs)
+        if not left:
+            return self.because
+        if not self._backlogs:
+            return f"{UNFINISHED}it was not ready, and {_messages(left)} left"
+        after = f"after {format_duration(self._mail_ns)}; raise its stop_timeout"
+        for each in self._backlogs:
+            for task in (task for task in each.running if task in (each.cell.tasks or ())):
+                return f"{KILLED}its handler of {type(task.mail.message).__name__} was cut off {after}"
+        return f"{UNFINISHED}{_messages(left)} left {after}"
+
+
+def _messages(count: int) -> str:
+    return "1 message was" if count == 1 else f"{count:,} messages were"
+
+
+class Stopping:
+    """Stops nodes of one kernel in order. `timeouts_ns` has the `stop_timeout` of each node."""
+
+    def __init__(self, kernel: Kernel) -> None:
+        self._kernel = kernel
+        self.timeouts_ns: dict[str, int] = {}
+        self.stops: dict[Cell, _NodeStop] = {}  # of the nodes that have begun to stop
+        self._waves: deque[tuple[list[str], str]] = deque()
+
+    def stop_node(self, name: str, because: str) -> None:
+        """Stop one node, while the others go on."""
+        self._begin([name], because)
+
+    def stop_nodes(self, names: Collection[str], because: str) -> None:
+        """Stop nodes, senders before their receivers."""
+        cells = self._kernel.cells
+        receivers = {name: list(self._receivers(cells[name])) for name in names if name in cells}
+        self._waves += [(wave, because) for wave in waves(receivers)]
+        self._go_on()
+
+    def left_ns(self, cell: Cell) -> int:
+        """Return the time for an `on_stop` that begins now. That of a child counts for its node."""
+        while cell.parent is not None:
+            cell = cell.parent
+        timeout_ns = self.timeouts_ns.get(cell.name, STOP_TIMEOUT_NS)
+        if cell not in self.stops:
+            return timeout_ns
+        return max(self.stops[cell].end_ns - self._kernel.world.now_ns(), LEAST_NS)
+
+    def gone(self, cell: Cell) -> None:
+        """Note that a node has stopped."""
+        del self.stops[cell]
+        self._go_on()
+
+    def _go_on(self) -> None:
+        while self._waves and not self.stops:
+            self._begin(*self._waves.popleft())
+
+    def _receivers(self, cell: Cell) -> Iterator[str]:
+        yield from cell.linked or ()
+        yield from self._kernel.publishing.subscribers_of(cell.name)
+
+    def _begin(self, names: list[str], because: str) -> None:
+        kernel, now_ns = self._kernel, self._kernel.world.now_ns()
+        cells = [kernel.cells[name] for name in names if name in kernel.cells and kernel.cells[name] not in self.stops]
+        linked = {name for cell in cells for name in self._receivers(cell) if name != cell.name}
+        for cell in cells:
+            stop = self.stops[cell] = _NodeStop(cell, because, now_ns, self.timeouts_ns.get(cell.name, STOP_TIMEOUT_NS))
+            stop.is_linked = cell.name in linked
+            if cell.mailbox:
+                kernel.slow.watched.add(cell)  # its turns end in time, however slow its handlers are
+        self._look([self.stops[cell] for cell in cells], [])
+
+    def _look(self, working: list[_NodeStop], idle: list[_NodeStop]) -> None:
+        """Stop the nodes that are done. Those that others of the wave link to go on until all are."""
+        kernel, now_ns = self._kernel, self._kernel.world.now_ns()
+        still = [stop for stop in working if stop.works(now_ns)]
+        done = set(working) - set(still)
+        waiting = []
+        for stop in (*idle, *(each for each in working if each in done)):
+            if stop.cell.state == "stopped":
+                continue
+            if (stop.is_linked and still) or not stop.is_quiet(now_ns):
+                waiting.append(stop)
+            else:
+                kernel.direct(stop.cell, "stop", stop.reason())
+        if still or waiting:
+            kernel.waits.at(now_ns + LOOK_NS, lambda: self._look(still, waiting))

@@ -1,0 +1,70 @@
+"""The event loop of a process with nodes. Libraries share it with zactor, and their trouble stays theirs.
+
+An exception in a library's callback is logged, as in any asyncio program, and so is `SystemExit`. One in a callback of
+zactor is a mistake after which the kernel's state may be wrong.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import traceback
+from collections.abc import Callable
+from typing import Any
+
+from zactor.door import with_traceback
+from zactor.live import speakers
+
+
+class NodeLoop(asyncio.SelectorEventLoop):
+    """A loop for nodes. `broken` is called with an exception in a callback of zactor itself."""
+
+    broken: Callable[[BaseException], None] | None = None
+
+    def run_forever(self) -> None:
+        """Run until `stop` is called, also if a library's callback or task calls `sys.exit`."""
+        while True:
+            try:
+                super().run_forever()
+            except SystemExit as error:
+                if _owner(error) != "library":  # such as the handler of a signal
+                    raise
+                _log(error, None)
+            else:
+                return
+
+    def default_exception_handler(self, context: dict[str, Any]) -> None:
+        """Log an exception that nobody has caught."""
+        error = context.get("exception")
+        is_callback = error is not None and "handle" in context  # else a neglected task or transport
+        if is_callback and _owner(context["exception"]) == "library" and _log(context["exception"], context["handle"]):
+            return
+        super().default_exception_handler(context)
+        if is_callback and _owner(context["exception"]) == "zactor" and self.broken is not None:
+            self.broken(context["exception"])
+
+
+def _owner(error: BaseException) -> str:
+    """Return whose callback has raised an exception: "zactor", "library", or "" if it was no callback."""
+    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+    starts = [index for index, frame in enumerate(frames) if frame.f_code is asyncio.Handle._run.__code__]
+    if not starts:
+        return ""
+    packages = (frame.f_globals.get("__name__", "") for frame in frames[starts[0] :])
+    first = next((name for name in packages if not name.startswith("asyncio.")), "")
+    is_main = first == "__main__" and any(
+        each.f_globals.get("__package__") == __package__ for each in frames[starts[0] :]
+    )
+    return "zactor" if first.startswith("zactor.") or is_main else "library"
+
+
+def _log(error: BaseException, handle: Any) -> bool:
+    """Log the failure of a callback for the node whose call has planned it. Return whether there is a log."""
+    speaker = speakers.speaker()
+    with contextlib.suppress(AttributeError, RuntimeError):  # there is no handle, or this is its context already
+        speaker = speaker or handle._context.run(speakers.speaker)
+    speaker = speaker or speakers.process_itself()
+    if speaker is None:
+        return False
+    speaker.write("error", "callback_failed", with_traceback({"exc_info": error}))
+    return True

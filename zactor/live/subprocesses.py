@@ -1,0 +1,89 @@
+"""Gives the programs that actors start the signals and the limits that a script would give them.
+
+A process with nodes does not react to Ctrl-C, and has raised its limit of open files. A program must inherit neither:
+some cannot be interrupted then, and those that use select(2) fail with descriptors above 1,023. Python has no hook
+between fork and exec, so the limit is lowered for the moment of a start.
+"""
+
+from __future__ import annotations
+
+import _posixsubprocess
+import functools
+import os
+import resource
+import signal
+import subprocess
+import threading
+from collections.abc import Callable
+from typing import Any
+
+from zactor.live import openfiles
+
+_STARTS = ((subprocess, "_fork_exec"), (_posixsubprocess, "fork_exec"), (os, "posix_spawn"), (os, "posix_spawnp"))
+
+
+def ignore_interrupts() -> None:
+    """Let the launcher alone handle Ctrl-C. A handler ends with exec, unlike `SIG_IGN`."""
+
+    def ignore(_number: int, _frame: object) -> None:
+        pass
+
+    def restore() -> None:
+        if signal.getsignal(signal.SIGINT) is ignore:
+            signal.signal(signal.SIGINT, signal.default_int_handler)
+
+    signal.signal(signal.SIGINT, ignore)
+    os.register_at_fork(after_in_child=restore)
+
+
+class ScriptLimit:
+    """Starts programs with `usual` as their limit of open files, unless an actor has set a limit of its own."""
+
+    def __init__(self, usual: int) -> None:
+        openfiles.raise_limit()
+        self._usual, self._raised = usual, resource.getrlimit(resource.RLIMIT_NOFILE)
+        self._lock = threading.RLock()
+
+    def install(self) -> None:
+        """Replace the functions of Python that start programs."""
+        if not 0 < self._usual < self._raised[0]:
+            return
+        for module, name in _STARTS:
+            if getattr(module, name, None) is not None:
+                setattr(module, name, self._lowered(getattr(module, name)))
+        os.system = self._by_shell(os.system)
+        os.register_at_fork(after_in_child=self._forked)
+
+    def _is_ours(self) -> bool:
+        return resource.getrlimit(resource.RLIMIT_NOFILE) == self._raised
+
+    def _lower(self) -> bool:
+        """Lower the limit, unless other threads could reach it meanwhile. Return whether it was lowered."""
+        is_safe = self._is_ours() and 2 * openfiles.count() < self._usual
+        if is_safe:
+            resource.setrlimit(resource.RLIMIT_NOFILE, (self._usual, self._raised[1]))
+        return is_safe
+
+    def _forked(self) -> None:
+        self._lock = threading.RLock()  # another thread may have held it
+        self._lower()
+
+    def _lowered(self, start: Callable[..., Any]) -> Callable[..., Any]:
+        @functools.wraps(start)
+        def lowered(*values: Any, **keywords: Any) -> Any:
+            with self._lock:
+                is_lowered = self._lower()
+                try:
+                    return start(*values, **keywords)
+                finally:
+                    if is_lowered:
+                        resource.setrlimit(resource.RLIMIT_NOFILE, self._raised)
+
+        return lowered
+
+    def _by_shell(self, system: Callable[..., int]) -> Callable[..., int]:
+        @functools.wraps(system)
+        def lowered(command: Any) -> int:  # it returns only at the end of the program, so its shell lowers the limit
+            return system(f"ulimit -Sn {self._usual}; {os.fsdecode(command)}" if self._is_ours() else command)
+
+        return lowered
