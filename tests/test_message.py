@@ -38,10 +38,12 @@ from zactor.message import (
     bulk_fields,
     check_immutable,
     decoder,
+    detached,
     encode,
     first_id,
     format_id,
 )
+from zactor.values.copying import struct_copier
 
 
 class Point(msgspec.Struct, frozen=True, array_like=True):
@@ -182,9 +184,10 @@ def test_the_wire_name_is_the_package_and_the_class_unless_one_is_given() -> Non
 
 
 @pytest.mark.parametrize("kind", [Listing, Nested])
-def test_a_field_that_could_be_changed_is_refused_with_its_name(kind: type[Message[Any]]) -> None:
-    with pytest.raises(TypeError, match=rf"{kind.__name__}\.(names|pairs) is a (list|dict)"):
-        check_immutable(kind)
+def test_a_class_with_a_field_that_can_change_is_copied(kind: type[Message[Any]]) -> None:
+    check_immutable(kind)
+
+    assert struct_copier(kind) is not None
 
 
 class Loose(msgspec.Struct):
@@ -203,11 +206,12 @@ class HoldsFirm(Message[None]):
     part: Firm | None
 
 
-def test_a_struct_inside_a_message_is_frozen_too() -> None:
-    check_immutable(HoldsFirm)
+def test_a_message_is_shared_only_if_the_structs_in_it_are_frozen_too() -> None:
+    firm, loose = HoldsFirm(part=Firm((1,))), HoldsLoose(parts=(Loose(1),))
 
-    with pytest.raises(TypeError, match=r"HoldsLoose\.parts is a Loose, .*; make it frozen=True"):
-        check_immutable(HoldsLoose)
+    assert detached(firm) is firm
+    assert detached(loose) == loose
+    assert detached(loose).parts[0] is not loose.parts[0]
 
 
 def test_an_object_of_no_known_type_cannot_be_sent() -> None:

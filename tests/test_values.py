@@ -152,7 +152,7 @@ CHANGEABLE: list[tuple[Any, Any]] = [
     (list[Money], [Money(1)]),
     (set[int], {1, 2}),
 ]
-"""Those that messages refuse, and settings and answers have."""
+"""Those of which the receiver gets a copy."""
 
 
 def actor_of(annotation: Any, *, has_field: bool = True) -> tuple[type[Actor], Any]:
@@ -344,14 +344,12 @@ def test_a_misspelt_key_within_a_value_is_a_mistake_like_any_other() -> None:
         typed_settings(actor_of(Place)[0], {"value": {"stret": "Main"}})
 
 
-def test_a_model_says_which_of_its_fields_is_wrong_and_is_frozen_in_a_message() -> None:
+def test_a_model_says_which_of_its_fields_is_wrong() -> None:
     holder, _ = actor_of(Train)
     with pytest.raises(UserError, match=r"value: leaves: Input should be a valid datetime[^\n]*; stops\.0: [^\n]*$"):
         typed_settings(holder, {"value": {"leaves": "soon", "stops": [5]}})
     with pytest.raises(UserError, match=r"Told\.value: leaves: Field required"):
         build_message(holder, "Told", [], '{"value": {}}')
-    with pytest.raises(TypeError, match=r"Told\.value is a Open, which can be changed .*; make it frozen"):
-        actor_of(pydantic.create_model("Open"))
 
 
 def test_a_type_that_can_never_be_sent_is_refused_when_its_handler_is_made() -> None:

@@ -20,9 +20,10 @@ from typing import Any, NamedTuple, TypeAlias
 
 import crc32c
 import msgspec
+from msgspec.msgpack import Ext
 
 from zactor.message import UNSIGNED, Message
-from zactor.values.codec import encode, packer
+from zactor.values.codec import Pack, encode, packer
 from zactor.values.shapes import Bulk, Ref, fields_of, is_struct
 
 LAYOUT_BYTES_MAX = 16 << 10
@@ -82,6 +83,12 @@ def signed(kind: type[Message[Any]], wire: str = "") -> str:
     if kind.signed is UNSIGNED and packer(kind) is None:
         kind.signed = kind.wire + layout_of(kind).mark
     return (wire or kind.wire) + layout_of(kind).mark
+
+
+@functools.lru_cache(maxsize=4096)
+def signed_and_packer(kind: Any) -> tuple[str, Pack | None]:
+    """Return the wire name of a message with its mark, and the function that prepares it for the encoder."""
+    return signed(kind), packer(kind)
 
 
 def _bare(node: Node) -> Node:
@@ -237,8 +244,8 @@ def _plan(writer: Node, kind: Any, within: tuple[Any, ...]) -> Mapper | None:
         if plan is None:
             return None
         if of_dict:
-            return lambda value: {key: plan(each) for key, each in value.items()}
-        return lambda value: [plan(each) for each in value]
+            return lambda value: value if isinstance(value, Ext) else {key: plan(each) for key, each in value.items()}
+        return lambda value: value if isinstance(value, Ext) else [plan(each) for each in value]
     return None
 
 
@@ -276,6 +283,8 @@ def _plan_struct(writer: Node, kind: Any, within: tuple[Any, ...]) -> Mapper:
     names = [field[0] for field in writer[2]]
 
     def mapped(value: Any) -> Any:
+        if isinstance(value, Ext):  # it names its own fields
+            return value
         found = []
         for place, plan, (name, _, _) in zip(places, plans, fields, strict=True):
             if place is None or (place >= len(value) if isinstance(value, list) else names[place] not in value):

@@ -6,7 +6,6 @@ those that another version of their class wrote.
 
 from __future__ import annotations
 
-import collections.abc
 import functools
 import re
 import typing
@@ -21,12 +20,16 @@ from zactor.values.codec import UNDECODABLE as UNDECODABLE
 from zactor.values.codec import decoder as decoder
 from zactor.values.codec import encode as encode
 from zactor.values.codec import is_sendable
+from zactor.values.copying import copier, struct_copier
+from zactor.values.renames import Renamed, former_names_of
+from zactor.values.renames import field as field
 from zactor.values.shapes import Bulk as Bulk
-from zactor.values.shapes import M_contra, bare, hints_of, is_model, is_struct
+from zactor.values.shapes import M_contra, class_of, is_model, resolved, types_of
 from zactor.values.shapes import Ref as Ref
 from zactor.values.shapes import bulk_fields as bulk_fields
 
 A_co = TypeVar("A_co", covariant=True)
+M = TypeVar("M", bound="Message[Any]")
 
 MESSAGE_SIZE_MAX = 8 << 20
 """Bytes of one encoded message with its envelope. Larger things are sent in pieces."""
@@ -76,24 +79,6 @@ UNSIGNED = "$unsigned"
 fields name may not exist yet. No letter has this name."""
 
 
-class _Field:
-    """A field with its former name, as `field` returns it to the class of a message."""
-
-    def __init__(self, was: str | None, field: Any) -> None:
-        self.was = was
-        self.field = field
-
-
-def field(*, was: str, default: Any = msgspec.NODEFAULT, default_factory: Any = msgspec.NODEFAULT) -> Any:
-    """A field of a message whose name has changed: `amount: int = field(was="cents")`.
-
-    Processes with the older version understand it, and it understands them. `was=""` says that a field is new, where
-    another one has gone. `default` and `default_factory` are those of `msgspec.field`.
-    """
-    make: Any = msgspec.field
-    return _Field(was, make(default=default, default_factory=default_factory))
-
-
 if typing.TYPE_CHECKING:
     # Checkers see no Struct here: mypy lets the transform declared on msgspec's own metaclass win over
     # the one below it, and then overlooks that fields are frozen and keyword-only.
@@ -108,6 +93,8 @@ if typing.TYPE_CHECKING:
         signed: ClassVar[str]
         former_names: ClassVar[dict[str, str]]
         answer: ClassVar[Any]
+        _may_change: ClassVar[bool]
+        """Whether a receiver in this process needs a copy. It is True until `detached` has looked at the class."""
         idempotent: ClassVar[bool]
         """To handle it twice does no harm: `class Get(Message[str], idempotent=True)`. A balancer may then do so."""
 
@@ -118,14 +105,15 @@ else:
 
         def __new__(mcls, name, bases, namespace, wire=None, idempotent=False, **options):
             options = {"frozen": True, "kw_only": True, "array_like": True, **options}
-            former = {key: value.was for key, value in namespace.items() if value.__class__ is _Field}
-            namespace |= {key: namespace[key].field for key in former}
+            former = {key: value.was for key, value in namespace.items() if value.__class__ is Renamed}
+            namespace |= {key: namespace[key].of_struct for key in former}
             cls = super().__new__(mcls, name, bases, namespace, **options)
             if bases != (msgspec.Struct, Generic):
                 cls.wire = wire or f"{plugin_name(cls.__module__)}.{name}"
                 cls.idempotent = idempotent
                 cls.signed = UNSIGNED
-                cls.former_names = {**cls.former_names, **former}
+                cls.former_names = former_names_of(cls) | former
+                cls._may_change = True
                 answers = [
                     typing.get_args(base)[0]
                     for base in cls.__orig_bases__
@@ -143,6 +131,7 @@ else:
         former_names: ClassVar[dict[str, str]] = {}
         answer: ClassVar[Any] = None
         idempotent: ClassVar[bool] = False
+        _may_change: ClassVar[bool] = True
 
 
 class Load(msgspec.Struct, frozen=True, array_like=True):
@@ -173,6 +162,7 @@ class Opaque(Message["Opaque"], wire="zactor.Opaque"):
 
 
 Opaque.answer = Opaque
+Opaque._may_change = False
 
 
 def is_idempotent(message: Any) -> bool:
@@ -198,36 +188,53 @@ def answer_decoder(kind: type[Message[Any]]) -> Callable[[bytes | msgspec.Raw], 
     return decoder(type(None) if kind.answer is None else kind.answer)
 
 
-_MUTABLE = (list, dict, set, bytearray, collections.abc.MutableSequence, collections.abc.MutableMapping)
-_MEND = "make it a Message or a frozen Struct of plain values, or send its text"
+_copiers: dict[type, Callable[[Any], Any]] = {}
 
 
-def check_immutable(kind: type[Message[Any]]) -> None:
-    """Raise TypeError when a field can never be sent, or could be changed: a message is shared by reference."""
+def detached(message: M) -> M:
+    """Return a message that shares nothing with this one that can change. Raises TypeError for one that has no copy."""
+    kind = message.__class__
+    copy = _copiers.get(kind)
+    if copy is None:
+        copy = struct_copier(kind) if kind._may_change else None
+        if copy is None:
+            kind._may_change = False
+            return message
+        _copiers[kind] = copy
+    return copy(message)  # type: ignore[no-any-return]
+
+
+@functools.cache
+def answer_copier(kind: type[Message[Any]]) -> Callable[[Any], Any] | None:
+    """Return a function that copies the answers to a message of that kind, or None if they cannot change."""
+    return copier(kind.answer)
+
+
+_MEND = "make it a Message, a struct, a dataclass or a pydantic model, or send its text"
+
+
+def check_sendable(kind: type[Message[Any]]) -> None:
+    """Raise TypeError when a field or the answer has a type that can never be sent."""
     if bulk_fields(kind) and hasattr(kind, "__post_init__"):
         raise TypeError(
             f"{kind.__name__} has Bulk and __post_init__, which would see it empty; check it in the handler"
         )
-    for field, part in hints_of(kind).items():
-        _check(f"{kind.__name__}.{field}", part, (kind,), may_change=False)
-    _check(f"the answer to {kind.__name__}", kind.answer, (), may_change=True)
+    for name, part in types_of(kind).items():
+        _check(f"{kind.__name__}.{name}", part, (kind,))
+    _check(f"the answer to {kind.__name__}", kind.answer, ())
 
 
-def _check(path: str, part: Any, within: tuple[Any, ...], *, may_change: bool) -> None:
-    own = typing.get_origin(bare(part)) or bare(part)
-    if own is ClassVar or own in within:
+check_immutable = check_sendable  # its name in zactor 0.1.0
+
+
+def _check(path: str, annotation: Any, within: tuple[Any, ...]) -> None:
+    kind = resolved(annotation)
+    own = class_of(kind)
+    if kind in within or own in (Ref, typing.Literal) or is_model(own):
         return
-    is_open = is_model(own) and not own.model_config.get("frozen")
-    is_loose = isinstance(own, type) and issubclass(own, msgspec.Struct) and not own.__struct_config__.frozen
-    if not may_change and (own in _MUTABLE or is_open or is_loose):
-        mend = "make it frozen=True" if is_open or is_loose else "use tuple, frozenset or a tuple of pairs"
-        raise TypeError(f"{path} is a {own.__name__}, which can be changed after it was sent; {mend}")
     if not is_sendable(own):
         raise TypeError(f"{path} is a {own.__name__}, which no message can hold: {_MEND}")
-    if is_struct(own):
-        may_change = may_change or not issubclass(own, msgspec.Struct)
-        for name, inner in hints_of(own).items():
-            _check(f"{path}.{name}", inner, (*within, own), may_change=may_change)
-    elif own is not Ref and own is not typing.Literal:
-        for inner in typing.get_args(bare(part)):
-            _check(path, inner, within, may_change=may_change)
+    for name, inner in types_of(kind).items():
+        _check(f"{path}.{name}", inner, (*within, kind))
+    for inner in typing.get_args(kind):
+        _check(path, inner, (*within, kind))

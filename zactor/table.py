@@ -6,7 +6,7 @@ change inside a value is noticed, too, and a handler that fails can be undone.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, MutableMapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMapping
 from typing import Any, TypeAlias, TypeVar
 
 from zactor.errors import TooLarge
@@ -84,13 +84,18 @@ class Table(MutableMapping[K, V]):
 
 def table_of(rows: Iterable[Row]) -> Table[Any, Any]:
     """Return a table with stored rows. Raises ValueError."""
+    return table_by_keys({loads(row[1]): row for row in sorted(rows)})
+
+
+def table_by_keys(rows: dict[Any, Row]) -> Table[Any, Any]:
+    """Return a table with stored rows, whose keys are decoded already."""
     table: Table[Any, Any] = Table()
-    table._rows = {loads(row[1]): row for row in sorted(rows)}
+    table._rows = rows
     table._last = max((row[0] for row in table._rows.values()), default=0)
     return table
 
 
-def changed_rows(table: Table[K, Any]) -> dict[K, Row]:
+def changed_rows(table: Table[K, Any], dumps: Callable[[Any], bytes] = dumps) -> dict[K, Row]:
     """Return the rows that differ since `settle`. Raises `Unkeepable` and `TooLarge`."""
     changed = {}
     for key, value in table._open.items():

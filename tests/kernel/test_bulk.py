@@ -277,7 +277,7 @@ def test_bulk_beyond_the_limit_of_a_message_is_too_large() -> None:
 
     with pytest.raises(TooLarge, match=f"at most {MESSAGE_SIZE_MAX}"):
         outside.say("store", Chunk(number=1, body=bytes(MESSAGE_SIZE_MAX)))
-    with pytest.raises(ActorFailed, match=f"its answer cannot be sent: .* at most {MESSAGE_SIZE_MAX}"):
+    with pytest.raises(TooLarge, match=f"its answer cannot be sent: .* at most {MESSAGE_SIZE_MAX}"):
         virtual.result(outside.ask(outside.to("store"), Read(size=MESSAGE_SIZE_MAX)))
 
     assert got(back) == []

@@ -24,8 +24,9 @@ from zactor.debug.objects import find_class as find_class
 from zactor.errors import Failure
 from zactor.kernel.tap import digest_of
 from zactor.message import Ref, encode
-from zactor.values import codec
+from zactor.values import classes, codec, models, stored
 from zactor.values.shapes import is_model, is_struct, names_of
+from zactor.values.times import has_text
 from zactor.world import Append, Call, InThread
 
 PIECE_BYTES = 64 << 10
@@ -180,20 +181,22 @@ class _Freezer:
             return items if kind is list else _tagged(kind.__name__, items, getattr(value, "maxlen", None))
         if kind is datetime.datetime and (zone := getattr(value.tzinfo, "key", None)):
             return _tagged("zoned", value.replace(tzinfo=None).isoformat(), zone, value.fold)
-        if isinstance(value, codec.EXACT):
+        if kind in stored.EXACT_CLASSES or (kind in (datetime.datetime, datetime.time) and has_text(value)):
             return codec.exactly(value)
         if isinstance(value, enum.Enum):
             return _tagged("enum", kind.__module__, kind.__qualname__, [self.freeze(value.value)])
         if isinstance(value, tuple) and hasattr(kind, "_fields"):
             return _tagged("row", kind.__module__, kind.__qualname__, self._items((), value), value._fields)  # type: ignore[attr-defined]
-        if self._takes_attributes and (dataclasses.is_dataclass(kind) or is_model(kind)):
+        is_generic = is_model(kind) and kind.__pydantic_generic_metadata__["origin"] is not None
+        if self._takes_attributes and (dataclasses.is_dataclass(kind) or is_model(kind)) and not is_generic:
             with contextlib.suppress(Unfrozen):  # else its class makes the rest from its fields
                 return self._object(value)
         if is_struct(kind):
             fields = [getattr(value, name) for name, _ in names_of(kind)]
             return _tagged("struct", kind.__module__, kind.__qualname__, self._items(value, fields))
-        if is_model(kind):
-            return _tagged("model", kind.__module__, kind.__qualname__, [self.freeze(codec.plain_of(value))])
+        if self._may_share or is_model(kind) or kind.__hash__ is not None:  # else its parts may be held twice
+            with contextlib.suppress(stored.Unkeepable):
+                return _tagged("stored", stored.dumps(value))
         raise Unfrozen(f"a {kind.__name__}")
 
     def _items(self, holder: Any, items: Collection[Any]) -> list[Any]:
@@ -311,6 +314,11 @@ def thaw(value: Any) -> Any:
     tag, *parts = value
     if tag in _PLAIN:
         return _PLAIN[tag](*parts)
+    if tag == "stored":
+        try:
+            return stored.loads(*parts)
+        except ValueError as problem:
+            raise Unfrozen(str(problem)) from None
     if tag == "zoned":
         return _zoned(*parts)
     module, name, frozen, *more = parts
@@ -329,11 +337,11 @@ def _instance(tag: str, kind: Any, items: list[Any], more: list[Any]) -> Any:
     if tag == "enum" and issubclass(kind, enum.Enum):
         return kind(items[0])
     if tag == "model" and is_model(kind):
-        return kind.model_validate(items[0])
+        return models.from_stored_dump(kind, items[0])  # of older recordings
     if tag == "object" and (is_model(kind) or hasattr(kind, "__dataclass_fields__")):
         return with_attributes(object.__new__(kind), dict(zip(more[0], items, strict=True)))
     if tag == "struct" and is_struct(kind):
-        return kind(**dict(zip([name for name, _ in names_of(kind)], items, strict=True)))
+        return classes.made(kind, dict(zip([name for name, _ in names_of(kind)], items, strict=True)))
     raise Unfrozen(f"{kind.__qualname__} is another sort of class than it was in the run")
 
 

@@ -5,42 +5,48 @@ Settings and links come from the topology at each start. One that the actor chan
 
 from __future__ import annotations
 
-import copy
+import contextlib
+from collections.abc import Iterator
 from typing import Any
 
 from zactor.actor import Actor
-from zactor.durability.entries import ATTRIBUTES, ROW, Entries
-from zactor.errors import TooLarge
-from zactor.table import Row, Table, changed_rows, rows_of, settle, table_of, undo
-from zactor.values.stored import Unkeepable, dumps, loads, refuse
+from zactor.durability.entries import ATTRIBUTES, CLASS, ROW, Entries
+from zactor.durability.opening import OpenedState, add_shapes
+from zactor.errors import TooLarge, UserError
+from zactor.table import Row, Table, changed_rows, rows_of, settle, undo
+from zactor.values.comparing import same
+from zactor.values.copying import copied
+from zactor.values.stored import Unkeepable, Writer, dumps, loads, refuse
 
 STATE_SIZE_MAX = 64 << 10
 """Bytes of all attributes without the rows of tables. They are encoded after each message, and written whole."""
 
 
-def rows_by_table(entries: Entries) -> dict[int, list[Row]]:
-    """Return the rows of each table."""
-    rows: dict[int, list[Row]] = {}
-    for name, (key, value) in entries.of(ROW):
-        table, _, number = name.partition(".")
-        rows.setdefault(int(table), []).append((int(number), key, value))
-    return rows
-
-
-def _own(value: Any) -> Any:
-    """Return a copy of a value that can be changed."""
-    if value.__class__.__hash__ is not None:
-        return value
+def _differs(value: Any, given: Any) -> bool:
+    """Return whether the actor has changed a setting. A copy of NaN, or of a class without `==`, is no change."""
     try:
-        return loads(dumps(value))
-    except Unkeepable:
-        return copy.deepcopy(value)
+        if value == given:
+            return False
+    except ValueError:  # arrays compare by item
+        pass
+    return not same(value, given)
 
 
 class Attributes:
     """Keeps the attributes of one object in entries. `given` are its settings, links and topics."""
 
-    __slots__ = ("_actor", "_fixed", "_found", "_last", "_numbers", "_tables", "entries")
+    __slots__ = (
+        "_actor",
+        "_fixed",
+        "_found",
+        "_last",
+        "_numbers",
+        "_row_writer",
+        "_shaped",
+        "_tables",
+        "_writer",
+        "entries",
+    )
 
     def __init__(self, actor: Actor, given: dict[str, Any], entries: Entries) -> None:
         self._actor, self.entries = actor, entries
@@ -49,10 +55,16 @@ class Attributes:
         self._found: dict[int, Table[Any, Any]] = {}  # as the attributes have them now
         self._numbers: dict[int, int] = {}  # by identity
         self._last = 0
+        self._writer, self._row_writer = Writer(self._number), Writer()
+        self._row_writer.classes = self._writer.classes
+        self._shaped = -1  # how many of these classes have their shapes in the entries; -1: there is no such entry
 
     def reset(self, defaults: dict[str, Any]) -> None:
         """Leave the object only what it was given, and these defaults."""
-        self._actor.__dict__ = {name: _own(value) for name, value in (defaults | self._fixed).items()}
+        self._actor.__dict__ = {
+            name: Table(copied(dict(value))) if value.__class__ is Table else copied(value, shares_handles=True)
+            for name, value in (defaults | self._fixed).items()
+        }
 
     def give(self, name: str, value: Any) -> None:
         """Replace a link by what the topology says now, unless the actor has made it a part of its state."""
@@ -60,19 +72,38 @@ class Attributes:
             self._fixed[name] = vars(self._actor)[name] = value
 
     def load(self, source: Entries) -> None:
-        """Set the attributes that `source` has; the others stay. Raises ValueError."""
-        rows = rows_by_table(source)
-        tables: dict[int, Table[Any, Any]] = {}
+        """Set the attributes that `source` has; the others stay. Raises `UserError` for classes that do not fit them.
 
-        def table(number: int) -> Table[Any, Any]:
-            if number not in tables:
-                tables[number] = table_of(rows.get(number, ()))
-            return tables[number]
+        Values that a new name of a class, a field or a member concerns are written into `source` anew.
+        """
+        self._load(source, is_upgrade=False)
 
-        state = loads(source.values[ATTRIBUTES], table)
-        vars(self._actor).update(state)
-        self._fixed = {name: value for name, value in self._fixed.items() if name not in state}
-        self._use(tables)
+    @contextlib.contextmanager
+    def upgrading(self, source: Entries) -> Iterator[None]:
+        """Do a `load` for an upgrade, which runs within this. Objects have their old fields meanwhile."""
+        opened = self._load(source, is_upgrade=True)
+        with opened.migration.old_fields():
+            yield
+        try:
+            self.commit()
+            opened.check_keys(self._tables)
+        except Unkeepable as problem:
+            raise UserError(f"after the upgrade: {problem}") from None
+        if dropped := opened.migration.dropped():
+            self._actor.log.warning("stored_fields_dropped", fields=dropped)
+
+    def _load(self, source: Entries, *, is_upgrade: bool) -> OpenedState:
+        kind = type(self._actor)
+        how = f"give {kind.__name__} version={source.values[CLASS][1] + 1} and an `upgrade`"
+        try:
+            opened = OpenedState(source, how, is_upgrade=is_upgrade)
+        except ValueError as problem:
+            raise UserError(f"{kind.__name__} cannot read its state: {problem}") from None
+        vars(self._actor).update(opened.state)
+        self._fixed = {name: value for name, value in self._fixed.items() if name not in opened.state}
+        self._use(opened.tables)
+        self._shaped = 0
+        return opened
 
     def check_rows(self) -> None:
         """Raise ValueError for a row that this code cannot read."""
@@ -86,13 +117,13 @@ class Attributes:
         state = {
             name: value
             for name, value in vars(self._actor).items()
-            if name not in fixed or (value is not fixed[name] and value != fixed[name])
+            if name not in fixed or (value is not fixed[name] and _differs(value, fixed[name]))
         }
         self._found = {}
         found = self._found
         try:
-            content = dumps(state, self._number)
-            changes = [changed_rows(table) for table in found.values()] if found else []
+            content = self._writer.dumps(state)
+            changes = [changed_rows(table, self._row_writer.dumps) for table in found.values()] if found else []
         except (Unkeepable, TooLarge):
             self._name_the_attribute(state)
             raise
@@ -102,6 +133,9 @@ class Attributes:
                 f"{type(self._actor).__name__}.{name} has {size:,} bytes, and all attributes together may have "
                 f"{STATE_SIZE_MAX:,}: keep its items in a zactor.Table"
             )
+        if len(self._writer.classes) != self._shaped:
+            add_shapes(entries, self._writer.classes)
+            self._shaped = len(self._writer.classes)
         has_changed = content != entries.values.get(ATTRIBUTES)
         if has_changed:
             entries.put(ATTRIBUTES, content)

@@ -11,12 +11,12 @@ from typing import Any
 import msgspec
 from crc32c import crc32c
 
-from zactor.durability.attributes import rows_by_table
 from zactor.durability.entries import ATTRIBUTES, CHANCE, CLASS, LAYOUT, NUMBER, OWN, ROW, TIMER, Entries, Kept
 from zactor.durability.messages import PutCopy
+from zactor.durability.opening import rows_by_table
 from zactor.errors import Corrupt
 from zactor.message import UNDECODABLE, encode
-from zactor.values.stored import loads
+from zactor.values.stored import keys_for_people, loads
 from zactor.version import VERSION
 
 FIRST_LINE = b"the state of a durable actor of zactor\n"
@@ -103,6 +103,7 @@ def attributes_of(entries: Entries) -> dict[str, Any]:
 
     def table(number: int) -> dict[str, Any]:
         found = sorted(rows.get(number, ()))
-        return {str(loads(key, for_people=True)): loads(value, for_people=True) for _, key, value in found}
+        keys = keys_for_people([loads(key, for_people=True) for _, key, _ in found])
+        return dict(zip(keys, (loads(value, for_people=True) for _, _, value in found), strict=True))
 
     return dict(loads(entries.values[ATTRIBUTES], table, for_people=True))

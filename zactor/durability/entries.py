@@ -21,6 +21,7 @@ ROW = "r"  # with table and row: key and value
 CHANCE = "z"  # a seed, and the number of messages that have drawn from it
 TIMER = "t"  # with its number: when it is due, its span, its message
 LAYOUT = "l"  # with the kind of a message
+SHAPES = LAYOUT + "$shapes"  # of the classes in attributes and rows; zactor 0.1.0 takes it for a layout
 OWN = CLASS + ATTRIBUTES + ROW + CHANCE + TIMER + LAYOUT
 """The entries of a copy. All others are about the exchange with others, and never go back in time."""
 

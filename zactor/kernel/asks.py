@@ -14,13 +14,14 @@ from msgspec import Raw
 
 from zactor.actor import Actor
 from zactor.door import Later
-from zactor.errors import ActorFailed, Failure, NeverAnswered, Overloaded, Unhandled
+from zactor.errors import ActorFailed, Failure, NeverAnswered, Overloaded, TooLarge, Unhandled
 from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait, chain_of
 from zactor.kernel.versions import read_answer
 from zactor.kernel.wire import CHAIN_LENGTH_MAX, Asking, split_answer
 from zactor.layouts import answer_layout
-from zactor.message import Message, Opaque, Ref, format_id, is_idempotent
-from zactor.values.codec import encoded
+from zactor.message import Message, Opaque, Ref, answer_copier, format_id, is_idempotent
+from zactor.values.codec import SCALARS, encoded
+from zactor.values.copying import copied
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -71,7 +72,11 @@ def ask(
             return wait
     mail = Mail(message, number, current.id, root, kernel.hlc, cell, wait)
     to = target.cell
-    if to is not None and len(to.mailbox) < to.limit and not to.held and depth <= CHAIN_LENGTH_MAX:
+    if (
+        to is not None
+        and len(to.mailbox) < to.limit
+        and not (to.held or message._may_change or depth > CHAIN_LENGTH_MAX)
+    ):
         to.mailbox.append(mail)  # as in `Actor.tell`: an actor that takes mail does not wait for this ask
         if not to.queued:
             to.queued = True
@@ -127,12 +132,30 @@ def answer(kernel: Kernel, cell: Cell, ask: Wait | RemoteAsk | None, value: Any,
         # Its frames would keep this actor, its messages and its Laters in memory as long as the asker keeps the error.
         error.__traceback__ = error.__context__ = error.__cause__ = None
     if ask.__class__ is Wait:
-        if error is None and (value.__class__ is Opaque or ask.message.__class__ is Opaque):
-            value, error = _converted(ask, value)
+        if error is None and (value.__class__ not in SCALARS or ask.message.__class__ is Opaque):
+            is_opaque = value.__class__ is Opaque or ask.message.__class__ is Opaque
+            value, error = _converted(ask, value) if is_opaque else _copied(cell, ask, value)
         kernel.settle(ask, value, error)
     else:
         assert isinstance(ask, RemoteAsk)
         kernel.mailroom.answer(cell, ask, value, error)
+
+
+def _copied(cell: Cell, ask: Wait, value: Any) -> tuple[Any, BaseException | None]:
+    """Copy an answer within this process, if it can change. Returns it, or an error."""
+    message: Any = ask.message
+    try:
+        copy = answer_copier(message.__class__) or (copied if value.__class__.__hash__ is None else None)
+        return value if copy is None else copy(value), None
+    except Exception as problem:
+        return None, unsendable_answer(cell.name, problem)
+
+
+def unsendable_answer(sender: str, problem: Exception) -> Failure:
+    """Return the error for an asker whose answer is too large, or has a value that cannot be sent."""
+    return (TooLarge if isinstance(problem, TooLarge) else ActorFailed)(
+        f"{sender}: its answer cannot be sent: {problem}"
+    )
 
 
 def _converted(ask: Wait, value: Any) -> tuple[Any, BaseException | None]:

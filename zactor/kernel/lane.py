@@ -28,7 +28,7 @@ from zactor.kernel.wire import (
     unfolded,
 )
 from zactor.message import MESSAGE_SIZE_MAX, Load, encode
-from zactor.values.codec import encoded
+from zactor.values.plain import Unkeepable, encoded
 
 WINDOW_BYTES = 8 << 20
 """Most bytes under way on a lane for small messages: enough for a full loopback at 4 ms a turn, and not much to hold.
@@ -107,15 +107,18 @@ class Batch:
                 letter = encode((a, b, c, id, cause, root, hlc, body, ask))
                 size = len(letter)
             if size > size_max:
-                raise TooLarge(f"{kind} to {target} has {size} bytes; at most {size_max} travel in one message")
+                what = f"{kind} to {target}" if target else "it"  # an answer has no target
+                raise TooLarge(f"{what} has {size} bytes; at most {size_max} travel in one message")
         except OverflowError:
             self.forget_names(known)
             if body.__class__ is Raw:
                 raise
             body = Raw(encoded(body))  # which has numbers beyond 64 bits
             return self.add(kind, target, sender, id, cause, root, hlc, body, ask, blobs, size_max, load)
-        except Exception:
+        except Exception as problem:
             self.forget_names(known)
+            if isinstance(problem, Unkeepable):
+                encoded(body)  # raises it with the name of the field
             raise
         if self.bodies:
             self.fold()

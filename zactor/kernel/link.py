@@ -37,8 +37,9 @@ from zactor.kernel.wire import (
     Hello,
     Welcome,
 )
-from zactor.layouts import LAYOUT_BYTES_MAX, MARK, Layout
-from zactor.message import MESSAGE_SIZE_MAX, Load, Message, encode
+from zactor.layouts import LAYOUT_BYTES_MAX, MARK, Layout, signed_and_packer
+from zactor.message import MESSAGE_SIZE_MAX, UNSIGNED, Load, Message, encode
+from zactor.values.packing import without_objects
 
 CLOSED, GREETING, OPEN, PARTING, REFUSED, GONE = "closed", "greeting", "open", "parting", "refused", "gone"
 """States of our side: nothing was sent, HELLO was sent, WELCOME came, BYE was sent, GOAWAY came, the process is gone.
@@ -143,6 +144,7 @@ class Link:
         "paused",
         "process",
         "protocol",
+        "reads_objects",
         "rights",
         "session",
         "sources",
@@ -160,6 +162,7 @@ class Link:
         self.incarnation = incarnation
         self.session = session
         self.protocol = us.protocols[1]  # the version that both speak
+        self.reads_objects = True  # until its greeting says otherwise
         self.rights = rights  # of a program with its own key; None: it may do all that members may
         self.life = life  # the number of the client's life in this session, chosen by the side that answers
         self.is_reachable = True  # by the book
@@ -235,11 +238,11 @@ class Link:
     def hello(self) -> bytes:
         """Return a HELLO. Sending it twice does no harm."""
         us = self.us
-        hello = Hello(us.run, us.key, us.process, us.incarnation, self.process, us.protocols)
+        hello = Hello(us.run, us.key, us.process, us.incarnation, self.process, us.protocols, reads_objects=True)
         return greeting(self.session, "$hello", hello)
 
     def hear_hello(
-        self, source: str, session: int, now_ns: int, protocol: int = PROTOCOL_VERSION
+        self, source: str, session: int, now_ns: int, protocol: int = PROTOCOL_VERSION, reads_objects: bool = True
     ) -> list[Event] | None:
         """Agree on a session and welcome the other side. Return None if another connection is used instead."""
         if session < self.session and not self.is_client:  # this side has the newer session
@@ -255,11 +258,11 @@ class Link:
         elif self.is_welcome and source not in self.sources:
             return None
         self._step("a client says HELLO" if self.is_client else "it says HELLO")
-        self.protocol = protocol
+        self.protocol, self.reads_objects = protocol, reads_objects
         self.heard_ns = now_ns
         self.sources.add(source)
         key = self.us.key if self.rights is None else ""
-        welcome = greeting(self.session, "$welcome", Welcome(key, self.life, protocol))
+        welcome = greeting(self.session, "$welcome", Welcome(key, self.life, protocol, reads_objects))
         events += [Met(self.is_client), Say(welcome, source if self.is_client else "")]
         hello = self.greet(now_ns)  # acknowledgements will be sent back, at least
         return events if hello is None else [*events, Say(hello)]
@@ -284,7 +287,7 @@ class Link:
         if welcome is None:
             return None
         if is_answer:
-            self.life, self.protocol = welcome.life, welcome.protocol
+            self.life, self.protocol, self.reads_objects = welcome.life, welcome.protocol, welcome.reads_objects
             self._step("it says WELCOME")
             self.heard_ns = now_ns
             self.sources.add(source)
@@ -494,7 +497,8 @@ class Link:
         known = len(names)
         if sender not in names or target not in names or wire not in names:
             if wire not in lane.kinds:
-                return 0  # it may need another lane
+                like = (hlc, cause, root, wire, target, sender, ask)
+                return self._tell_packed(message, id, like) if wire is UNSIGNED else 0  # it may need another lane
             for name in (wire, target, sender):
                 names.setdefault(name, len(names))
         try:
@@ -517,7 +521,25 @@ class Link:
             lane.close()
         return count + 1
 
-    def _tell_alike(self, message: Message[Any], id: int, is_ask: bool) -> int:  # noqa: A002
+    def _tell_packed(self, message: Message[Any], id: int, like: tuple[Any, ...]) -> int:  # noqa: A002
+        """Do a `tell` for a class whose messages are prepared for the encoder."""
+        lane, (wire, pack) = self.mail, signed_and_packer(message.__class__)
+        if pack is None or wire not in lane.kinds:
+            return 0
+        hlc, cause, root, _, target, sender, ask = like
+        batch, like = lane.batch, (hlc, cause, root, wire, target, sender, ask)
+        count = batch.count + 1
+        try:
+            if id == batch.next and like == batch.like:
+                return self._tell_alike(pack(message), id, ask is not None)
+            lane.post(wire, target, sender, (id, cause, root, hlc), pack(message), ask, is_message=True)
+        except Exception:  # `post` raises it again with the reason
+            return 0
+        if batch.letters:
+            batch.next, batch.like = id + 1, like
+        return count
+
+    def _tell_alike(self, message: Any, id: int, is_ask: bool) -> int:  # noqa: A002
         """Add a message to the letter before it, from which only its id and body differ."""
         lane = self.mail
         batch = lane.batch
@@ -555,6 +577,8 @@ class Link:
                     break
                 rest, blobs, messages, size, last_ask = leaving
                 sequence = lane.sequence + 1
+                if not self.reads_objects:  # names and letters are two values, and so an array of two
+                    rest = without_objects(b"\x92" + rest)[1:]
                 if not send(
                     self.process, lane.number, frame(self.session, sequence, granted, rest, self.protocol), blobs
                 ):

@@ -26,7 +26,7 @@ from zactor.errors import (
     Unhandled,
 )
 from zactor.kernel import describing
-from zactor.kernel.asks import asking
+from zactor.kernel.asks import asking, unsendable_answer
 from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait
 from zactor.kernel.lane import OUTBOX_BYTES
 from zactor.kernel.link import Link
@@ -37,6 +37,7 @@ from zactor.kernel.wire import (
     AND,
     CHAIN_LENGTH_MAX,
     FRAME_LETTERS,
+    TOLD,
     Asked,
     Chain,
     Frame,
@@ -57,9 +58,11 @@ from zactor.message import (
     Opaque,
     Ref,
     decoder,
+    detached,
     format_id,
 )
 from zactor.text import readable
+from zactor.values.classes import without_imports
 from zactor.values.codec import SCALARS, read
 
 if TYPE_CHECKING:
@@ -86,6 +89,11 @@ _error = decoder(tuple[str, str, str])
 _chain = decoder(Chain)
 _break = decoder(tuple[int, str])
 _layout = decoder(tuple[str, bytes])
+
+
+def _is_told(ask: RemoteAsk) -> bool:
+    """Return whether an ask is the `tell` of a durable actor."""
+    return len(ask.chain) == 3 and ask.chain[1][0] == TOLD
 
 
 class Mailroom:
@@ -135,8 +143,26 @@ class Mailroom:
                 return None
         if len(cell.mailbox) >= cell.capacity or cell.waiters:  # senders that wait for room come first
             return f"the mailbox of {cell.name} holds {len(cell.mailbox)} messages already"
+        if getattr(mail.message, "_may_change", False):  # what is no message becomes a dead letter
+            self._detach(mail, wait)
         self.push(cell, mail)
         return None
+
+    def _detach(self, mail: Mail, wait: Wait | None) -> None:
+        """Give a mail its own copy of a message that can change."""
+        try:
+            mail.message = detached(mail.message)
+        except Exception as problem:
+            self._note_unsent(mail, wait, problem)
+            raise
+
+    def _note_unsent(self, mail: Mail, wait: Wait | None, problem: Exception) -> None:
+        kernel = self._kernel
+        kernel.unsent += 1
+        if wait is not None:
+            kernel.waits.forget(wait)
+        if kernel.tap is not None and kernel.turning is not None:  # else it waited for room: see `_release`
+            kernel.tap.input(mail.sender, "unsent", mail.id, problem)
 
     def _post(self, target: Ref[Any], mail: Mail, wait: Wait | None) -> str | None:
         kernel = self._kernel
@@ -178,11 +204,7 @@ class Mailroom:
             numbers = (mail.id, mail.cause, mail.root, mail.hlc)
             link.post(lane, kind, target.name, mail.sender.name, numbers, body, asked, blobs)
         except Exception as problem:  # it is too large, or has a value that cannot be encoded
-            kernel.unsent += 1
-            if wait is not None:
-                kernel.waits.forget(wait)
-            if kernel.tap is not None and kernel.turning is not None:  # else it waited for room: see `_release`
-                kernel.tap.input(mail.sender, "unsent", mail.id, problem)
+            self._note_unsent(mail, wait, problem)
             raise
         if lane.frames:  # a whole frame is ready: let the other side begin with it
             kernel.shipped += link.flush(kernel.ship, kernel.now_ns, whole_frames=True)
@@ -226,7 +248,7 @@ class Mailroom:
                     layout = None if ask.message is None else answer_layout(ask.message)
                 link.answer("$reply", sender, numbers, body, blobs, load, layout)
             except Exception as problem:  # it is too large, or has a value that cannot be encoded
-                error = ActorFailed(f"{sender}: its answer cannot be sent: {problem}")
+                error = unsendable_answer(sender, problem)
         if error is not None:
             known = error if isinstance(error, Failure) else ActorFailed(f"{type(error).__name__}: {error}")
             about = (known.wire, readable(str(known))[:10_000], readable(known.detail)[:100_000])
@@ -246,6 +268,8 @@ class Mailroom:
     # --- room
     def queue_up(self, target: Ref[Any], mail: Mail, wait: Wait) -> None:
         """Have the message of a `send` wait for room, after `deliver` has found none."""
+        if getattr(mail.message, "_may_change", False):
+            self._detach(mail, wait)
         cell = target.cell
         if cell is not None:
             if cell.waiters is None:
@@ -356,7 +380,8 @@ class Mailroom:
                 first += letter.blobs
                 allowed.append(letter)
         frame.letters = allowed
-        self.take(link, frame, size, pieces)
+        with without_imports():
+            self.take(link, frame, size, pieces)
 
     def _forbid(
         self, link: Link, rights: Rights, names: tuple[str, str, str], letter: Letter, size: int, because: str
@@ -499,6 +524,10 @@ class Mailroom:
                 return False
         if len(cell.mailbox) >= cell.capacity or cell.bytes >= MAILBOX_BYTES:
             self._pause(cell, link)
+            if ask is not None and len(cell.mailbox) >= cell.capacity and not _is_told(ask):
+                full = Overloaded(f"the mailbox of {target} holds {len(cell.mailbox)} messages already")
+                kernel.dead_letter("full", mail, target, full)
+                return False
         cell.came += 1
         cell.bytes += size
         kernel.held_bytes += size
@@ -513,7 +542,7 @@ class Mailroom:
         return RemoteAsk(link.process, number, deadline_ns, (*asked.chain, (sender, number)), asked.wants_load)
 
     def _pause(self, cell: Cell, link: Link) -> None:
-        """Have a process hold its messages for an actor whose mailbox is full. Those under way are still accepted."""
+        """Have a process hold its messages for an actor whose mailbox is full. Tells under way are still accepted."""
         if cell.paused is None:
             cell.paused = set()
         if link.process not in cell.paused:

@@ -18,6 +18,7 @@ from zactor.kernel.wire import Several, unsplit
 from zactor.layouts import MARK, Layout, Misfit, Reading, answer_layout, layout_of, reading, signed
 from zactor.message import Message, Opaque, answer_decoder, bulk_fields, decoder
 from zactor.values.codec import encoded, read
+from zactor.values.reading import is_beyond_c
 
 KINDS_MAX = 10_000
 """Most kinds that an actor's class remembers, since a peer may name as many as it likes."""
@@ -75,7 +76,17 @@ def _decoder(kind: Any, how: Reading) -> Callable[[Any], Any]:
     decode = decoder(kind)
     if how.map is None:
         return decode
-    return lambda body: read(decode, kind, encoded(how.map(msgspec.msgpack.decode(body))))  # type: ignore[misc]
+
+    def decode_mapped(body: Any) -> Any:
+        assert how.map is not None
+        try:
+            return read(decode, kind, encoded(how.map(msgspec.msgpack.decode(body))))
+        except msgspec.ValidationError as problem:
+            if is_beyond_c(problem):  # else `read` would try the body without its mapping
+                raise Misfit(str(problem)) from None
+            raise
+
+    return decode_mapped
 
 
 @functools.lru_cache(maxsize=4096)

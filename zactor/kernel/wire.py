@@ -264,14 +264,17 @@ class Hello(msgspec.Struct, array_like=True, frozen=True):
     incarnation: int
     expected: str
     protocols: tuple[int, int] = (1, 1)
+    reads_objects: bool = False
+    """Whether it reads the extensions of `zactor.values.reading`, as zactor does from 0.2.0 on."""
 
 
-class Welcome(msgspec.Struct, array_like=True, frozen=True):
+class Welcome(msgspec.Struct, array_like=True, frozen=True, omit_defaults=True):
     """The answer to a HELLO: the same key, the number of the client's life in the session, and the protocol to use."""
 
     key: str
     life: int
     protocol: int = 1
+    reads_objects: bool = False
 
 
 decode_frame: Callable[[bytes], Frame] = msgspec.msgpack.Decoder(Frame).decode

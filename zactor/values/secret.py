@@ -92,6 +92,26 @@ def marked(secret: Secret) -> str:
     return secret._marked
 
 
+class _Blanked(str):
+    """The text of a secret of pydantic in a replay. It remembers the size that the secret had."""
+
+    secret: Secret
+
+
+def wrapped(text: str) -> Secret:
+    """Return the text of a secret of pydantic as a `Secret`, which recordings blank."""
+    return text.secret if isinstance(text, _Blanked) else Secret(text)
+
+
+def unwrapped(secret: Secret) -> str:
+    """Return the text that `wrapped` was given; in a replay `***`."""
+    text = secret.reveal()
+    if secret._marked[-2] == "*":
+        text = _Blanked(text)
+        text.secret = secret
+    return text
+
+
 def has_secret(encoded: bytes) -> bool:
     """Return whether an encoded value has a secret that is not blanked."""
     return _MARK[0] in encoded and _DIGITS.search(encoded) is not None

@@ -6,11 +6,13 @@ import dataclasses
 import functools
 import types
 import typing
+from collections.abc import Iterator
 from typing import Any, Generic, TypeVar
 
 import msgspec
 
 from zactor.units import Unit
+from zactor.values.renames import former_names_of
 
 M_contra = TypeVar("M_contra", contravariant=True)
 
@@ -52,6 +54,42 @@ def bare(annotation: Any) -> Any:
     return annotation
 
 
+def resolved(annotation: Any, kept: tuple[Any, ...] = ()) -> Any:
+    """Return the type that an annotation means, without metadata, aliases, `NewType` and type variables.
+
+    The annotations in `kept` stay as they are.
+    """
+    while annotation not in kept:
+        origin = typing.get_origin(annotation)
+        if origin in _WRAPPERS:
+            annotation = typing.get_args(annotation)[0]
+        elif isinstance(annotation, typing.NewType):
+            annotation = annotation.__supertype__
+        elif isinstance(annotation, TypeVar):
+            annotation = annotation.__bound__ or Any
+        elif type(alias := origin or annotation).__name__ == "TypeAliasType":
+            annotation = _filled(alias.__value__, dict(zip(alias.__type_params__, typing.get_args(annotation))))  # noqa: B905
+        else:
+            return type(None) if annotation is None else Any if annotation is object else annotation
+    return annotation
+
+
+_WRAPPERS: tuple[Any, ...] = (typing.Annotated, typing.Final, typing.Required, typing.NotRequired)
+
+
+def _filled(annotation: Any, arguments: dict[Any, Any]) -> Any:
+    """Return a type with arguments in the place of its type variables."""
+    if isinstance(annotation, TypeVar):
+        return arguments.get(annotation, annotation)
+    open_ones = () if isinstance(annotation, type) else getattr(annotation, "__parameters__", ())
+    return annotation[tuple(arguments.get(each, each) for each in open_ones)] if open_ones and arguments else annotation
+
+
+def class_of(kind: Any) -> Any:
+    """Return `list` for `list[int]`, and a type without arguments itself."""
+    return typing.get_origin(kind) or kind
+
+
 def arms_of(annotation: Any) -> tuple[Any, ...]:
     """Return the types of a union; of any other type, the type itself."""
     is_union = typing.get_origin(annotation) in (typing.Union, types.UnionType)
@@ -77,6 +115,69 @@ def is_struct(kind: Any) -> bool:
     return isinstance(kind, type) and (issubclass(kind, msgspec.Struct) or dataclasses.is_dataclass(kind))
 
 
+def is_row(kind: Any) -> bool:
+    """Return whether a type is a named tuple."""
+    return isinstance(kind, type) and issubclass(kind, tuple) and hasattr(kind, "_fields")
+
+
+def is_typed_dict(kind: Any) -> bool:
+    """Return whether a type is a `TypedDict`, also of `typing_extensions`."""
+    return isinstance(kind, type) and issubclass(kind, dict) and hasattr(kind, "__total__")
+
+
+def types_of(kind: Any) -> dict[str, Any]:
+    """Return the types of the fields of a class, by attribute. `Page[Item]` has `Item` where `Page` has its variable.
+
+    A type without fields has none. Raises NameError if a field's type is not defined.
+    """
+    own = class_of(kind)
+    if is_model(own):
+        return {name: field.annotation for name, field in own.model_fields.items()}
+    if not (is_struct(own) or is_row(own) or is_typed_dict(own)):
+        return {}
+    hints = hints_of(own)
+    names = hints if is_typed_dict(own) else own._fields if is_row(own) else dict(names_of(own))
+    found = {name: hints.get(name, Any) for name in names}
+    for base, arguments in _arguments(kind, {}):
+        for name in found.keys() & vars(base).get("__annotations__", hints).keys():
+            found[name] = _filled(hints[name], arguments)
+    return found
+
+
+def _arguments(kind: Any, outer: dict[Any, Any]) -> Iterator[tuple[type, dict[Any, Any]]]:
+    """Yield a generic class and its generic bases, the bases first, each with the values of its type variables."""
+    own = class_of(kind)
+    given = zip(getattr(own, "__parameters__", ()), typing.get_args(kind), strict=False)
+    arguments = {variable: _filled(each, outer) for variable, each in given}
+    for base in getattr(own, "__dict__", {}).get("__orig_bases__", getattr(own, "__bases__", ())):
+        yield from _arguments(base, arguments)
+    if arguments:
+        yield own, arguments
+
+
+def types_in(annotation: Any, kept: tuple[Any, ...] = ()) -> list[Any]:
+    """Return a type and all types within it, each resolved and once."""
+    found = [resolved(annotation, kept)]
+    for kind in found:  # which grows meanwhile
+        if class_of(kind) not in (Ref, typing.Literal, typing.Annotated):
+            for each in (*typing.get_args(kind), *types_of(kind).values()):
+                if (part := resolved(each, kept)) not in found and part is not Ellipsis:
+                    found.append(part)
+    return found
+
+
+def item_types(kind: Any, count: int) -> tuple[Any, ...]:
+    """Return the types of so many items of a collection. A tuple of a fixed length has its own number of them."""
+    parts = typing.get_args(kind) or (Any, Ellipsis)
+    return parts if class_of(kind) is tuple and parts[-1] is not Ellipsis else parts[:1] * count
+
+
+def pair_types(kind: Any) -> tuple[Any, Any]:
+    """Return the types of the keys and of the values of a mapping."""
+    key, value, *_ = *typing.get_args(kind), Any, Any
+    return key, value
+
+
 @functools.cache
 def hints_of(kind: Any) -> dict[str, Any]:
     """Return the types of a class's fields. They are cached, since reading them costs a tenth of a millisecond."""
@@ -86,7 +187,7 @@ def hints_of(kind: Any) -> dict[str, Any]:
 @functools.lru_cache(maxsize=4096)
 def fields_of(kind: Any) -> list[tuple[str, Any, str | None]]:
     """Return name on the wire, type, and former name of each field of a struct or dataclass."""
-    hints, was = hints_of(kind), getattr(kind, "former_names", {})
+    hints, was = hints_of(kind), former_names_of(kind)
     return [(name, hints[own], was.get(own)) for own, name in names_of(kind)]
 
 

@@ -1,24 +1,38 @@
-"""Values in the state of a durable actor, as msgpack: they come back with their types, and nobody declares those.
+"""Values as msgpack that says their types: they come back as they were, and nobody has to declare them.
 
-Each container that has more than plain values is an array that begins with a `Tag`. Classes are found by name, and
-their fields by name, so that both may change. Reading imports nothing, and creates only the types that are listed here.
-Equal sets have equal bytes, whatever the hashes of the process are.
+This is the form of the attributes and rows of durable actors. Messages and recordings use it for each value that their
+own plainer form would change. Each container that has more than plain values is an array that begins with a tag.
+Classes are found by name, and their fields by name, so that both may change. Only the sorts of classes in `classes.py`
+are made. Equal sets have equal bytes, whatever the hashes of the process are.
 """
 
 from __future__ import annotations
 
-import dataclasses
+import contextlib
+import datetime
+import decimal
 import enum
-import sys
+import functools
+import operator
+import typing
+import uuid
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Callable, Collection, Mapping
-from typing import Any
+from collections.abc import Callable, Collection
+from pathlib import Path
+from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
 from msgspec.msgpack import Ext
 
-from zactor.values.codec import EXACT, PLAIN, decode_any, encoded, exactly, plain_of
-from zactor.values.shapes import Ref, is_model, is_struct, names_of
+from zactor.values import classes, models
+from zactor.values.classes import attributes_in, base_of, class_named, field_names, fields_in
+from zactor.values.comparing import same
+from zactor.values.plain import PLAIN, TOO_DEEP, decode_any, encoded, exactly, is_scalar_of_library, refusal
+from zactor.values.plain import Unkeepable as Unkeepable
+from zactor.values.renames import former_names_of
+from zactor.values.secret import BLANK, Secret, is_secret, unwrapped, wrapped
+from zactor.values.shapes import Ref, arms_of, class_of, is_model
+from zactor.values.times import has_text, time_of, zone_of
 
 TAG = 6
 """The extension that has the name of a container."""
@@ -26,150 +40,379 @@ TAG = 6
 _SEQUENCES: dict[str, Any] = {kind.__name__: kind for kind in (list, tuple, set, frozenset)}
 _MAPPINGS: dict[str, Any] = {kind.__name__: kind for kind in (dict, Counter, OrderedDict)}
 _FACTORIES: dict[str, Any] = _SEQUENCES | _MAPPINGS | {kind.__name__: kind for kind in (int, float, str, bool, deque)}
-_OTHERS = ("deque", "defaultdict", "bytearray", "ref", "class", "other")
+_OTHERS = ("deque", "defaultdict", "bytearray", "ref", "class", "other", "object", "time", "dump", "unset")
 _TAGS = {name: Ext(TAG, name.encode()) for name in (*_SEQUENCES, *_MAPPINGS, *_OTHERS)}
 _KEYS = frozenset((str, int, bytes))
+EXACT_CLASSES = frozenset((datetime.date, datetime.timedelta, decimal.Decimal, uuid.UUID, type(Path()), Secret))
 
-_MEND = "use plain values, containers, enums, dataclasses or structs, or let a plain actor beside it hold this"
+Find: TypeAlias = Callable[[str, str], type | None]
+"""A function that returns a class by its module and qualified name."""
 
 
-class Unkeepable(TypeError):
-    """A value cannot be a part of a durable state."""
+class StoredObject(NamedTuple):
+    """An object as it was read, before its class is looked for.
+
+    `fields` are its fields by name; of a secret or of a subclass of a standard type, the value in it. `more` is None
+    for an object that has only fields, and for the dump of a model. Else it may have `attributes` beside the fields,
+    the fields of a model that were `set`, the type `arguments` of a generic model, and that it is a
+    `member` of an enum.
+    """
+
+    module: str
+    name: str
+    fields: Any
+    more: dict[str, Any] | None
+
+
+class FieldDump(NamedTuple):
+    """A field of a model as pydantic dumps it, since only pydantic knows its type."""
+
+    plain: Any
+
+
+class StandIn:
+    """Stands for a stored value that the code cannot make any more, while an upgrade runs. It cannot be kept."""
+
+    def __init__(self, because: str, attributes: dict[str, Any]) -> None:
+        vars(self).update(attributes, __because__=because)
 
 
 def refuse(value: Any) -> Any:
     """Raise `Unkeepable` for a value."""
-    raise Unkeepable(f"a {type(value).__name__} cannot be kept here: {_MEND}")
+    if isinstance(value, StandIn):
+        raise Unkeepable(vars(value)["__because__"])
+    raise Unkeepable(f"{refusal(value, 'kept here')}, or let a plain actor beside it hold this")
 
 
 def dumps(value: Any, other: Callable[[Any], Any] = refuse) -> bytes:
     """Encode a value. `other` returns a plain value for one of an unknown type. Raises `Unkeepable`."""
-    try:
-        return encoded(_packed(value, other))
-    except RecursionError:
-        raise Unkeepable("it contains itself, or is nested too deeply: refer to its parts by keys") from None
-    except UnicodeEncodeError as problem:
-        raise Unkeepable(f"a text is no valid Unicode ({problem.reason}): keep it as bytes") from None
+    return Writer(other).dumps(value)
 
 
-def loads(content: bytes, other: Callable[[Any], Any] = refuse, *, for_people: bool = False) -> Any:
-    """Decode a value. `for_people`: only dicts and lists are made, so no class is needed. Raises ValueError."""
+class Writer:
+    """Encodes values. `classes` are those that it has named so far; each of them is found again by `find`."""
+
+    __slots__ = ("_find", "_marks_members", "_other", "classes")
+
+    def __init__(self, other: Callable[[Any], Any] = refuse, find: Find | None = None) -> None:
+        self._other, self._find = other, find or class_named
+        self._marks_members = find is not None  # another process may lack the enum, and then takes the value
+        self.classes: set[type] = set()
+
+    def dumps(self, value: Any) -> bytes:
+        """Encode a value. Raises `Unkeepable`."""
+        try:
+            return encoded(self._packed(value))
+        except RecursionError:
+            raise Unkeepable(TOO_DEEP) from None
+        except UnicodeEncodeError as problem:
+            raise Unkeepable(f"a text is no valid Unicode ({problem.reason}): keep it as bytes") from None
+
+    def _packed(self, value: Any) -> Any:
+        kind = value.__class__
+        if kind in PLAIN:
+            return value
+        if kind is dict and _KEYS.issuperset(map(type, value)) and PLAIN.issuperset(map(type, value.values())):
+            return value
+        if kind in (dict, Counter, OrderedDict):
+            return _TAGS[kind.__name__], self._each(value), self._each(value.values())
+        if kind is list or kind is tuple:
+            return _TAGS[kind.__name__], self._each(value)
+        if kind is set or kind is frozenset:
+            return _TAGS[kind.__name__], sorted(self._each(value), key=encoded)
+        if kind is deque:
+            return _TAGS["deque"], self._each(value), value.maxlen
+        if kind is defaultdict:
+            factory = value.default_factory
+            if factory is not None and factory not in _FACTORIES.values():
+                raise Unkeepable(f"a defaultdict is kept only with one of these factories: {', '.join(_FACTORIES)}")
+            return _TAGS["defaultdict"], self._each(value), self._each(value.values()), factory and factory.__name__
+        if kind is bytearray:
+            return _TAGS["bytearray"], bytes(value)
+        if kind is Ref:
+            return _TAGS["ref"], value.name, value.drop
+        if kind in EXACT_CLASSES:
+            return exactly(value)
+        if kind is datetime.datetime or kind is datetime.time:
+            return _time(value)
+        return (_TAGS["unset"], None) if value is msgspec.UNSET else self._object(value)
+
+    def _each(self, values: Collection[Any]) -> list[Any]:
+        return list(values) if PLAIN.issuperset(map(type, values)) else [self._packed(each) for each in values]
+
+    def _object(self, value: Any) -> Any:
+        kind = value.__class__
+        if isinstance(value, enum.Enum):
+            member = *self._name(kind), self._fields(kind, {"value": value.value})
+            return (_TAGS["object"], *member, {"member": True}) if self._marks_members else (_TAGS["class"], *member)
+        if field_names(kind) is not None:
+            return self._model(value) if is_model(kind) else self._with_fields(value)
+        if is_secret(value) and hasattr(value, "_secret_value"):
+            return _TAGS["object"], *self._name(kind), self._packed(self._secret(value.get_secret_value())), {}
+        if classes.can_be_derived(value):
+            more = self._packed_more(self._attributes(value))
+            return _TAGS["object"], *self._name(kind), self._packed(classes.base_value(value)), more
+        return _TAGS["other"], self._other(value)
+
+    def _with_fields(self, value: Any) -> Any:
+        kind, fields = value.__class__, _fields_in(value)
+        if isinstance(value, msgspec.Struct) and hasattr(kind, "__post_init__"):
+            try:
+                classes.made(kind, fields)
+            except Exception as problem:
+                mend = "let it accept the values that it has set, or use a dataclass"
+                raise Unkeepable(
+                    f"{kind.__name__}.__post_init__ would refuse it when read ({problem}): {mend}"
+                ) from None
+        more = self._attributes(value)
+        packed = *self._name(kind), self._fields(kind, fields)
+        return (_TAGS["object"], *packed, self._packed_more(more)) if more else (_TAGS["class"], *packed)
+
+    def _model(self, value: Any) -> Any:
+        kind, fields = value.__class__, _fields_in(value)
+        generic = kind.__pydantic_generic_metadata__
+        try:
+            if not kind.model_fields.keys().isdisjoint(value.__pydantic_extra__ or ()):
+                raise Unkeepable(f"{kind.__name__} has an extra value with the name of a field: remove it")
+            more = self._attributes(value)
+            if value.__pydantic_fields_set__ != fields.keys() - kind.__private_attributes__.keys():
+                more["set"] = self._packed(sorted(value.__pydantic_fields_set__))
+            if generic["origin"] is not None:
+                more["arguments"] = self._packed([self._type(each) for each in generic["args"]])
+            return (
+                _TAGS["object"],
+                *self._name(generic["origin"] or kind),
+                self._fields(kind, fields),
+                self._packed_more(more),
+            )
+        except Unkeepable:
+            with contextlib.suppress(Exception):  # its own serializers and validators may know how
+                if same(models.from_stored_dump(kind, plain := models.dump_of(value)), value):
+                    return _TAGS["class"], *self._name(kind), self._packed(plain)
+            raise
+
+    def _attributes(self, value: Any) -> dict[str, Any]:
+        attributes = attributes_in(value)
+        return {"attributes": self._fields(value.__class__, attributes)} if attributes else {}
+
+    def _packed_more(self, more: dict[str, Any]) -> Any:
+        return (_TAGS["dict"], list(more), list(more.values())) if more else more
+
+    def _fields(self, kind: Any, fields: dict[str, Any]) -> Any:
+        if PLAIN.issuperset(map(type, fields.values())):
+            return fields
+        packed = []
+        for name, item in fields.items():
+            try:
+                packed.append(self._packed(item))
+            except Unkeepable as problem:
+                if not is_model(kind) or (dump := self._dump(kind, name, item)) is None:
+                    raise Unkeepable(f"{kind.__name__}.{name}: {problem}") from None
+                packed.append(dump)
+        return _TAGS["dict"], list(fields), packed
+
+    def _dump(self, kind: Any, name: str, item: Any) -> Any:
+        """Return a field of a model as pydantic dumps it, if pydantic makes the same value of that again."""
+        with contextlib.suppress(Exception):  # adapters run people's code
+            adapter = models.field_adapter(kind, name)
+            plain = adapter.dump_python([item], mode="json", warnings=False)
+            expected = item.item() if is_scalar_of_library(item) else item
+            if same(adapter.validate_python(plain, strict=False), [expected]):
+                return _TAGS["dump"], self._packed(plain[0])
+        return None
+
+    def _secret(self, content: Any) -> tuple[bool, Secret]:
+        """Return whether the content of a secret is text, and the `Secret` that holds it."""
+        return (True, wrapped(content)) if isinstance(content, str) else (False, wrapped(self.dumps(content).hex()))
+
+    def _name(self, kind: type) -> tuple[str, str]:
+        name = kind.__module__, kind.__qualname__
+        if kind not in self.classes:
+            if self._find(*name) is not kind:
+                mend = "define the class at the top of its file, under that name"
+                raise Unkeepable(f"{kind.__qualname__} would not be found again: {mend}")
+            self.classes.add(kind)
+        return name
+
+    def _type(self, annotation: Any) -> Any:
+        """Return an argument of a generic model as plain values."""
+        own, parts = class_of(annotation), typing.get_args(annotation)
+        if own is typing.Annotated:
+            return self._type(parts[0])
+        if own is typing.Literal or len(arms_of(annotation)) > 1:
+            return ("literal", parts) if own is typing.Literal else ("union", [self._type(each) for each in parts])
+        if is_model(own) and (generic := own.__pydantic_generic_metadata__)["origin"] is not None:
+            own, parts = generic["origin"], generic["args"]
+        if not isinstance(own, type) or own is type(None):
+            return "..." if own is Ellipsis else None if own in (None, type(None)) else "any"
+        return *self._name(own), [self._type(each) for each in parts]
+
+
+def _fields_in(value: Any) -> dict[str, Any]:
     try:
-        return _unpacked(decode_any(content), other, for_people)
+        return fields_in(value)
+    except AttributeError as problem:
+        raise Unkeepable(f"{type(value).__name__}.{problem.name} has no value: give it one") from None
+
+
+def _time(value: datetime.datetime | datetime.time) -> Any:
+    if has_text(value):
+        return exactly(value)
+    zone = zone_of(value)
+    if zone is None:
+        raise Unkeepable(f"the time zone {value.tzinfo!r:.60} has no name: use zoneinfo.ZoneInfo or datetime.timezone")
+    return _TAGS["time"], value.replace(tzinfo=None).isoformat(), value.fold, *zone
+
+
+# --- reading
+def has_objects(content: bytes) -> bool:
+    """Return whether an encoded value may name a class."""
+    return b"\x06class" in content or b"\x06object" in content
+
+
+def loads(
+    content: bytes,
+    other: Callable[[Any], Any] = refuse,
+    *,
+    for_people: bool = False,
+    make: Callable[[StoredObject], Any] | None = None,
+) -> Any:
+    """Decode a value. Raises ValueError.
+
+    `make` returns the objects in it, in the place of `object_of`. `for_people`: only dicts and lists are made, so no
+    class is needed.
+    """
+    try:
+        return _unpacked(decode_any(content), other, None if for_people else make or object_of)
     except Exception as problem:  # the classes of the state check their values, too
         raise ValueError(str(problem)) from None
 
 
-def _packed(value: Any, other: Callable[[Any], Any]) -> Any:
-    kind = value.__class__
-    if kind in PLAIN:
-        return value
-    if kind is dict and _KEYS.issuperset(map(type, value)) and PLAIN.issuperset(map(type, value.values())):
-        return value
-    if kind in (dict, Counter, OrderedDict):
-        return _TAGS[kind.__name__], _each(value, other), _each(value.values(), other)
-    if kind is list or kind is tuple:
-        return _TAGS[kind.__name__], _each(value, other)
-    if kind is set or kind is frozenset:
-        return _TAGS[kind.__name__], sorted(_each(value, other), key=encoded)
-    if kind is deque:
-        return _TAGS["deque"], _each(value, other), value.maxlen
-    if kind is defaultdict:
-        if value.default_factory not in _FACTORIES.values():
-            raise Unkeepable(f"a defaultdict is kept only with one of these factories: {', '.join(_FACTORIES)}")
-        return _TAGS["defaultdict"], _each(value, other), _each(value.values(), other), value.default_factory.__name__
-    if kind is bytearray:
-        return _TAGS["bytearray"], bytes(value)
-    if kind is Ref:
-        return _TAGS["ref"], value.name, value.drop
-    if isinstance(value, EXACT):
-        return exactly(value)
-    fields = _fields(value)
-    if fields is None:
-        return _TAGS["other"], other(value)
-    if "<locals>" in kind.__qualname__:
-        raise Unkeepable(f"{kind.__qualname__} would not be found again: define the class at the top of its file")
-    return _TAGS["class"], kind.__module__, kind.__qualname__, _packed(fields, other)
-
-
-def _each(values: Collection[Any], other: Callable[[Any], Any]) -> list[Any]:
-    return list(values) if PLAIN.issuperset(map(type, values)) else [_packed(each, other) for each in values]
-
-
-def _fields(value: Any) -> Any:
-    kind = value.__class__
-    if is_struct(kind):
-        return {name: getattr(value, name) for name, _ in names_of(kind)}
-    if isinstance(value, enum.Enum):
-        return {"value": value.value}
-    if _is_named_tuple(kind):
-        return value._asdict()
-    return plain_of(value) if is_model(kind) else None
-
-
-def _is_named_tuple(kind: type) -> bool:
-    return issubclass(kind, tuple) and hasattr(kind, "_fields")
-
-
-def _unpacked(value: Any, other: Callable[[Any], Any], for_people: bool) -> Any:
+def _unpacked(value: Any, other: Callable[[Any], Any], make: Callable[[StoredObject], Any] | None) -> Any:
     if value.__class__ is not list:
         return value
     tag, first, *rest = value
     name = bytes(tag.data).decode()
+    if name in _SIMPLE:
+        return _SIMPLE[name](first, *rest)
     if name == "other":
         return other(first)
-    if name == "ref":
-        return Ref(first, drop=rest[0])
-    if name == "bytearray":
-        return bytearray(memoryview(first))
-    if name == "class":
-        fields = _unpacked(rest[1], other, for_people)
-        return fields if for_people else _made(_class_named(first, rest[0]), fields)
-    items = [_unpacked(each, other, for_people) for each in first]
+    if name == "dump":
+        return _unpacked(first, other, make) if make is None else FieldDump(_unpacked(first, other, make))
+    if name in ("class", "object"):
+        more = _unpacked(rest[2], other, make) if name == "object" else None
+        return (make or fields_for_people)(StoredObject(first, rest[0], _unpacked(rest[1], other, make), more))
+    items = [_unpacked(each, other, make) for each in first]
     if name in _SEQUENCES or name == "deque":
-        return items if for_people else deque(items, rest[0]) if name == "deque" else _SEQUENCES[name](items)
-    values = [_unpacked(each, other, for_people) for each in rest[0]]
-    pairs = dict(zip(map(str, items) if for_people else items, values, strict=True))
-    if for_people:
+        return items if make is None else deque(items, rest[0]) if name == "deque" else _SEQUENCES[name](items)
+    values = [_unpacked(each, other, make) for each in rest[0]]
+    pairs = dict(zip(keys_for_people(items) if make is None else items, values, strict=True))
+    if make is None:
         return pairs
-    return defaultdict(_FACTORIES[rest[1]], pairs) if name == "defaultdict" else _MAPPINGS[name](pairs)
+    return defaultdict(rest[1] and _FACTORIES[rest[1]], pairs) if name == "defaultdict" else _MAPPINGS[name](pairs)
 
 
-def _class_named(module: str, name: str) -> type:
-    found: Any = sys.modules.get(module)
-    for part in name.split("."):
-        found = getattr(found, "__dict__", {}).get(part)
-    if not isinstance(found, type):
-        raise ValueError(f"there is no class {name} in {module} any more: keep that name, as in {name} = NewName")
-    return found
+_SIMPLE: dict[str, Callable[..., Any]] = {
+    "ref": lambda name, drop: Ref(name, drop=drop),
+    "bytearray": lambda content: bytearray(memoryview(content)),
+    "time": time_of,
+    "unset": lambda _: msgspec.UNSET,
+}
 
 
-def _made(kind: Any, fields: Mapping[str, Any]) -> Any:
-    """Return an object with these fields. New ones get their defaults, and those that are gone are left out."""
+def fields_for_people(stored: StoredObject) -> Any:
+    """Return an object without its class: its fields with its attributes, or the plain value in it."""
+    fields = stored.fields
+    if stored.more == {"member": True}:
+        return fields["value"]
+    if isinstance(fields, dict):
+        return fields | (stored.more or {}).get("attributes", {})
+    return fields[1] if stored.more == {} and isinstance(fields, list | tuple) and _is_secret(fields) else fields
+
+
+def _is_secret(fields: Any) -> bool:
+    return len(fields) == 2 and fields[0].__class__ is bool and isinstance(fields[1], Secret)
+
+
+def keys_for_people(keys: list[Any], text: Callable[[Any], str] = str) -> list[str]:
+    """Return the keys of a mapping as texts. Of those with the same text, such as 1 and "1", the last one keeps it."""
+    names = list(map(text, keys))
+    taken, seen = set(names), set()
+    for place in reversed(range(len(names))) if len(taken) < len(names) else ():
+        if (name := names[place]) in seen:
+            name = f"{name} ({type(keys[place]).__name__})"
+            names[place] = name = f"{name} {place}" if name in taken else name
+            taken.add(name)
+        seen.add(name)
+    return names
+
+
+def class_for(stored: StoredObject, find: Find = class_named) -> type:
+    """Return the class of an object. Raises LookupError."""
+    arguments = (stored.more or {}).get("arguments", ())
+    kind: type = _type_of((stored.module, stored.name, arguments), find)
+    return kind
+
+
+def _type_of(plain: Any, find: Find) -> Any:
+    if not isinstance(plain, tuple):
+        return {"...": Ellipsis, "any": Any, None: type(None)}[plain]
+    if len(plain) == 2:
+        literal: Any = typing.Literal
+        return literal[plain[1]] if plain[0] == "literal" else functools.reduce(operator.or_, _types_of(plain[1], find))
+    module, name, arguments = plain
+    kind: Any = find(module, name)
+    if kind is None:
+        raise LookupError(f"there is no class {name} in {module} any more: keep that name, as in {name} = NewName")
+    return kind[_types_of(arguments, find)] if arguments and hasattr(kind, "__class_getitem__") else kind
+
+
+def _types_of(plain: list[Any], find: Find) -> tuple[Any, ...]:
+    return tuple(_type_of(each, find) for each in plain)
+
+
+def renamed(kind: type, names: Collection[str]) -> dict[str, str]:
+    """Return the new names for those among the stored names of fields that `field(was=...)` has replaced."""
+    return {was: name for name, was in former_names_of(kind).items() if was in names and name not in names}
+
+
+def object_of(stored: StoredObject, kind: Any = None, new_names: dict[str, str] | None = None) -> Any:
+    """Return an object. New fields get their defaults, and those that are gone are left out."""
+    kind = kind or class_for(stored)
+    fields, more = stored.fields, stored.more or {}
     if issubclass(kind, enum.Enum):
         return kind(fields["value"])
-    if is_model(kind):
-        return kind.model_validate(fields, strict=False)
-    if dataclasses.is_dataclass(kind):
-        return _dataclass(kind, fields)
-    if not (issubclass(kind, msgspec.Struct) or _is_named_tuple(kind)):
-        refuse(kind)
-    was = getattr(kind, "former_names", {})
-    names = kind._fields if _is_named_tuple(kind) else kind.__struct_fields__
-    try:
-        return kind(**{name: fields[old] for name in names for old in (was.get(name, name), name) if old in fields})
-    except TypeError as problem:
-        raise ValueError(f"{kind.__name__}: {problem}: give a new field a default") from None
+    attributes = more.get("attributes", {})
+    names = field_names(kind)
+    if names is None:
+        return classes.with_attributes(_without_fields(kind, fields), attributes)
+    if not attributes and fields.__class__ is dict and tuple(fields) == names and not (new_names or is_model(kind)):
+        return classes.made(kind, fields)
+    if isinstance(fields, dict):
+        new_names = renamed(kind, fields) if new_names is None else new_names
+        kept = {name: item for name, item in fields.items() if name not in new_names}
+        fields = {name: item for name, item in attributes.items() if name in names} | kept
+        fields |= {name: stored.fields[old] for old, name in new_names.items() if old in stored.fields}
+    if is_model(kind) and stored.more is None:
+        return models.from_stored_dump(kind, fields)
+    for name, item in fields.items():
+        if item.__class__ is FieldDump:
+            is_known = is_model(kind) and name in kind.model_fields
+            fields[name] = (
+                models.field_adapter(kind, name).validate_python([*item], strict=False)[0] if is_known else item.plain
+            )
+    is_set = [(new_names or {}).get(name, name) for name in more["set"]] if "set" in more else None
+    value = classes.made(kind, fields, is_set)
+    return classes.with_attributes(value, {name: item for name, item in attributes.items() if name not in names})
 
 
-def _dataclass(kind: Any, fields: Mapping[str, Any]) -> Any:
-    made = object.__new__(kind)  # its `__post_init__` has run when the value was new
-    field: Any
-    for field in dataclasses.fields(kind):
-        value = fields.get(field.name, field.default)
-        if value is dataclasses.MISSING:
-            if field.default_factory is dataclasses.MISSING:
-                raise ValueError(f"{kind.__name__} was kept without {field.name}: give a new field a default")
-            value = field.default_factory()
-        object.__setattr__(made, field.name, value)
-    return made
+def _without_fields(kind: Any, content: Any) -> Any:
+    """Return a secret of pydantic, or a value of a subclass of a standard type."""
+    if is_secret(kind) and _is_secret(content):
+        text = unwrapped(content[1])
+        return classes.with_attributes(
+            object.__new__(kind), {"_secret_value": text if content[0] or text == BLANK else loads(bytes.fromhex(text))}
+        )
+    if base_of(kind) is None:
+        raise ValueError(f"a {kind.__name__} cannot be kept here")
+    return classes.derived(kind, content)

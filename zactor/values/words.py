@@ -8,11 +8,14 @@ digits than a float has.
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
+import datetime
 import math
 import re
 import types
 import typing
+from collections import deque
 from collections.abc import Callable, Mapping
 from decimal import Decimal
 from typing import Any, TypeAlias
@@ -21,15 +24,23 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.text import did_you_mean, readable, word
-from zactor.units import parse_duration, parse_size
+from zactor.units import Duration, Nanoseconds, parse_duration, parse_size
+from zactor.values import models, stored
+from zactor.values.classes import class_named, field_names
 from zactor.values.codec import plain_of, value_of
+from zactor.values.comparing import fits, same
+from zactor.values.reading import reader_of
 from zactor.values.secret import BLANK, hidden, holds_secret
-from zactor.values.shapes import Ref, arms_of, bare, fields_of, is_struct, names_of, unit_of
+from zactor.values.shapes import Ref, arms_of, bare, fields_of, is_model, is_struct, names_of, unit_of
+from zactor.values.times import has_text
 
 _MISMATCH = re.compile(r"Expected `(.+?)`, got `.+?`")
 _PROBLEM = re.compile(r"^(.*?)(?: - at `\$(.*)`)?$", re.DOTALL)
 _STEP = re.compile(r"\.([^.\[\]]+)|\[([0-9]+|\.\.\.)\]")
 _NOT_FINITE = re.compile(r"([+-]?)(?:\.?nan|\.?inf|infinity)", re.IGNORECASE)
+
+_OF_A_PROGRAM = "zactor.value"
+"""The only key of a mapping that stands for a setting in its stored form."""
 
 _QUANTITIES: dict[Callable[[object], int], str] = {parse_size: "size", parse_duration: "duration"}
 
@@ -49,9 +60,11 @@ def typed(plain: Any, annotation: Any, *, is_code: bool = False) -> Any:
 
     `is_code`: a quantity may be the bare number that it is in code.
     """
+    if isinstance(plain, dict) and list(plain) == [_OF_A_PROGRAM]:
+        return _of_a_program(plain[_OF_A_PROGRAM], annotation)
     prepared = _walk(annotation, plain, (), _ready(is_code))
     try:
-        return msgspec.convert(prepared, annotation, str_keys=True, dec_hook=value_of)
+        return msgspec.convert(prepared, annotation, str_keys=True, dec_hook=_from_outside)
     except msgspec.ValidationError as error:
         matched = _PROBLEM.fullmatch(str(error))
         assert matched is not None, "the pattern takes any text"
@@ -63,8 +76,66 @@ def typed(plain: Any, annotation: Any, *, is_code: bool = False) -> Any:
             path, f"{f'expected {mismatch[1]}' if mismatch else got}, found {shown}", got.replace("`", "")
         ) from error
     except TypeError as error:
+        for arm in arms_of(annotation) if len(arms_of(annotation)) > 1 else ():  # msgspec cannot tell them apart
+            with contextlib.suppress(WrongValueError):
+                return typed(plain, arm, is_code=is_code)
         # The annotation is nothing that msgspec knows: the kind is wrong, not the file.
         raise WrongValueError((), f"a value of this type cannot be written: {error}") from error
+
+
+def _from_outside(kind: Any, plain: Any) -> Any:
+    """Return a value of a type that msgspec does not know. This is where the validators of a model run."""
+    if is_model(kind) and not isinstance(plain, kind):
+        return models.validated(kind, plain)
+    try:
+        return value_of(kind, plain, _from_outside)
+    except ValueError:
+        if holds_secret(kind):  # the error of pydantic repeats the value
+            raise ValueError("a Secret is a text: put it in quotes") from None
+        raise
+
+
+def for_topology(value: Any, annotation: Any = None) -> Any:
+    """Return a setting that a program gives, in JSON's types, so that `typed` makes the same value of it.
+
+    That is its plain form, or else its stored form: a model is then not validated a second time.
+    """
+    shown = plain(value)
+    if _is_written(value):
+        return shown
+    kind = annotation if annotation is not None and fits(annotation, value) else type(value)
+    with contextlib.suppress(Exception):  # validators are people's code
+        again = _decode_word(msgspec.json.encode(shown, enc_hook=plain_of))
+        if same(typed(again, kind, is_code=True), value):
+            return shown
+    if not _has_objects(value):
+        return shown
+    try:
+        return {_OF_A_PROGRAM: stored.Writer(find=class_named).dumps(value).hex()}
+    except stored.Unkeepable as problem:
+        raise UserError(f"this setting has no place in a topology: {problem}") from None
+
+
+def _is_written(value: Any) -> bool:
+    return value is None or isinstance(value, str | int | float)
+
+
+def _has_objects(value: Any) -> bool:
+    """Return whether a value has a part that its plain form may change, whatever its declared type is."""
+    if isinstance(value, Mapping | list | tuple | set | frozenset):
+        return any(map(_has_objects, value.values() if isinstance(value, Mapping) else value))
+    is_zoned = isinstance(value, datetime.datetime | datetime.time) and not has_text(value)
+    return is_zoned or field_names(type(value)) is not None or hasattr(value, "get_secret_value")
+
+
+def _of_a_program(digits: Any, annotation: Any) -> Any:
+    try:
+        value = reader_of(annotation).stored(bytes.fromhex(digits))
+    except (ValueError, TypeError) as problem:
+        raise WrongValueError((), f"the value that the program gave cannot be read: {problem}") from None
+    if not fits(annotation, value):
+        raise WrongValueError((), f"expected {type_name(annotation)}, found a {type(value).__name__}")
+    return value
 
 
 def _locate(value: Any, steps: str) -> tuple[tuple[str | int, ...], Any]:
@@ -101,10 +172,12 @@ def _ready(is_code: bool) -> Leaf:
 
     def ready(kind: Any, value: Any, path: Path) -> Any:
         unit = unit_of(kind)
+        if kind is datetime.timedelta and isinstance(value, str) and value.lstrip("+-")[:1] not in ("P", "p"):
+            return _timedelta(value, path)
         if unit is None:
             is_word = kind is float and isinstance(value, str) and _NOT_FINITE.fullmatch(value)
             return float(value.replace(".", "")) if is_word else value if kind is Decimal else floats(value)
-        if is_code and type(value) is int:
+        if is_code and type(value) in (int, Nanoseconds):
             return value
         try:
             return unit.parse(value)
@@ -112,6 +185,16 @@ def _ready(is_code: bool) -> Leaf:
             raise WrongValueError(path, str(error)) from error
 
     return ready
+
+
+def _timedelta(text: str, path: Path) -> datetime.timedelta:
+    try:
+        microseconds, rest = divmod(parse_duration(text), 1000)
+    except UserError as error:
+        raise WrongValueError(path, str(error)) from error
+    if rest:
+        raise WrongValueError(path, f"a timedelta has whole microseconds, found {word(text)}")
+    return datetime.timedelta(microseconds=microseconds)
 
 
 def _walk(annotation: Any, value: Any, path: Path, leaf: Leaf) -> Any:
@@ -131,9 +214,30 @@ def _walk(annotation: Any, value: Any, path: Path, leaf: Leaf) -> Any:
         return [_walk(part, item, (*path, index), leaf) for index, (part, item) in pairs]
     if isinstance(value, dict) and origin is dict and len(arguments) == 2:
         return {key: _walk(arguments[1], item, (*path, key), leaf) for key, item in value.items()}
+    if isinstance(value, dict) and list(value) == [_OF_A_PROGRAM]:
+        return value
     if isinstance(value, dict) and is_struct(origin or kind):
         return _walk_fields(origin or kind, value, path, leaf)
+    if isinstance(value, dict) and is_model(kind):
+        return _walk_model(kind, value, path, leaf)
     return leaf(kind, value, path)
+
+
+def _walk_model(kind: Any, value: dict[str, Any], path: Path, leaf: Leaf) -> Any:
+    """Keep the digits of a model's decimals. All else in it is for pydantic to read."""
+    fields = kind.model_fields.items()
+    types = {key: field.annotation for name, field in fields for key in (name, field.alias)}
+
+    def digits(own: Any, item: Any, place: Path) -> Any:
+        return leaf(own, item, place) if own is Decimal else floats(item)
+
+    def part(key: str, item: Any) -> Any:
+        with contextlib.suppress(WrongValueError):
+            if isinstance(item, Decimal | list | dict):
+                return _walk(types.get(key, Any), item, (*path, key), digits)
+        return floats(item)
+
+    return {key: part(key, item) for key, item in value.items()}
 
 
 def _walk_fields(kind: Any, value: dict[str, Any], path: Path, leaf: Leaf) -> Any:
@@ -168,6 +272,12 @@ def number(text: str) -> float | Decimal:
     """Return a number whose type is not known yet: a `Decimal` where a float would lose digits."""
     real = float(text)
     return real if math.isfinite(real) and Decimal(text) == Decimal(repr(real)) else Decimal(text)
+
+
+def _number_as_written(text: str) -> float | Decimal:
+    """Do as `number`, and keep the zeros at the end of `12.10`, too."""
+    found = number(text)
+    return Decimal(text) if text[-1] == "0" and repr(found) != text and "e" not in text.lower() else found
 
 
 def floats(value: Any) -> Any:
@@ -212,7 +322,7 @@ def read(text: str, annotation: Any) -> Any:
 
 def decoder(kind: Any) -> Callable[[bytes | str], Any]:
     """A decoder of JSON in which numbers of no declared type lose no digits."""
-    decode: Callable[[bytes | str], Any] = msgspec.json.Decoder(kind, float_hook=number).decode
+    decode: Callable[[bytes | str], Any] = msgspec.json.Decoder(kind, float_hook=_number_as_written).decode
     return decode
 
 
@@ -248,7 +358,7 @@ def written(value: Any, annotation: Any) -> str:
 
 def _quantity(kind: Any, value: Any, _path: Path) -> Any:
     unit = unit_of(kind)
-    return unit.format(value) if unit is not None and type(value) is int else value
+    return unit.format(value) if unit is not None and type(value) in (int, Nanoseconds) else value
 
 
 _AS_THEY_ARE = frozenset((type(None), bool, int))
@@ -266,11 +376,11 @@ def plain(value: Any, *, by_name: bool = True) -> Any:
     if isinstance(value, float) and not math.isfinite(value):
         return "NaN" if value != value else "Infinity" if value > 0 else "-Infinity"
     if isinstance(value, Mapping):
-        return {
-            key if key.__class__ is str and key.isascii() else _key(key): plain(item, by_name=by_name)
-            for key, item in value.items()
-        }
-    if isinstance(value, list | tuple | set | frozenset):
+        keys = [key if key.__class__ is str and key.isascii() else _key(key) for key in value]
+        if len(set(map(type, value))) > 1 and len(set(map(_key_text, keys))) < len(keys):
+            keys = stored.keys_for_people(list(value), lambda key: _key_text(_key(key)))
+        return dict(zip(keys, (plain(item, by_name=by_name) for item in value.values()), strict=True))
+    if isinstance(value, list | tuple | set | frozenset | deque):
         return [plain(item, by_name=by_name) for item in value]
     if isinstance(value, Ref):
         return value.name
@@ -291,6 +401,10 @@ def plain(value: Any, *, by_name: bool = True) -> Any:
 def _key(key: Any) -> Any:
     """A key as JSON has it: a text, or what becomes one."""
     return to_json(plain(key)) if isinstance(key, tuple | frozenset) or is_struct(type(key)) else plain(key)
+
+
+def _key_text(key: Any) -> str:
+    return key if isinstance(key, str) else to_json(key).strip('"')
 
 
 def lenient(encode: Callable[[Any], bytes]) -> Callable[[Any], bytes]:
@@ -318,7 +432,9 @@ def plain_or(text: Callable[[Any], str]) -> Callable[[Any], Any]:
         try:
             return hidden(plain_of(value))
         except TypeError:
-            return text(value)
+            return BLANK if holds_secret(value) else text(value)
+        except ValueError:  # pydantic has no JSON for it, as for bytes that are no text
+            return {name: plain(getattr(value, name)) for name in type(value).model_fields}
 
     return hook
 
@@ -337,4 +453,6 @@ def to_json(value: Any) -> str:
 def form_of(annotation: Any) -> str:
     """The form of a value that is missing: `a size such as 512B`, or its type."""
     unit = unit_of(annotation)
+    if unit is None and datetime.timedelta in map(bare, arms_of(annotation)):
+        unit = unit_of(Duration)
     return type_name(annotation) if unit is None else unit.forms

@@ -1,0 +1,106 @@
+"""Opens a stored state: decodes its attributes and tables, and fits them to the classes that the code has now.
+
+The entry `SHAPES` says how the classes were. If they still are so, no row is read. Else each one is, and those that a
+new name concerns are written again, in the same record as the new shapes. See `zactor.values.changes`. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from zactor.durability.entries import ATTRIBUTES, ROW, SHAPES, Entries
+from zactor.message import encode
+from zactor.table import Row, Table, table_by_keys, table_of
+from zactor.values.changes import Migration, are_current, decode_shapes, shapes_of
+from zactor.values.stored import Unkeepable, Writer, dumps, has_objects, loads
+
+
+def rows_by_table(entries: Entries) -> dict[int, list[Row]]:
+    """Return the rows of each table."""
+    rows: dict[int, list[Row]] = {}
+    for name, (key, value) in entries.of(ROW):
+        table, _, number = name.partition(".")
+        rows.setdefault(int(table), []).append((int(number), key, value))
+    return rows
+
+
+def add_shapes(entries: Entries, classes: Iterable[type]) -> None:
+    """Put the shapes of further classes into the entries."""
+    known = decode_shapes(entries.values[SHAPES]) if SHAPES in entries.values else None
+    if (shapes := (known or {}) | shapes_of(classes)) != known:
+        entries.put(SHAPES, encode(shapes))
+
+
+class OpenedState:
+    """The attributes (`state`) and `tables` of some entries. Raises ValueError if the classes do not fit them.
+
+    `how` is the way to raise the version, for messages.
+    """
+
+    def __init__(self, entries: Entries, how: str, *, is_upgrade: bool) -> None:
+        self._entries, self._rows = entries, rows_by_table(entries)
+        self._keys: list[tuple[int, Any]] = []  # that only the upgrade can replace, each with its table
+        self._writer = Writer(self._number)
+        self.tables: dict[int, Table[Any, Any]] = {}
+        shapes = decode_shapes(entries.values[SHAPES]) if SHAPES in entries.values else None
+        self.migration = migration = Migration(shapes, how, is_upgrade=is_upgrade)
+        if shapes is not None and are_current(shapes) and not is_upgrade:
+            self.state: dict[str, Any] = loads(entries.values[ATTRIBUTES], self._table)
+            return
+        for number, rows in self._rows.items():
+            self.tables[number] = self._migrated(number, rows)
+        self.state, content = self._read(entries.values[ATTRIBUTES], self._table)
+        if content != entries.values[ATTRIBUTES]:
+            entries.put(ATTRIBUTES, content)
+        entries.put(SHAPES, encode(shapes_of(migration.classes | self._writer.classes)))
+
+    def check_keys(self, tables: dict[int, Table[Any, Any]]) -> None:
+        """Raise `Unkeepable` for a key that the upgrade had to replace, and has left in one of these tables."""
+        for number, key in self._keys:
+            if key in tables.get(number, ()):
+                dumps(key)
+
+    def _table(self, number: int) -> Table[Any, Any]:
+        if number not in self.tables:
+            self.tables[number] = table_of(self._rows.get(number, ()))
+        return self.tables[number]
+
+    def _number(self, table: Any) -> int:
+        return next(number for number, each in self.tables.items() if each is table)
+
+    def _read(self, content: bytes, *other: Any) -> tuple[Any, bytes]:
+        """Return a value, and the bytes that it has from now on."""
+        migration = self.migration
+        value = migration.read(content, *other)
+        if migration.is_changed and not migration.needs_upgrade and has_objects(content):
+            try:
+                return value, self._writer.dumps(value)
+            except Unkeepable as problem:
+                if SHAPES in self._entries.values:  # else zactor 0.1.0 wrote it, and it is readable as it is
+                    raise ValueError(str(problem)) from None
+        return value, content
+
+    def _migrated(self, number: int, rows: list[Row]) -> Table[Any, Any]:
+        by_key: dict[Any, Row] = {}
+        unfinished = {}
+        for row in sorted(rows):
+            key, name = self._read(row[1])
+            if self.migration.needs_upgrade:
+                try:
+                    name = self._writer.dumps(key)
+                except Unkeepable:
+                    self._keys.append((number, key))
+            if key in by_key:
+                raise ValueError(f"two stored rows would have the same key, {key!r:.60}: keep the fields of its class")
+            content = row[2]
+            if has_objects(content):
+                value, content = self._read(content)
+                if self.migration.needs_upgrade:
+                    unfinished[key] = value
+            by_key[key] = row[0], name, content
+            if (name, content) != row[1:]:
+                self._entries.put(f"{ROW}{number}.{row[0]}", (name, content))
+        table = table_by_keys(by_key)
+        table.update(unfinished)  # the upgrade gets these very objects, and they are written when it ends
+        return table

@@ -1,0 +1,184 @@
+"""Copies for a receiver in the same process: it shares nothing with the sender that can change.
+
+Parts that cannot change are shared. `copier` says from a type alone whether its values need a copy at all.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import dataclasses
+import datetime
+import decimal
+import enum
+import functools
+import operator
+import typing
+import uuid
+from collections import Counter, OrderedDict, defaultdict, deque
+from pathlib import Path, PurePath
+from typing import Any
+
+import msgspec
+
+from zactor.units import Nanoseconds
+from zactor.values import classes
+from zactor.values.classes import attributes_in, field_names, fields_in, is_shipped, with_attributes, with_subclasses
+from zactor.values.comparing import is_handle
+from zactor.values.plain import PLAIN, TOO_DEEP, Pack, Unkeepable, refusal
+from zactor.values.secret import Secret, is_secret
+from zactor.values.shapes import Ref, arms_of, class_of, is_model, is_row, resolved, types_in, types_of
+
+_VALUES = (datetime.date, datetime.time, datetime.timedelta, decimal.Decimal, uuid.UUID, Secret, Ref, msgspec.Raw)
+_FIXED = PLAIN | {*_VALUES, datetime.datetime, type(Path()), Nanoseconds, msgspec.UnsetType, msgspec.msgpack.Ext}
+"""Types whose values cannot change, and have no parts that can."""
+
+
+def copied(value: Any, *, shares_handles: bool = False) -> Any:
+    """Return a copy of a value, or the value itself if nothing in it can change.
+
+    Raises `Unkeepable` for an object that is equal only to itself, such as a connection, unless `shares_handles`.
+    """
+    try:
+        return _copied(value, shares_handles)
+    except RecursionError:
+        if shares_handles:
+            return copy.deepcopy(value)
+        raise Unkeepable(TOO_DEEP) from None
+
+
+def _copied(value: Any, shares_handles: bool) -> Any:
+    kind = value.__class__
+    if kind in _FIXED:
+        return value
+    if kind in (list, set, tuple, frozenset):
+        if _FIXED.issuperset(map(type, value)):
+            return kind(value)
+        items = [_copied(item, shares_handles) for item in value]
+        return value if kind.__hash__ and all(map(operator.is_, items, value)) else kind(items)
+    if kind in (dict, OrderedDict, Counter, defaultdict):
+        if _FIXED.issuperset(map(type, value)) and _FIXED.issuperset(map(type, value.values())):
+            return value.copy()
+        pairs = {_copied(key, shares_handles): _copied(item, shares_handles) for key, item in value.items()}
+        return pairs if kind is dict else kind(value.default_factory, pairs) if kind is defaultdict else kind(pairs)
+    if kind is deque:
+        return deque([_copied(item, shares_handles) for item in value], value.maxlen)
+    if isinstance(value, enum.Enum):
+        return value
+    if field_names(kind) is not None:
+        return _object(value, shares_handles)
+    if not is_handle(value):
+        return _by_python(value, shares_handles)
+    if shares_handles or callable(value) or not hasattr(value, "__dict__"):
+        return value
+    raise Unkeepable(refusal(value, "sent"))
+
+
+def _by_python(value: Any, shares_handles: bool) -> Any:
+    """Copy a value of any other class that has `==`."""
+    if classes.can_be_derived(value):  # `deepcopy` would run its constructor again
+        value_ = classes.derived(value.__class__, _copied(classes.base_value(value), shares_handles))
+        return with_attributes(value_, _copied(attributes_in(value), True))
+    with contextlib.suppress(TypeError, copy.Error):
+        return value if callable(value) else copy.deepcopy(value)
+    if shares_handles:
+        return value
+    raise Unkeepable(refusal(value, "sent"))
+
+
+def _object(value: Any, shares_handles: bool) -> Any:
+    kind, attributes = value.__class__, attributes_in(value)
+    try:
+        fields = fields_in(value)
+    except AttributeError:  # a field has no value
+        return copy.deepcopy(value)
+    changes = {}
+    for name, item in fields.items():
+        if item.__class__ not in _FIXED:
+            try:
+                if (own := _copied(item, shares_handles or is_model(kind))) is not item:
+                    changes[name] = own
+            except Unkeepable as problem:
+                raise Unkeepable(f"{kind.__name__}.{name}: {problem}") from None
+    if not (changes or attributes) and _is_frozen(kind):
+        return value
+    if isinstance(value, msgspec.Struct):
+        result = with_attributes(value.__copy__(), changes)  # type: ignore[attr-defined]
+    else:
+        result = classes.made(kind, fields | changes, getattr(value, "__pydantic_fields_set__", None))
+    return with_attributes(result, _copied(attributes, True)) if attributes else result
+
+
+@functools.lru_cache(maxsize=4096)
+def _is_frozen(kind: Any) -> bool:
+    if is_model(kind):
+        return bool(kind.model_config.get("frozen")) and not kind.__private_attributes__
+    if dataclasses.is_dataclass(kind):
+        return bool(kind.__dataclass_params__.frozen)  # type: ignore[union-attr]
+    return is_row(kind) or bool(kind.__struct_config__.frozen)
+
+
+def may_change(annotation: Any) -> bool:
+    """Return whether values of a type, or of the subclasses that it has by now, can change after they were sent."""
+    try:
+        waiting = types_in(annotation)
+        for kind in waiting:  # which grows meanwhile
+            if _changes_itself(kind):
+                return True
+            own = class_of(kind)
+            if field_names(own) is not None and not is_shipped(own):
+                waiting += [part for each in with_subclasses(own)[1:] for part in types_in(each) if part not in waiting]
+    except NameError:  # the type of a field is not defined
+        return True
+    return False
+
+
+def _changes_itself(kind: Any) -> bool:
+    own = class_of(kind)
+    if own in _FIXED or own is typing.Literal or len(arms_of(kind)) > 1:
+        return False
+    if own in (tuple, frozenset):
+        return not typing.get_args(kind)
+    if field_names(own) is not None:
+        sets_attributes = hasattr(own, "__post_init__") and own.__dictoffset__ != 0
+        is_open = own in (msgspec.Struct,) or own.__name__ == "Message" or classes.allows_extra(own)
+        return not _is_frozen(own) or sets_attributes or is_open
+    is_simple = isinstance(own, type) and issubclass(own, enum.Enum | PurePath)
+    return not (is_simple or (is_secret(own) and own is kind))
+
+
+def copier(annotation: Any) -> Pack | None:
+    """Return a function that copies values of a type, or None if they cannot change."""
+    if not may_change(annotation):
+        return None
+    kind = resolved(annotation)
+    if (
+        class_of(kind) in (list, set, dict)
+        and typing.get_args(kind)
+        and not any(map(may_change, typing.get_args(kind)))
+    ):
+        own = class_of(kind)
+        return lambda value: value.copy() if value.__class__ is own else copied(value)
+    return copied
+
+
+def struct_copier(kind: Any) -> Pack | None:
+    """Return a function that copies structs of exactly this class, or None if they cannot change."""
+    if not _is_frozen(kind) or kind.__struct_config__.dict:
+        return copied
+    try:
+        copiers = [(name, each) for name, type_ in types_of(kind).items() if (each := copier(type_)) is not None]
+    except NameError:
+        return copied
+    set_field = msgspec.structs.force_setattr
+
+    def copy_struct(value: Any) -> Any:
+        result = value.__copy__()
+        for name, each in copiers:
+            try:
+                set_field(result, name, each(getattr(value, name)))
+            except Unkeepable as problem:
+                raise Unkeepable(f"{kind.__name__}.{name}: {problem}") from None
+        return result
+
+    return copy_struct if copiers else None

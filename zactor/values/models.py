@@ -1,0 +1,208 @@
+"""pydantic models and their dumps: the JSON form in which most of them travel.
+
+A dump is read by the types of its fields, so no validator runs again. Only pydantic itself can read the dump of a
+model with serializers of its own. `exact_dump` says whether a dump is enough; if not, `stored.py` has the model.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import types
+import typing
+from collections.abc import Mapping
+from typing import Any
+
+from zactor.values.classes import allows_extra, made
+from zactor.values.comparing import COLLECTIONS, same
+from zactor.values.renames import former_names_of
+from zactor.values.shapes import arms_of, class_of, is_model, is_struct, item_types, pair_types, resolved, types_of
+
+_JSON_OPTIONS = ("use_enum_values", "json_encoders", "ser_json_bytes", "ser_json_timedelta", "ser_json_temporal")
+"""Options of a model by which its dump differs from that of the types of its fields."""
+
+
+class Ambiguous(ValueError):
+    """A value has a field that its class lacks, and lacks one that its class has. One may be the other."""
+
+
+def check_names(kind: type, left: list[str], missing: list[str]) -> None:
+    """Raise `Ambiguous` if a value that was sent may have a field under another name."""
+    if left and (unknown := [name for name in missing if name not in former_names_of(kind)]):
+        mend = f'say which of them was which: {unknown[0]} = field(was="{left[0]}"), or was="" for a new one'
+        raise Ambiguous(f"{kind.__name__} was sent with {left[0]}, and has {unknown[0]} here: {mend}")
+
+
+def validated(kind: Any, plain: Any) -> Any:
+    """Return the model for input from outside. Raises ValueError, which names the fields and not their values."""
+    try:
+        return kind.model_validate(plain, strict=False)
+    except ValueError as problem:
+        found = [(".".join(map(str, each["loc"])), each["msg"]) for each in problem.errors()]  # type: ignore[attr-defined]
+        raise ValueError("; ".join(f"{where}: {text}" if where else text for where, text in found)) from None
+
+
+def dump_of(value: Any) -> Any:
+    """Return the dump of a model. Raises ValueError and TypeError."""
+    try:
+        return value.model_dump(mode="json", warnings=False)
+    except TypeError:  # the class has a `model_dump` of its own
+        return value.model_dump(mode="json")
+
+
+def exact_dump(value: Any) -> tuple[Any] | None:
+    """Return the dump of a model, in a tuple, if `from_dump` makes the same model of it without any validator."""
+    kind = value.__class__
+    with contextlib.suppress(Exception):  # serializers are people's code
+        plain = dump_of(value)
+        if isinstance(plain, dict) and not allows_extra(kind):  # for readers that still have the former names
+            plain = {was: plain[name] for name, was in former_names_of(kind).items() if was} | plain
+        if same(_model(kind, plain, is_trial=True), value):
+            return (plain,)
+    return None
+
+
+def from_dump(kind: Any, plain: Any) -> Any:
+    """Return the model of a dump that was sent. Raises ValueError."""
+    try:
+        return _model(kind, plain, is_trial=False)
+    except Ambiguous:
+        raise
+    except (ValueError, TypeError):  # zactor 0.1.0 has sent it, or another version of its class
+        return validated(kind, plain)
+
+
+def from_stored_dump(kind: Any, plain: Any) -> Any:
+    """Return the model of a dump as zactor 0.1.0 kept it: validated, but with the values that the dump has."""
+    try:
+        model = validated(kind, plain)
+    except ValueError as problem:
+        try:
+            return _by_fields(kind, plain, is_trial=False)[0]
+        except (ValueError, TypeError):
+            raise problem from None
+    with contextlib.suppress(ValueError, TypeError):
+        if not _has_own_dump(kind) and (again := dump_of(model)) != plain:
+            fields = _fields(kind, plain, is_trial=False)[0]
+            changed = [name for name in fields if not isinstance(again, dict) or again.get(name) != plain.get(name)]
+            vars(model).update({name: fields[name] for name in changed or fields})
+            model.__pydantic_fields_set__.update(fields)
+    return model
+
+
+def _model(kind: Any, plain: Any, *, is_trial: bool) -> Any:
+    if _has_own_dump(kind) or kind.__private_attributes__:
+        if is_trial and _has_validators(kind):
+            raise ValueError("its validators would run again")
+        return from_stored_dump(kind, plain)
+    model, left, missing = _by_fields(kind, plain, is_trial=is_trial)
+    if is_trial and missing:
+        raise ValueError("the reader may have another default")
+    check_names(kind, left, [name for name in missing if not kind.model_fields[name].exclude])
+    return model
+
+
+def _by_fields(kind: Any, plain: Any, *, is_trial: bool) -> tuple[Any, list[str], list[str]]:
+    """Return a model, the keys of the dump that it has no field for, and the fields that the dump lacks."""
+    fields, left = _fields(kind, plain, is_trial=is_trial)
+    return made(kind, left | fields), list(left), [name for name in kind.model_fields if name not in fields]
+
+
+def _fields(kind: Any, plain: Any, *, is_trial: bool) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Return the fields in a dump, and the rest of it."""
+    if kind.__pydantic_root_model__:
+        plain = {"root": plain}
+    if not isinstance(plain, dict):
+        raise TypeError(f"a {kind.__name__} is a mapping")
+    fields, left, former = {}, dict(plain), former_names_of(kind)
+    for name, field in kind.model_fields.items():
+        for key in (name, field.serialization_alias, former.get(name)):
+            if key in left:
+                fields[name] = _value(field.annotation, left.pop(key), is_trial)
+                break
+    known = {*former.values(), *_computed_keys(kind)}
+    return fields, {key: item for key, item in left.items() if key not in known}
+
+
+def keys_beside_fields(kind: Any) -> list[str]:
+    """Return the keys that a dump may have beside the names of its fields: aliases, and computed fields."""
+    return [*_computed_keys(kind), *(field.serialization_alias for field in kind.model_fields.values())]
+
+
+def _computed_keys(kind: Any) -> list[str]:
+    return [key for name, field in kind.model_computed_fields.items() for key in (name, field.alias) if key]
+
+
+def _value(annotation: Any, plain: Any, is_trial: bool) -> Any:
+    """Return the value of a part of a dump, by its type alone. Raises ValueError and TypeError."""
+    if annotation is plain.__class__:
+        return plain
+    kind = resolved(annotation)
+    own = class_of(kind)
+    if kind is Any or kind is plain.__class__:
+        return plain
+    if len(arms := arms_of(kind)) > 1:
+        for arm in sorted(arms, key=lambda arm: not _suits(resolved(arm), plain)):
+            with contextlib.suppress(ValueError, TypeError):
+                return _value(arm, plain, is_trial)
+        raise ValueError("it has none of its types")
+    if is_model(own):
+        return _model(own, plain, is_trial=is_trial)
+    if is_struct(own) and isinstance(plain, dict):
+        return made(own, {n: _value(type_, plain[n], is_trial) for n, type_ in types_of(kind).items() if n in plain})
+    if own in COLLECTIONS and isinstance(plain, list):
+        return own(_value(*each, is_trial) for each in zip(item_types(kind, len(plain)), plain, strict=True))
+    if own is dict and isinstance(plain, dict):
+        key, item = pair_types(kind)
+        return {_value(key, each, is_trial): _value(item, other, is_trial) for each, other in plain.items()}
+    return adapter_of(kind).validate_python(plain)
+
+
+def _suits(kind: Any, plain: Any) -> bool:
+    """Return whether a part of a dump looks like that of this type, among those of a union."""
+    return class_of(kind) is plain.__class__ or (isinstance(plain, dict) and plain.keys() == types_of(kind).keys())
+
+
+@functools.lru_cache(maxsize=4096)
+def adapter_of(kind: Any) -> Any:
+    """Return the adapter by which pydantic reads a type."""
+    import pydantic
+
+    return pydantic.TypeAdapter(kind)
+
+
+@functools.lru_cache(maxsize=4096)
+def field_adapter(kind: Any, name: str) -> Any:
+    """Return the adapter by which pydantic writes and reads a list of one field, for types such as URLs."""
+    import pydantic
+
+    field = kind.model_fields[name]
+    whole = typing.cast("Any", typing.Annotated)[field.annotation, *field.metadata, None]
+    # As the item of a list, since a model or a dataclass alone takes no configuration.
+    return pydantic.TypeAdapter(types.GenericAlias(list, whole), config={"arbitrary_types_allowed": True})
+
+
+@functools.lru_cache(maxsize=4096)
+def _has_own_dump(kind: Any) -> bool:
+    decorators = kind.__pydantic_decorators__
+    if decorators.field_serializers or decorators.model_serializers or any(map(kind.model_config.get, _JSON_OPTIONS)):
+        return True
+    waiting = [part for field in kind.model_fields.values() for part in (field.annotation, *field.metadata)]
+    for part in waiting:  # which grows meanwhile
+        waiting += typing.get_args(part)
+    return any(
+        type(part).__name__ in ("PlainSerializer", "WrapSerializer", "EncodedBytes", "EncodedStr") for part in waiting
+    )
+
+
+@functools.lru_cache(maxsize=4096)
+def _has_validators(kind: Any) -> bool:
+    waiting = [kind.__pydantic_core_schema__]
+    for part in waiting:  # which grows meanwhile
+        if isinstance(part, Mapping):
+            if str(part.get("type")).startswith("function-"):
+                return True
+            waiting += [item for key, item in part.items() if key not in ("serialization", "metadata", "default")]
+        elif isinstance(part, list):
+            waiting += part
+    return False

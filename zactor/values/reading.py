@@ -1,0 +1,269 @@
+"""Values of declared types, read from msgpack.
+
+The decoder in C reads nearly all of them. It takes no extension where it knows the type, so a value that has one is
+read here part by part. `DECLARED` and `LOOSE` are the extensions that have a value in the form of `stored.py`.
+"""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import dataclasses
+import enum
+import functools
+from collections.abc import Callable, Collection, Mapping, MutableSet
+from collections.abc import Set as AbstractSet
+from pathlib import PurePath
+from typing import Any
+
+import msgspec
+from msgspec import Raw, ValidationError
+
+from zactor.values import classes, models, stored
+from zactor.values.classes import base_of, class_named, field_names, is_shipped, with_subclasses
+from zactor.values.comparing import fits
+from zactor.values.plain import Decode, decode_any, extension, simple_of
+from zactor.values.secret import is_secret
+from zactor.values.shapes import (
+    Ref,
+    arms_of,
+    class_of,
+    is_model,
+    is_row,
+    is_struct,
+    is_typed_dict,
+    item_types,
+    names_of,
+    pair_types,
+    resolved,
+    types_in,
+    types_of,
+)
+
+OBJECTS = DECLARED, LOOSE = 7, 8
+"""Extensions: a value that its declared type alone would not bring back; one whose declared type is `Any`."""
+
+_EXTENSIONS = frozenset((0xC7, 0xC8, 0xC9, *range(0xD4, 0xD9)))
+_ARRAYS = frozenset((0xDC, 0xDD, *range(0x90, 0xA0)))
+_MAPS = frozenset((0xDE, 0xDF, *range(0x80, 0x90)))
+"""The first bytes of these values in msgpack."""
+
+_items = msgspec.msgpack.Decoder(list[Raw]).decode
+_by_name = msgspec.msgpack.Decoder(dict[str, Raw]).decode
+
+
+def value_of(kind: Any, plain: Any, inner: Callable[[Any, Any], Any] | None = None) -> Any:
+    """Return a value of a type that msgspec does not know, from the plain value that was sent. Raises ValueError.
+
+    `inner` does the same for its parts.
+    """
+    own = class_of(kind)
+    if own is Ref and plain.__class__ is str:
+        return simple_of(kind, plain)
+    if isinstance(own, type) and isinstance(plain, own):
+        return plain
+    if is_model(own):
+        return _as_model(own, plain) if is_model(plain.__class__) else models.from_dump(own, plain)
+    if is_secret(own) and hasattr(own, "get_secret_value"):
+        return models.adapter_of(kind).validate_python(plain)
+    if own is collections.deque or own is collections.defaultdict or _is_derived(own):
+        return _derived(kind, plain, inner or value_of)
+    return simple_of(kind, plain)
+
+
+def _as_model(kind: Any, model: Any) -> Any:
+    """Return a model of another class than the declared one, such as `Page` for `Page[Item]`, as the declared one."""
+    if not fits(kind, model):
+        raise ValueError(f"expected a {kind.__name__}, found a {type(model).__name__}")
+    return classes.made(kind, classes.fields_in(model), model.__pydantic_fields_set__)
+
+
+def _is_derived(kind: Any) -> bool:
+    return isinstance(kind, type) and base_of(kind) not in (None, PurePath)
+
+
+def _derived(kind: Any, plain: Any, inner: Callable[[Any, Any], Any]) -> Any:
+    """Return a value of a subclass of a standard type from a plain value. Its constructor checks it."""
+    own = class_of(kind)
+    if issubclass(own, Mapping):
+        base: Any = dict[pair_types(kind)]  # type: ignore[misc]
+    else:
+        base = base_of(own) or list
+        base = base[item_types(kind, 1)] if base in (list, set, frozenset) else base
+    value = msgspec.convert(plain, base, str_keys=True, dec_hook=inner)
+    if own is collections.defaultdict:
+        return own(None, value)
+    return own(value) if isinstance(value, Collection | int | float) else classes.derived(own, value)
+
+
+def concrete(kind: Any) -> Any:
+    """Return the class that msgspec makes for a type of collections, or None if it knows no such type."""
+    own = class_of(kind)
+    if own in (list, tuple, set, frozenset, dict):
+        return own
+    if getattr(own, "__module__", "") != "collections.abc" or not issubclass(own, Collection):
+        return None
+    return dict if issubclass(own, Mapping) else set if own in (AbstractSet, MutableSet) else list
+
+
+@functools.lru_cache(maxsize=4096)
+def _reader(kind: Any) -> Reader:
+    return Reader(kind)
+
+
+def reader_of(kind: Any) -> Reader:
+    """Return the reader for a type."""
+    try:
+        return _reader(kind)
+    except TypeError:  # metadata of an `Annotated` that has no hash, and so no place in the cache
+        return Reader(kind)
+
+
+class Reader:
+    """Reads values of one type. `decode` is the quick way, and `by_parts` the one that takes every extension."""
+
+    def __init__(self, kind: Any) -> None:
+        self._kind = kind
+        self._classes: dict[tuple[str, str], type] = {}
+        self._decoders: list[tuple[Any, Decode | None]] = []
+        self.decode: Decode = self.in_c(kind) or self.by_parts
+
+    def in_c(self, kind: Any) -> Decode | None:
+        """Return msgspec's decoder for a part of the type. There is none for a union that it cannot tell apart."""
+        for known, decode in self._decoders:
+            if known is kind or known == kind:
+                return decode
+        try:
+            decode = msgspec.msgpack.Decoder(kind, dec_hook=value_of, ext_hook=self._extension).decode
+        except TypeError:
+            decode = None
+        self._decoders.append((kind, decode))
+        return decode
+
+    def find(self, module: str, name: str) -> type | None:
+        """Return a class by its name. Those that the type declares come first: a file is imported in several ways."""
+        found = self._classes.get((module, name))
+        if found is None:
+            declared = [own for own in map(class_of, types_in(self._kind)) if isinstance(own, type)]
+            declared += [own.__pydantic_generic_metadata__["origin"] or own for own in declared if is_model(own)]  # type: ignore[attr-defined]
+            declared += [each for own in declared if field_names(own) is not None for each in with_subclasses(own)]
+            named = [each for each in declared if each.__qualname__ == name and _may_be(each.__module__, module)]
+            found = min(named, key=lambda each: each.__module__ != module) if named else class_named(module, name)
+            if found is not None:
+                self._classes[module, name] = found
+        return found
+
+    def _extension(self, code: int, content: memoryview) -> Any:
+        if code not in OBJECTS:
+            return extension(code, content, self._extension)
+        if code == DECLARED:
+            return self.stored(bytes(content))
+        return stored.loads(bytes(content), _same, make=self._object_or_fields)
+
+    def stored(self, content: bytes) -> Any:
+        """Decode a value in the form of `stored.py`. Raises ValueError."""
+        return stored.loads(content, _same, make=self._object)
+
+    def _object(self, each: stored.StoredObject) -> Any:
+        kind = stored.class_for(each, self.find)
+        names = field_names(kind)
+        if names is not None and not issubclass(kind, enum.Enum) and not (is_model(kind) and each.more is None):
+            given = {stored.renamed(kind, each.fields).get(name, name) for name in each.fields}
+            models.check_names(kind, sorted(given.difference(names)), [name for name in names if name not in given])
+        return stored.object_of(each, kind)
+
+    def _object_or_fields(self, each: stored.StoredObject) -> Any:
+        """Return an object where any value may stand. A reader that cannot import its class gets its fields."""
+        try:
+            stored.class_for(each, self.find)
+        except (LookupError, ImportError):
+            return stored.fields_for_people(each)
+        return self._object(each)
+
+    def by_parts(self, body: bytes | Raw) -> Any:
+        """Decode a value that may have extensions anywhere. Raises `msgspec.MsgspecError` and ValueError."""
+        return self.part(self._kind, body)
+
+    def part(self, annotation: Any, body: bytes | Raw) -> Any:
+        """Decode a value of one of the types within the whole."""
+        problem = ValidationError(f"Expected `{annotation}`")
+        if (decode := self.in_c(annotation)) is not None:
+            try:
+                return decode(body)
+            except ValidationError as found:
+                if not is_beyond_c(found):
+                    raise
+                problem = found
+        first, kind = memoryview(body)[0], resolved(annotation)
+        if first not in _ARRAYS and first not in _MAPS:
+            value = self.in_c(Any)(body)  # type: ignore[misc]
+            if first in _EXTENSIONS and getattr(msgspec.msgpack.decode(body), "code", None) not in OBJECTS:
+                return (
+                    msgspec.convert(value, annotation, builtin_types=(bytes,), dec_hook=value_of) if decode else value
+                )
+            if fits(kind, value):
+                return value
+            raise problem
+        if len(arms := arms_of(kind)) == 1:
+            return self._collection(kind, body, problem)
+        for arm in arms:
+            with contextlib.suppress(ValidationError):
+                return self.part(arm, body)
+        raise problem
+
+    def _collection(self, kind: Any, body: bytes | Raw, problem: ValidationError) -> Any:
+        own = class_of(kind)
+        if is_struct(own) or is_row(own) or is_typed_dict(own):
+            return self._with_fields(kind, body, problem)
+        if concrete(kind) is dict:
+            key, item = pair_types(kind)
+            pairs = self.in_c(dict[key, Raw])  # type: ignore[valid-type]
+            if pairs is not None:
+                return {each: self.part(item, other) for each, other in pairs(body).items()}
+        elif concrete(kind) is not None and len(parts := item_types(kind, len(items := _items(body)))) == len(items):
+            return concrete(kind)(map(self.part, parts, items))
+        raise problem
+
+    def _with_fields(self, kind: Any, body: bytes | Raw, problem: ValidationError) -> Any:
+        own, types = class_of(kind), types_of(kind)
+        config: Any = getattr(own, "__struct_config__", None)
+        tag = [] if config is None or config.tag is None else [config.tag_field]
+        keys = dict(names_of(own)) or {name: name for name in types}
+        is_array = is_row(own) or (config is not None and config.array_like)
+        parts = dict(zip([*tag, *keys.values()], _items(body), strict=False)) if is_array else _by_name(body)
+        if tag and tag[0] in parts and msgspec.msgpack.decode(parts[tag[0]]) != config.tag:
+            raise problem
+        fields = {name: self.part(types[name], parts[key]) for name, key in keys.items() if key in parts}
+        if not dataclasses.is_dataclass(own):
+            return own(**fields)  # type: ignore[operator]
+        value = classes.made(own, fields)
+        if hasattr(value, "__post_init__"):  # as the decoder in C does
+            value.__post_init__()
+        return value
+
+
+def is_beyond_c(problem: ValidationError) -> bool:
+    """Return whether the decoder in C has met what it does not take: an extension, or `True` for a whole number."""
+    text = str(problem)
+    return "got `ext`" in text or ("got `bool`" in text and ("int" in text or "float" in text))
+
+
+def read(decode: Decode, kind: Any, body: bytes | Raw) -> Any:
+    """Decode with a decoder of that type, or part by part if it has met an extension."""
+    try:
+        return decode(body)
+    except ValidationError as problem:
+        if not is_beyond_c(problem) or (is_shipped(kind) and "got `ext`" not in str(problem)):
+            raise
+    if is_shipped(kind):  # the limits of its fields hold, and it has no extension but long numbers
+        return msgspec.convert(decode_any(body), kind, builtin_types=(bytes,), dec_hook=value_of)
+    return reader_of(kind).by_parts(body)
+
+
+def _may_be(one: str, other: str) -> bool:
+    """Return whether two names of modules may mean one file."""
+    return "__main__" in (one, other) or one.rpartition(".")[2] == other.rpartition(".")[2]
+
+
+def _same(value: Any) -> Any:
+    return value

@@ -1,0 +1,68 @@
+"""`field(was=...)` gives a field of a message, struct, dataclass or pydantic model its former name."""
+
+from __future__ import annotations
+
+import dataclasses
+import sys
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+
+_FORMER = "__former_names__"
+
+
+def field(*, was: str, default: Any = msgspec.NODEFAULT, default_factory: Any = msgspec.NODEFAULT) -> Any:
+    """Declare a field whose name has changed: `amount: int = field(was="cents")`.
+
+    Stored values and processes with the older class are then understood. `was=""` says that a field is new, where
+    another one has gone. `default` and `default_factory` are those of `dataclasses.field`.
+    """
+    renamed = Renamed(was, default, default_factory)
+    body = sys._getframe(1).f_locals
+    if "__qualname__" not in body or "__module__" not in body:
+        return renamed
+    # A struct takes only msgspec's own field, and nothing says yet whether this class body is that of a struct.
+    body.setdefault("__renamed_fields__", _Pending(body)).fields.append(renamed)
+    return renamed.of_struct
+
+
+class Renamed(dataclasses.Field[Any]):
+    """A field with a former name, as dataclasses and pydantic take it. Structs take `of_struct`."""
+
+    def __init__(self, was: str, default: Any, default_factory: Any) -> None:
+        given: Any = {"default": default, "default_factory": default_factory}
+        given = {name: value for name, value in given.items() if value is not msgspec.NODEFAULT}
+        usual = dataclasses.field(**given)
+        for name in usual.__slots__:
+            setattr(self, name, getattr(usual, name))
+        self.was, self.of_struct = was, msgspec.field(**given)
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        setattr(owner, _FORMER, {**vars(owner).get(_FORMER, {}), name: self.was})
+
+
+class _Pending:
+    """The renamed fields of a class body. When the class is made, each gets the form that this class takes."""
+
+    def __init__(self, body: Mapping[str, Any]) -> None:
+        self._body = body
+        self.fields: list[Renamed] = []
+
+    def __set_name__(self, owner: type, own_name: str) -> None:
+        names = {id(value): name for name, value in self._body.items()}
+        for renamed in self.fields:
+            if (name := names.get(id(renamed.of_struct))) is not None:
+                renamed.__set_name__(owner, name)
+                if not issubclass(owner, msgspec.Struct):
+                    setattr(owner, name, renamed)
+        delattr(owner, own_name)
+
+
+def former_names_of(kind: type) -> dict[str, str]:
+    """Return the former name of each renamed field of a class."""
+    found: dict[str, str] = {}
+    for base in reversed(kind.__mro__):
+        for names in map(vars(base).get, ("former_names", _FORMER)):
+            found |= names if isinstance(names, dict) else {}
+    return found
