@@ -94,7 +94,7 @@ if typing.TYPE_CHECKING:
         former_names: ClassVar[dict[str, str]]
         answer: ClassVar[Any]
         _may_change: ClassVar[bool]
-        """Whether a receiver in this process needs a copy. It is True until `detached` has looked at the class."""
+        """Whether a receiver in this process needs a copy. It is True until `may_change` has looked at the class."""
         idempotent: ClassVar[bool]
         """To handle it twice does no harm: `class Get(Message[str], idempotent=True)`. A balancer may then do so."""
 
@@ -191,17 +191,23 @@ def answer_decoder(kind: type[Message[Any]]) -> Callable[[bytes | msgspec.Raw], 
 _copiers: dict[type, Callable[[Any], Any]] = {}
 
 
+def may_change(kind: type[Message[Any]]) -> bool:
+    """Return whether the messages of a class can change after they were sent, so that each receiver needs a copy."""
+    if kind._may_change and kind not in _copiers:
+        copy = struct_copier(kind)
+        if copy is None:
+            kind._may_change = False
+        else:
+            _copiers[kind] = copy
+    return kind._may_change
+
+
 def detached(message: M) -> M:
     """Return a message that shares nothing with this one that can change. Raises TypeError for one that has no copy."""
     kind = message.__class__
-    copy = _copiers.get(kind)
-    if copy is None:
-        copy = struct_copier(kind) if kind._may_change else None
-        if copy is None:
-            kind._may_change = False
-            return message
-        _copiers[kind] = copy
-    return copy(message)  # type: ignore[no-any-return]
+    if kind in _copiers or may_change(kind):
+        return _copiers[kind](message)  # type: ignore[no-any-return]
+    return message
 
 
 @functools.cache
