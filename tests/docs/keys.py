@@ -157,6 +157,9 @@ KEYS: dict[str, dict[str, Key]] = {
         "away": Key("away: store", "One replica of this node may stop for good. The clients must go on without it."),
         "without": Key("without: [slow_disk]", "Faults that the seed does not draw."),
         "steady": Key("steady: greeter", "Nodes whose computers have a true clock. All other clocks are wrong."),
+        "operators": Key(
+            "operators: {store: [lose_folder]}", "What [operators](testing.md#operators) do to these nodes.", "-"
+        ),
         "ppm": Key("ppm: 25", "The largest drift of a clock, in parts per million."),
     },
 }

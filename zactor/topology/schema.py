@@ -26,7 +26,7 @@ from zactor.topology.model import (
     TRANSPORTS,
     WHENS,
 )
-from zactor.topology.trials import FAULTS, PLACES
+from zactor.topology.trials import FAULTS, OPERATIONS, PLACES
 from zactor.units import DURATION_FORMS, Unit
 from zactor.values.secret import is_secret
 from zactor.values.shapes import is_model
@@ -76,7 +76,7 @@ def schema(kinds: Mapping[str, type[Actor]]) -> Schema:
         | {"description": "The source of the time for all processes: a node of kind ntp.server."},
         "peer_timeout": _DURATION | {"title": "How long a process may be silent before it counts as lost."},
         "sim": _sim(),
-        "nemesis": {"type": "array", "items": {"oneOf": [_fault(name) for name in FAULTS]}},
+        "nemesis": {"type": "array", "items": {"oneOf": [_fault(name) for name in (*FAULTS, *OPERATIONS)]}},
         "try": _TEXTS | {"description": "Commands that `up` suggests."},
         "transport": {"enum": list(TRANSPORTS), "description": "The transport of the processes that name none."},
         **_ENV,
@@ -195,16 +195,17 @@ def _sim() -> Schema:
         "away": {"anyOf": [_TEXT, _TEXTS]},
         "ppm": {"type": "integer", "minimum": 1},
         "settings": {"type": "object"},
+        "operators": {"type": "object", "additionalProperties": {"type": "array", "items": {"enum": list(OPERATIONS)}}},
     }
     return _object(keys, ["workload"])
 
 
 def _fault(name: str) -> Schema:
-    kind = FAULTS[name]
+    kind, places = (FAULTS[name], PLACES) if name in FAULTS else (OPERATIONS[name], ())
     words = {"at": _DURATION, "do": {"const": name}, kind.aim: {"anyOf": [_TEXT, {"type": "array"}]}}
-    words |= dict.fromkeys(PLACES, _TEXT)
+    words |= dict.fromkeys(places, _TEXT)
     keys = words | {word: _WORDS[word] for word in (*kind.needs, *kind.takes)}
-    aims = [{"required": [word]} for word in (kind.aim, *PLACES)]
+    aims = [{"required": [word]} for word in (kind.aim, *places)]
     return _object(keys, ["at", "do", *kind.needs]) | {"oneOf": aims}
 
 
@@ -216,6 +217,7 @@ _WORDS: dict[str, Schema] = {
     "rate": {"type": "string", "pattern": r"^\d{1,3}%$"},
     "times": {"type": "integer", "minimum": 1},
     "ppm": {"type": "integer"},
+    "to": {"type": "integer", "minimum": 1},
     "one_way": _TRUTH,
     "writing": _TRUTH,
     "messages": _TEXTS,
