@@ -10,7 +10,7 @@ A line of a transcript begins with
       =   its exit code, unless that is 0
 
 Most commands are run in this process, since starting Python costs more than they do; those that need a shell, or
-that launch something, get one, with a `zactor` on its path.
+that launch something, get one, with a `zactor` on its path that is forked (`forks.py`).
 """
 
 from __future__ import annotations
@@ -30,11 +30,19 @@ from contextlib import redirect_stderr, redirect_stdout
 from pathlib import Path
 from typing import NamedTuple
 
+from tests.cli import forks
 from zactor.cli.main import run
 
 STAGE = Path(__file__).parent / "stage"
 
 TIMEOUT_S = 60.0
+
+COMMAND = f"""#!/bin/sh
+if [ -n "$FORKS" ] && [ -z "$PYTHONPATH" ]; then
+    exec {sys.executable} -I -S {Path(__file__).with_name("forked.py")} "$FORKS" "$@"
+fi
+exec {sys.executable} -P -m zactor.cli.main "$@"
+"""
 
 _SHELL_SIGNS = re.compile(r"[|<>;&$]")
 
@@ -98,7 +106,7 @@ class Place:
         (self.base / "run").mkdir(mode=0o700)
         (self.base / "bin").mkdir()
         command = self.base / "bin" / "zactor"
-        command.write_text(f'#!/bin/sh\nexec {sys.executable} -P -m zactor.cli.main "$@"\n')
+        command.write_text(COMMAND)
         command.chmod(0o755)
         changes = {"XDG_RUNTIME_DIR": str(self.base / "run"), "TZ": "UTC", "COLUMNS": "100", "ZACTOR_COMMAND": "zactor"}
         path = f"{self.base / 'bin'}:{Path(sys.executable).parent}:{os.environ['PATH']}"  # the environment is active
@@ -155,7 +163,7 @@ class Place:
         """Run a line the cheap way, if there is one."""
         verb = shlex.split(line)[1:2]
         if not line.startswith("zactor ") or verb == ["up"] or _SHELL_SIGNS.search(line):
-            return self.shell(line)
+            return self.shell(forking(line))
         return self.command(line)
 
     def masked(self, text: str) -> str:
@@ -170,6 +178,11 @@ class Place:
             process.kill()
             process.communicate()
         shutil.rmtree(self.base)
+
+
+def forking(line: str) -> str:
+    """A line for a shell in which `zactor` is forked. It has no terminal then, and is no child of that shell."""
+    return f"export FORKS={forks.address()}; {line}"
 
 
 def lines_until(process: subprocess.Popen[bytes], enough: Callable[[list[str]], bool]) -> list[str]:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.transcript import TIMEOUT_S, Place, masked
+from tests.cli.transcript import TIMEOUT_S, Place, forking, masked
 from tests.docs.pages import PAGES, ROOT, examples
 
 pytestmark = pytest.mark.live
@@ -69,7 +69,7 @@ def test_every_file_and_command_of_a_page_does_what_it_says(page: Path, checkout
 
 def said(command: str, place: Place) -> list[str]:
     """What a command writes."""
-    process = place.start(f"{{ {command}; }}", stderr=subprocess.STDOUT)
+    process = place.start(forking(f"{{ {command}; }}"), stderr=subprocess.STDOUT)
     return plain(process.communicate(timeout=TIMEOUT_S)[0].decode().splitlines(), place)
 
 

@@ -39,6 +39,10 @@ class Started:
         self.returncode: int | None = None
         self._process = Pidfd(pid)
 
+    def fileno(self) -> int:
+        """A descriptor that can be read when it has ended."""
+        return self._process.number
+
     def poll(self) -> int | None:
         """The exit code, or None while it runs."""
         if self.returncode is None:
@@ -116,6 +120,11 @@ def become(streams: Sequence[int], arguments: list[str], folder: str, environmen
     for number, stream in enumerate(streams):
         os.dup2(stream, number)
         os.close(stream)
+    for name, number, mode in (("stdin", 0, "r"), ("stdout", 1, "w"), ("stderr", 2, "w")):
+        errors = "backslashreplace" if name == "stderr" else getattr(sys, name).errors
+        stream = open(number, mode, 1 if name == "stderr" else -1, errors=errors, closefd=False)  # noqa: SIM115
+        setattr(sys, name, stream)  # the old one remembers whether it could seek
+        setattr(sys, f"__{name}__", stream)
     os.chdir(folder)
     os.environ.clear()
     os.environ.update(environment)

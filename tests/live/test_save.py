@@ -6,6 +6,7 @@ import asyncio
 import io
 import itertools
 import json
+import os
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
@@ -118,7 +119,7 @@ def test_a_save_that_is_given_up_leaves_nothing_behind(tmp_path: Path) -> None:
         tell(launched.ready(), 1)
         with pytest.raises(KeyboardInterrupt):
             with_image(launched.home, work)
-        eventually(lambda: not list(launched.home.state.rglob(IMAGES)))
+        eventually(lambda: not any(IMAGES in names for _, names, _ in os.walk(launched.home.state)))
         eventually(lambda: tried("save", "saved", folder=tmp_path).returncode == 0)
 
 

@@ -8,7 +8,7 @@ import shutil
 
 import pytest
 
-from tests.cli.transcript import Place
+from tests.cli.transcript import Place, forking
 from tests.docs.pages import ROOT
 from tests.live.running import eventually
 from zactor.sim import runner
@@ -48,14 +48,14 @@ def test_the_lines_of_the_tour_visit_each_system_and_find_a_new_leader(place, tr
     with (place.folder / "tour.yaml").open("a") as file:
         file.write(f"transport: {transport}\n")
 
-    up = place.shell("zactor up -d tour.yaml --timeout 60s")
+    up = place.run("zactor up -d tour.yaml --timeout 60s")
 
     assert up.code == 0, up.err
     lines = [line.strip() for line in up.out.partition("try:\n")[2].splitlines()]
     for line, (words, shown) in zip(lines, SHOWN.items(), strict=True):
         if words == "time status":  # the slave needs a second, which the lines before take when people type them
             eventually(lambda: place.command("zactor time status").code == 0)
-        done = place.shell(line) if " ask " in line else place.command(line)
+        done = place.shell(forking(line))
         assert line.startswith(f"zactor {words}")
         assert done.code == 0, (line, done.err)
         assert re.search(shown, done.out), (line, done.out)
