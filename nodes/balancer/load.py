@@ -10,7 +10,7 @@ from __future__ import annotations
 from functools import partial
 
 from zactor.actor import Actor, on
-from zactor.errors import Failure
+from zactor.errors import ActorStopped, Failure
 from zactor.message import Message, Ref
 
 from .worker import Job
@@ -60,7 +60,8 @@ class Load(Actor):
         """Measure the latency from when the request was due, since a user would wait for a late one, too."""
         if answer is None:
             self._errors += 1
-            self.log.warning("job_failed", because=str(error), error=type(error).__name__)
+            log = self.log.info if isinstance(error, ActorStopped) else self.log.warning  # at `down`, that is expected
+            log("job_failed", because=str(error), error=type(error).__name__)
             assert isinstance(error, Failure), error
         else:
             self._answered += 1
