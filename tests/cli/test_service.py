@@ -66,7 +66,7 @@ def test_what_it_starts_says_when_it_is_ready_and_goes_down_on_sigterm(alone: Pl
     assert alone.command("zactor ls --json").out == ""
 
 
-LIFE = """
+MANAGER = """
 set -eu
 mount -t tmpfs none /run; mkdir -p /run/systemd/system /run/user; ip link set lo up
 mount -t cgroup2 none /sys/fs/cgroup
@@ -74,6 +74,9 @@ export XDG_RUNTIME_DIR=/run/user SYSTEMD_UNIT_PATH=$PWD/units SYSTEMD_GENERATOR_
 for each in default basic; do echo [Unit] >units/$each.target; done
 /lib/systemd/systemd --user >&2 &
 until systemctl --user daemon-reload; do sleep 0.2; done
+"""
+
+LIFE = """
 systemctl --user start zactor-kept
 zactor ask greeter Greet name=first
 sed -i 's/resources:/settings: {salutation: Hi}, &/' "$1"
@@ -94,14 +97,52 @@ systemctl --user show --value -p Result zactor-kept
 def test_a_real_systemd_starts_changes_restarts_and_stops_it(alone: Place, more: str) -> None:
     file = "50% $odd 'name'.yaml"
     exported(alone, text=TOPOLOGY + more, file=file)
+
+    assert lived(alone, MANAGER + LIFE, file) == ["Hello, first!", "Hi, changed!", "Hi, again!", "success"]
+
+
+SHOWN = """
+from zactor import Actor, Message, Secret, on
+class Show(Message[str]): ...
+class Vault(Actor):
+    password: Secret
+    other: Secret
+    @on
+    def show(self, message: Show) -> str:
+        return (self.password.reveal() + self.other.reveal()).encode().hex()
+"""
+
+
+@pytest.mark.extra
+@pytest.mark.skipif(os.geteuid() != 0 or not SYSTEMD.exists(), reason="it takes root, and: apt-get install systemd")
+def test_a_real_systemd_passes_on_secrets_with_any_character(alone: Place) -> None:
+    odd = "sesame p@ss$word ${x} 100%s \"a\" 'b' `c` \\n \\\n#;\té "
+    (alone.folder / "vault.py").write_text(SHOWN)
+    (alone.folder / "t.yaml").write_text(
+        "name: kept\nnodes: {a: {kind: ./vault.py:Vault, settings: {password: {env: P}}}}"
+    )
+    other = odd.replace("${x}", "").strip()
+    alone.environment["P"] = odd
+    done = alone.command(f"zactor export systemd t.yaml -o '50% [a]*' --set {shlex.quote(f'a.other={other}')}")
+    assert done.code == 0, done.err
+    del alone.environment["P"]
+    story = "systemctl --user start zactor-kept; zactor ask a Show; ps -eww -o args | grep -c 'sesam[e]' || true"
+
+    shown = lived(alone, f"mkdir units; cp 50*/*.service units; {MANAGER}{story}", "")
+
+    assert shown == [(odd + other).encode().hex(), "0"]
+
+
+def lived(place: Place, story: str, file: str) -> list[str]:
+    """Run lines of the shell in namespaces and a cgroup of their own, and return their output."""
     top = next(line.split()[1] for line in Path("/proc/mounts").read_text().splitlines() if " cgroup2 " in line)
     own = Path(top, f"zactor-test-{secrets.token_hex(4)}")
     own.mkdir()
     apart = f'echo $$ >{own}/cgroup.procs; exec unshare -mnpCf --kill-child --mount-proc timeout 90 sh -c "$@"'
     try:
-        words = ["sh", "-c", apart, "sh", LIFE, "sh", file]
-        done = subprocess.run(words, cwd=alone.folder, env=alone.environment, capture_output=True, text=True)
+        words = ["sh", "-c", apart, "sh", story, "sh", file]
+        done = subprocess.run(words, cwd=place.folder, env=place.environment, capture_output=True, text=True)
     finally:
         remove_cgroup(own)
-
-    assert done.stdout.splitlines() == ["Hello, first!", "Hi, changed!", "Hi, again!", "success"], done.stderr
+    assert done.returncode == 0, done.stderr
+    return done.stdout.splitlines()

@@ -73,11 +73,11 @@ class Applied:
         return f"{self.space}.key"
 
     @contextmanager
-    def under_load(self, system: str) -> Iterator[Callable[[], None]]:
+    def under_load(self, system: str, door: str = "") -> Iterator[Callable[[], None]]:
         """Run clients, and judge what they saw. Yields a function that waits until they have got on."""
         history = self.cluster.folder / f"{self.space}.jsonl"
         history.touch()
-        words = [*self.cluster.enter, "python", "-m", "tests.kubernetes.load", system, self.key(), str(history)]
+        words = [*self.cluster.enter, "python", "-m", "tests.kubernetes.load", system, door or self.key(), str(history)]
         with subprocess.Popen(words, stdin=subprocess.PIPE) as clients:
 
             def goes_on() -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import io
 import os
+import re
 import tempfile
 from contextlib import redirect_stderr, redirect_stdout
 from pathlib import Path
@@ -17,6 +18,9 @@ from zactor.cli.main import run
 from zactor.kubernetes.inside import FILE, inside
 from zactor.kubernetes.manifests import MOUNTS
 from zactor.topology.model import Topology
+
+USUAL = re.compile("--offline: did not look|nothing to compare with")
+"""Lines that a first export always says."""
 
 
 class Said(NamedTuple):
@@ -45,7 +49,7 @@ class Project:
         out, err = io.StringIO(), io.StringIO()
         with redirect_stdout(out), redirect_stderr(err):
             code = run(list(words))
-        return Said(code, out.getvalue(), [line for line in err.getvalue().splitlines() if "--offline" not in line])
+        return Said(code, out.getvalue(), [line for line in err.getvalue().splitlines() if not USUAL.search(line)])
 
     def export(self, file: str = "t.yaml", *flags: str) -> Said:
         return self.zactor("export", "kubernetes", file, "--offline", "-o", "out", *flags)

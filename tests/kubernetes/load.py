@@ -1,6 +1,7 @@
-"""Clients that join by a key file, and work until their standard input ends: `load kv|files KEY HISTORY`.
+"""Clients that join by a key file, and work until their standard input ends: `load SYSTEM KEY HISTORY`.
 
 They write and read a few shared names for a judge. They also write names of their own, and check these at the end.
+Those of `s3` get the URL of a door in place of the key. Those of `pipeline` only count.
 """
 
 from __future__ import annotations
@@ -12,15 +13,18 @@ import sys
 import time
 from collections.abc import Awaitable, Callable
 from io import BytesIO
+from typing import Any
 
 from nodes.files.library import AsyncFiles
 from nodes.kv.running import connect
+from zactor import AsyncClient
 from zactor.errors import Failure
 from zactor.judges.history import History
 
 SHARED = ("a", "b", "c")
 CLIENTS = 4
 REST_S = 0.2
+S3_SECRET = "open-sesame-of-the-door"
 
 
 async def work(
@@ -53,6 +57,7 @@ async def work(
     for key in SHARED:
         assert await do("first", key, 0)
     await asyncio.gather(*(client(str(each)) for each in range(CLIENTS)))
+    print(f"{len(answered)} names were written")
     assert [await read(str(number)) for number in answered] == answered
 
 
@@ -83,8 +88,64 @@ async def files(key: str, history: History) -> None:
         await work(lambda name, number: system.put(BytesIO(content(number)), f"/{name}"), read, history)
 
 
+async def objects(url: str, history: History) -> None:
+    import boto3
+    from botocore.config import Config
+    from botocore.exceptions import BotoCoreError, ClientError
+
+    once = Config(retries={"total_max_attempts": 1}, connect_timeout=2, read_timeout=20)  # a repeated put is another
+    keys = {"aws_access_key_id": "load", "aws_secret_access_key": S3_SECRET, "region_name": "us-east-1"}
+    s3 = boto3.client("s3", endpoint_url=url, verify="door.crt", config=once, **keys)
+    s3.create_bucket(Bucket="load")
+
+    async def call(action: Callable[[], Any]) -> Any:
+        try:
+            return await asyncio.to_thread(action)
+        except (BotoCoreError, ClientError) as problem:
+            if "NoSuch" in str(problem):
+                raise
+            await asyncio.sleep(REST_S)
+            raise Failure(str(problem)) from None
+
+    async def read(name: str) -> int:
+        found = await call(lambda: s3.get_object(Bucket="load", Key=name)["Body"].read())
+        assert found == content(int.from_bytes(found[:4])), name
+        return int.from_bytes(found[:4])
+
+    await work(
+        lambda name, number: call(lambda: s3.put_object(Bucket="load", Key=name, Body=content(number))), read, history
+    )
+
+
+async def lines(key: str, history: History) -> None:
+    sys.path.append("configs")
+    from pipeline import Parse, Total
+
+    ended = asyncio.ensure_future(asyncio.to_thread(sys.stdin.read))
+    parsers = ("parser/0", "parser/1")
+    async with AsyncClient(key) as client:
+
+        async def feed(parser: str) -> int:
+            count = 0
+            while not ended.done():
+                count += 1
+                call = history.invoke(parser, "write", count, key=parser)
+                await client.ask("counter", await client.ask(parser, Parse(line=f"{count} load 20.5"), 120), 120)
+                history.complete(call, None)
+                await asyncio.sleep(REST_S / 10)
+            return count
+
+        fed = sum(await asyncio.gather(*map(feed, parsers)))
+        parsed = sum([await client.ask(parser, Total(place="load"), 120) for parser in parsers])
+        counted = await client.ask("counter", Total(place="load"), 120)
+    print(f"fed {fed}, parsed {parsed}, counted {counted}")
+    assert fed == parsed == counted
+
+
 if __name__ == "__main__":
     with open(sys.argv[3], "w", buffering=1) as file:
         asyncio.run(
-            {"kv": keys, "files": files}[sys.argv[1]](sys.argv[2], History(time.monotonic_ns, "register", file.write))
+            {"kv": keys, "files": files, "s3": objects, "pipeline": lines}[sys.argv[1]](
+                sys.argv[2], History(time.monotonic_ns, "register", file.write)
+            )
         )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -10,18 +11,22 @@ import pytest
 
 from tests.docs.pages import DOCS, ROOT, examples
 from tests.docs.test_sessions import steps
+from tests.hosts.test_people import PLANTED, PROJECT
 from tests.kubernetes.applied import Applied
 from tests.kubernetes.cluster import CGROUPS, Cluster, missing, started, until
 from tests.kubernetes.images import FOREIGN, LATER, THIS, Builder
+from tests.kubernetes.load import S3_SECRET
 from zactor.version import VERSION
 
 pytestmark = [pytest.mark.live, pytest.mark.extra, pytest.mark.skipif(bool(missing()), reason=missing())]
 
 OTHERS = sorted(
     {path.stem for path in ROOT.glob("configs/*.yaml") if "trial" not in path.stem}
-    - {"raft-kv", "files", "bank", "quickstart"}
+    - {"raft-kv", "files", "bank", "quickstart", "pipeline", "s3"}
 )
-"""Trials are for the simulator, and four topologies have tests of their own."""
+"""Trials are for the simulator, and six topologies have tests of their own."""
+
+OURS = " ".join(f"app.kubernetes.io/{each}" for each in ("name=zactor", "managed-by=zactor", "instance=raft-kv"))
 
 
 @pytest.fixture(scope="module")
@@ -147,6 +152,88 @@ def test_nothing_is_lost_while_pods_are_deleted_and_computers_drained_and_killed
         if system == "files":
             until(lambda: "no problem" in cluster.sh(f"zactor fs fsck --verify {store.target}", check=False).stdout)
             cluster.sh(f"zactor fs put - /x {store.target} <volumes && zactor fs cat /x {store.target} | cmp - volumes")
+
+
+def test_counts_are_exact_while_pods_are_deleted(cluster: Cluster) -> None:
+    with Applied(cluster, "pipeline") as pipeline:
+        pipeline.apply()
+        pipeline.ready()
+        with pipeline.under_load("pipeline") as goes_on:
+            for pod in (
+                "counter-0",
+                "parser-0",
+                "parser-1 --grace-period=1",
+                "counter-0 --grace-period=1",
+                "parsers-0",
+            ):
+                pipeline.kubectl(f"delete pod pipeline-{pod}")
+                goes_on()
+            pipeline.ready()
+
+
+def test_objects_are_exact_while_pods_are_deleted_and_a_gateway_has_a_port_and_keys(cluster: Cluster) -> None:
+    with Applied(cluster, "s3") as s3:
+        s3.apply()
+        s3.ready()
+        s3.zactor("fs mkdir /first")
+        forward = f"timeout 20 kubectl -n {s3.space} port-forward service/s3-s3 9000 >/dev/null 2>&1 &"
+        assert "<Name>first</Name>" in cluster.sh(f"{forward} curl --retry 9 --retry-connrefused 127.0.0.1:9000").stdout
+
+        name = f"s3-s3-gateway.{s3.space}.svc"
+        made = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=t -keyout door.key -out door.crt"
+        cluster.sh(f"{made} -addext subjectAltName=DNS:{name}; echo 'load: {{secret: {S3_SECRET}}}' >door.yaml")
+        files = {"keys": "../door.yaml", "certificate": "../door.crt", "private_key": cluster.folder / "door.key"}
+        s3.apply(" ".join(f"--set s3.{key}={value}" for key, value in (files | {"listen": "0.0.0.0:9000"}).items()))
+        s3.ready()
+        with s3.under_load("s3", f"https://{name}:9000") as goes_on:
+            for pod in ("s3-0", "store-0", "metadata-0", "store-2 --grace-period=1", "s3-0 --grace-period=1"):
+                s3.kubectl(f"delete pod s3-{pod}")
+                s3.ready()
+                goes_on()
+        until(lambda: "no problem" in cluster.sh(f"zactor fs fsck --verify {s3.target}", check=False).stdout)
+
+
+def test_pods_get_the_whole_project_and_a_planted_password_only_in_files_of_mode_600(cluster: Cluster) -> None:
+    for name, text in PROJECT.items():
+        path = cluster.folder / "configs/app" / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text + ("files: [prompt.txt]" if name.endswith(".yaml") else ""))
+    with Applied(cluster, "app") as app:
+        app.export = app.export.replace("configs/", "configs/app/deploy/")
+        app.apply()
+        app.ready()
+
+        assert app.zactor("ask bot Show") == f"word prompt job far {PLANTED}-token {PLANTED}-setting\n".upper()
+        assert PLANTED not in app.kubectl("get all,configmaps -o yaml") + app.story()
+        for pod in app.pods():
+            search = f"grep -rl {PLANTED} /tmp /var/lib/zactor | xargs stat -c %a"
+            assert set(app.kubectl(f"exec {pod} -- sh -c '{search}'").split()) == {"600"}
+    shutil.rmtree(cluster.folder / "configs/app")
+
+
+def test_a_quorum_with_a_pod_down_is_not_changed_and_objects_that_are_gone_are_named(cluster: Cluster) -> None:
+    with Applied(cluster, "raft-kv") as store:
+        store.apply()
+        store.ready()
+        store.kubectl(f"create configmap raft-kv-code && kubectl -n {store.space} label configmap raft-kv-code {OURS}")
+        cluster.sh("kubectl cordon one two three")
+        try:
+            store.kubectl("delete pod raft-kv-kv-0")
+            same, other = (cluster.sh(f"{store.export} {flags}", check=False) for flags in ("", f"--image {LATER}"))
+        finally:
+            cluster.sh("kubectl uncordon one two three")
+
+    assert (same.returncode, other.returncode) == (0, 2), same.stderr
+    assert "delete configmap/raft-kv-code" in same.stderr
+    assert "raft-kv-kv-0 is not ready" in other.stderr
+
+
+def test_replicas_spread_over_computers_without_zones(cluster: Cluster) -> None:
+    (cluster.folder / "configs/web.yaml").write_text("name: web\nnodes: {web: {kind: hello.greeter, replicas: 3}}")
+    with Applied(cluster, "web") as web:
+        web.apply()
+        web.ready()
+        assert len({pod["spec"]["nodeName"] for name, pod in web.pods().items() if "launcher" not in name}) == 3
 
 
 def test_images_are_replaced_under_load_and_one_that_cannot_talk_stops_at_the_first_pod(cluster: Cluster) -> None:

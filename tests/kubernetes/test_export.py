@@ -13,8 +13,9 @@ import pytest
 from tests.docs.pages import ROOT
 from tests.kubernetes.exported import Project
 from zactor.cli import pods
+from zactor.cli.main import run
 from zactor.kubernetes import checks
-from zactor.kubernetes.kubectl import Kubectl
+from zactor.kubernetes.kubectl import Declined, Kubectl
 from zactor.kubernetes.manifests import Manifests, Options
 from zactor.topology.read import read
 
@@ -244,13 +245,44 @@ def test_a_quorum_with_a_pod_down_is_not_changed(
     assert says in "".join(said.err)
 
 
-def test_offline_says_that_it_did_not_look(project: Project, capsys: pytest.CaptureFixture[str]) -> None:
-    from zactor.cli.main import run
-
+def test_an_export_says_what_it_has_not_seen(project: Project, capsys: pytest.CaptureFixture[str]) -> None:
     project.put("t.yaml", STORE)
+    said = []
+    for _ in range(2):
+        assert run(["export", "kubernetes", "t.yaml", "--offline", "-o", "out"]) == 0
+        said.append(capsys.readouterr().err)
 
-    assert run(["export", "kubernetes", "t.yaml", "--offline", "-o", "out"]) == 0
-    assert "did not look at the cluster" in capsys.readouterr().err
+    assert ["did not look at the cluster" in each for each in said] == [True, True]
+    assert ["nothing to compare with" in each for each in said] == [True, False]
+
+
+def test_a_state_that_would_leave_its_volume_is_refused_unless_it_is_discarded(project: Project) -> None:
+    project.put("t.yaml", f"include: {ROOT}/configs/pipeline.yaml")
+    assert project.export().code == 0
+    before = project.objects()
+    project.put("t.yaml", f"include: {ROOT}/configs/pipeline.yaml\nprocesses: {{both: {{nodes: [counter, alarm]}}}}")
+
+    refused = project.export()
+
+    assert (refused.code, project.objects()) == (2, before)
+    assert "--discard-state counter" in refused.err[-1]
+    assert project.export("t.yaml", "--discard-state", "counter").code == 0
+
+
+def test_each_reason_of_the_cluster_has_a_line_without_the_object(project: Project) -> None:
+    lines = [
+        "Error from server (Invalid): error when applying patch:",
+        f'{{"data":{{"a":"{PLANTED}"}}}}',
+        'for: "STDIN": error when patching "STDIN": Secret "a" is invalid',
+        *['Error from server (NotFound): error when creating "STDIN": namespaces "n" not found'] * 2,
+    ]
+    project.put("bin/kubectl", "#!/bin/sh\ncat >&2 <<END\n" + "\n".join(lines) + "\nEND\nexit 1", 0o755)
+    project.patch.setenv("PATH", f"{project.folder}/bin:{os.environ['PATH']}")
+
+    with pytest.raises(Declined) as declined:
+        Kubectl("n").run("apply")
+
+    assert str(declined.value).splitlines() == ['Secret "a" is invalid', 'namespaces "n" not found']
 
 
 def test_replicas_spread_over_computers_without_zones_and_get_their_time_to_stop(project: Project) -> None:

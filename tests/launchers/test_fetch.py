@@ -117,3 +117,14 @@ def test_what_is_no_file_of_a_run_is_refused(tmp_path: Path, part: Part) -> None
 def test_a_run_is_a_name_and_no_path(tmp_path: Path) -> None:
     with pytest.raises(UserError, match="is no run"):
         answer(tmp_path, msgspec.json.encode(Request("../other", {})), io.BytesIO())
+
+
+def test_a_run_is_not_fetched_from_itself(tmp_path: Path) -> None:
+    """An ssh may lead back to this computer and this folder."""
+    run = tmp_path / "there" / "t" / "runs" / "r"
+    run.mkdir(parents=True)
+    (run / "@launcher.jsonl").write_text("a line\n")
+    words = [sys.executable, "-P", "-m", "zactor.launchers.hand", "t", str(tmp_path / "there"), "--files"]
+
+    assert _fetch_from(words, run, "a", {}) == ""
+    assert [path.name for path in run.iterdir()] == ["@launcher.jsonl"]

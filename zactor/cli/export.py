@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import re
 import secrets
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Annotated
 
@@ -30,7 +31,7 @@ from zactor.cli.common import (
     say,
     shown,
 )
-from zactor.cli.exportfiles import write_all
+from zactor.cli.exportfiles import ManifestFiles, write_all
 from zactor.cli.topology import FileArgument
 from zactor.cli.wholeruns import need_numpy, place_of, read_run, times_of, write_pieces
 from zactor.errors import UserError
@@ -38,8 +39,9 @@ from zactor.kubernetes import leftovers
 from zactor.kubernetes.checks import of_quorums, problems
 from zactor.kubernetes.inside import KEYS, Keys
 from zactor.kubernetes.kubectl import Declined, Kubectl
-from zactor.kubernetes.manifests import SECRET_FILE, SECRET_FILES, Manifests, Object, Options, as_yaml
+from zactor.kubernetes.manifests import SECRET_FILE, Manifests, Object, Options, as_yaml
 from zactor.launchers import systemd as units
+from zactor.launchers.exported import SYSTEMD, check_export, remember_export
 from zactor.launchers.folders import make_folder, run_id_after
 from zactor.launchers.shipping import check_hosts
 from zactor.live.keys import new_secret
@@ -71,6 +73,9 @@ def kubernetes(
     together: Annotated[bool, typer.Option("--together", help="Let one computer hold a whole quorum.")] = False,
     offline: Annotated[bool, typer.Option("--offline", help="Do not ask the cluster.")] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Change a quorum although one of its pods is down.")] = False,
+    discard_state: Annotated[
+        list[str] | None, typer.Option(metavar="NODE", help="Let a node lose its state; can be repeated.")
+    ] = None,
     set_: SetOption = None,
     folder: DirOption = None,
 ) -> None:
@@ -81,48 +86,50 @@ def kubernetes(
     output = None if output == STANDARD else output
     _refuse(_wrong_flags(namespace, image, storage_class))
     topology = load_file(file, overrides=set_ or ())
-    made = Manifests(
-        topology, Options(image=image, namespace=namespace, storage_class=storage_class, together=together)
-    )
-    home = home_for(topology, folder)
+    home, target = home_for(topology, folder), f"kubernetes-{namespace}".rstrip("-")
+    found, notes = _tried(lambda: check_export(home, topology, target, discard_state or ()))
+    try:
+        options = Options(image=image, namespace=namespace, storage_class=storage_class, together=together)
+        made = Manifests(topology, options)
+    except UserError as problem:
+        raise UserError("\n".join([str(problem), *found])) from None
     kubectl = None if offline else _cluster(namespace)
     kept = home.folder / f"kubernetes-{namespace}.yaml"
     keys = _keys(made, kubectl, kept if output is None else output / SECRET_FILE)
     files = made.files(keys)
     objects = [each for some in files.values() for each in some]
     texts = {name: as_yaml(some) for name, some in files.items()}
-    head = f"# Written by `zactor export kubernetes` for {topology.name}. The next export replaces this file.\n"
-    earlier = {} if output is None else _earlier(output, head)
-    listed = kept.with_suffix(".objects")
-    before = _listed(listed) if output is None else leftovers.names_in("".join(earlier.values()))
-    found = [
-        f"{output / name} is not from an export of {topology.name}; name another folder"
-        for name in texts
-        if output is not None and name not in earlier and (output / name).exists()
-    ][:1]
+    place = ManifestFiles(topology.name, kept, output)
+    before = place.objects()
+    found += place.foreign(texts)
     if kubectl is not None:
         found += problems(made, "".join(texts.values()), kubectl, say)
-    if kubectl is not None and not found:
-        applied = kubectl.get(leftovers.KINDS, made.selector)
-        before = leftovers.names_of(applied)
-        found += () if yes else of_quorums(made, objects, applied, kubectl.get("pods", made.selector))
+        with contextlib.suppress(*([Declined] if found else [])):  # the cause is named already
+            applied = kubectl.get(leftovers.KINDS, made.selector)
+            before = leftovers.names_of(applied)
+            found += () if yes else of_quorums(made, objects, applied, kubectl.get("pods", made.selector))
     _refuse(found)
 
-    now = leftovers.names_of(objects)
-    if output is None:
-        make_folder(home.folder)
-        own = {kept.name: texts[SECRET_FILE], listed.name: msgspec.json.encode(sorted(now)).decode()}
-        write_all(home.folder, own, [kept.name])
-        sys.stdout.writelines(texts.values())
-    else:
-        write_all(output, {name: head + text for name, text in texts.items()}, SECRET_FILES)
-        for name in earlier.keys() - texts.keys():
-            (output / name).unlink()
+    place.write(texts)
+    if output is not None:
         pods = len(topology.processes) + 1
         typer.echo(f"{topology.name}: {pods} pods in {len(texts)} files; start them with: kubectl apply -f {output}")
+    try:
+        remember_export(home, topology, target)
+    except (UserError, OSError) as problem:
+        notes.append(f"the next export cannot compare with this one: {problem}")
     unused = [f"the hosts of {topology.name} are not used: Kubernetes places its pods"] if topology.hosts else []
-    for line in (*([NOT_ASKED] if offline else []), *unused, *made.warnings, *leftovers.advice(made, before, now)):
+    gone = leftovers.advice(made, before, leftovers.names_of(objects))
+    for line in (*([NOT_ASKED] if offline else []), *notes, *unused, *made.warnings, *gone):
         say(line)
+
+
+def _tried(check: Callable[[], list[str]]) -> tuple[list[str], list[str]]:
+    """Return the problem that a check raises, or else its warnings."""
+    try:
+        return [], check()
+    except UserError as problem:
+        return [str(problem)], []
 
 
 def _refuse(found: Iterable[str]) -> None:
@@ -167,20 +174,6 @@ def _keys(made: Manifests, kubectl: Kubectl | None, kept: Path) -> Keys:
     return Keys(new_secret(), secrets.token_hex(16), run_id_after(""))
 
 
-def _earlier(output: Path, head: str) -> dict[str, str]:
-    """Return the files of the last export into a folder, by name. Files of others have another first line."""
-    texts = {path.name: path.read_text(errors="replace") for path in output.glob("*.yaml") if path.is_file()}
-    return {name: text for name, text in texts.items() if head in text}
-
-
-def _listed(path: Path) -> set[leftovers.Named]:
-    """Return the objects of the last export to standard output."""
-    try:
-        return msgspec.json.decode(path.read_bytes(), type=set[leftovers.Named])
-    except (FileNotFoundError, msgspec.MsgspecError):
-        return set()
-
-
 @app.command()
 def systemd(
     file: FileArgument = DEFAULT_FILE,
@@ -202,13 +195,11 @@ def systemd(
     topology = given.load()
     home = home_for(topology, folder)
     service = units.Service(topology, home.folder.parent, system, given.overrides, given.piped)
-    found, warnings = service.problems(), []
+    checked = [_tried(lambda: check_hosts(topology)), _tried(lambda: check_export(home, topology, SYSTEMD))]
+    found = [*service.problems(), *(line for refused, _ in checked for line in refused)]
+    warnings = [line for _, lines in checked for line in lines]
     if service.variables and system and output is None:
         found.append("this unit needs a second file with secrets; name a folder, such as -o /etc/systemd/system")
-    try:
-        warnings = check_hosts(topology)
-    except UserError as problem:
-        found.append(str(problem))
     _refuse(found)
     name = units.name_of(topology)
     place = (home.folder if output is None else output).absolute() / units.environment_of(topology)

@@ -3,10 +3,16 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Collection, Mapping
+import sys
+from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 
+import msgspec
+
 from zactor.durable import put_in_place
+from zactor.kubernetes import leftovers
+from zactor.kubernetes.manifests import SECRET_FILE, SECRET_FILES
+from zactor.launchers.folders import make_folder
 
 IGNORE = ".gitignore"
 
@@ -28,3 +34,47 @@ def write_all(folder: Path, texts: Mapping[str, str], secret: Collection[str]) -
     finally:
         for part in parts.values():
             part.unlink(missing_ok=True)
+
+
+class ManifestFiles:
+    """The place of the manifests of a topology: a folder, or else standard output.
+
+    For standard output the keys are kept in the file `kept`, and the names of the objects beside it.
+    """
+
+    def __init__(self, topology: str, kept: Path, output: Path | None) -> None:
+        self._topology, self._kept, self._output = topology, kept, output
+        self._listed = kept.with_suffix(".objects")
+        self._head = f"# Written by `zactor export kubernetes` for {topology}. The next export replaces this file.\n"
+        paths = [path for path in output.glob("*.yaml") if path.is_file()] if output is not None else []
+        texts = {path.name: path.read_text(errors="replace") for path in paths}
+        self._earlier = {name: text for name, text in texts.items() if self._head in text}
+
+    def objects(self) -> set[leftovers.Named]:
+        """Return the objects of the last export."""
+        if self._output is not None:
+            return leftovers.names_in("".join(self._earlier.values()))
+        try:
+            return msgspec.json.decode(self._listed.read_bytes(), type=set[leftovers.Named])
+        except (FileNotFoundError, msgspec.MsgspecError):
+            return set()
+
+    def foreign(self, names: Iterable[str]) -> list[str]:
+        """Return a problem if one of these files is there, and is not from an export of this topology."""
+        paths = [self._output / name for name in names if name not in self._earlier] if self._output else []
+        there = [path for path in paths if path.exists()]
+        return [f"{path} is not from an export of {self._topology}; name another folder" for path in there[:1]]
+
+    def write(self, texts: dict[str, str]) -> None:
+        """Write the files, and remove those of the last export that it no longer has."""
+        if self._output is None:
+            names = msgspec.json.encode(sorted(leftovers.names_in("".join(texts.values())))).decode()
+            make_folder(self._kept.parent)
+            write_all(
+                self._kept.parent, {self._kept.name: texts[SECRET_FILE], self._listed.name: names}, [self._kept.name]
+            )
+            sys.stdout.writelines(texts.values())
+            return
+        write_all(self._output, {name: self._head + text for name, text in texts.items()}, SECRET_FILES)
+        for name in self._earlier.keys() - texts.keys():
+            (self._output / name).unlink()

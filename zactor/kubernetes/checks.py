@@ -28,8 +28,10 @@ def problems(made: Manifests, text: str, kubectl: Kubectl, say: Callable[[str], 
     try:
         kubectl.run("apply", "--dry-run=server", "--validate=strict", "--filename=-", given=text)
     except Declined as problem:
-        yield f"the cluster would refuse the manifests: {problem}{_mend(problem)}"
-        return
+        reasons = str(problem).splitlines()[: 1 if problem.is_forbidden else None]  # one role mends all of those
+        yield from (f"the cluster would refuse the manifests: {each}{_mend(Declined(each))}" for each in reasons)
+        if problem.is_forbidden:
+            return
     yield from of_version(kubectl.get("deployment", made.name(LAUNCHER)))
 
     def of_storage() -> Iterator[str]:

@@ -12,9 +12,12 @@ KUBECTL = "kubectl"
 
 ANSWER_S = 60.0
 
+_OF_INPUT = '"STDIN": '
+"""The words before the reason for which the cluster has refused one of several objects."""
+
 
 class Declined(UserError):
-    """The cluster has refused a request, or cannot be reached. The text is kubectl's."""
+    """The cluster has refused a request, or cannot be reached. The text is kubectl's, a line for each reason."""
 
     @property
     def is_forbidden(self) -> bool:
@@ -37,8 +40,10 @@ class Kubectl:
         except subprocess.TimeoutExpired:
             raise Declined(f"the cluster did not answer within {ANSWER_S:g} s") from None
         if done.returncode:
-            last = (done.stderr.strip().splitlines() or [f"{KUBECTL} ended with {done.returncode}"])[-1]
-            raise Declined(last.rpartition('"STDIN": ')[2])
+            lines = done.stderr.strip().splitlines() or [f"{KUBECTL} ended with {done.returncode}"]
+            # Other lines may repeat an object, and so a secret.
+            reasons = [line.rpartition(_OF_INPUT)[2] for line in lines if _OF_INPUT in line and line[:1] != "{"]
+            raise Declined("\n".join(dict.fromkeys(reasons or lines[-1:])))
         return done.stdout
 
     def get(self, *words: str) -> list[dict[str, Any]]:

@@ -160,7 +160,8 @@ class Service:
             f"TimeoutStopSec={int(stop_s) + GRACE_S}",
             f"TimeoutStartSec={int(stop_s) + START_S}",
             "Restart=on-failure",
-            "RestartSec=3",
+            # A launcher that is none of the hosts may fail for a refused key, and must not be shut out for it.
+            f"RestartSec={3 if self._here or not topology.hosts else 20}",
             "\n# The launcher restarts a process that was killed for its memory.",
             "OOMPolicy=continue",
             "LimitNOFILE=65536",
