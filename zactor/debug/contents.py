@@ -15,7 +15,7 @@ from zactor.debug.scan import About
 from zactor.debug.values import UNKEPT, VALUE, Lost
 from zactor.layouts import MARK
 from zactor.message import BUILT_IN, UNDECODABLE, Opaque
-from zactor.values import codec
+from zactor.values import codec, stored
 from zactor.values.secret import BLANK, hidden
 
 LENGTH_MAX = 2_000
@@ -115,6 +115,8 @@ _MISFITS = (LookupError, TypeError, ValueError, RecursionError)
 def _extension(code: int, content: memoryview) -> Any:
     if code == UNKEPT:
         return Lost(bytes(content).decode(errors="replace"))
+    if code in codec.OBJECTS:
+        return stored.loads(bytes(content), lambda plain: plain, for_people=True)
     return _decode(content) if code == VALUE else codec.extension(code, content)
 
 
@@ -124,7 +126,7 @@ _decode = msgspec.msgpack.Decoder(ext_hook=_extension).decode
 def _decoded(body: bytes) -> Any:
     try:
         return _decode(body)
-    except (*UNDECODABLE, TypeError):
+    except (*UNDECODABLE, TypeError, ValueError):
         return Lost("it cannot be read")
 
 

@@ -87,16 +87,15 @@ Entry = tuple[Any, ...]
 class Track:
     """Counts the messages in an actor's mailbox that are written down."""
 
-    __slots__ = ("gone", "is_plain", "seen", "transient")
+    __slots__ = ("gone", "is_plain", "packs", "seen", "transient")
 
     def __init__(self, cell: Cell) -> None:
         self.seen = 0  # messages at its head that are written down already
         self.gone = 0  # of those that came from other processes, how many it was fed
         self.transient = False  # its state cannot be written down
         # Whether its messages can be written as they are; else `_row` takes them apart.
-        self.is_plain = Opaque not in cell.handlers and not any(
-            handler.is_bulk or packer(kind) is not None for kind, handler in cell.handlers.items()
-        )
+        self.is_plain = Opaque not in cell.handlers and not any(handler.is_bulk for handler in cell.handlers.values())
+        self.packs = {kind: pack for kind in cell.handlers if (pack := packer(kind)) is not None}
 
 
 class Recorder:
@@ -161,11 +160,14 @@ class Recorder:
             self._write((MAIL, cell.name, when, 1, self._only(mail, track)))
             return
         ask: Any = mail.ask
-        row: Any = (mail.id, mail.cause, mail.root, mail.sender.name, message.wire, message)
-        if ask is not None:
-            row = (*row, (ask.deadline_ns, ask.chain or chain_of(ask), message.idempotent), ())
-        entry = (MAIL, cell.name, when, 1, (row,))
         try:
+            body = message
+            if track.packs and message.__class__ in track.packs:
+                body = track.packs[message.__class__](message)
+            row: Any = (mail.id, mail.cause, mail.root, mail.sender.name, message.wire, body)
+            if ask is not None:
+                row = (*row, (ask.deadline_ns, ask.chain or chain_of(ask), message.idempotent), ())
+            entry = (MAIL, cell.name, when, 1, (row,))
             if self._pending or self._outputs or not self._keep((entry,)):
                 self._write(entry)
         except Exception:  # it cannot travel, or is large
@@ -205,7 +207,10 @@ class Recorder:
                     mail.id
                     if mail.size
                     else self._row(mail)
-                    if not track.is_plain or mail.ask is not None or mail.message.__class__ is Opaque
+                    if not track.is_plain
+                    or mail.ask is not None
+                    or (kind := mail.message.__class__) is Opaque
+                    or kind in track.packs
                     else (mail.id, mail.cause, mail.root, mail.sender.name, mail.message.wire, mail.message)
                     for mail in islice(mailbox, seen, count)
                 ]
@@ -246,6 +251,8 @@ class Recorder:
             ]
             if len(messages) != stop - start:
                 return None
+            if (pack := packer(kind)) is not None:
+                messages = list(map(pack, messages))
             rows.append((first.id, cause, first.root, sender.name, kind.wire, messages, len(messages)))
             start = stop
         return rows

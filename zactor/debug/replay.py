@@ -36,18 +36,22 @@ from zactor.debug.story import ANSWERS, TIMER_FIELDS, Doubt, Fed, Known, Story, 
 from zactor.debug.values import FUNCTIONS, Lost, Unfrozen, Unkept, checksum_of, find_class, operation_digest, thaw
 from zactor.errors import ActorFailed, Failure, UserError
 from zactor.kernel import Kernel, events
+from zactor.kernel.asks import unsendable_answer
 from zactor.kernel.cell import NOTHING, Cell, Mail, RemoteAsk, Wait
 from zactor.kernel.tap import digest_of
 from zactor.kernel.versions import read_answer
 from zactor.kernel.wire import split, split_answer, unsplit, unwrap
 from zactor.layouts import MARK, Layout, layout_of
-from zactor.message import UNDECODABLE, Load, Opaque, Ref, decoder, format_id
+from zactor.message import MESSAGE_SIZE_MAX, UNDECODABLE, Load, Opaque, Ref, decoder, format_id
 from zactor.supervision import Supervision
 from zactor.values.codec import encoded, exactly, read
 from zactor.values.secret import Secret, blanked, has_blank
 from zactor.world import List, Operation, Read
 
 FAILURES_SHOWN = 3
+
+ANSWER_BYTES = MESSAGE_SIZE_MAX - 4096
+"""A smaller answer fits into a message, whatever its envelope is."""
 
 
 class _Cut(BaseException):
@@ -604,9 +608,16 @@ class Replay:
                 )
                 encoded(body)
             except Exception as problem:  # as in `Mailroom.answer`
-                error = ActorFailed(f"{cell.name}: its answer cannot be sent: {problem}")
+                error = unsendable_answer(cell.name, problem)
         if error is None and known.wire != "error":
             self._compare(output, known, body, blobs, value, Any if ask.message is None else ask.message.answer)
+            return
+        if (
+            error is None
+            and "its answer cannot be sent" in known.body[1]
+            and len(encoded(body)) + sum(map(len, blobs)) > ANSWER_BYTES
+        ):
+            self._compared += 1  # too large for a frame, which only the way to its asker shows
             return
         if error is None:
             raise Differs(output, recorded_text(known), text_of(value))

@@ -8,6 +8,7 @@ A message for a durable actor that its sender sends again is no loss. It is coun
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 
@@ -72,7 +73,9 @@ class Ledger:
     def add_outbox(self, reason: str, lanes: Iterable[Lane], count: int) -> None:
         """Count the `count` messages that waited in the lanes of a session that is over."""
         if not self.is_on:
-            self._kernel.dead[reason] += count
+            asks = (each for lane in lanes if lane.last_ask > lane.asked for each in lane.abandon())
+            again = sum(1 + letter.count for kind, *_, letter in asks if reason_of(reason, kind, letter) == TAKEN_BACK)
+            self._kernel.dead += Counter({reason: count - again, TAKEN_BACK: again})
             return
         self._kernel.unsent += count
         for lane in lanes:

@@ -35,7 +35,7 @@ _rendered: ContextVar[tuple[Any, Fields] | None] = ContextVar("rendered", defaul
 def hook() -> None:
     """Hook into structlog: now, or when it is imported."""
     if "structlog" in sys.modules:
-        _hook(sys.modules["structlog"])
+        _hook()
     else:
         sys.meta_path.insert(0, _AfterImport())
 
@@ -60,27 +60,29 @@ class _AfterImport:
             def execute_and_hook(module: ModuleType) -> None:
                 execute(module)
                 if module.__name__ == name:  # the loader of an archive serves all modules in it
-                    _hook(module)
+                    _hook()
 
             spec.loader.exec_module = execute_and_hook
         found: ModuleSpec | None = spec
         return found
 
 
-def _hook(structlog: Any) -> None:
+def _hook() -> None:
     global _structlog
+    import structlog  # it is loaded
+
     _structlog = structlog
     if events.outlet is not None:
         events.outlet.has_processors = True
     if not structlog.is_configured():
         stamper = structlog.processors.TimeStamper
         _unwanted[:] = [each for each in structlog.get_config()["processors"] if isinstance(each, stamper)]
-    base = structlog.BoundLoggerBase
+    base: Any = structlog.BoundLoggerBase
     # Processors look for the caller of a logger behind the frames whose module has the name of structlog.
     disguise = {"__name__": "structlog.zactor", "_with_our_end": _with_our_end, "_original": base._process_event}
     base._process_event = FunctionType(_process_event.__code__, disguise)
     for factory in (structlog.PrintLoggerFactory, structlog.WriteLoggerFactory):
-        factory.__call__ = _naming(factory.__call__)
+        factory.__call__ = _naming(factory.__call__)  # type: ignore[method-assign]
 
 
 _original: Any = None
