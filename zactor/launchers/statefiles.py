@@ -23,7 +23,7 @@ from zactor.errors import UserError
 from zactor.launchers.folders import HandHome, Home
 from zactor.live import homefiles
 from zactor.live.image import IMAGES, PIECE_SIZE
-from zactor.live.stamps import STAMP, has_content, read_stamp
+from zactor.live.stamps import STAMP, entries_of, has_content, read_stamp
 from zactor.live.statenote import leave_setback, read_note
 from zactor.message import encode
 from zactor.setbacks import Setback
@@ -291,7 +291,7 @@ def note_for(node: str, kind: str, cluster: str) -> StateNote:
 
 def _folders(parent: Path) -> list[Path]:
     try:
-        return sorted(each for each in parent.iterdir() if each.name[0] != "@" and each.is_dir())
+        return sorted(each for each in entries_of(parent) if each.name[0] != "@" and each.is_dir())
     except FileNotFoundError:
         return []
 
@@ -305,7 +305,7 @@ def _is_a_replica(path: Path) -> bool:
 
 def _own(folder: Path, name: str) -> list[Path]:
     """Return the entries of a node's folder, without the folders of replicas."""
-    return [each for each in folder.iterdir() if "/" in name or not _is_a_replica(each)]
+    return [each for each in entries_of(folder) if "/" in name or not _is_a_replica(each)]
 
 
 def _move(entries: list[Path], folder: Path) -> None:

@@ -75,11 +75,16 @@ def read_stamp(folder: Path) -> int:
         return 0
 
 
+def entries_of(folder: Path) -> list[Path]:
+    """Return the entries of a state folder, which may be the root of a file system."""
+    return [each for each in folder.iterdir() if each.name != "lost+found"]
+
+
 def has_content(folder: Path) -> bool:
     """Return whether a folder has anything but folders with numbers, which may be those of replicas."""
     try:
         is_noted = (folder / STATE_NOTE).exists()
-        return is_noted or any(not (each.name.isdecimal() and each.is_dir()) for each in folder.iterdir())
+        return is_noted or any(not (each.name.isdecimal() and each.is_dir()) for each in entries_of(folder))
     except (FileNotFoundError, NotADirectoryError):
         return False
 
