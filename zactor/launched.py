@@ -17,6 +17,7 @@ import logging
 import os
 import threading
 from collections.abc import Sequence
+from datetime import timedelta
 from pathlib import Path
 
 from zactor.async_client import AsyncClient
@@ -25,8 +26,10 @@ from zactor.errors import UserError
 from zactor.launchers.folders import AlreadyRunning, Home, command_name, home_of
 from zactor.launchers.launcher import Launcher, occupied
 from zactor.launchers.processes import STARTUP_S, StartFailed
+from zactor.live.loop import NodeLoop
 from zactor.platforms import require_linux
 from zactor.topology import build, model, read
+from zactor.units import to_seconds
 
 _log = logging.getLogger("zactor.launch")
 _reading = threading.Lock()
@@ -42,7 +45,7 @@ def launch(
     inline: bool = False,
     overrides: Sequence[str] = (),
     folder: str | os.PathLike[str] | None = None,
-    timeout_s: float = STARTUP_S,
+    timeout_s: float | timedelta = STARTUP_S,
 ) -> Launched:
     """A topology to be launched by `with`, which gives a `Client`, or by `async with`, which gives an `AsyncClient`.
 
@@ -62,7 +65,7 @@ def launch(
             checked = build.load(topology, inline=inline, overrides=overrides)
         else:
             checked = read.load(Path(topology), inline=inline, overrides=overrides)
-    return Launched(checked, home_of(checked, None if folder is None else Path(folder)), timeout_s)
+    return Launched(checked, home_of(checked, None if folder is None else Path(folder)), to_seconds(timeout_s))
 
 
 class Launched:
@@ -138,7 +141,7 @@ class Launched:
         if self._thread is not None:
             raise RuntimeError("this was entered before; call zactor.launch again")
         self._pid = os.getpid()
-        self._loop = asyncio.new_event_loop()
+        self._loop = NodeLoop()
         self._thread = threading.Thread(target=self._work, name="zactor.launch", daemon=True)
         return self._thread
 

@@ -68,16 +68,22 @@ class Operator:
         pairs = {name: (node, {}) if isinstance(node, str) else node for name, node in nodes.items()}
         written = {name: {"kind": f"{KEEPERS}:{kind}", "record": "off"} | keys for name, (kind, keys) in pairs.items()}
         if hosts:
-            more["hosts"] = {name: {"address": "127.0.0.1", "folder": str(self.folder / at)} for name, at in hosts.items()}
+            more["hosts"] = {
+                name: {"address": "127.0.0.1", "folder": str(self.folder / at)} for name, at in hosts.items()
+            }
         return json.dumps({"name": "t", "nodes": written} | more)
 
-    async def up(self, nodes: dict[str, Any], *, discard=(), adopt=(), timeout_s=PATIENCE_S, **more: Any) -> dict[str, str]:
+    async def up(
+        self, nodes: dict[str, Any], *, discard=(), adopt=(), timeout_s=PATIENCE_S, **more: Any
+    ) -> dict[str, str]:
         """Return the nodes that failed. Raises what `up` shows as an error."""
         topology = read(self.text(nodes, **more), self.folder / "t.yaml")
         consent, self.said = Consent(tuple(discard), tuple(adopt)), []
         if self.launcher is not None:
             run = self.launcher.run
-            return (await run.change(topology, lambda all_: self.said.extend(map(str, all_)), timeout_s, consent)).failed
+            return (
+                await run.change(topology, lambda all_: self.said.extend(map(str, all_)), timeout_s, consent)
+            ).failed
         run_id = self._opened.enter_context(launcher.occupied(self.home, topology))
         try:
             self.launcher = launcher.Launcher(topology, self.home, run_id, self._tell, asyncio.Event(), consent=consent)
@@ -145,6 +151,10 @@ def story(function: Callable[..., Any]) -> Callable[..., None]:
 
         asyncio.run(main())
 
-    if function.__code__.co_argcount == 1:
-        return lambda tmp_path: run(tmp_path)
-    return lambda tmp_path, how: run(tmp_path, how)
+    def plain(tmp_path: Path) -> None:
+        run(tmp_path)
+
+    def with_how(tmp_path: Path, how: Any) -> None:
+        run(tmp_path, how)
+
+    return plain if function.__code__.co_argcount == 1 else with_how

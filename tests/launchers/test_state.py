@@ -53,7 +53,7 @@ async def test_state_follows_its_nodes_to_hosts_between_them_and_back(operator: 
     await operator.down()
     await operator.up(BOTH)
     assert await counts(operator) == [6, 6]
-    assert not list(operator.folder.glob("*/t/state/docs"))
+    assert not list(operator.folder.glob("[!.]*/t/state/docs"))
 
 
 @story
@@ -202,12 +202,29 @@ async def test_state_without_a_memory_is_adopted_also_under_another_name_and_hos
         await operator.up(on("a"), hosts=HOSTS)
     forget(operator.home)
 
-    await operator.up({"store": ("Counter", {"was": "shop", "host": "b"}), "docs": ("Filer", {"host": "b"})}, hosts=HOSTS)
+    await operator.up(
+        {"store": ("Counter", {"was": "shop", "host": "b"}), "docs": ("Filer", {"host": "b"})}, hosts=HOSTS
+    )
 
     assert await counts(operator, "store", "docs") == [2, 2]
 
 
-@pytest.mark.parametrize("how", [pytest.param(count, marks=[pytest.mark.extra] * (count != 3)) for count in range(1, 13)])
+@story
+async def test_the_state_on_hosts_is_erased_while_the_topology_is_down(operator: Operator) -> None:
+    await operator.up(on("a"), hosts=HOSTS)
+    await counts(operator)
+    await operator.down()
+
+    keeper.erase_on_hosts(operator.home)
+    forget(operator.home)
+
+    await operator.up(on("b"), hosts=HOSTS)
+    assert await counts(operator) == [1, 1]
+
+
+@pytest.mark.parametrize(
+    "how", [pytest.param(count, marks=[pytest.mark.extra] * (count != 3)) for count in range(1, 13)]
+)
 @story
 async def test_a_change_that_is_interrupted_after_any_step_is_finished_by_the_next_up(operator: Operator, how) -> None:
     await operator.up(on("a"), hosts=HOSTS)

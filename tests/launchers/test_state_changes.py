@@ -15,7 +15,7 @@ from zactor.launchers.keeper import Keeper
 from zactor.launchers.stateplan import StateRefused
 
 STEPS = 12
-QUICK_SEEDS, SEEDS = 2, 60
+QUICK_SEEDS, SEEDS = 1, 60
 
 
 class File:
@@ -98,7 +98,9 @@ async def operate(operator: Operator, seed: int) -> None:
         await operator.up(**ran.arguments())
 
 
-@pytest.mark.parametrize("how", [pytest.param(seed, marks=[pytest.mark.extra] * (seed >= QUICK_SEEDS)) for seed in range(SEEDS)])
+@pytest.mark.parametrize(
+    "how", [pytest.param(seed, marks=[pytest.mark.extra] * (seed >= QUICK_SEEDS)) for seed in range(SEEDS)]
+)
 @story
 async def test_the_state_is_there_after_any_change_or_up_has_refused(operator: Operator, how: int) -> None:
     await operate(operator, how)

@@ -7,6 +7,7 @@ process of its own, which writes to the terminal until all nodes are ready.
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
 import signal
 import sys
@@ -28,7 +29,8 @@ from zactor.launchers.prepared import Prepared
 from zactor.launchers.processes import StartFailed
 from zactor.launchers.systemd import notify
 from zactor.live import printed
-from zactor.live.host import calm_allocator, calm_collector
+from zactor.live.host import calm_allocator
+from zactor.live.loop import NodeLoop
 from zactor.text import harmless
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
@@ -97,7 +99,8 @@ def run_up(
         if topology.hosts and apart is None:
             _say(f"  hosts  {', '.join(topology.hosts)}; what runs there ends {ALONE_S:g} s after this launcher")
         work = partial(_serve, topology, home, run, startup_s, prepared, apart, left, wanted, consent)
-        return asyncio.run(while_serving(topology.metrics, home, work))
+        with asyncio.Runner(loop_factory=NodeLoop) as runner:
+            return runner.run(while_serving(topology.metrics, home, work))
 
 
 def _say(line: str) -> None:
@@ -196,7 +199,8 @@ async def _serve(
     )
     if is_inline(topology):
         calm_allocator()
-        calm_collector()
+        gc.collect()
+        gc.freeze()
         caught = _signals(asked, lambda: os._exit(INTERRUPTED))  # what hangs here cannot be killed alone
     else:
         caught = _signals(asked, launcher.run.kill)

@@ -64,9 +64,8 @@ class Keeper:
     def plan_launch(self, wanted: Topology, consent: Consent, away: Mapping[str, str]) -> Launch:
         """Plan the start of a topology that is down. Raises `UserError`."""
         look = self._looker(away)
-        places = [place_of(process, wanted) for process in wanted.processes]
         if self._is_new:
-            self._adopt(wanted, _surveyed(look, [*places, Place()]))
+            self._adopt(wanted, look)
         records, last = self.memory.records, self.memory.last or wanted
         _surveyed(look, [records[name].place for name in placed(wanted) if name in records])
         there, discarded = placed(wanted), self.named(consent.discard, wanted)
@@ -115,10 +114,12 @@ class Keeper:
 
         return look
 
-    def _adopt(self, wanted: Topology, surveys: list[tuple[Place, Survey]]) -> None:
+    def _adopt(self, wanted: Topology, look: Look) -> None:
         """Make a memory of the states that are there. The last run tells which of them were in use."""
         there, last = placed(wanted), _last_run(self._home)
         active = there if last is None else placed(last)
+        hosts = [*(last.hosts.items() if last else ()), *wanted.hosts.items()]
+        surveys = _surveyed(look, [*(Place(name, host) for name, host in hosts), Place()])
         cluster = self._home.known_cluster() or max((survey.cluster for _, survey in surveys), default="")
         for place, survey in surveys:
             for name, found in (survey.plain | survey.durable).items() if survey.cluster in ("", cluster) else ():
@@ -306,6 +307,16 @@ class Keeper:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
+
+
+def erase_on_hosts(home: Home) -> None:
+    """Remove the states that a topology which is down has on hosts. Raises `UserError` if one does not answer."""
+    try:
+        records = (read_memory(home) or Memory()).records
+    except UserError:  # it is damaged, and goes with the state
+        return
+    for place in {record.place.key: record.place for record in records.values() if record.place.host}.values():
+        _explained(functools.partial(files_at(place, home).do, Job("erase")))
 
 
 def _explained(work: Callable[[], T]) -> T:

@@ -88,7 +88,7 @@ def states_in(state: Path) -> Survey:
 class Job(msgspec.Struct, frozen=True, omit_defaults=True):
     """An operation on the states of the nodes `names` in one place: a method of `StateFiles`, with its arguments."""
 
-    do: Literal["survey", "discard", "leave", "rename", "rename_durable", "mark", "export", "receive"]
+    do: Literal["survey", "erase", "discard", "leave", "rename", "rename_durable", "mark", "export", "receive"]
     names: tuple[str, ...] = ()
     note: StateNote | None = None
     renames: dict[str, str] = {}
@@ -116,6 +116,11 @@ class StateFiles:
         match job:
             case Job(do="survey"):
                 return Result(self.survey())
+            case Job(do="erase") if self._state.exists():
+                with self._home.at_rest("being removed"):
+                    shutil.rmtree(self._state)
+            case Job(do="erase"):
+                pass
             case Job(do="discard"):
                 self.discard(job.names)
             case Job(do="leave"):
