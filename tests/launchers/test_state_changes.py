@@ -42,7 +42,8 @@ class File:
             case "hosts":
                 self.hosts = {} if self.hosts else {"a": "a", "b": "b"}
             case "folder" if self.hosts:
-                self.hosts[rng.choice("ab")] = f"f{number}"
+                host = rng.choice("ab")
+                self.hosts[host] = f"{host}{number}"
             case "process":
                 self.shared = not self.shared
             case "out" if identity and node["name"] == ran.nodes[identity]["name"]:
@@ -113,7 +114,8 @@ async def test_it_finds_an_up_that_skips_a_step(operator: Operator, how: str) ->
     async def skip(*_values: object) -> None:
         pass
 
-    with pytest.MonkeyPatch.context() as patch, pytest.raises((AssertionError, UserError, KeyError)):
+    with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Keeper, how, skip)
         patch.setattr(Keeper, "expected", lambda *_values: {})
-        await operate(operator, 0)
+        with pytest.raises((AssertionError, UserError, KeyError)):
+            await operate(operator, 0)
