@@ -66,6 +66,7 @@ class Asking:
         if node not in self._instances:
             raise UserError(f"{node} is no node of the topology; only nodes can be asked from outside")
         self._classes: dict[str, type[Actor]] = {}  # the kinds that are imported here
+        self._is_send = False
         self._can_describe: set[str] = set()  # processes
 
     async def messages(self) -> dict[str, MessageDescription]:
@@ -92,6 +93,7 @@ class Asking:
 
     async def send(self, name: str, fields: Sequence[str], body: str | None) -> None:
         """Tell the node something, and wait until its process has it."""
+        self._is_send = True
         _, message = await self._message(name, fields, body)
         await self._client.send(self._node, message, self._timeout_s)
         await self._client.taken(self._client.book.nodes[self._node], self._timeout_s)
@@ -158,7 +160,8 @@ class Asking:
                     f"the process of {self._node} did not answer within {limit}; nothing was sent"
                 ) from None
         except (ActorStopped, ConnectionLost, Forbidden, TooLarge) as failure:
-            if is_direct and not isinstance(failure, TooLarge):
+            is_dead_letter = self._is_send and isinstance(failure, ActorStopped)  # its process counts that
+            if is_direct and not is_dead_letter and not isinstance(failure, TooLarge):
                 raise
         except Refused as refusal:
             raise UserError(str(refusal)) from None

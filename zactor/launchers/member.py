@@ -11,6 +11,7 @@ from collections.abc import Collection, Mapping
 
 import msgspec
 
+from zactor.kernel.stopping import KILLED, UNFINISHED
 from zactor.launchers.local import Handle
 from zactor.live.faults import ProcessFault
 from zactor.live.host import Report
@@ -25,9 +26,6 @@ STOP_S = 1.5
 
 STOPPED_FILE = "stopped.json"
 """A file in a run's folder, for `down`: the `Outcome` of the run's end, if the stop of a node was cut short."""
-
-KILLED, UNFINISHED = "killed: ", "unfinished: "
-"""The beginnings of the reasons that a node reports if its process cut off its stop, or if it left work undone."""
 
 
 class Outcome(msgspec.Struct):

@@ -6,6 +6,7 @@ text. The result is the checked `model.Topology`.
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -14,7 +15,7 @@ from typing import Any
 import msgspec
 
 from zactor import registry
-from zactor.actor import Actor
+from zactor.actor import Actor, describe
 from zactor.errors import UserError
 from zactor.topology import model
 from zactor.topology.compose import overrides_from
@@ -92,15 +93,20 @@ def written(topology: Topology, folder: Path, *, inline: bool) -> str:
             raise UserError(f"{value!r} has no place in a topology; expected {expected}") from None
 
     try:
-        msgspec.json.encode(topology, enc_hook=plain)  # raises an error for a text that no file can have
-        nodes = {
-            name: msgspec.structs.replace(node, settings=words.plain(node.settings))
-            for name, node in topology.nodes.items()
-        }
+        with contextlib.suppress(TypeError):  # a setting may have a form that only `_settings` knows
+            msgspec.json.encode(topology, enc_hook=repr)  # raises an error for a text that no file can have
+        nodes = {name: msgspec.structs.replace(node, settings=_settings(node)) for name, node in topology.nodes.items()}
         topology = msgspec.structs.replace(topology, nodes=nodes)
         return msgspec.json.format(msgspec.json.encode(topology, enc_hook=plain), indent=2).decode()
     except (msgspec.MsgspecError, TypeError, ValueError, OverflowError, RecursionError) as problem:
         raise UserError(f"this topology cannot be written as a file: {problem}") from None
+
+
+def _settings(node: Node) -> dict[str, Any]:
+    """Return the settings of a node in JSON's types, so that its actor gets the same values."""
+    known = describe(node.kind).settings if isinstance(node.kind, type) and issubclass(node.kind, Actor) else {}
+    types = {name: setting.type for name, setting in known.items()}
+    return {name: words.for_topology(value, types.get(name)) for name, value in node.settings.items()}
 
 
 def _kind(kind: type[Actor], folder: Path, *, inline: bool) -> str:

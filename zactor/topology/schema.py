@@ -6,6 +6,7 @@ a variable in it (`${servers}`) is allowed in place of any value.
 
 from __future__ import annotations
 
+import datetime
 import inspect
 import types
 import typing
@@ -161,6 +162,8 @@ def _hook(kind: Any) -> Schema:
 def _written(annotation: Any) -> Any:
     """Return the type of a value as it is written in a file: a quantity is a text, or a number."""
     origin, arguments = typing.get_origin(annotation), typing.get_args(annotation)
+    if annotation is datetime.timedelta:
+        return str  # `5s` is no duration of ISO 8601
     if origin is typing.Annotated:
         if any(isinstance(extra, Unit) for extra in annotation.__metadata__):
             return str | int

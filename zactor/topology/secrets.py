@@ -84,7 +84,7 @@ class SecretReader:
             name = self._from_folder(str(tree.value)[1:], Path())
             tree.value = {"file": Tree(name, tree.at)}  # the text of the topology keeps this reference
             return SecretSource(steps, file=name)
-        if not isinstance(tree.value, dict):
+        if not isinstance(tree.value, dict) or tree.get("zactor.value") is not None:  # see `words.for_topology`
             return None
         way, named = next(iter(tree.value.items()), ("", tree))
         if len(tree.value) != 1 or way not in ("env", "file") or not isinstance(named.value, str) or not named.value:

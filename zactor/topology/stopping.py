@@ -7,15 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
+from zactor.kernel.stopping import waves
 from zactor.topology.model import Instance, Process
 
 ENDING_S = 2.5
 """Seconds for a process to end after the `stop_timeout` of its nodes: for its goodbyes, files and exit functions."""
-
-
-def waves(receivers: Mapping[str, Iterable[str]]) -> list[list[str]]:
-    """Return one wave."""
-    return [list(receivers)]
 
 
 def waves_of(processes: Iterable[Process]) -> list[list[Process]]:
