@@ -300,8 +300,10 @@ def confirm_removal(home: Home, *, yes: bool) -> None:
 
 
 def _delete_state(home: Home) -> None:
+    from zactor.launchers.keeper import erase_on_hosts
     from zactor.launchers.memory import forget
 
+    erase_on_hosts(home)
     if not (home.state.exists() or home.restored.exists()):
         forget(home)
         typer.echo(f"{home.name}: there is no state")

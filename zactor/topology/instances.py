@@ -42,7 +42,6 @@ def add_instance(life: Life, instance: Instance) -> None:
         {role: names if roles[role].many else names[0] for role, names in instance.links.items() if names},
         None if instance.restart is None else instance.restart.supervision(),
         stop_timeout_ns=instance.stop_timeout_ns,
-        settings=lambda: typed_settings(kind, instance.settings),  # anew for each restart: the actor may change a list
         mailbox_size=instance.mailbox,
         drops={target: said == "drop" for target, said in instance.overflow.items()},
     )
