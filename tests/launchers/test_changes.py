@@ -11,7 +11,7 @@ from tests.launchers.story import instance, topology
 from zactor.errors import UserError
 from zactor.launchers.changes import VALUE_LENGTH_MAX, check_moves, differences, renumbered
 from zactor.message import CLIENT_NUMBER
-from zactor.topology.model import Host, Instance, Process, Restart, Topology
+from zactor.topology.model import Host, Instance, Node, Process, Restart, Topology
 
 
 def changed(name: str = "a", **fields: Any) -> Instance:
@@ -169,3 +169,33 @@ def test_what_runs_gets_no_hosts_and_loses_none() -> None:
         check_moves(topology(instance("n")), on("a"), [])
     with pytest.raises(UserError, match="t runs on hosts; bring it down first"):
         check_moves(on("a"), topology(instance("n")), [])
+
+
+def test_secrets_and_variables_change_without_their_values() -> None:
+    def with_secret(value: str) -> Topology:
+        whole = topology(changed(settings={"db": {"password": value}}))
+        process = msgspec.structs.replace(whole.processes[0], environment={"TOKEN": value, value.upper(): "1"})
+        node = Node("a", "hello.greeter", None, {}, {}, None, secrets=("db",))
+        return msgspec.structs.replace(whole, nodes={"a": node}, processes=(process,))
+
+    assert said(with_secret("old"), with_secret("new")) == [
+        "~ a: env.NEW is set",
+        "~ a: env.OLD is unset",
+        "~ a: env.TOKEN changes",
+        "~ a: settings.db changes",
+    ]
+
+
+def test_another_stop_timeout_restarts_a_node() -> None:
+    assert said(topology(changed()), topology(changed(stop_within_ns=10**9))) == ["~ a: stop_timeout 10s -> 1s"]
+
+
+def test_a_link_follows_only_if_the_code_that_runs_lets_it() -> None:
+    def linked(*names: str, **fields: Any) -> Topology:
+        return topology(changed(links={"to": names}, overflow=dict.fromkeys(names, "drop"), **fields))
+
+    assert said(linked("b/0", follows=("to",)), linked("b/1", follows=("to",))) == [
+        "= a: links.to gets b/1 and loses b/0"
+    ]
+    assert said(linked("b/0"), linked("b/1", follows=("to",))) == ["~ a: links.to b/0 -> b/1"]
+    assert said(linked("b/0"), linked("b/0", follows=("to",))) == ["~ a: its process loads the new code of a"]

@@ -43,7 +43,7 @@ def change_running(
         planned.extend((*plan.changes, *plan.following))
         _show(plan)
 
-    outcome = ask_launcher_of(home, lock, Apply(topology, False, timeout_s, consent), on_plan)
+    outcome = ask_launcher_of(home, lock, _apply(topology, False, timeout_s, consent), on_plan)
     for node, because in (outcome.failed | outcome.unfinished()).items():
         say(f"{node}: {because}")
     if planned or outcome.failed:
@@ -75,11 +75,16 @@ def show_changes(
     return OK
 
 
+def _apply(topology: Topology, only_show: bool, timeout_s: float, consent: Consent) -> Apply:
+    # Only the default itself is left out of the request, and an older launcher refuses a field that it does not know.
+    return Apply(topology, only_show, timeout_s, NO_CONSENT if consent == NO_CONSENT else consent)
+
+
 def _preview(topology: Topology, home: Home, lock: Lock, timeout_s: float, consent: Consent) -> Plan:
     """Return what a launcher would do. Raises `UserError` if an older launcher would lose state by it."""
     plans: list[Plan] = []
     try:
-        ask_launcher_of(home, lock, Apply(topology, True, timeout_s, consent), plans.append)
+        ask_launcher_of(home, lock, _apply(topology, True, timeout_s, consent), plans.append)
     except UserError as problem:
         if "unknown field `consent`" not in str(problem):
             raise

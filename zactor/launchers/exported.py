@@ -15,10 +15,13 @@ from zactor.launchers.folders import Home, command_name, make_folder
 from zactor.launchers.keeper import Keeper
 from zactor.launchers.memory import NO_CONSENT, Memory, Place, Record, read_memory, write_memory
 from zactor.launchers.stateplan import listing
-from zactor.topology.model import CLOCK, Topology
+from zactor.topology.model import Node, Topology
 from zactor.topology.resizes import circles_of, placed, predecessors, resizes
 
 SYSTEMD = "systemd"
+
+UNKNOWN = "?"
+"""In the place of the kind of a user's node that may use its disk or not. Such a node gets a warning, no refusal."""
 
 
 def check_export(home: Home, topology: Topology, target: str, discard: Collection[str] = ()) -> list[str]:
@@ -53,20 +56,22 @@ def remember_export(home: Home, topology: Topology, target: str) -> None:
     if target == SYSTEMD:
         return
     last, memory = read_memory(home, _file(target)), read_memory(home)
-    known = {*(last.records if last else ()), *(memory.records if memory else ())}
+    known = {name for each in (last, memory) if each for name, record in each.records.items() if record.kind != UNKNOWN}
     records = {
         name: Record(each.place, each.folder, each.kind, False) for name, each in (last or Memory()).records.items()
     }
     for name, (process, instance) in placed(topology).items():
-        if instance.node != CLOCK and (name in known or _keeps_state(topology, name)):
+        node = topology.nodes.get(instance.node)
+        if node is not None and (name in known or _keeps_state(node)):
             records[name] = Record(Place(), process.name, instance.kind)
+        elif node is not None and ":" in node.kind:
+            records[name] = Record(Place(), process.name, UNKNOWN)
     make_folder(home.folder)
     write_memory(home, Memory(records=records, last=circles_of(topology)), _file(target))
 
 
-def _keeps_state(topology: Topology, name: str) -> bool:
+def _keeps_state(node: Node) -> bool:
     """Return whether the file shows that a node has state. Of others that is known only when they have run here."""
-    node = topology.nodes[name.partition("/")[0]]
     return bool(node.durable) or node.repairs or node.inherits or bool(node.resources.disk_bytes)
 
 
@@ -88,6 +93,7 @@ def _compare(last: Memory, topology: Topology, discard: Collection[str]) -> list
     for former, name in predecessors(topology):
         if former in records and former not in there and records[former].is_active:
             problems[former] = f"{name} would start without the state of {former}, which stays in its volume"
+    doubts = [f"{problems.pop(name)}, if it has files" for name in list(problems) if records[name].kind == UNKNOWN]
     for node, resize in resizes(last.last or topology, topology).items():
         for name in set(resize.going) - given_up:
             how = "remove or drain it by the commands of its kind first"
@@ -96,5 +102,7 @@ def _compare(last: Memory, topology: Topology, discard: Collection[str]) -> list
         flags = "".join(f" --discard-state {name}" for name in sorted(problems))
         mend = f"undo that change; or, if the state is saved or not needed, export with:{flags}"
         raise UserError("\n  ".join(["nothing was exported:", *sorted(problems.values()), mend]))
-    kept = [name for name, record in records.items() if record.is_active and name not in there]
-    return [f"{listing(kept)}: not in the file, and the state is kept in the volume"] if kept else []
+    kept = [
+        name for name, record in records.items() if record.is_active and name not in there and record.kind != UNKNOWN
+    ]
+    return doubts + [f"{listing(kept)}: not in the file, and the state is kept in the volume"] * bool(kept)
