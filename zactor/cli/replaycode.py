@@ -61,7 +61,7 @@ class Project:
             if node == instance.name or node.startswith(instance.name + "/"):
                 os.environ.update(self._environment(recording.head[2]))
                 with quietly():
-                    kind = registry.find(*self._moved(instance, recording))
+                    kind = registry.find(*self._moved(instance))
                 asyncio._set_running_loop(self._loop)
                 if node == instance.name:
                     return kind, None if instance.restart is None else instance.restart.supervision()
@@ -73,7 +73,7 @@ class Project:
             return next((each.environment for each in topology.processes if each.name == process), {})
         return {}
 
-    def _moved(self, instance: Instance, recording: Recording) -> tuple[str, Path]:
+    def _moved(self, instance: Instance) -> tuple[str, Path]:
         """Return the kind of a node, and the folder in which its file is now."""
         before, (file, _, name) = Path(instance.folder), instance.kind.rpartition(":")
         if not registry.is_file(instance.kind):
@@ -83,7 +83,8 @@ class Project:
         folder = next((each for each in self._folders if (each / file).is_file()), before)
         if folder == before and not (before / file).is_file() and self._folders:
             folder = self._folders[0]  # the error names the place at which it is expected
-        elif folder.name != before.name and ".." not in Path(file).parts and _is_named_after(before, folder, recording):
+        elif folder.name != before.name and ".." not in Path(file).parts and (folder / "__init__.py").is_file():
+            # The project is a package, so the name of its folder is in those of modules and messages.
             folder = self._under_its_old_name(folder, before.name)
         return f"{file}:{name}", folder
 
@@ -93,11 +94,3 @@ class Project:
             self._links[folder].symlink_to(folder)
             self._stack.callback(sys.path_importer_cache.clear)
         return self._links[folder]
-
-
-def _is_named_after(before: Path, folder: Path, recording: Recording) -> bool:
-    """Return whether the project's folder was a package: then its name is in those of modules and messages."""
-    if (folder / "__init__.py").is_file():
-        return True
-    wires = recording.head[4].get("layouts", ())
-    return any(wire.startswith(f"{before.name}.") for wire in wires) and not (folder / f"{before.name}.py").is_file()

@@ -6,6 +6,7 @@ import contextlib
 import functools
 import json
 from collections.abc import Iterator
+from decimal import Decimal
 from typing import Any
 
 import msgspec
@@ -108,7 +109,7 @@ def call_of(name: str, fields: Fields) -> str:
     return f"{name}({', '.join(f'{key}={value}' for key, value in fields.items())})"
 
 
-_MISFITS = (LookupError, TypeError, ValueError, RecursionError)
+_MISFITS = (LookupError, TypeError, ValueError, RecursionError, ArithmeticError)
 """Errors of a layout that is damaged, or of a value that is too deep or too long for Python to write."""
 
 
@@ -155,6 +156,10 @@ def _named(value: Any, layout: Any) -> Fields | None:
     return None if fields is None else {name: _text(each, inner) for name, each, inner in fields}
 
 
+_DECIMALS = ("Decimal", ["union", ["Decimal", "NoneType"]])
+"""The layouts of texts that are numbers."""
+
+
 def _arms(layout: Any) -> list[Any]:
     """Return the layouts with parts that a value may have."""
     arms = [] if layout.__class__ is not list else layout[1] if layout[0] == "union" else [layout]
@@ -163,6 +168,8 @@ def _arms(layout: Any) -> list[Any]:
 
 def _value(value: Any, layout: Any) -> Any:
     if not isinstance(value, list | dict | tuple | set | frozenset):
+        if value.__class__ is str and layout in _DECIMALS:
+            return Decimal(value)
         return hidden(value) if value.__class__ is str else value
     arms = _arms(layout)
     for arm in arms:
