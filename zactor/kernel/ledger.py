@@ -86,6 +86,23 @@ class Ledger:
                     self.add(counted, kind, sender, name, letter.id + letter.count, 1 + letter.count)
         self.flush()
 
+    def level(self, reason: str, target: str) -> str:
+        """Return the level at which a dead letter is logged. One that crosses an orderly stop is no warning.
+
+        Heartbeats and timers go on until the last moment. `lost` lists them all the same.
+        """
+        kernel = self._kernel
+        if reason not in _AWAY or kernel.fatal is not None:
+            return "warning"
+        link = kernel.peers.link_to(target)
+        has_parted = link is not None and (
+            link.is_leaving or (link.is_over and link.because == f"{link.process} has stopped")
+        )
+        is_stopping = kernel.stopping.stops or (
+            self.is_on and all(cell.linked is None for cell in kernel.cells.values())
+        )
+        return "info" if has_parted or is_stopping or kernel.peers.leaving else "warning"
+
     def flush(self) -> None:
         """Log the sums."""
         kernel = self._kernel
@@ -98,5 +115,5 @@ class Ledger:
             totals[reason] += count
             names = {"message": kind.partition(MARK)[0].rpartition(".")[2], "sender": sender, "target": target}
             numbers = {"id": format_id(number), "more": count, "count": totals[reason]}
-            kernel.world.log("warning", target, "dead_letters", {"reason": reason, **names, **numbers})
+            kernel.world.log(self.level(reason, target), target, "dead_letters", {"reason": reason, **names, **numbers})
         self.logged()
