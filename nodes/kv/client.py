@@ -18,6 +18,7 @@ from zactor.message import Ref, encode
 from zactor.replication.client import GIVE_UP_S, RETRIED, Door, SessionClient, forget
 from zactor.replication.logclock import DRAWN
 from zactor.replication.messages import Level, Rewind, Unavailable
+from zactor.units import TimeSpan, to_seconds
 
 from . import operations as op
 from .limits import check_encoded, check_limits
@@ -45,7 +46,7 @@ class KvClient:
     `bound_s` is for `bounded`.
     """
 
-    def __init__(self, door: Door, targets: Ref[Any] | Sequence[Ref[Any]], give_up_s: float = GIVE_UP_S) -> None:
+    def __init__(self, door: Door, targets: Ref[Any] | Sequence[Ref[Any]], give_up_s: TimeSpan = GIVE_UP_S) -> None:
         self.door = door
         self.targets: tuple[Ref[Any], ...] = tuple(targets) if isinstance(targets, Sequence) else (targets,)
         self.revision = 0
@@ -97,7 +98,7 @@ class KvClient:
         return outcome
 
     # --- reads
-    def get(self, key: bytes, *, level: Level = "linearizable", bound_s: float = 0.0) -> Awaitable[op.Item | None]:
+    def get(self, key: bytes, *, level: Level = "linearizable", bound_s: TimeSpan = 0.0) -> Awaitable[op.Item | None]:
         """Return the item of a key, or None if the key does not exist."""
         return self.question(op.Get(key), _item, level=level, bound_s=bound_s)
 
@@ -109,7 +110,7 @@ class KvClient:
         limit: int = 0,
         keys_only: bool = False,
         level: Level = "linearizable",
-        bound_s: float = 0.0,
+        bound_s: TimeSpan = 0.0,
     ) -> Awaitable[op.Page]:
         """Return the first keys of a range. The answer says whether there are more."""
         return self.question(op.Range(key, end, limit, keys_only), level=level, bound_s=bound_s)
@@ -166,7 +167,7 @@ class KvClient:
         take: Callable[[Any], Any] = lambda answer: answer,
         *,
         level: Level = "linearizable",
-        bound_s: float = 0.0,
+        bound_s: TimeSpan = 0.0,
     ) -> Awaitable[Any]:
         """Send any question of `operations`. `take` converts its answer."""
         if question.__class__ is not op.Get or not 0 < len(question.key) <= op.KEY_SIZE_MAX:
@@ -182,7 +183,7 @@ class KvClient:
 
     # --- watches
     async def watch(
-        self, key: bytes, end: bytes | None = None, *, start: int = 0, wait_s: float = WATCH_WAIT_S
+        self, key: bytes, end: bytes | None = None, *, start: int = 0, wait_s: TimeSpan = WATCH_WAIT_S
     ) -> AsyncIterator[op.Changes]:
         """Yield the changes of a key or range, each revision once and in order, from `start` on; 0: from now on.
 
@@ -198,14 +199,14 @@ class KvClient:
                 yield op.Changes(revision, tuple(items))
             start = answer.revision + 1
 
-    async def _watched(self, watch: op.WatchFrom, wait_s: float) -> op.Changes | None:
+    async def _watched(self, watch: op.WatchFrom, wait_s: TimeSpan) -> op.Changes | None:
         check_limits(watch)
         # A replica that is behind first waits for all revisions before `start`, or it could miss changes.
         at_least = watch.start - 1 if watch.start else self.revision
         answer = await self._session.watch(encode(watch), at_least=at_least, wait_s=wait_s)
         return self._heard(op.decode_changes(answer)) if answer else None
 
-    async def changed(self, watch: op.WatchFrom, wait_s: float) -> bool:
+    async def changed(self, watch: op.WatchFrom, wait_s: TimeSpan) -> bool:
         """Wait until there is a change, for `wait_s` at most. An answer `Compacted` counts as a change, too."""
         try:
             answer = await self._watched(watch, wait_s)
@@ -214,12 +215,12 @@ class KvClient:
         return answer is not None and bool(answer.items)
 
     # --- leases
-    async def grant(self, ttl_s: float) -> int:
+    async def grant(self, ttl_s: TimeSpan) -> int:
         """Create a lease that ends when it was not kept alive for so long. Return its id, for `put`."""
         return (await self._grant(ttl_s)).lease
 
-    async def _grant(self, ttl_s: float) -> op.Granted:
-        granted: op.Granted = await self.change(op.Grant(int(ttl_s * 1e9)))
+    async def _grant(self, ttl_s: TimeSpan) -> op.Granted:
+        granted: op.Granted = await self.change(op.Grant(int(to_seconds(ttl_s) * 1e9)))
         return granted
 
     def keep_alive(self, lease: int) -> Awaitable[op.Granted]:
@@ -234,11 +235,11 @@ class KvClient:
         """Return a lease and its keys. Raises `NoLease`."""
         return self.question(op.GetLease(lease))
 
-    async def hold(self, ttl_s: float) -> HeldLease:
+    async def hold(self, ttl_s: TimeSpan) -> HeldLease:
         """Create a lease that renews itself while its `keep` runs."""
         begun_ns = self.door.now_ns()
         granted = await self._grant(ttl_s)
-        return HeldLease(self, granted.lease, ttl_s, begun_ns)
+        return HeldLease(self, granted.lease, to_seconds(ttl_s), begun_ns)
 
     # --- the whole
     def status(self, *, level: Level = "linearizable") -> Awaitable[op.Status]:

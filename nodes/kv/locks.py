@@ -13,6 +13,8 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 
+from zactor.units import TimeSpan, to_seconds
+
 from . import operations as op
 from .client import WATCH_WAIT_S, HeldLease, KvClient, LeaseLost
 
@@ -46,7 +48,7 @@ class Lock:
         # Without the lock it must never be true. A missing key counts as created at 0, and none was created before 0.
         return op.Condition(self._key, "created", "=" if self.token else "<", self.token)
 
-    async def acquire(self, value: bytes = b"", wait_s: float | None = None) -> bool:
+    async def acquire(self, value: bytes = b"", wait_s: TimeSpan | None = None) -> bool:
         """Wait for the lock. Return False when it was not free within `wait_s`. Raises `LeaseLost`, and the client's
         failures.
 
@@ -54,7 +56,7 @@ class Lock:
         else the key stays in the queue until its lease ends.
         """
         created = await self._queue_up(value)
-        until_ns = None if wait_s is None else self._client.door.now_ns() + int(wait_s * 1e9)
+        until_ns = None if wait_s is None else self._client.door.now_ns() + int(to_seconds(wait_s) * 1e9)
         while (found := await self._before(created)).item is not None:
             left_s = WATCH_WAIT_S if until_ns is None else (until_ns - self._client.door.now_ns()) / 1e9
             if left_s <= 0:
@@ -136,7 +138,7 @@ class Election:
         """The fencing token of the leader; 0 when this client is not the leader."""
         return self.lock.token
 
-    async def campaign(self, value: bytes, wait_s: float | None = None) -> bool:
+    async def campaign(self, value: bytes, wait_s: TimeSpan | None = None) -> bool:
         """Wait to become the leader. See `Lock.acquire`."""
         return await self.lock.acquire(value, wait_s)
 

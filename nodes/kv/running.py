@@ -10,6 +10,7 @@ from zactor.client import AsyncClient
 from zactor.launchers.folders import Home
 from zactor.message import Ref
 from zactor.topology.model import Instance
+from zactor.units import TimeSpan
 
 from .client import KvClient
 
@@ -39,7 +40,7 @@ class KvDoor(AsyncClient):
 
 @asynccontextmanager
 async def connect(
-    topology: str | os.PathLike[str] | None = None, node: str | None = None, give_up_s: float = 10.0
+    topology: str | os.PathLike[str] | None = None, node: str | None = None, give_up_s: TimeSpan = 10.0
 ) -> AsyncIterator[KvClient]:
     """Connect to the store of a running topology, by its name or file; None: the only one that runs.
 

@@ -69,10 +69,23 @@ class PaxosRegrouping(Regrouping["PaxosMember"]):
             return "does not answer"
         if not self._has_caught_up(node):
             return f"has slots up to {self._known[node].arrived} of {self._actor.core.slots.chosen}"
-        return "" if self._acceptors.get(node) == self._identity(node) else "is not an acceptor yet"
+        if self._acceptors.get(node) != self._identity(node):
+            return "is not an acceptor yet"
+        return "" if self._knows_acceptors(node) else "does not know the new acceptors yet"
 
     def _is_behind(self, node: str) -> bool:
-        return self._identity(node) not in ("", self._acceptors[node])
+        return bool(self._identity(node)) and (
+            self._identity(node) != self._acceptors[node] or not self._knows_acceptors(node)
+        )
+
+    def _knows_acceptors(self, node: str) -> bool:
+        """Return whether a replica knows for good that all slots of earlier acceptors are chosen.
+
+        Else it would need a quorum of those to lead.
+        """
+        paxos, progress = self._actor.core, self._known.get(node)
+        kept = paxos.kept if progress is None else progress.kept
+        return kept >= paxos.configs.known[-1].first_slot - 1 or (progress is not None and not progress.is_replica)
 
     def _change(self, adding: Collection[str], removing: Collection[str]) -> None:
         actor, before = self._actor, self._acceptors
@@ -82,6 +95,8 @@ class PaxosRegrouping(Regrouping["PaxosMember"]):
         counting = {node for node in self.alive() if after.get(node) == self._identity(node)}
         if after != before and self._is_quorum(set(after), counting):
             actor.core.reconfigure(actor.quorums_of(after.values()))
+        elif self._is_settled and not all(map(self._knows_acceptors, able)):
+            actor.core.propose(NO_OP)  # a learner saves what is chosen together with the next value
 
     def _rest_of_leaving(self, going: set[str]) -> str:
         actor, paxos = self._actor, self._actor.core
@@ -93,5 +108,5 @@ class PaxosRegrouping(Regrouping["PaxosMember"]):
         staying = {node: slot for node, slot in kept.items() if node not in going}
         if 2 * sum([slot >= needed for slot in staying.values()]) > len(staying):
             return ""
-        paxos.propose(NO_OP)  # a learner saves what is chosen together with the next value
+        paxos.propose(NO_OP)
         return f"the replicas that stay keep slots up to {max(staying.values(), default=0)} of {needed}"

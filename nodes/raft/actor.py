@@ -172,6 +172,13 @@ class Peer(ServingMember[Raft]):
         line = f"{self._role} of term {raft.term}, commit {raft.commit_index}, {self.applied} commands"
         return f"{line}; {self.trouble}" if self.trouble else line
 
+    def early_warnings(self, down: frozenset[str]) -> dict[str, str]:
+        """Warn also while its log lacks entries that it has acknowledged."""
+        found = super().early_warnings(down)
+        if self._core is not None and not self._core.is_whole:
+            found.setdefault("state_outdated", "its log has lost entries, and waits for a leader to bring them")
+        return found
+
     @property
     def progress(self) -> tuple[int, int]:
         """Term and index of its last entry (paper 5.4.1)."""

@@ -75,5 +75,5 @@ class RaftRegrouping(Regrouping["Peer"]):
     def _rest_of_leaving(self, going: set[str]) -> str:
         left = sorted(self.members & going)
         if left:
-            return f"{', '.join(left)} is being removed from the group"
+            return f"the group is removing {', '.join(left)}"
         return "" if self._is_settled else "the removal is not committed yet"

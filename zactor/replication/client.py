@@ -15,6 +15,7 @@ from typing import Any, Protocol, TypeVar, cast
 from zactor.errors import ActorFailed, ActorStopped, AskTimeout, ConnectionLost, Corrupt, Failure, Overloaded, Refused
 from zactor.errors import OutcomeUnknown as OutcomeUnknown
 from zactor.message import Message, Ref
+from zactor.units import TimeSpan, to_seconds
 
 from .messages import (
     CHANGES_MAX,
@@ -155,10 +156,10 @@ class SessionClient:
     change that was sent.
     """
 
-    def __init__(self, door: Door, targets: Ref[Any] | Sequence[Ref[Any]], give_up_s: float = GIVE_UP_S) -> None:
+    def __init__(self, door: Door, targets: Ref[Any] | Sequence[Ref[Any]], give_up_s: TimeSpan = GIVE_UP_S) -> None:
         self._door = door
         self._route = Route(targets if isinstance(targets, Sequence) else (targets,))
-        self._give_up_s = give_up_s
+        self._give_up_s = to_seconds(give_up_s)
         self._session: _Session | None = None
         self._gathering: _Submit | None = None
         self._opening = False
@@ -183,17 +184,18 @@ class SessionClient:
         return _Change(self, body)
 
     def query(
-        self, body: bytes, level: Level = "linearizable", *, at_least: int = 0, bound_s: float = 0.0
+        self, body: bytes, level: Level = "linearizable", *, at_least: int = 0, bound_s: TimeSpan = 0.0
     ) -> Awaitable[bytes]:
         """Ask a question. It is under way when this returns. See `Query` for the levels."""
-        message = Query(body=body, level=level, at_least=at_least, bound_ns=int(bound_s * 1e9))
+        message = Query(body=body, level=level, at_least=at_least, bound_ns=int(to_seconds(bound_s) * 1e9))
         return _Question(self, message)
 
-    async def watch(self, body: bytes, *, at_least: int = 0, wait_s: float = 10.0) -> bytes:
+    async def watch(self, body: bytes, *, at_least: int = 0, wait_s: TimeSpan = 10.0) -> bytes:
         """Ask any replica for changes. Return b"" when there are none within `wait_s`, or that replica knows of none.
 
         It fails only when each replica has failed. The patience begins then, since one attempt may take all of it.
         """
+        wait_s = to_seconds(wait_s)
         message = Watch(body=body, at_least=at_least, wait_ns=int(wait_s * 1e9))
         route, patience, failures = self._route, None, 0
         while True:

@@ -26,8 +26,9 @@ MISTAKES = frozenset(
     for kind in (
         AssertionError, AttributeError, IndexError, KeyError, NameError, RecursionError, RuntimeError, TypeError,
         ValueError, ZeroDivisionError, NotImplementedError, UnboundLocalError, FileNotFoundError, OSError,
+        SystemExit,
     )
-)  # fmt: skip
+) | {"DirectAwait"}  # fmt: skip
 
 
 _FRAME = re.compile(r'^  File "(.+)", line ([0-9]+)', re.MULTILINE)

@@ -1,0 +1,105 @@
+"""Mistakes that only the faults of operators show, each as a patch, and the hunt for them.
+
+python -m tests.nodes.kv.operator_mutants            # all of them, in the trials of Raft and Paxos
+python -m tests.nodes.kv.operator_mutants restore    # those with this in their names
+
+A name begins with the fault that is needed. `seed` shows the mistake in the trial of its algorithm.
+"""
+
+from __future__ import annotations
+
+import sys
+
+from tests.nodes.files.hunt import ROOT, Ground, main
+from tests.nodes.files.mutants import Mutant
+
+FOUNDING, REGROUPING, SESSIONS = (f"zactor/replication/{stem}.py" for stem in ("founding", "regrouping", "sessions"))
+
+SHARED = (
+    Mutant(
+        "remove: a peer that is down counts as alive",
+        REGROUPING,
+        "if (has_answered or timeouts > 1) and heard_ns > max(since_ns, self._down_ns.get(node, since_ns))",
+        "if has_answered or timeouts > 1",
+    ),
+    Mutant(
+        "replicas: a new peer joins only if `up` says so",
+        REGROUPING,
+        "((self.eligible - self._actor.followed) | self._welcomed) - self.leaving",
+        "self._welcomed - self.leaving",
+    ),
+    Mutant(
+        "recover: the group keeps its identity",
+        FOUNDING,
+        "await self.remember(lineage=lineage, followed=",
+        "await self.remember(followed=",
+    ),
+    Mutant(
+        "restore: revisions jump by a fixed number",
+        FOUNDING,
+        "next_lineage(known.lineage, setback.wall_ns)",
+        "next_lineage(known.lineage, 0)",
+    ),
+    Mutant(
+        "restore: watchers are not told",
+        SESSIONS,
+        "Skipped(count, is_rewind=True)",
+        "Skipped(count)",
+    ),
+)
+
+RAFT = (
+    Mutant(
+        "lose_folder: only the first name of a node is replaced",
+        "nodes/raft/joining.py",
+        "with_newcomer(raft.members, message.identity, self._actor.node_of)",
+        "with_newcomer(raft.members, message.identity, lambda name: node if name == message.identity else name)",
+    ),
+    Mutant(
+        "old_folder: what an older copy lacks is owed in the next term",
+        "nodes/raft/core.py",
+        "self._owed = (self.term, index)",
+        "self._owed = (self.term + 1, index)",
+    ),
+    *SHARED,
+)
+
+PAXOS = (
+    Mutant(
+        "lose_folder: an acceptor that has forgotten its promises is not replaced",
+        "nodes/paxos/regrouping.py",
+        "if node in after or node in adding}",
+        "if node in adding}",
+    ),
+    Mutant(
+        "old_folder: a leader believes that what has arrived stays",
+        "nodes/paxos/leader.py",
+        "        self._look_for_losses(progress, message.arrived)\n",
+        "        is_same = message.kept or message.arrived\n"
+        "        self._look_for_losses(progress, max(message.arrived, progress.arrived if is_same else 0))\n",
+    ),
+    *SHARED,
+)
+
+SEEDS: dict[str, tuple[int, ...]] = {"raft": (0,) * 7, "paxos": (0,) * 7}
+"""The first seed that finds each."""
+
+MUTANTS = {
+    name: tuple([mutant._replace(seed=seed) for mutant, seed in zip(mutants, SEEDS[name], strict=True)])
+    for name, mutants in (("raft", RAFT), ("paxos", PAXOS))
+}
+
+TRIALS = {name: ROOT / "configs" / f"{name}-operators-trial.yaml" for name in MUTANTS}
+
+STORIES = ("tests/replication/test_operators.py", "tests/nodes/kv/test_rewinds.py")
+"""They cause the same faults as a trial does, one by one."""
+
+if __name__ == "__main__":
+    for name, mutants in MUTANTS.items():
+        units = (
+            f"tests/nodes/{name}",
+            "tests/replication",
+            *(f"--ignore={path}" for path in (*STORIES, f"tests/nodes/{name}/test_trials.py")),
+            "-m=not live",
+        )
+        main(sys.argv[1:], Ground(TRIALS[name], mutants, units, STORIES))

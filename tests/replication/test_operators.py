@@ -1,0 +1,344 @@
+"""What operators do to a group of Raft or Paxos: it loses nothing that was answered, unless a command says so."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from tests.nodes.paxos.peers import Peers as PaxosPeers
+from tests.nodes.raft.ledger import Ledger
+from tests.nodes.raft.peers import Peers
+from zactor.errors import Refused
+from zactor.kernel.inspection import early_warnings
+from zactor.replication.forming import renamed
+from zactor.replication.lineage import FLOOR_MAX, floor_above, next_lineage
+from zactor.replication.messages import Recover
+from zactor.replication.sessions import SKIPPED
+from zactor.resizing import LetGo, MayGo, Verdict, Welcome, decide
+from zactor.setbacks import Setback, marking
+from zactor.sim.disk import Files
+from zactor.sim.heap import WALL_NS
+from zactor.testing.stage import Simulated
+
+SLOW = {"heartbeat": 100_000_000, "election_timeout": 300_000_000}
+
+
+@pytest.fixture(autouse=True)
+def _ledger(monkeypatch: pytest.MonkeyPatch) -> None:
+    for module in ("raft", "paxos"):
+        monkeypatch.setattr(f"nodes.{module}.actor.machine", lambda name: Ledger)
+
+
+@pytest.fixture
+def stage() -> Iterator[Simulated]:
+    with Simulated(1) as stage:
+        yield stage
+
+
+@pytest.fixture(params=[Peers, PaxosPeers], ids=["raft", "paxos"])
+def peers(stage: Simulated, request: pytest.FixtureRequest) -> Peers:
+    found = request.param(stage, **SLOW)
+    found.do(b"a")
+    found.until_equal()
+    return found
+
+
+def stop(peers: Peers, *names: str) -> None:
+    for name in names:
+        peers.stage.launcher.stop(name)
+    peers.stage.run(0.05)
+
+
+def start(peers: Peers, *names: str) -> None:
+    for name in names:
+        peers.stage.start(name)
+    peers.stage.until(lambda: all(name in peers.stage.launcher.members[name].ready for name in names))
+    peers.stage.run(0.11)  # clients read the book ten times a second
+
+
+def copy(peers: Peers, name: str) -> Files:
+    return peers.stage.sim.machines[name].copy(name)
+
+
+def put_back(peers: Peers, name: str, files: Files, cause: str = "") -> None:
+    machine = peers.stage.sim.machines[name]
+    machine.put_back(files, name)
+    for operation in marking(name, Setback(cause, WALL_NS + peers.stage.now_ns)) if cause else ():
+        machine.do(operation)
+
+
+def followers(peers: Peers) -> list[str]:
+    return [name for name in peers.names if name != peers.leader()]
+
+
+def warnings(peers: Peers, name: str) -> dict[str, str]:
+    return early_warnings(peers.stage.kernel(name).cells[name])
+
+
+def until_whole(peers: Peers) -> None:
+    def is_whole() -> bool:
+        return bool(peers.leaders()) and all(
+            peers.peer(name).has_group and peers.peer(name).voters == {*peers.names} and not warnings(peers, name)
+            for name in peers.names
+        )
+
+    peers.stage.until(is_whole)
+    peers.stage.run(0.6)
+    peers.stage.until(is_whole)
+
+
+def agree(peers: Peers, message: MayGo | LetGo | Welcome) -> Verdict:
+    for _ in range(100):
+        verdict = decide({name: peers.stage.ask(name, message) for name in peers.here()})
+        if verdict.word in ("yes", "no"):
+            return verdict
+        peers.stage.run(0.1)
+    raise AssertionError(verdict)
+
+
+def relink(peers: Peers, names: list[str]) -> None:
+    peers.names = names
+    for name in names:
+        peers.stage.kernel(name).following.change(name, "peers", [other for other in names if other != name])
+
+
+def recover_without_the_others(peers: Peers) -> tuple[str, list[str]]:
+    survivor, others = peers.leader(), followers(peers)
+    stop(peers, survivor)
+    peers.do(b"lost")
+    stop(peers, *others)
+    start(peers, survivor)
+    peers.stage.ask(survivor, Recover(), 10.0)
+    peers.do(b"new")
+    return survivor, others
+
+
+# --- recover
+def test_peers_that_were_given_up_set_their_logs_aside_and_get_everything(peers: Peers) -> None:
+    survivor, others = recover_without_the_others(peers)
+
+    start(peers, *others)
+    until_whole(peers)
+
+    assert peers.until_equal() == [b"a", b"new"]
+    for name in others:
+        (said,) = peers.stage.logged("log_given_up", name)
+        assert b"lost" in copy(peers, name)[name, f"{said['kept_in']}/journal.1"]
+    stop(peers, survivor)
+    assert peers.look() == (b"a", b"new")
+
+
+@pytest.mark.extra
+def test_a_peer_that_loses_power_while_it_gives_up_its_log_never_takes_part_with_it(peers: Peers) -> None:
+    stage = peers.stage
+    _, (name, _) = recover_without_the_others(peers)
+    old, machine = copy(peers, name), stage.sim.machines[name]
+    for steps in range(100):  # one more operation of the disk each time
+        put_back(peers, name, old)
+        times = len(stage.logged("log_given_up", name))
+        stage.start(name)
+        stage.until(lambda: len(stage.logged("log_given_up", name)) > times)  # noqa: B023
+        seen = [copy(peers, name)]
+        while len(seen) <= steps and not peers.peer(name).has_group:
+            stage.until(lambda: copy(peers, name) != seen[-1] or peers.peer(name).has_group)  # noqa: B023
+            seen.append(copy(peers, name))
+        is_last = peers.peer(name).has_group
+        stage.launcher.stop(name)
+        machine.lose_power()
+        stage.run(0.05)
+        start(peers, name)
+        stage.until(lambda: peers.items(name) == [b"a", b"new"])
+        assert any(b"lost" in data for (_, file), data in copy(peers, name).items() if file.startswith("given-up."))
+        if is_last:
+            break
+        stop(peers, name)
+    assert 5 < steps < 99
+
+
+def test_recover_is_refused_while_another_peer_has_its_log(peers: Peers) -> None:
+    one, other = followers(peers)
+    stop(peers, peers.leader())
+
+    with pytest.raises(Refused, match=f"{one} cannot go on alone: (it leads|{other} has its log, too)"):
+        peers.stage.ask(one, Recover(), 10.0)
+
+
+# --- removal, and other replicas
+def test_a_removal_that_leaves_no_live_majority_is_refused(peers: Peers) -> None:
+    down, healthy = followers(peers)
+    stop(peers, down)
+
+    verdicts = [agree(peers, kind(going=(healthy,))) for kind in (MayGo, LetGo)]
+
+    assert [verdict.word for verdict in verdicts] == ["no", "no"]
+    assert f"start or remove {down} first" in verdicts[0].text
+    assert agree(peers, LetGo(going=(down,))).word == "yes"
+    peers.do(b"b")
+
+
+def test_raft_refuses_to_remove_the_wrong_peer_or_one_that_is_no_node(stage: Simulated) -> None:
+    peers = Peers(stage, **SLOW)
+    down, healthy = followers(peers)
+    stop(peers, down)
+
+    with pytest.raises(Refused, match=f"without {healthy} no majority"):
+        peers.operate("remove", healthy)
+    with pytest.raises(Refused, match="kv1 is no peer here"):
+        peers.operate("remove", "kv1")
+    peers.do(b"b")
+
+
+def test_a_group_shrinks_to_one_peer_and_grows_again_with_the_old_folders(peers: Peers) -> None:
+    names, staying = peers.names, followers(peers)[0]
+    going = tuple(name for name in names if name != staying)
+
+    assert agree(peers, LetGo(going=going)).word == "yes"
+    stop(peers, *going)
+    relink(peers, [staying])
+    peers.do(b"b")
+    peers.stage.run(1.0)
+    start(peers, *going)
+    relink(peers, names)  # nobody says `Welcome`
+
+    until_whole(peers)
+    stop(peers, staying)
+    assert peers.look() == (b"a", b"b")
+
+
+def test_a_peer_that_an_operator_has_removed_stays_out_when_it_starts_again(peers: Peers) -> None:
+    name = followers(peers)[0]
+    agree(peers, LetGo(going=(name,)))
+
+    stop(peers, name)
+    start(peers, name)
+    peers.stage.run(12.0)
+
+    assert name not in peers.peer(peers.leader()).voters
+
+
+def test_a_member_that_leaves_the_links_unasked_is_removed(peers: Peers) -> None:
+    name = followers(peers)[0]
+
+    stop(peers, name)
+    relink(peers, [each for each in peers.names if each != name])
+
+    until_whole(peers)
+
+
+# --- folders
+def test_a_lost_folder_is_repaired_and_counts_again(peers: Peers) -> None:
+    name = followers(peers)[0]
+    stop(peers, name)
+    put_back(peers, name, {}, "lost")
+    start(peers, name)
+
+    until_whole(peers)
+    stop(peers, next(each for each in peers.names if each != name))
+
+    assert peers.look() == (b"a",)
+
+
+def test_two_lost_folders_of_three_are_said_and_recover_goes_on(peers: Peers) -> None:
+    survivor, others = peers.leader(), followers(peers)
+    stop(peers, *others)
+    for name in others:
+        put_back(peers, name, {}, "lost")
+    start(peers, *others)
+    peers.stage.run(5.0)
+
+    assert all({"no_leader", "no_group"} & warnings(peers, name).keys() for name in peers.names)
+    peers.stage.ask(survivor, Recover(), 10.0)
+    until_whole(peers)
+    assert peers.until_equal() == [b"a"]
+
+
+@pytest.mark.parametrize("is_busy", [False, True])
+def test_an_older_copy_catches_up_under_the_same_leader(peers: Peers, is_busy: bool) -> None:
+    leader, name = peers.leader(), followers(peers)[0]
+    term, old = peers.term(leader), copy(peers, name)
+    peers.do(b"b")
+    peers.until_equal()
+    stop(peers, name)
+    put_back(peers, name, old)
+    if is_busy:
+        peers.do(b"c")
+    start(peers, name)
+
+    assert peers.until_equal() == [b"a", b"b", b"c"][: 2 + is_busy]
+    assert (peers.leader(), peers.term(leader)) == (leader, term)
+
+
+@pytest.mark.parametrize("cause", ["", "older"])
+def test_an_older_copy_does_not_help_a_peer_to_lead_that_lacks_an_answered_change(peers: Peers, cause: str) -> None:
+    stage, whole, (late, older) = peers.stage, peers.leader(), followers(peers)
+    old = copy(peers, older)
+    stop(peers, late)
+    peers.do(b"b")
+    stop(peers, whole, older)
+    put_back(peers, older, old, cause)
+
+    start(peers, whole)
+    stage.pause(whole, for_s=5.0 if cause else 0.9)  # the others are first to miss a leader
+    start(peers, late, older)
+
+    assert peers.look() == (b"a", b"b")
+
+
+def test_older_copies_of_a_majority_elect_nobody_and_say_why(peers: Peers) -> None:
+    older = followers(peers)
+    old = {name: copy(peers, name) for name in older}
+    stop(peers, *peers.names)
+    for name in older:
+        put_back(peers, name, old[name], "older")
+    start(peers, *peers.names)
+    peers.stage.run(4.0)
+
+    assert not peers.leaders()
+    assert "are older copies or empty" in warnings(peers, older[0])["state_outdated"]
+
+
+def test_the_folder_of_another_group_is_set_aside(peers: Peers) -> None:
+    with Simulated(2) as elsewhere:
+        strangers = type(peers)(elsewhere, **SLOW)
+        strangers.do(b"strange")
+        strangers.until_equal()
+        folders = {name: copy(strangers, name) for name in strangers.names}
+    name = followers(peers)[0]
+    stop(peers, name)
+    put_back(peers, name, folders[name])
+    start(peers, name)
+
+    peers.stage.until(lambda: bool(peers.stage.logged("log_given_up", name)))
+    until_whole(peers)
+    assert peers.until_equal() == [b"a"]
+
+
+# --- numbers and names
+def test_a_floor_is_above_all_that_was_given_whatever_the_clock_says() -> None:
+    assert floor_above(5, 7_000_999) == 7_000
+    assert floor_above(9_000, 7_000_000) == 9_000 + SKIPPED
+    assert floor_above(5, 1 << 70) == FLOOR_MAX < 1 << 53
+
+
+def test_a_restore_keeps_the_order_of_the_lineages_in_its_save() -> None:
+    recovered = next_lineage((), 5_000)
+
+    assert next_lineage(recovered, 9_000) > next_lineage((), 9_000) > recovered > ()
+
+
+@pytest.mark.parametrize(
+    ("node", "first", "now", "expected"),
+    [
+        ("kv/1", ["kv/0", "kv/1"], ["db/0", "db/1"], "db/1"),
+        ("kv", ["kv"], ["kv/0", "kv/1"], "kv/0"),
+        ("kv/0", ["kv/0"], ["db"], "db"),
+        ("kv/0", ["kv/0"], ["db", "db/0"], "db/0"),
+        ("kv/4", ["kv/0"], ["kv/0"], "kv/4"),
+        ("b", ["a", "b"], ["a"], "b"),
+    ],
+)
+def test_members_keep_their_numbers_when_their_node_is_renamed(
+    node: str, first: list[str], now: list[str], expected: str
+) -> None:
+    assert renamed(node, first, now) == expected
