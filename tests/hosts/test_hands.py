@@ -71,8 +71,8 @@ def test_the_state_of_all_hosts_is_removed(two: Launched) -> None:
     said = zactor("down", "-t", "two", "--delete-state", "--yes", folder=two.folder).stdout
 
     assert said == "two: stopped, and its state removed\n"
-    eventually(lambda: not processes_here())
     assert not [path for path in two.folder.glob("[ab]/two/state/*") if path.name != "@cluster"]
+    eventually(lambda: not processes_here())
     zactor("up", "-d", str(two.file), folder=two.folder)
 
 

@@ -69,7 +69,7 @@ class Met(msgspec.Struct, frozen=True, omit_defaults=True):
     """The answer of a hand: its identity, and its processes. `refused`: why it does not obey this launcher.
 
     `is_whole`: it gives processes their environment, their data files, and code from outside the topology's folder. An
-    older hand would ignore those without a word.
+    older hand would ignore those without a word. It also says when it has `ended`.
     """
 
     protocol: int
@@ -132,6 +132,8 @@ class Word(msgspec.Struct, frozen=True, omit_defaults=True):
     reached: dict[str, str] | None = None
     refused: str = ""
     """The last line to a launcher that was replaced says who has taken over."""
+    ended: bool = False
+    """The last line of a hand that was told to end: its processes have ended, and a state to forget is removed."""
 
 
 class Desk:

@@ -50,6 +50,9 @@ LINE_BYTES_MAX = 64 << 20
 
 LOOK_S = 0.2
 
+KILLED_S = 2.0
+"""Seconds for a killed process to end. One that waits for a dead disk never does."""
+
 START_S = 10.0
 """Seconds for a new hand to listen."""
 
@@ -108,7 +111,10 @@ class Hand:
                 await self._news(LOOK_S)
             await self._stop()
             if self._is_forgotten and not self._children:
-                shutil.rmtree(self._home.state)
+                await asyncio.to_thread(shutil.rmtree, self._home.state)
+            server.close()
+            if not self._desk.is_wanted:
+                self._say(Word(ended=True))
         finally:
             server.close()
             for task in self._tasks:
@@ -128,11 +134,17 @@ class Hand:
                 await self._ended.wait()
 
     async def _stop(self) -> None:
-        """Stop the remaining processes. Those that do not stop in time end with this process."""
+        """Stop the remaining processes. Those that do not stop in time are killed."""
         because = "no launcher came back to its host" if self._desk.is_wanted else "the topology goes down"
         for child in self._children.values():
             child.stop(self._leaving or because)
-        deadline_s = _now_s() + max((self._stop_s[name] for name in self._children), default=0.0)
+        await self._gone(max((self._stop_s[name] for name in self._children), default=0.0))
+        for child in self._children.values():
+            child.kill()
+        await self._gone(KILLED_S)
+
+    async def _gone(self, within_s: float) -> None:
+        deadline_s = _now_s() + within_s
         while self._children and (left_s := deadline_s - _now_s()) > 0:
             await self._news(left_s)
 
@@ -383,10 +395,13 @@ def _join(connection: socket.socket) -> None:
                 os.write(1, part)
         os._exit(0)
 
-    threading.Thread(target=back, daemon=True).start()
-    with contextlib.suppress(OSError):
+    answers = threading.Thread(target=back, daemon=True)
+    answers.start()
+    try:
         while part := os.read(0, 1 << 16):
             connection.sendall(part)
+    except OSError:  # the hand has ended, and its last words may still be on their way
+        answers.join(START_S)
     os._exit(0)
 
 

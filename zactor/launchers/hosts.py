@@ -424,11 +424,11 @@ class Hosts(Engine):
         return pairs | {(other, one) for one, other in pairs}
 
     async def end(self, *, forget: bool = False) -> None:
-        """Stop all remaining processes, and the hands. For hosts that are away see `owe`."""
+        """Stop all remaining processes and the hands, and wait for that. For hosts that are away see `owe`."""
         for way in self._ways.values():
             way.say(Order(end=True, forget=forget))
             way.hurry()
-        await asyncio.gather(*(way.heard() for way in self._ways.values()))
+        await asyncio.gather(*(way.ended() for way in self._ways.values()))
         for name, way in list(self._ways.items()):
             if way.has_heard:
                 await way.left()

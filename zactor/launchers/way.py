@@ -273,7 +273,7 @@ class Way:
         self._socket = words if isinstance(words, Path) else None
         self._tries = Tries([str(words)] if isinstance(words, Path) else words)
         self._hurried = asyncio.Event()
-        self._is_closed = False
+        self._is_closed = self._has_ended = False
         self._greet = greet
         self._hear = hear
         self._changed = changed
@@ -305,6 +305,13 @@ class Way:
     async def heard(self) -> None:
         """Wait until the hand has received all orders, or does not answer."""
         while not self.has_heard and not self.away:
+            self._news.clear()
+            await self._news.wait()
+
+    async def ended(self) -> None:
+        """Wait until a hand that was told to end has done so, or does not answer. An older hand does not say it."""
+        await self.heard()
+        while self.met is not None and self.met.is_whole and not self._has_ended and not self.away:
             self._news.clear()
             await self._news.wait()
 
@@ -368,6 +375,9 @@ class Way:
                     if word.refused:
                         self.refused = word.refused
                         raise UserError(word.refused)
+                    if word.ended:
+                        self._has_ended = self._is_closed = True  # another connection would start a new hand
+                        return
                     self._hear(self, word)
         finally:
             beating.cancel()
