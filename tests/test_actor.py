@@ -32,10 +32,6 @@ class Count(Message[int]):
     pass
 
 
-class Loose(Message[None]):
-    names: list[str]
-
-
 class SameA(Message[None], wire="same.Name"):
     pass
 
@@ -210,14 +206,6 @@ def test_two_messages_of_one_wire_name_are_refused() -> None:
         class Same(Actor):
             @on
             def both(self, message: SameA | SameB) -> None: ...
-
-
-def test_a_message_whose_fields_could_be_changed_is_refused() -> None:
-    with pytest.raises(TypeError, match=r"Loose\.names is a list"):
-
-        class Handles(Actor):
-            @on
-            def loose(self, message: Loose) -> None: ...
 
 
 def test_a_handler_takes_a_message_and_perhaps_the_envelope() -> None:

@@ -8,32 +8,41 @@ The kernel that drives it is `zactor.kernel`.
 
 from __future__ import annotations
 
-import copy
-import inspect
 import random
-import sys
-import types
 import typing
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable
-from typing import Annotated, Any, ClassVar, Literal, ParamSpec, TypeAlias, TypeVar, cast, overload
+from typing import Any, ClassVar, ParamSpec, TypeVar, cast, overload
 
 import msgspec
 
+from zactor.declarations import ASYNC as ASYNC
+from zactor.declarations import HOST_ZONE as HOST_ZONE
+from zactor.declarations import INTERLEAVED as INTERLEAVED
+from zactor.declarations import SYNC as SYNC
+from zactor.declarations import WITH_ENVELOPE as WITH_ENVELOPE
+from zactor.declarations import Description as Description
+from zactor.declarations import Handler as Handler
+from zactor.declarations import Link as Link
+from zactor.declarations import Need as Need
+from zactor.declarations import Placed as Placed
+from zactor.declarations import Setting as Setting
+from zactor.declarations import Zone as Zone
+from zactor.declarations import has_following_link, place_of, read_handler, read_link, read_topic
+from zactor.declarations import link as link
+from zactor.declarations import on as on
 from zactor.door import Disk, Later, Log, Port, Time, Udp
+from zactor.durations import has_durations, with_durations
 from zactor.hlc import WALL_MASK
-from zactor.message import BUILT_IN, Message, Ref, bulk_fields, check_immutable, decoder
+from zactor.message import BUILT_IN, Message, Ref, decoder
 from zactor.supervision import Supervision
 from zactor.table import Table
 from zactor.topics import Topic
 from zactor.units import TimeSpan, to_ns
+from zactor.values.copying import copied
 
 A = TypeVar("A")
 M = TypeVar("M", bound=Message[Any])
-F = TypeVar("F", bound=Callable[..., Any])
 P = ParamSpec("P")
-
-SYNC, ASYNC, INTERLEAVED = 0, 1, 2
-WITH_ENVELOPE = 4
 
 COMMON_NAMES = ("count", "every", "observe", "publish")
 """Methods of `Actor` whose names a kind may use for settings, attributes and handlers of its own."""
@@ -80,193 +89,8 @@ class LinkChanged(Message[None]):
     dropping: tuple[str, ...] = ()
 
 
-class Handler(msgspec.Struct):
-    """One entry of an actor's table: `mode` is SYNC, ASYNC or INTERLEAVED, plus WITH_ENVELOPE."""
-
-    function: Callable[..., Any]
-    mode: int
-    message: type[Message[Any]]
-    decode: Callable[[Any], Any]
-    is_bulk: bool
-    places: tuple[int | None, ...] | None = None
-    """The piece of bulk of each `Bulk` field, by its index, when another version of the class wrote the message."""
-
-
-class Setting(msgspec.Struct, frozen=True):
-    """A typed attribute that a topology sets. `default` is `msgspec.UNSET` when it must be given."""
-
-    name: str
-    type: Any
-    default: Any
-
-
-HOST_ZONE = "the zone of the host"
-
-Zone: TypeAlias = Annotated[str, HOST_ZONE]
-"""The type of a setting that a topology with hosts fills in where it is not written: with the zone of the actor's host,
-or with the host's name if that has no zone."""
-
-
-class Link(msgspec.Struct, frozen=True):
-    """A role that a topology fills: whom the actor talks to, and which messages it may send there."""
-
-    name: str
-    messages: tuple[type[Message[Any]], ...]
-    many: bool
-    optional: bool
-    drop: bool
-    own: bool = False
-    follow: bool = False
-
-
-class Description(msgspec.Struct, frozen=True):
-    """The settings, links and messages of a kind, as topologies and commands see them."""
-
-    settings: dict[str, Setting]
-    links: dict[str, Link]
-    messages: dict[str, type[Message[Any]]]
-    topics: dict[str, tuple[type[Message[Any]], ...]] = {}
-    """The messages of each topic; none for a topic that takes any."""
-
-
-class Placed(msgspec.Struct):
-    """A node as a topology has it. `links` are the actors that its first instance knows, `linked` their nodes."""
-
-    name: str
-    settings: dict[str, Any]
-    links: dict[str, tuple[str, ...]]
-    linked: dict[str, tuple[Placed, ...]]
-    instances: tuple[str, ...] = ()
-
-
-class Need(msgspec.Struct, frozen=True):
-    """A number of actors, `least`, that a node cannot do without. `who`: what they are to it, such as "peers".
-
-    `otherwise` ends the sentence "its loss ...", for a host on which too many of them are: "stops the store".
-    """
-
-    actors: tuple[str, ...]
-    least: int
-    who: str
-    otherwise: str
-
-
-class _LinkOptions(msgspec.Struct, frozen=True):
-    drop: bool = False
-    own: bool = False
-    follow: bool = False
-
-
-def link(*, overflow: Literal["fail", "drop"] = "fail", own: bool = False, follow: bool = False) -> Any:
-    """A link whose `tell` drops and counts (`drop`) or raises `Overloaded` (`fail`, as without it) when full.
-
-    `own`: where a topology does not write it, it leads to the other replicas of the same node.
-    `follow`: when `up` changes its targets, the actor is not restarted; it gets the new link and `LinkChanged`.
-    """
-    return _LinkOptions(overflow == "drop", own, follow)
-
-
-@overload
-def on(function: F, /) -> F: ...
-@overload
-def on(*, interleave: bool) -> Callable[[F], F]: ...
-def on(function: Any = None, /, *, interleave: bool = False) -> Any:
-    """Mark a handler. It is found by the type of its message; `interleave` lets others overtake its awaits."""
-
-    def mark(handler: Any) -> Any:
-        handler.__zactor_interleave__ = interleave
-        return handler
-
-    return mark if function is None else mark(function)
-
-
-def _place(function: Any) -> str:
-    code = inspect.unwrap(function).__code__
-    return f"{code.co_filename}:{code.co_firstlineno}"
-
-
-def _read_handler(cls: type, function: Any) -> list[Handler]:
-    where = f"{_place(function)}: {cls.__name__}.{function.__name__}"
-    parameters = list(inspect.signature(function).parameters)[1:]
-    if len(parameters) not in (1, 2) or (len(parameters) == 2 and parameters[1] != "envelope"):
-        raise TypeError(f"{where} takes {parameters}; a handler takes a message and, if it likes, `envelope`")
-    names = vars(sys.modules[cls.__module__]) | {cls.__name__: cls}
-    hints = typing.get_type_hints(function, names)
-    exact = typing.get_type_hints(function, names, include_extras=True)  # with the unit of a quantity
-    annotation = hints.get(parameters[0])
-    several = typing.get_origin(annotation) in (typing.Union, types.UnionType)
-    kinds = typing.get_args(annotation) if several else (annotation,)
-    handlers = []
-    for kind in kinds:
-        if not (isinstance(kind, type) and issubclass(kind, Message)):
-            raise TypeError(f"{where}: its parameter `{parameters[0]}` needs the type of a Message, not {kind}")
-        given, with_unit = (_answered(each.get("return", inspect.Signature.empty)) for each in (hints, exact))
-        expected = type(None) if kind.answer is None else kind.answer
-        if expected not in (given, with_unit):
-            raise TypeError(f"{where} returns {_name(given)}, but {kind.__name__} is answered by {_name(expected)}")
-        check_immutable(kind)
-        mode = SYNC
-        if inspect.iscoroutinefunction(function):
-            mode = INTERLEAVED if function.__zactor_interleave__ else ASYNC
-        elif function.__zactor_interleave__:
-            raise TypeError(f"{where} has interleave=True, but only an async handler can be overtaken")
-        mode |= WITH_ENVELOPE if len(parameters) == 2 else 0
-        handlers.append(Handler(function, mode, kind, decoder(kind), bool(bulk_fields(kind))))
-    return handlers
-
-
-def _answered(annotation: Any) -> Any:
-    """The type of the answer that a handler returns, perhaps later."""
-    return typing.get_args(annotation)[0] if typing.get_origin(annotation) is Later else annotation
-
-
-def _name(annotation: Any) -> str:
-    if annotation is inspect.Signature.empty:
-        return "nothing that is annotated"
-    return annotation.__name__ if isinstance(annotation, type) else str(annotation)
-
-
-def _read_link(name: str, annotation: Any, default: Any) -> Link | None:
-    """The link that an annotation means, or None when it is a setting."""
-    parts = [annotation]
-    optional = False
-    if typing.get_origin(annotation) in (typing.Union, types.UnionType):
-        parts = [part for part in typing.get_args(annotation) if part is not type(None)]
-        optional = len(parts) < len(typing.get_args(annotation))
-    if len(parts) != 1:
-        return None
-    many = typing.get_origin(parts[0]) is tuple and typing.get_args(parts[0])[-1] is Ellipsis
-    ref = typing.get_args(parts[0])[0] if many else parts[0]
-    if ref is not Ref and typing.get_origin(ref) is not Ref:
-        return None
-    said = default if isinstance(default, _LinkOptions) else _LinkOptions()
-    return Link(name, _messages_of(ref), many, optional, said.drop, said.own, said.follow)
-
-
-def _has_following_link(kind: type) -> bool:
-    values = (value for base in kind.__mro__ for value in vars(base).values())
-    return any(value.__class__ is _LinkOptions and value.follow for value in values)
-
-
 def _ignore(_actor: Actor, _message: LinkChanged) -> None:
     """Handle the notice for a kind that needs only the new attribute."""
-
-
-def _messages_of(annotation: Any) -> tuple[Any, ...]:
-    """The classes in the brackets of a `Ref` or a `Topic`."""
-    takes = typing.get_args(annotation)[0] if typing.get_args(annotation) else Message
-    if typing.get_origin(takes) in (typing.Union, types.UnionType):
-        return typing.get_args(takes)
-    return (takes,) if isinstance(takes, type) and takes is not Message else ()
-
-
-def _read_topic(where: str, annotation: Any) -> tuple[type[Message[Any]], ...]:
-    messages = tuple(each for each in _messages_of(annotation) if each is not Any)
-    for message in messages:
-        if not issubclass(message, Message):
-            raise TypeError(f"{where} is a topic of {_name(message)}, which is no Message")
-        check_immutable(message)
-    return messages
 
 
 def describe(kind: type[Actor]) -> Description:
@@ -283,19 +107,20 @@ def describe(kind: type[Actor]) -> Description:
         if (typing.get_origin(annotation) or annotation) is Table:
             continue
         if (typing.get_origin(annotation) or annotation) is Topic:
-            topics[name] = _read_topic(f"{kind.__name__}.{name}", annotation)
+            topics[name] = read_topic(f"{kind.__name__}.{name}", annotation)
             continue
         default = getattr(kind, name, msgspec.UNSET)
         if name in COMMON_NAMES and default is vars(Actor)[name]:
             default = msgspec.UNSET
-        found_link = _read_link(name, annotation, default)
+        found_link = read_link(name, annotation, default)
         if found_link is not None:
             links[name] = found_link
         else:
             settings[name] = Setting(name, annotation, default)
     handled = [handler.message for handler in kind._handlers.values() if handler.message is not LinkChanged]
     messages = {message.__name__: message for message in handled if not message.wire.startswith(BUILT_IN)}
-    kind._description = about = Description(settings, links, messages, topics)
+    durations = frozenset(name for name, setting in settings.items() if has_durations(setting.type))
+    kind._description = about = Description(settings, links, messages, topics, durations)
     return about
 
 
@@ -377,16 +202,16 @@ class Actor:
         for function in vars(cls).values():
             if not hasattr(function, "__zactor_interleave__"):
                 continue
-            for handler in _read_handler(cls, function):
+            for handler in read_handler(cls, function):
                 if handler.message in own:
                     other = own[handler.message].function.__name__
                     raise TypeError(
-                        f"{_place(function)}: {cls.__name__} handles {handler.message.__name__} twice: "
+                        f"{place_of(function)}: {cls.__name__} handles {handler.message.__name__} twice: "
                         f"in {other} and in {function.__name__}"
                     )
                 own[handler.message] = handler
         handlers.update(own)
-        if LinkChanged not in handlers and _has_following_link(cls):
+        if LinkChanged not in handlers and has_following_link(cls):
             handlers[LinkChanged] = Handler(_ignore, SYNC, LinkChanged, decoder(LinkChanged), False)
         cls._own_handlers, cls._handlers = own, handlers
         cls._wires = {handler.message.wire: handler for handler in handlers.values()}
@@ -485,7 +310,7 @@ class Actor:
                 kernel.tell(sender, target, message)
             return
         mailbox = cell.mailbox
-        if len(mailbox) >= cell.limit:
+        if len(mailbox) >= cell.limit or message._may_change:
             kernel.tell(sender, target, message)
             return
         kernel.sequence = number = kernel.sequence + 1
@@ -714,27 +539,19 @@ def _blank(kind: type[Actor]) -> dict[str, Any]:
     """The attributes that each new object gets as its own; UNSET marks a setting that must be given."""
     about = describe(kind)
     blank: dict[str, Any] = {
-        name: setting.default
+        name: with_durations(setting.default, setting.type) if name in about.durations else setting.default
         for name, setting in about.settings.items()
-        if setting.default is msgspec.UNSET or isinstance(setting.default, (list, dict, set))
+        if setting.default is msgspec.UNSET
+        or name in about.durations
+        or copied(setting.default, shares_handles=True) is not setting.default
     }
     for name, role in about.links.items():
         blank[name] = () if role.many else None if role.optional else msgspec.UNSET
     return blank | {name: Topic(name) for name in about.topics}
 
 
-def _own_copy(value: Any) -> Any:
-    """Copy the containers of a default, at any depth, so that no object changes those of another."""
-    if not value or not isinstance(value, list | dict):
-        return copy.copy(value) if isinstance(value, list | dict | set) else value
-    own = copy.copy(value)
-    for key in range(len(own)) if isinstance(own, list) else own:
-        own[key] = _own_copy(own[key])
-    return own
-
-
 def assemble(kind: type[Actor], cell: Any, given: dict[str, Any]) -> Actor:
-    """A new object of a kind with its settings and links. Raises TypeError for one that is unknown or missing."""
+    """A new object of a kind with its own settings and links. Raises TypeError for one that is unknown or missing."""
     if kind._blank is None:
         kind._blank = _blank(kind)
     if given:
@@ -749,9 +566,11 @@ def assemble(kind: type[Actor], cell: Any, given: dict[str, Any]) -> Actor:
         if name not in given:
             if value is msgspec.UNSET:
                 raise TypeError(f"{kind.__name__} needs {name!r}")
-            setattr(actor, name, _own_copy(value))
+            setattr(actor, name, copied(value, shares_handles=True))
     for name, value in given.items():
-        setattr(actor, name, value)
+        if name in about.durations:
+            value = with_durations(value, about.settings[name].type)
+        setattr(actor, name, value if name in about.links else copied(value, shares_handles=True))
     if kind._durability is None:
         actor.__init__()  # type: ignore[misc]
     else:

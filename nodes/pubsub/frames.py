@@ -14,6 +14,8 @@ from zactor.topics import key_of
 from zactor.values import words
 from zactor.values.codec import encoded, read
 
+_fields = words.decoder(dict[str, Any])  # numbers keep their digits
+
 
 def frames_of(message: Opaque, kind: type[Message[Any]]) -> list[bytes]:
     """Return the frames of a message, which any version of its class may have written. Raises if it does not fit."""
@@ -31,7 +33,7 @@ def message_of(frames: Sequence[bytes], kind: Any) -> Any:
     """Return the message in a program's frames. Raises if they do not fit."""
     if len(frames) != 2:
         raise ValueError(f"expected 2 frames, a key and a JSON object, found {len(frames)}")
-    fields = msgspec.json.decode(frames[1], type=dict[str, Any])
+    fields = _fields(frames[1])
     types = _types_of(kind)
     if "key" in types:
         fields.setdefault("key", frames[0].decode())

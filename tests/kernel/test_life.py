@@ -385,24 +385,22 @@ class Family(Actor):
     """Has a child, which has a child, and so on; each says when it stops."""
 
     generations: int
-    order: list[str]
 
     def on_start(self) -> None:
         if self.generations:
-            self.spawn(Family, "child", generations=self.generations - 1, order=self.order)
+            self.spawn(Family, "child", generations=self.generations - 1)
 
     def on_stop(self) -> None:
-        self.order.append(self.ref.name)
+        self.log.info("goes")
 
 
 def test_children_stop_before_their_parent() -> None:
-    order: list[str] = []
-    virtual, kernel, _ = one(Family, generations=2, order=order)
+    virtual, kernel, _ = one(Family, generations=2)
 
     kernel.life.stop("it")
     virtual.run()
 
-    assert order == ["it/child/child", "it/child", "it"]
+    assert [node for _, node, _, _ in virtual.logs] == ["it/child/child", "it/child", "it"]
     assert list(kernel.cells) == ["outside-3"]
 
 

@@ -78,7 +78,7 @@ def totals(kernel: Kernel) -> dict[str, int]:
 def test_a_program_greets_without_the_key_of_the_run_and_is_not_told_it() -> None:
     _, _, program = joined(Rights("report"))
 
-    assert program.letters() == [("$welcome", 0, ["", 1, PROTOCOL_VERSION])]
+    assert program.letters() == [("$welcome", 0, ["", 1, PROTOCOL_VERSION, False])]
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ from zactor.errors import AskTimeout, ConnectionLost, Failure, Forbidden, Outcom
 from zactor.kernel.numbered import ask_numbered
 from zactor.kernel.retries import PAUSE_NS_MAX, PAUSE_NS_MIN, is_passing
 from zactor.kernel.wire import AGAIN, FIRST, Chain, IsDurable
-from zactor.message import Message, Ref
+from zactor.message import Message, Ref, detached
 from zactor.units import TimeSpan, to_ns
 
 A = TypeVar("A")
@@ -74,6 +74,7 @@ class Session:
     async def ask(self, target: Ref[Any], message: Message[A], timeout_s: TimeSpan = 5.0) -> A:
         """Ask until the answer comes. Raises what `Actor.ask` does, or `OutcomeUnknown` if it may have been done."""
         actor, serving = self._actor, self._actor._cell.kernel.current.ask
+        message = detached(message)
         deadline_ns = actor.now_ns() + to_ns(timeout_s)
         if serving is not None:
             deadline_ns = min(deadline_ns, serving.deadline_ns)

@@ -23,7 +23,7 @@ from zactor.door import Later
 from zactor.durability.aside import ASIDE_MAX, SLATE, STRIKES_MAX, Aside
 from zactor.durability.attributes import Attributes
 from zactor.durability.courier import Courier
-from zactor.durability.entries import CHANCE, CLASS, EPOCH, LAYOUT, OWN, STRIKES, Entries, Kept, name_of
+from zactor.durability.entries import CHANCE, CLASS, EPOCH, LAYOUT, OWN, SHAPES, STRIKES, Entries, Kept, name_of
 from zactor.durability.inbox import Inbox
 from zactor.durability.messages import Due
 from zactor.durability.operating import Operating
@@ -42,12 +42,13 @@ from zactor.errors import (
     Unhandled,
     UserError,
 )
+from zactor.kernel.asks import unsendable_answer
 from zactor.kernel.cell import FAILURES, NOTHING, Cell, Mail, Published, Wait, chain_of, sender_name
 from zactor.kernel.publishing import check_topic
 from zactor.kernel.tap import digest_of
 from zactor.kernel.versions import read_message
 from zactor.kernel.wire import AGAIN, FIRST, TOLD, Chain
-from zactor.message import Envelope, Message, Opaque, Ref, encode
+from zactor.message import Envelope, Message, Opaque, Ref, detached, encode
 from zactor.text import readable
 from zactor.topics import Topic
 from zactor.values.codec import PLAIN, decode_any
@@ -120,6 +121,8 @@ class DurableShell:
             self._create(self._attributes, entries)
         self.must_write |= self._attributes.commit()
         self.must_write |= self.timers.resume()
+        if not self.must_write and SHAPES in entries.changes:  # nobody waits, so a recording of 0.1.0 replays the same
+            self._store.note(self.cell, entries.record())
         self._finish()
 
     def _use(self, entries: Entries) -> None:
@@ -147,13 +150,14 @@ class DurableShell:
             raise UserError(f"the state is that of a {name}; for {own[0]} to take it, give it version={version + 1}")
         self._create(attributes, source)  # for new attributes, and for `every`: all else was done at the first start
         self._forget_step()
-        attributes.load(source)
+        if version == own[1] or not hasattr(self._actor, "upgrade"):
+            attributes.load(source)
+        else:
+            with attributes.upgrading(source):
+                self.timers.source = source
+                self._actor.upgrade(version)
         if version == own[1]:
             return False
-        attributes.check_rows()
-        if hasattr(self._actor, "upgrade"):
-            self.timers.source = source
-            self._actor.upgrade(version)
         source.put(CLASS, own)
         self._kernel.log("info", self.cell, "state_upgraded", {"before": version, "version": own[1]})
         return True
@@ -259,7 +263,7 @@ class DurableShell:
             self._note("told_again")
             return None
         is_tried = self._may_try(epoch, number)
-        error = self._handle(handler, message)[2] if is_tried else None
+        error = self._handle(handler, detached(message))[2] if is_tried else None
         if not is_tried or isinstance(error, ActorFailed):
             error = self._set_aside(self.entries.message(message), error)
         if isinstance(error, NoRoom):
@@ -369,8 +373,9 @@ class DurableShell:
             self._store.slate[-1] = 0
             self._undo()
             failure = self._failed(error, "handler" if values else "on_turn_end")
-            is_too_large = isinstance(error, TooLarge) and value is not None and asked is not None and kept is None
-            return None, None, TooLarge(f"{self.cell.name}: {error}") if is_too_large else failure
+            if isinstance(error, TooLarge) and value is not None and asked is not None and kept is None:
+                failure = unsendable_answer(self.cell.name, error)
+            return None, None, failure
         except BaseException as error:
             # After Ctrl-C further turns may run. They must neither keep this half, nor wipe the slate.
             self._interruption, self._store.slate, self.cell.held = repr(error), bytearray(SLATE.size), True
@@ -427,7 +432,7 @@ class DurableShell:
         count, size = self._amounts.get(target.name, (0, 0))
         if not self.courier.is_full(target.name, count, size):
             self._amounts[target.name] = count + 1, size + len(kept[1])
-            self._deeds.append((self.courier.add, (target.name, kept, message)))
+            self._deeds.append((self.courier.add, (target.name, kept, detached(message))))
         elif target.drop:
             self._deeds.append((self._lose, ("full", target.name, message)))
         elif is_too_much(count, size):  # no `NoRoom`: it would be the same if the message came again
@@ -442,7 +447,7 @@ class DurableShell:
             raise TypeError(f"{self.cell.kind.__name__} has no topic {topic!r} for {type(message).__name__}")
         check_topic(self.cell.kind, topic.name, message.__class__)
         self.entries.message(message)
-        self._deeds.append((self.hold, (self._publish, topic.name, message)))
+        self._deeds.append((self.hold, (self._publish, topic.name, detached(message))))
 
     def rng(self) -> random.Random:
         """Return the random stream of this step, which follows from the state."""

@@ -26,6 +26,7 @@ from zactor.message import NAME_LENGTH_MAX, Ref
 from zactor.supervision import Restarts, Supervision
 from zactor.text import readable
 from zactor.topics import Interests, Keep
+from zactor.values.copying import copied
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -49,7 +50,6 @@ class Life:
         """Returns the detail for an asker, from the traceback of a handler that failed."""
         self.leaving: dict[Cell, str] = {}
         """The actors that wait for their async `on_stop`, or for that of a child, with the reasons for their stops."""
-        self._settings: dict[str, Callable[[], dict[str, Any]]] = {}
 
     def add(
         self,
@@ -62,18 +62,15 @@ class Life:
         mailbox_size: int | None = None,
         drops: Mapping[str, bool] | None = None,
         stop_timeout_ns: int | None = None,
-        settings: Callable[[], dict[str, Any]] | None = None,
+        settings: object = None,  # noqa: ARG002
     ) -> Ref[Any]:
         """Create a node; it starts when `start` is called. A link is a name, whose actor need not exist.
 
-        `mailbox_size` and `drops` (whether a full target drops, by its name) override what kinds say. `settings`
-        makes the settings anew for a restart, since the object before may have changed a list among them.
+        `mailbox_size` and `drops` (whether a full target drops, by its name) override what kinds say.
         """
         cell = self._create(name, kind, dict(given or {}))
         if stop_timeout_ns is not None:
             self._kernel.stopping.timeouts_ns[name] = stop_timeout_ns
-        if settings is not None:
-            self._settings[name] = settings
         if policy is not None:
             # The kind's directives apply to errors, and not to restarts.
             cell.policy = msgspec.structs.replace(policy, directives=(*policy.directives, *kind.supervision.directives))
@@ -144,6 +141,9 @@ class Life:
             raise ValueError(f"{name!r} is no name for a child: use a-z, 0-9, - and _")
         if self._kernel.tap is not None:
             self._kernel.output(parent, "spawn", (name, kind.__name__))
+        if given:  # the parent may change them before the child restarts
+            links = describe(kind).links
+            given = {key: each if key in links else copied(each, shares_handles=True) for key, each in given.items()}
         try:
             cell = self._create(f"{parent.name}/{name}", kind, given)
         except ValueError as problem:  # whether a name is free again does not follow from the parent's own inputs
@@ -305,7 +305,6 @@ class Life:
         cell.actor = cell.durable = cell.reference = cell.parent = cell.children = None
         cell.given = {}
         if "/" not in cell.name or cell.linked is not None:
-            self._settings.pop(cell.name, None)
             self._kernel.observer(cell.name, "stopped", because)
             if cell in self._kernel.stopping.stops:
                 self._kernel.stopping.gone(cell)
@@ -471,8 +470,6 @@ class Life:
             self._kernel.waits.at(self._kernel.world.now_ns() + CHILDREN_NS, lambda: self._revive(cell))
             return
         try:
-            if cell.name in self._settings:
-                cell.given = cell.given | self._settings[cell.name]()
             self._begin(cell)
         except FAILURES as error:  # a setting that its `__init__` refuses now
             self.failed(cell, NOTHING, error, "on_start")

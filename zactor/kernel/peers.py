@@ -372,7 +372,7 @@ class Peers:
             self.stranger(source, "old incarnation", f"{process!r} {incarnation}")
             self._refuse(source, frame, f"incarnation {link.incarnation} of {process} runs", superseded=True)
             return False
-        events = link.hear_hello(source, frame.session, self._kernel.world.now_ns(), protocol)
+        events = link.hear_hello(source, frame.session, self._kernel.world.now_ns(), protocol, hello.reads_objects)
         if events is None:
             self.stranger(source, "false name", f"{process!r} has another connection")
             self._refuse(source, frame, f"{process} has another connection")

@@ -27,8 +27,9 @@ from zactor.message import (
     Message,
     Opaque,
     bulk_fields,
-    check_immutable,
+    check_sendable,
     decoder,
+    detached,
 )
 from zactor.topics import PATTERN_LENGTH_MAX, Interests, Keep, Kept, Topic, key_of, wants
 from zactor.values.codec import encoded, packer
@@ -95,7 +96,7 @@ def check_topic(publisher: type[Actor], topic: str, kind: type) -> None:
         mend = f": a topic does not carry the subclasses of its messages; write Topic[{names}]" if is_subclass else ""
         raise TypeError(f"{publisher.__name__} has no topic {topic!r} for {kind.__name__}{mend}")
     if not allowed:
-        check_immutable(kind)
+        check_sendable(kind)
 
 
 class Publishing:
@@ -131,7 +132,8 @@ class Publishing:
         current = kernel.current
         mail = Mail(message, number, current.id, current.root or number, kernel.hlc, cell)
         if topic.name in outlet.kept:
-            outlet.kept[topic.name].add(key_of(message), (mail, body, blobs), size)
+            kept = Mail(detached(message), number, mail.cause, mail.root, mail.hlc, cell)
+            outlet.kept[topic.name].add(key_of(message), (kept, body, blobs), size)
         self.spread(fan, mail, body, blobs)
 
     def spread(self, fan: _Fan, mail: Mail, body: bytes, blobs: tuple[bytes, ...]) -> None:
@@ -140,8 +142,8 @@ class Publishing:
         for cell in fan.cells:
             kernel.unsent -= 1
             if len(cell.mailbox) < cell.capacity and not cell.waiters:
-                copy = Published(mail.message, number, mail.cause, mail.root, mail.hlc, mail.sender)
-                kernel.mailroom.push(cell, copy)
+                message = detached(mail.message) if mail.message._may_change else mail.message
+                kernel.mailroom.push(cell, Published(message, number, mail.cause, mail.root, mail.hlc, mail.sender))
             else:
                 kernel.ledger.add("full", mail.message.wire, mail.sender.name, cell.name, number)
                 self._log_soon()

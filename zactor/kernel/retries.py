@@ -13,7 +13,7 @@ from zactor.door import Later
 from zactor.errors import ActorFailed, ActorStopped, ConnectionLost
 from zactor.kernel.cell import Cell, Mail, Wait
 from zactor.kernel.tasks import resume
-from zactor.message import Message, Ref, is_idempotent
+from zactor.message import Message, Ref, detached, is_idempotent
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -51,6 +51,7 @@ def ask_again(
 ) -> Wait:
     """`Actor.ask` with `retry`."""
     check_repeatable(message)
+    message = detached(message)
     before = kernel.current
     mail = kernel.current = before if later is None else later.mail
     deadline_ns = kernel.now_ns + timeout_ns

@@ -20,7 +20,7 @@ from zactor.kernel.publishing import REPORT_NS
 from zactor.kernel.versions import arranged, decoder_of_several, find_handler
 from zactor.kernel.wire import Letter, targets_of, unfolded, unsplit
 from zactor.layouts import MARK, Layout
-from zactor.message import Opaque, decoder
+from zactor.message import Opaque, decoder, may_change
 from zactor.topics import Interests
 from zactor.values.codec import read
 
@@ -130,7 +130,7 @@ class Subscribing:
         count, targets, layout = 1 + letter.count, targets_of(names[letter.target]), link.layouts.get(kind)
         kernel.received += letter.count
         kernel.unsent -= count * (len(targets) - 1)
-        decoded: dict[type, list[Mail]] = {}  # nobody changes such mail, so all mailboxes hold the same
+        decoded: dict[type, list[Mail]] = {}  # all mailboxes hold the same mail, unless it can change
         for name in targets:
             feed = self.feeds.get((publisher, name))
             if feed is None:
@@ -148,7 +148,7 @@ class Subscribing:
                 continue
             room = min(count, self._room(feed.cell, size))
             if room > 0:
-                if form not in decoded:
+                if form not in decoded or may_change(form):
                     decoded[form] = _as_mail(_decoded(handler, kind, layout, letter, bulk), publisher, letter, size)
                 mail = decoded[form]
                 if room < count or len(mail) < count:

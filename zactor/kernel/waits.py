@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.errors import AskTimeout, DiskFailed
 from zactor.kernel.cell import NOTHING, Cell, DiskState, Mail, Wait
-from zactor.message import Message, format_id
+from zactor.message import Message, detached, format_id
 from zactor.world import Call, Given, InThread, Operation, Remove, Rename, Say, Sync, SyncFolder, Threads
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ class Waits:
         self.heap: list[tuple[int, int, Any]] = []  # (when, order, token of a timer or a function)
         self.order = 0
         self.timers: dict[int, tuple[Cell, Mail | None]] = {}
-        self._periods: dict[int, int] = {}  # of the timers of `every`
+        self._periods: dict[int, tuple[int, Message[Any]]] = {}  # of the timers of `every`
         self.first_deadline_ns = 0
         self._looks: set[int] = set()  # times at which the heap calls `_expire`
         self.alarm_ns = 0  # 0: there is none; -1: `set_alarm` is due
@@ -71,24 +71,24 @@ class Waits:
         current = self._kernel.current
         if self._kernel.tap is not None:
             self._kernel.output(cell, "after", (token, span_ns, message))
-        self._keep(cell, token, Mail(message, 0, current.id, current.root, 0, cell))
+        self._keep(cell, token, Mail(detached(message), 0, current.id, current.root, 0, cell))
         self.at(self._kernel.world.now_ns() + span_ns, token)
         return token
 
     def every(self, cell: Cell, span_ns: int, message: Message[Any]) -> int:
         """Do an `Actor.every`. Each of its messages begins a trace of its own."""
         token = self.after(cell, span_ns, message)
-        self.timers[token] = cell, Mail(message, -1, 0, 0, 0, cell)
-        self._periods[token] = span_ns
+        self.timers[token] = cell, NOTHING
+        self._periods[token] = span_ns, detached(message)
         return token
 
     def _repeat(self, token: int, due_ns: int, cell: Cell, last: Mail) -> None:
         """Deliver the message of `every`, unless the last one still waits. Times that were missed are left out."""
-        span_ns, now_ns = self._periods[token], self._kernel.now_ns
+        (span_ns, message), now_ns = self._periods[token], self._kernel.now_ns
         self.order += 1
         heapq.heappush(self.heap, (now_ns + span_ns - (now_ns - due_ns) % span_ns, self.order, token))
-        if last.id:  # it gets its id when it is handled
-            mail = Mail(last.message, 0, 0, 0, 0, cell)
+        if last is NOTHING or last.id:  # it gets its id when it is handled
+            mail = Mail(detached(message), 0, 0, 0, 0, cell)
             self.timers[token] = cell, mail
             self._kernel.push_due(cell, mail)
 
@@ -102,7 +102,7 @@ class Waits:
             assert cell.timers is not None
             cell.timers.discard(token)
             mail = self.timers.pop(token)[1]
-            if self._periods.pop(token, 0) and cell.due:
+            if self._periods.pop(token, None) and cell.due:
                 place = next((place for place, each in enumerate(cell.due) if each is mail), None)
                 if place is not None:
                     del cell.due[place]
@@ -119,7 +119,7 @@ class Waits:
         """Drop the timers of an actor whose object is gone."""
         for token in cell.timers or ():
             del self.timers[token]
-            self._periods.pop(token, 0)
+            self._periods.pop(token, None)
         cell.timers = None
         self._sweep()
 

@@ -1,0 +1,127 @@
+"""`every` in a durable actor, and timers under a clock that was wrong."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tests.durability.ground import Do, Doer, Ground, see
+from zactor import Duration
+from zactor.durability.messages import ListAside
+from zactor.sim.virtual import VirtualWorld
+
+SECOND = 10**9
+
+
+class Ticking(Doer):
+    ticks: tuple[tuple[Duration, str], ...] = ()
+
+    def on_start(self) -> None:
+        self.seen: list[Any] = []
+        self.timers = [self.every(interval, see(name)) for interval, name in self.ticks]
+
+
+def ticking(*ticks: tuple[float, str]) -> Ground:
+    ground = Ground(p={"a": Ticking})
+    ground.run(0.05)
+    change(ground, *ticks)
+    return ground
+
+
+def change(ground: Ground, *ticks: tuple[float, str]) -> None:
+    ground.given = {"ticks": tuple((int(seconds * SECOND), name) for seconds, name in ticks)}
+    ground.restart()
+
+
+def test_it_begins_when_new_code_adds_it_never_doubles_and_ends_when_it_is_gone():
+    ground = ticking((10, "x"), (10, "x"), (25, "y"))
+
+    for _ in range(10):
+        ground.run(3)
+        ground.restart()
+    assert sorted(ground.ask("self.seen")) == ["x"] * 6 + ["y"]
+
+    change(ground, (25, "y"))
+    ground.run(21)
+    assert ground.ask("self.seen[7:]") == ["y"]
+
+
+def test_times_that_were_missed_count_as_one():
+    ground = ticking((10, "x"))
+    ground.virtual.kill("p")
+    ground.run(95)
+
+    ground.restart()
+    assert ground.ask("self.seen") == ["x"]
+    ground.run(6)
+    assert ground.ask("self.seen") == ["x"] * 2
+
+
+@pytest.mark.parametrize("changed", [(2, "x"), (2, "y")])
+def test_a_changed_timer_keeps_its_number_and_a_cancelled_one_stays_so(changed):
+    ground = ticking((1000, "x"))
+    number = ground.ask("next(key for key in self._cell.durable.timers.tokens)")
+
+    change(ground, changed)
+    ground.run(5)
+    assert ground.ask(f"self.cancel({number}), self.cancel({number}), self.seen") == (True, False, [changed[1]] * 2)
+
+    ground.restart()
+    ground.run(5)
+    assert ground.ask("len(self.seen)") == 2
+
+
+def test_it_goes_on_after_its_handler_has_raised_and_outlives_restarts_until_it_cancels_itself():
+    ground = Ground()
+    code = "self.seen.append(1 / (round(self.now_ns() / 1e9) - 3)); len(self.seen) == 3 and self.cancel(self.timer)"
+    ground.ask(f"self.timer = self.every(1, Do(code={code!r}));")
+
+    ground.run(2.5)
+    ground.restart()
+    ground.run(9)
+
+    assert (ground.ask("self.seen"), ground.ask(ListAside())) == ([-1, 1, 0.5], ())
+
+
+def test_a_duration_in_the_state_is_one_after_a_restart():
+    ground = ticking((3, "x"))
+    ground.ask("self.pause = self.ticks[0][0];")
+
+    change(ground)
+    ground.ask("self.after(self.pause, see('late'));")
+    ground.run(4)
+
+    assert ground.ask("self.seen") == ["late"]
+
+
+@pytest.mark.parametrize("ahead_s", [5, 3600])
+@pytest.mark.parametrize("is_back_before", [False, True])
+def test_a_timer_that_is_due_fires_at_the_start_whatever_the_clock_did(monkeypatch, ahead_s, is_back_before):
+    true, error_ns = VirtualWorld.wall_ns, [ahead_s * SECOND]
+    monkeypatch.setattr(VirtualWorld, "wall_ns", lambda world: true(world) + error_ns[0])
+    ground = Ground()
+    ground.ask("None")
+    error_ns[0] *= not is_back_before
+    ground.ask("self.after(10, see('due')); self.after(20, see('later'));")
+    error_ns[0] = 0
+    ground.virtual.kill("p")
+    ground.run(11)
+
+    ground.restart()
+
+    assert ground.ask("self.seen") == ["due"]
+    ground.run(9.5)
+    assert ground.ask("self.seen") == ["due", "later"]
+
+
+def test_the_steady_clock_of_another_boot_makes_no_timer_due():
+    ground = Ground()
+    ground.ask("self.after(100, see('due'));")
+    entries = ground.cell("a").durable.entries
+    entries.put("t1", (*entries.values["t1"][:4], 77, 1))
+    ground.ask(Do(code="self.x = 1;"))
+
+    ground.restart()
+
+    assert ground.ask("self.seen") == []
