@@ -78,11 +78,19 @@ def _advice(places: list[Place]) -> str:
     code = frame.f_code
     line, end_line, column, end_column = next(itertools.islice(code.co_positions(), max(0, offset) // 2, None))
     where = f"{code.co_filename.rpartition('/')[2]}:{line}"
-    try:
-        tree = ast.parse("".join(linecache.getlines(code.co_filename, frame.f_globals)))
-    except (SyntaxError, ValueError):  # the file has changed since it was imported
-        tree = ast.parse("")
+    tree = _parsed("".join(linecache.getlines(code.co_filename, frame.f_globals)))
     return f"{rule}. In {where} write: {_mended(tree, (line or 0, column or 0), (end_line or 0, end_column or 0))}"
+
+
+def _parsed(source: str) -> ast.AST:
+    for _ in range(3):
+        try:
+            return ast.parse(source)
+        except SystemError:  # Python 3.11, if a finalizer formats a traceback meanwhile
+            continue
+        except (SyntaxError, ValueError):  # the file has changed since it was imported
+            break
+    return ast.Module([], [])
 
 
 def _is_of_an_actor(frame: FrameType) -> bool:

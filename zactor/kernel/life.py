@@ -62,7 +62,6 @@ class Life:
         mailbox_size: int | None = None,
         drops: Mapping[str, bool] | None = None,
         stop_timeout_ns: int | None = None,
-        settings: object = None,  # noqa: ARG002
     ) -> Ref[Any]:
         """Create a node; it starts when `start` is called. A link is a name, whose actor need not exist.
 

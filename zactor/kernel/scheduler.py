@@ -579,7 +579,7 @@ class Kernel:
                 "target": target,
                 "count": self.dead[reason],
             }
-            self.world.log("warning", target, "dead_letter", fields)
+            self.world.log(self.ledger.level(reason, target), target, "dead_letter", fields)
             self.ledger.logged()
         ask = mail.ask
         if ask is not None:
