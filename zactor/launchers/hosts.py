@@ -190,6 +190,7 @@ class Hosts(Engine):
         self._places: dict[str, tuple[str, str] | None] = {}
         self._dismissed: dict[Way, asyncio.Task[None]] = {}
         self._about = Order()
+        self._is_ending = False
         self.unused: set[str] = set()
         """The hosts whose present hand has not started any process."""
 
@@ -372,7 +373,8 @@ class Hosts(Engine):
         if not way.away and way.met is not None and self._hands.get(way.name) != way.met.hand:
             is_first = way.name not in self._hands
             self._hands[way.name] = way.met.hand
-            way.say(self._about)
+            if not self._is_ending:  # the hand would end without confirming it
+                way.say(self._about)
             lost = [name for name, host in self._homes.items() if host == way.name]
             for name in lost:
                 self._known.pop(name, None)
@@ -425,6 +427,7 @@ class Hosts(Engine):
 
     async def end(self, *, forget: bool = False) -> None:
         """Stop all remaining processes and the hands, and wait for that. For hosts that are away see `owe`."""
+        self._is_ending = True
         for way in self._ways.values():
             way.say(Order(end=True, forget=forget))
             way.hurry()

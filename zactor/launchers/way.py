@@ -299,8 +299,8 @@ class Way:
 
     @property
     def has_heard(self) -> bool:
-        """Whether the hand has received all orders."""
-        return not self._session.is_waiting
+        """Whether the hand has received all orders, or has ended."""
+        return self._has_ended or not self._session.is_waiting
 
     async def heard(self) -> None:
         """Wait until the hand has received all orders, or does not answer."""
