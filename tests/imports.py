@@ -26,7 +26,8 @@ class ForbiddenExcept(ForbiddenContract):
         def named(expressions: Any) -> set[str]:
             return {each.name for each in module_expressions_to_modules(graph, expressions, raise_if_unmatched=True)}
 
-        forbidden = named(contract.forbidden_modules)
+        # The graph has another package only while somebody imports it.
+        forbidden = named(each for each in contract.forbidden_modules if "." in str(each) or str(each) in graph.modules)
         within = {below for name in forbidden if name.startswith("zactor.") for below in graph.find_descendants(name)}
         sources = named(contract.source_modules) - named(contract.exceptions)
         contract.source_modules = set(map(ModuleExpression, sources))
