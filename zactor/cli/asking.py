@@ -179,7 +179,8 @@ class Asking:
         try:
             for next_done in asyncio.as_completed(tasks):
                 try:
-                    return await next_done
+                    answer: A = await next_done
+                    return answer
                 except (Failure, TooOld) as failure:
                     if type(failure) is Refused:
                         raise

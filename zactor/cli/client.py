@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any, NoReturn
 
 import typer
 
+from zactor import registry
+from zactor.actor import describe
+from zactor.apart import ForeignCode, only_shipped
 from zactor.async_client import AsyncClient
 from zactor.cli.common import find_running
 from zactor.launchers.folders import Home
-from zactor.message import Ref
+from zactor.message import Message, Ref
 from zactor.topology.model import Instance, Topology
 
 
@@ -37,6 +40,17 @@ class TopologyClient(AsyncClient):
             for instance in process.instances
             if instance.kind in kinds
         ]
+
+    def handling(self, message: type[Message[Any]]) -> list[str]:
+        """Return the instances that handle a message, in the order of the topology. No file of a user is imported."""
+        topology = self.topology
+
+        def handles(instance: Instance) -> bool:
+            with suppress(ForeignCode), only_shipped():  # the topology has no node for the clocks of processes
+                return message in describe(registry.find(instance.kind, Path(instance.folder))).messages.values()
+            return instance.node in topology.nodes and message.wire in topology.nodes[instance.node].handles
+
+        return [each.name for process in topology.processes for each in process.instances if handles(each)]
 
     def replicas(self, what: str, mark: str, is_one: Callable[[Instance], bool], node: str | None) -> list[Ref[Any]]:
         """Return the replicas of `node`, or of the only node for which `is_one` is true; see `Home.replicas`."""

@@ -48,6 +48,8 @@ def renewed(topology: Topology, names: Collection[str]) -> tuple[Process, ...]:
     def with_secrets(instance: Instance, environment: dict[str, str]) -> Instance:
         settings, node = instance.settings, topology.nodes.get(instance.node)
         for source in node.sources if node is not None else ():
+            if source.variable in topology.taken and source.variable not in os.environ | environment:
+                continue  # it keeps the value that it got last
             settings = with_value(settings, source.path, secret_from(source, files, environment))
         return msgspec.structs.replace(instance, settings=settings)
 

@@ -259,11 +259,15 @@ class Processes:
         nodes = self.nodes
         return {name: nodes[name].cut_short for name in names if nodes[name].cut_short}
 
-    def _renew(self, renewed: Iterable[Process]) -> None:
-        """Use the environments and secrets of these processes and instances from their next start on."""
+    def _renew(self, renewed: Iterable[Process], *, restarts: bool = True) -> None:
+        """Use the environments and secrets of these instances, which are about to start.
+
+        Without `restarts`, those that run go on as they are.
+        """
         for process in renewed:
             if (member := self._members.get(process.name)) is not None:
-                settings = {each.name: each.settings for each in process.instances}
+                going = () if restarts else {name for name, node in member.nodes.items() if node.runs}
+                settings = {each.name: each.settings for each in process.instances if each.name not in going}
                 instances = tuple(
                     msgspec.structs.replace(each, settings=settings.get(each.name, each.settings))
                     for each in member.process.instances

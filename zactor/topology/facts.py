@@ -56,6 +56,7 @@ def _of_kind(kind: type[Actor]) -> dict[str, Any]:
         "asked": "zactor.MayGo" in kind._wires,
         "repairs": declared("repairs_itself") is True,
         "inherits": bool(kind.inherits),
+        "handles": tuple(message.wire for message in about.messages.values()),
         "paths": tuple(name for name, each in types.items() if _holds_path(each)),
         "secret_files": declared("secret_files") if isinstance(declared("secret_files"), tuple) else (),
     }

@@ -19,7 +19,7 @@ def kinds_in(processes: Iterable[Process], names: Collection[str] | None = None)
 
     Commands call this in a throwaway process: see `zactor.apart`. Raises `UserError`.
     """
-    found = {}
+    found: dict[str, type[Actor]] = {}
     for process in processes:
         chosen = [each for each in process.instances if names is None or each.name in names]
         with within(process.environment if chosen else {}):

@@ -136,6 +136,8 @@ class Node(msgspec.Struct, frozen=True):
     """The settings whose types hold a `pathlib` path."""
     secret_files: tuple[str, ...] = ()
     """The settings that name a file with secrets, as its kind declares them."""
+    handles: tuple[str, ...] = ()
+    """The wire names of the messages that its kind handles."""
     listen: str = ""
     """The value of its setting `listen`, if it has one."""
     room_bytes: int = 0
