@@ -18,6 +18,7 @@ KINDS: dict[str, type[Actor]] = {
 MACHINES = {"files.namespace": "nodes.files.namespace:Namespace"}
 INVARIANTS = {
     "files.is_sound": "nodes.files.invariants:IsSound",
+    "files.keeps_copies": "nodes.files.invariants:KeepsCopies",
     "files.is_whole": "nodes.files.invariants:is_whole",
 }
 COMMANDS = {"fs": "nodes.files.cli:app"}

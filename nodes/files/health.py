@@ -108,6 +108,10 @@ class Audit:
         """Return whether it is known to lack a chunk."""
         return chunk in self._lacking.get(bucket_of(chunk), ())
 
+    def has(self, chunk: int) -> bool:
+        """Return whether it is known to have a chunk that it should have."""
+        return bucket_of(chunk) not in self._unchecked and not self.lacks(chunk)
+
     def lacking(self) -> Iterator[int]:
         """Yield the chunks that it is known to lack."""
         return itertools.chain.from_iterable(self._lacking.values())

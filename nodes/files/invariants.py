@@ -69,6 +69,39 @@ class IsSound:
         return found
 
 
+class KeepsCopies:
+    """The invariant under operators, who take whole folders away: each chunk of each file is on some server.
+
+    Only a file may be without content that was removed or replaced in a log that `recover` has lost.
+    """
+
+    def __init__(self) -> None:
+        self._index = 0
+        self._chunks: dict[int, Chunk] = {}
+        self._freed: set[int] = set()
+        self._held: dict[str, tuple[FileServer, tuple[int, ...], set[int]]] = {}  # as each server was last seen
+
+    def __call__(self, actors: Actors) -> str | None:
+        """Say what does not hold."""
+        metadata, servers, is_changed = _metadata(actors), _servers(actors), False
+        for name, server in servers.items():
+            if self._held.get(name, ())[:2] != (server, digests := server.digests()):
+                self._held[name], is_changed = (server, digests, {*_held_by(server), *server.damaged()}), True
+        if metadata is None or metadata.applied < self._index or not metadata.is_serving:
+            return None  # during a restore, the servers go back before the names do
+        if metadata.applied > self._index:
+            before, self._chunks = self._chunks, {each.chunk: each for each in chunks_of(metadata.namespace)}
+            self._freed |= before.keys() - self._chunks.keys()
+            self._index, is_changed = metadata.applied, True
+            if problem := room_adds_up(metadata.namespace) or what_is_read_stays(metadata.namespace):
+                return problem
+        for chunk in self._chunks.values() if is_changed else ():
+            is_seen = servers.keys() >= set(chunk.servers) and chunk.chunk not in self._freed
+            if is_seen and not any(chunk.chunk in held for _, _, held in self._held.values()):
+                return f"chunk {chunk.chunk:016x} should be on {', '.join(chunk.servers)}, and is on no server"
+        return None
+
+
 # --- at every moment
 def chunks_are_sealed(chunks: Iterable[Chunk], servers: Mapping[str, FileServer]) -> str | None:
     """Every chunk of every file is sealed on all its servers that run, unless they say that it may be missing."""

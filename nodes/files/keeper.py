@@ -36,6 +36,7 @@ from .messages import (
     BUCKETS,
     PAGE_SIZE_MAX,
     SMALL_SIZE_MAX,
+    Held,
     HeldPage,
     Inventory,
     NoRoom,
@@ -259,7 +260,8 @@ class Keeper:
         for held in page.chunks:
             verdict = self._namespace.verdict(name, held.chunk, held.size, held.crc)
             if verdict is Verdict.GARBAGE:
-                garbage.append(held.chunk)
+                if not self._is_needed(name, held, actions):
+                    garbage.append(held.chunk)
             elif verdict is Verdict.FOREIGN:
                 foreign.append(held.chunk)
             elif verdict is Verdict.WRONG:
@@ -280,6 +282,24 @@ class Keeper:
             if not comparison.is_listed:
                 actions.append(ListHeld(name, comparison.buckets[comparison.listed], 0))
         return actions + self._advance(now_ns)
+
+    def _is_needed(self, name: str, held: Held, actions: list[Action]) -> bool:
+        """Return whether a copy in the wrong place stays, since no right place is known to have one.
+
+        If none has, this place becomes a right one. `recover` may have lost the entry by which the chunk moved here.
+        """
+        chunk = self._namespace.find_chunk(held.chunk)
+        if chunk is None or (chunk.size, chunk.crc) != (held.size, held.crc):
+            return False
+        servers = [self._servers[each] for each in chunk.servers]
+        if any(each.lost_ns is None and each.audit.has(held.chunk) for each in servers):
+            return False
+        if all(each.is_gone or each.audit.lacks(held.chunk) for each in servers) and not self._is_held_back(
+            name, held.chunk
+        ):
+            copy = self._copying[name, held.chunk] = Copy(name, chunk, (), servers[0].name, "it_is_the_last_copy")
+            actions.append(copy)
+        return True
 
     def _look_for_missing(self, server: KnownServer, comparison: Comparison, now_ns: int) -> list[Action]:
         """The next names of the namespace: what it expects there and is not held."""

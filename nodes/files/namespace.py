@@ -149,6 +149,11 @@ class Namespace:
         for inode, times in sorted(self.pins.held.get(session, {}).items()):
             self._let_go(session, inode, times)
 
+    def rewound(self, index: int) -> None:  # noqa: ARG002
+        """End all puts after `recover` or `restore`: the chunks that they have written since may be gone."""
+        for inode in sorted(self.writes.puts):
+            self._events += self.writes.end(inode)
+
     def query(self, body: bytes) -> bytes:
         """Answer a question of `operations`. Raises `Refused`."""
         try:

@@ -84,6 +84,7 @@ class Reign:
         self._unseen = dict.fromkeys(stores)
         self._unreported: set[str] = set()  # servers whose first report is on its way through the log
         self._is_over = self._is_working = False
+        self._ticked_ns = actor.now_ns()  # `status` may not ask for the time
 
     @property
     def knows_servers(self) -> bool:
@@ -105,7 +106,7 @@ class Reign:
         """Return the state of the file servers, and the numbers of chunks that lack copies."""
         # The survey of a server that starts again waits for it.
         stopped = (self._absent & self._actor.ended) - self._looking.keys()
-        return self.keeper.health(self._stores, stopped, self._actor.now_ns())
+        return self.keeper.health(self._stores, stopped, self._ticked_ns)
 
     # --- servers that come and go
     def relink(self, stores: Mapping[str, Ref[Any]]) -> None:
@@ -180,7 +181,8 @@ class Reign:
 
     def tick(self) -> None:
         """Time has passed."""
-        self.do(self.keeper.tick(self._actor.now_ns()))
+        self._ticked_ns = self._actor.now_ns()
+        self.do(self.keeper.tick(self._ticked_ns))
 
     # --- what the keeper wants
     def do(self, actions: Iterable[Action]) -> None:

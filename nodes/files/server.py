@@ -384,10 +384,8 @@ class FileServer(Actor):
         self._check_reign(message)
         if message.fence > self._binding.fence:  # from here on an older leader is refused
             self._binding, self._is_bound = msgspec.structs.replace(self._binding, fence=message.fence), False
-        if self._is_behind and message.store not in (0, self._binding.store) and self._store.holdings.count:
-            # It ran with an empty folder meanwhile, as when a disk was not mounted. This one has its name and volume.
-            self._binding, self._is_bound = msgspec.structs.replace(self._binding, store=message.store), False
-            self.log.warning("store_returned", chunks=self._store.holdings.count)
+        if message.store not in (0, self._binding.store):
+            self._note_other_store(message.store)
         if not self._is_bound:
             await self._written(self._keep_binding())
         await self._hear_lacking(message.lacking)
@@ -412,6 +410,13 @@ class FileServer(Actor):
             partials=tuple(sorted(partials)[:PAGE_SIZE_MAX]),
             is_behind=self._is_behind,
         )
+
+    def _note_other_store(self, store: int) -> None:
+        """Note that the namespace knows this server with another folder. This one has its name and volume, too."""
+        self._is_behind, self._is_surveyed = True, False
+        if self._store.holdings.count:  # it ran with an empty folder meanwhile, as when a disk was not mounted
+            self._binding, self._is_bound = msgspec.structs.replace(self._binding, store=store), False
+            self.log.warning("store_returned", chunks=self._store.holdings.count)
 
     async def _hear_lacking(self, lacking: int | None) -> None:
         """Note how many chunks the metadata server misses here. Its first survey may be from before this start."""

@@ -54,14 +54,15 @@ class SmallFiles:
             return await self._names.change(file.create(), Stat)
         self._is_used = True
         while True:
+            was_stashed = bool(self._stash)
             unused = await self._take()
             try:
                 sealed = await self._store(unused, content)
                 return await self._commit(file.commit(unused.inode, file_checksum((sealed.crc,)), (sealed,)))
             except LeaseExpired:
-                if unused.session == self._names.session:
+                # Nothing was committed. The session was lost, or `recover` or `restore` has ended the stash.
+                if unused.session == self._names.session and not was_stashed:
                     raise
-                # The session was lost while this one lay in the stash, or just now: nothing was committed.
             except Exception as error:
                 await self._names.abandon(unused.inode, error)
                 raise

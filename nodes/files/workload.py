@@ -79,11 +79,16 @@ def _block(size: int, index: int) -> bytes:
 
 
 class FilesWorkload(Workload):
-    """One user of `folders` folders with two names in each. Between two operations it rests up to `rest_ms`."""
+    """One user of `folders` folders with two names in each. Between two operations it rests up to `rest_ms`.
+
+    `rewinds`: operators go back in time. Then it has no files of its own, which it would miss, and it removes a file
+    that has come back without its content, as the manual says.
+    """
 
     metadata: Refs[Submit | Query | OpenSession | Renew | EndSession]
     folders: int = 3
     rest_ms: int = 100
+    rewinds: bool = False
 
     model = "names"
 
@@ -116,6 +121,8 @@ class FilesWorkload(Workload):
                 self.tell(self.ref, DieInPut(path=f"{folder}/{name}", size=self._size()))
             elif dice < 248:
                 await self._begin_anew()
+            elif self.rewinds:
+                await self._list(folder)
             else:
                 self._own += 1
                 await (self._keep_house() if self._own % LIVES_LONG_AFTER else self._live_long())
@@ -171,7 +178,7 @@ class FilesWorkload(Workload):
             self.answered(operation, None)
         except (Corrupt, MissingChunk) as error:
             self.failed(operation, error)
-            await self._look_again(f"{folder}/{name}", str(error))
+            await (self._remove(folder, name) if self.rewinds else self._look_again(f"{folder}/{name}", str(error)))
         except Failure as error:
             self.failed(operation, error)
         else:

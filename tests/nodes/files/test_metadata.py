@@ -287,7 +287,7 @@ def test_an_empty_disk_in_the_place_of_another_is_filled_again(town: Town) -> No
     assert sorted(town.holders(chunk)) == sorted(chunk.servers)
 
 
-def test_a_store_that_was_swapped_is_refused_and_counts_as_lost(town: Town) -> None:
+def test_a_store_that_is_back_after_an_empty_one_is_used_again(town: Town) -> None:
     chunk = town.put("/a")
     name = chunk.servers[0]
     town.kill(name)
@@ -300,10 +300,9 @@ def test_a_store_that_was_swapped_is_refused_and_counts_as_lost(town: Town) -> N
     town.restart(name)
     town.live(40.0)
 
-    assert [fields["server"] for fields in town.events("server_refused")] == [name]
-    assert "give it that one, or an empty one" in town.events("server_refused")[0]["because"]
-    assert name not in town.chunk("/a").servers
-    assert len([server for server in town.holders(chunk) if server != name]) == 2
+    assert (town.events("server_refused"), len(town.events("store_returned"))) == ([], 1)
+    assert town.chunk("/a").servers == chunk.servers
+    assert sorted(town.holders(chunk)) == sorted(chunk.servers)
 
 
 def test_with_fewer_servers_than_copies_it_says_so_and_refuses_puts() -> None:

@@ -19,6 +19,7 @@ from nodes.files.source import SourceReader
 from tests.docs.pages import ROOT
 from tests.nodes.files.conftest import System
 from zactor.errors import UserError
+from zactor.kernel.inspection import early_warnings
 from zactor.message import encode
 from zactor.replication.messages import Unavailable
 from zactor.resizing import LetGo, MayGo, Verdict, Welcome
@@ -47,7 +48,7 @@ def check_files(system: System, copies: int = 2) -> None:
 
 
 def warnings(system: System, name: str = "metadata") -> set[str]:
-    return set(system.actors()[name].early_warnings(frozenset()))
+    return set(early_warnings(system.virtual.processes[name].kernel.cells[name]))
 
 
 def until_decided(system: System, message: Any) -> Verdict:

@@ -68,7 +68,7 @@ def test_two_file_servers_go_while_files_are_put(tmp_path: Path, smaller: str) -
         assert "lost" not in shown
         assert {each.incarnation for each in launched.book().processes.values()} == {1}
 
-        assert "lower `copies`" in change(launched, ONE_ZONE.replace("replicas: 2", "replicas: 1"), code=1)
+        assert "lower `copies`" in change(launched, ONE_ZONE.replace("replicas: 2", "replicas: 1"), code=2)
         change(launched, TOPOLOGY)
         assert [each.room > 0 for each in files.space().servers] == [True] * 4
 
