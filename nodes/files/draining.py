@@ -11,7 +11,7 @@ from collections.abc import Collection
 from zactor.resizing import Verdict
 from zactor.units import format_size
 
-from .health import Health
+from .health import Health, State
 from .namespace import Namespace
 from .operations import Drain
 from .placement import fits
@@ -27,7 +27,7 @@ def may_go(namespace: Namespace, health: Health, going: Collection[str], coming:
     if not any(each.chunks for each in table.space() if each.server in going):
         left = sum(each.is_linked and each.server not in going for each in health.servers) + len(coming)
         return Verdict("yes", f"nothing can be put on fewer than {copies} file servers" if left < copies else "")
-    if stranded := _stranded(namespace, health, going):
+    if stranded := _stranded(namespace, health, going, ("away", "lost")):
         return Verdict("no", stranded)
     if len(usable) + len(coming) < copies:
         unusable = ", ".join(each.server for each in staying if each not in usable)
@@ -57,7 +57,7 @@ def let_go(namespace: Namespace, health: Health, going: Collection[str]) -> tupl
     known = [each for each in namespace.servers.space() if each.server in going]
     if changes := [Drain(each.server) for each in known if not each.is_leaving]:
         return Verdict("wait", f"draining {', '.join(going)}"), changes
-    if stranded := _stranded(namespace, health, going):
+    if stranded := _stranded(namespace, health, going, ("lost",)):
         return Verdict("no", stranded), []
     left = [
         f"{each.server} has {each.chunks} chunks left" if each.chunks else f"{each.server} has puts under way"
@@ -80,9 +80,9 @@ def welcome(namespace: Namespace, health: Health, coming: Collection[str]) -> tu
     return Verdict("wait" if waiting else "yes", ", ".join(waiting)), changes
 
 
-def _stranded(namespace: Namespace, health: Health, going: Collection[str]) -> str:
-    """Return why chunks of these servers cannot be copied, or ""."""
-    lost = {each.server for each in health.servers if each.state == "lost"}
+def _stranded(namespace: Namespace, health: Health, going: Collection[str], states: Collection[State]) -> str:
+    """Return why chunks of these servers cannot be copied while servers in these states give none, or ""."""
+    lost = {each.server for each in health.servers if each.state in states}
     for numbers in namespace.servers.placements:
         names = namespace.servers.names(numbers)
         if lost.issuperset(names) and any(name in going for name in names):

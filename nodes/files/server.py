@@ -122,6 +122,7 @@ class FileServer(Actor):
     repairs_itself: ClassVar[bool] = True
 
     _store: Store
+    _is_swapped: bool
     _is_behind: bool
     _is_surveyed: bool
     _lacking: int
@@ -160,7 +161,8 @@ class FileServer(Actor):
         self._wrong = f"{self.ref.name} has not heard from its metadata server yet"
         await self._store.open()
         self._binding, self._is_bound = await self._read_binding(), False
-        if self._binding.server not in ("", self.ref.name):
+        self._is_swapped = self._binding.server not in ("", self.ref.name)
+        if self._is_swapped:
             self._wrong = (
                 f"the disk of {self.ref.name} is that of {self._binding.server}: "
                 "its state folder was swapped or copied; put each back to where it was"
@@ -183,7 +185,7 @@ class FileServer(Actor):
             line += f", {len(self._store.damaged)} damaged"
         if self._lacking or self._is_behind:
             line += f", {self._lacking} missing" if self._lacking else ", its folder is being checked"
-        if self._binding.server not in ("", self.ref.name):
+        if self._is_swapped:
             line += f", out of service: its folder is that of {self._binding.server}"
         return line + (", full" if self._is_full else "")
 
@@ -198,7 +200,7 @@ class FileServer(Actor):
             found["chunks_missing"] = f"it lacks {self._lacking} chunks; zactor fs df says whether others have them"
         elif self._is_behind:
             found["chunks_missing"] = "its folder was lost or older, and is being compared with the metadata"
-        if self._binding.server not in ("", self.ref.name):
+        if self._is_swapped:
             found["wrong_store"] = self._wrong
         return found
 
@@ -456,7 +458,7 @@ class FileServer(Actor):
             raise WrongVolume(self._wrong)
 
     def _check_volume(self, volume: int) -> None:
-        if self._binding.server not in ("", self.ref.name):
+        if self._is_swapped:
             raise WrongVolume(self._wrong)
         if volume != self._binding.volume:
             raise WrongVolume(

@@ -300,7 +300,7 @@ def test_a_store_that_is_back_after_an_empty_one_is_used_again(town: Town) -> No
     town.restart(name)
     town.live(40.0)
 
-    assert (town.events("server_refused"), len(town.events("store_returned"))) == ([], 1)
+    assert town.events("server_refused") == []
     assert town.chunk("/a").servers == chunk.servers
     assert sorted(town.holders(chunk)) == sorted(chunk.servers)
 

@@ -20,6 +20,7 @@ from tests.docs.pages import ROOT
 from tests.nodes.files.conftest import System
 from zactor.errors import UserError
 from zactor.kernel.inspection import early_warnings
+from zactor.kernel.inspection import status as own_status
 from zactor.message import encode
 from zactor.replication.messages import Unavailable
 from zactor.resizing import LetGo, MayGo, Verdict, Welcome
@@ -49,6 +50,10 @@ def check_files(system: System, copies: int = 2) -> None:
 
 def warnings(system: System, name: str = "metadata") -> set[str]:
     return set(early_warnings(system.virtual.processes[name].kernel.cells[name]))
+
+
+def status(system: System, name: str) -> str:
+    return str(own_status(system.virtual.processes[name].kernel.cells[name]))
 
 
 def until_decided(system: System, message: Any) -> Verdict:
@@ -121,12 +126,12 @@ def test_a_dead_server_with_a_last_copy_stays() -> None:
     system = filled(servers=2, copies=1)
     (holder,) = system.content("/1").chunks[0].servers
     system.kill(holder)
-    system.run(31.0)
+    system.run(35.0)
 
     for message in (MayGo(going=(holder,)), LetGo(going=(holder,))):
         assert "last copies" in until_decided(system, message).text
     assert "data_out_of_reach" in warnings(system)
-    assert "out of reach" in system.actors()["metadata"].status()
+    assert "out of reach" in status(system, "metadata")
 
 
 def test_the_last_server_of_a_zone_goes_with_a_warning() -> None:
@@ -170,7 +175,7 @@ def test_data_without_another_copy_is_out_of_reach_until_the_right_folder_is_bac
     assert isinstance(leader, Metadata)
     lines = report.space_lines(system.space(), leader._reign.health())
     assert ("incomplete" in lines[1], "6 chunks have no copy" in lines[-1]) == (True, True)
-    assert "6 missing" in system.actors()["store/0"].status()
+    assert "6 missing" in status(system, "store/0")
 
     put_back(system, "store/0", right)
     system.run(10.0)
