@@ -12,8 +12,6 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import typer
 
-from zactor import registry
-from zactor.actor import describe
 from zactor.cli.common import (
     FAILED,
     OK,
@@ -175,12 +173,7 @@ def _run(
     from zactor.cli.client import run  # not needed for help
 
     async def joined(client: TopologyClient) -> int:
-        names = [
-            instance.name
-            for process in client.topology.processes
-            for instance in process.instances
-            if message in describe(registry.find(instance.kind, Path(instance.folder))).messages.values()
-        ]
+        names = client.handling(message)
         if node is not None:
             names = [name for name in names if fnmatch.fnmatchcase(name, node)]
         if not names:

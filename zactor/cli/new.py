@@ -15,6 +15,7 @@ from typing import Annotated
 import typer
 
 from zactor import registry
+from zactor.apart import apart
 from zactor.cli.common import shown
 from zactor.errors import UserError
 from zactor.launchers.folders import command_name
@@ -91,7 +92,7 @@ def _python() -> str:
 def _check(name: str) -> None:
     if _NAME.fullmatch(name) is None or keyword.iskeyword(name):
         raise UserError(f"expected at most 32 of a-z, 0-9 and _, the first a letter, and no keyword; found {name!r}")
-    taken = {kind.partition(".")[0] for kind in registry.names()}
+    taken = {kind.partition(".")[0] for kind in apart(registry.names)}
     if name in taken or importlib.util.find_spec(name) is not None:
         raise UserError(f"{name!r} is the name of another plugin or module: choose another one")
 
