@@ -108,4 +108,4 @@ class Reporter(Workload):
                     self.answered(operation, await self.ask(self.newspaper, Read(section=section), 2.0))
             except Failure as failure:
                 (self.unknown if writes else self.failed)(operation, failure)
-            await self.sleep(self.rng.random() * 0.4)
+            await self.sleep(self.rng.random() * 0.2)
