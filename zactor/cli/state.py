@@ -10,7 +10,7 @@ import msgspec
 import typer
 
 from zactor.cli.client import TopologyClient, run
-from zactor.cli.common import FAILED, DirOption, JsonOption, TimeoutOption, TopologyOption, seconds, to_json
+from zactor.cli.common import FAILED, STANDARD, DirOption, JsonOption, TimeoutOption, TopologyOption, seconds, to_json
 from zactor.durability.copies import attributes_of, pieces_of, read_copy
 from zactor.durability.messages import GetCopy
 from zactor.durable import is_no_file, write_output
@@ -21,7 +21,9 @@ from zactor.values.words import plain
 app = typer.Typer(no_args_is_help=True)
 
 NodeArgument = Annotated[str, typer.Argument(metavar="NODE", help="A durable node, such as counter or parser/0.")]
-FileArgument = Annotated[Path | None, typer.Argument(metavar="FILE", help="Default: NODE.state.")]
+FileArgument = Annotated[
+    Path | None, typer.Argument(metavar="FILE", help="Default: NODE.state. - is standard input or output.")
+]
 
 
 @app.callback()
@@ -57,9 +59,14 @@ def save(
 ) -> None:
     """Write the attributes and timers of a durable node to a file."""
     timeout_s, path = seconds(timeout), file or _file_of(node)
+    if path == STANDARD and sys.stdout.isatty():
+        raise UserError(f"a state is no text; send it to a file or a program: zactor state save {node} - > FILE")
 
     async def work(client: TopologyClient) -> None:
         content = await copy_of(client, node, timeout_s)
+        if path == STANDARD:
+            sys.stdout.buffer.write(content)
+            return
         try:
             write_output(path, [content])
         except OSError as problem:
@@ -83,13 +90,16 @@ def restore(
     Messages that it has taken since then do not come again, and those that it has told still arrive.
     """
     timeout_s, path = seconds(timeout), file or _file_of(node)
+    source = "standard input" if path == STANDARD else path
+    if path == STANDARD and sys.stdin.isatty():
+        raise UserError(f"standard input is a terminal; give a file, as in: zactor state restore {node} - < FILE")
     try:
-        content = path.read_bytes()
+        content = sys.stdin.buffer.read() if path == STANDARD else path.read_bytes()
         read_copy(content)
     except OSError as problem:
         raise UserError(f"{path}: cannot be read: {problem.strerror}") from None
     except Corrupt as problem:
-        raise UserError(f"{path}: {problem}") from None
+        raise UserError(f"{source}: {problem}") from None
     if not yes and not sys.stdin.isatty():
         raise UserError(f"this replaces the state of {node}; say --yes if that is meant")
     if not yes and not typer.confirm(f"Replace the state of {node}?", err=True):
@@ -104,7 +114,7 @@ def restore(
             raise Refused(f"{node} keeps the state that it has: {problem}") from None
         except (AskTimeout, ConnectionLost) as problem:
             raise OutcomeUnknown(f"{node} has its old state or all of the new one; try again: {problem}") from None
-        typer.echo(f"{node}: restored from {path}")
+        typer.echo(f"{node}: restored from {source}")
 
     run(work, topology, folder)
 

@@ -11,7 +11,7 @@ from typing import Any
 
 from zactor.actor import Actor
 from zactor.durability.entries import ATTRIBUTES, CLASS, ROW, Entries
-from zactor.durability.opening import OpenedState, add_shapes
+from zactor.durability.opening import OpenedState
 from zactor.errors import TooLarge, UserError
 from zactor.table import Row, Table, changed_rows, rows_of, settle, undo
 from zactor.values.comparing import same
@@ -96,7 +96,7 @@ class Attributes:
         kind = type(self._actor)
         how = f"give {kind.__name__} version={source.values[CLASS][1] + 1} and an `upgrade`"
         try:
-            opened = OpenedState(source, how, is_upgrade=is_upgrade)
+            opened = OpenedState(source, kind._wires, how, is_upgrade=is_upgrade)
         except ValueError as problem:
             raise UserError(f"{kind.__name__} cannot read its state: {problem}") from None
         vars(self._actor).update(opened.state)
@@ -133,8 +133,11 @@ class Attributes:
                 f"{type(self._actor).__name__}.{name} has {size:,} bytes, and all attributes together may have "
                 f"{STATE_SIZE_MAX:,}: keep its items in a zactor.Table"
             )
+        if entries.enums:
+            self._writer.classes |= entries.enums
+            entries.enums.clear()
         if len(self._writer.classes) != self._shaped:
-            add_shapes(entries, self._writer.classes)
+            entries.add_shapes(self._writer.classes)
             self._shaped = len(self._writer.classes)
         has_changed = content != entries.values.get(ATTRIBUTES)
         if has_changed:

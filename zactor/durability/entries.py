@@ -5,7 +5,7 @@ The first letter of a key says what it is. Pure.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any, TypeAlias
 
 from msgspec import Raw
@@ -13,7 +13,8 @@ from msgspec import Raw
 from zactor.errors import TooLarge
 from zactor.layouts import MARK, Layout, answer_layout, layout_of
 from zactor.message import MESSAGE_SIZE_MAX, Message, Opaque, bulk_fields
-from zactor.values.codec import encoded, packed
+from zactor.values.changes import Shapes, decode_shapes, enums_in, shapes_of
+from zactor.values.codec import PLAIN, check_readable, encoded, packed
 
 CLASS = "c"  # the name of the class, and its version
 ATTRIBUTES = "a"
@@ -59,11 +60,12 @@ def apply(values: dict[str, Any], changes: Changes) -> None:
 class Entries:
     """The entries of an actor, and their changes since the last record."""
 
-    __slots__ = ("changes", "values")
+    __slots__ = ("changes", "enums", "values")
 
     def __init__(self, values: dict[str, Any]) -> None:
         self.values = values
         self.changes: Changes = {}
+        self.enums: set[type] = set()  # in messages that were kept, until their shapes are
 
     def put(self, key: str, value: Any) -> None:
         """Set an entry."""
@@ -94,11 +96,28 @@ class Entries:
         if not isinstance(message, Message) or message.__class__ is Opaque or bulk_fields(message.__class__):
             mend = "let a plain actor beside it send the others"
             raise TypeError(f"a durable actor sends messages without Bulk, not a {type(message).__name__}: {mend}")
-        return self._kept(message.wire, layout_of(message.__class__), packed(message, message.__class__))
+        kind = message.__class__
+        kept = self._kept(message.wire, layout_of(kind), packed(message, kind))
+        check_readable(kind, kept[1])
+        self.enums.update(enums_in(kind))
+        return kept
 
     def answer(self, kind: type[Message[Any]], value: Any) -> Kept:
         """Encode the answer to a message. Raises TypeError and `TooLarge`."""
-        return self._kept("", answer_layout(kind), packed(value, kind.answer))
+        kept = self._kept("", answer_layout(kind), packed(value, kind.answer))
+        if value.__class__ not in PLAIN:
+            check_readable(kind.answer, kept[1], f"the answer to {kind.__name__}")
+        return kept
+
+    def shapes(self) -> Shapes | None:
+        """Return the shapes of the classes in the entries. Those of zactor 0.1.0 have none."""
+        return decode_shapes(self.values[SHAPES]) if SHAPES in self.values else None
+
+    def add_shapes(self, classes: Iterable[type]) -> None:
+        """Put the shapes of further classes into the entries."""
+        known = self.shapes()
+        if (shapes := (known or {}) | shapes_of(classes)) != known:
+            self.put(SHAPES, encoded(shapes))
 
     def _kept(self, kind: str, layout: Layout | None, value: Any) -> Kept:
         body = encoded(value)

@@ -6,14 +6,16 @@ new name concerns are written again, in the same record as the new shapes. See `
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Mapping
 from typing import Any
 
-from zactor.durability.entries import ATTRIBUTES, ROW, SHAPES, Entries
+from zactor.actor import Handler
+from zactor.durability.entries import ATTRIBUTES, ROW, SHAPES, TIMER, Entries
+from zactor.kernel.versions import read_body
 from zactor.message import encode
 from zactor.table import Row, Table, table_by_keys, table_of
-from zactor.values.changes import Migration, are_current, decode_shapes, shapes_of
-from zactor.values.stored import Unkeepable, Writer, dumps, has_objects, loads
+from zactor.values.changes import Migration, Shapes, are_current, check_members, enums_in, shapes_of
+from zactor.values.stored import Unkeepable, Writer, dumps, has_objects, loads, refuse
 
 
 def rows_by_table(entries: Entries) -> dict[int, list[Row]]:
@@ -25,25 +27,18 @@ def rows_by_table(entries: Entries) -> dict[int, list[Row]]:
     return rows
 
 
-def add_shapes(entries: Entries, classes: Iterable[type]) -> None:
-    """Put the shapes of further classes into the entries."""
-    known = decode_shapes(entries.values[SHAPES]) if SHAPES in entries.values else None
-    if (shapes := (known or {}) | shapes_of(classes)) != known:
-        entries.put(SHAPES, encode(shapes))
-
-
 class OpenedState:
     """The attributes (`state`) and `tables` of some entries. Raises ValueError if the classes do not fit them.
 
-    `how` is the way to raise the version, for messages.
+    `handlers` are those of the actor, by wire name. `how` is the way to raise the version, for messages.
     """
 
-    def __init__(self, entries: Entries, how: str, *, is_upgrade: bool) -> None:
+    def __init__(self, entries: Entries, handlers: Mapping[str, Handler], how: str, *, is_upgrade: bool) -> None:
         self._entries, self._rows = entries, rows_by_table(entries)
         self._keys: list[tuple[int, Any]] = []  # that only the upgrade can replace, each with its table
         self._writer = Writer(self._number)
         self.tables: dict[int, Table[Any, Any]] = {}
-        shapes = decode_shapes(entries.values[SHAPES]) if SHAPES in entries.values else None
+        shapes = entries.shapes()
         self.migration = migration = Migration(shapes, how, is_upgrade=is_upgrade)
         if shapes is not None and are_current(shapes) and not is_upgrade:
             self.state: dict[str, Any] = loads(entries.values[ATTRIBUTES], self._table)
@@ -53,7 +48,8 @@ class OpenedState:
         self.state, content = self._read(entries.values[ATTRIBUTES], self._table)
         if content != entries.values[ATTRIBUTES]:
             entries.put(ATTRIBUTES, content)
-        entries.put(SHAPES, encode(shapes_of(migration.classes | self._writer.classes)))
+        enums = self._check_timers(handlers, {} if is_upgrade else shapes or {})
+        entries.put(SHAPES, encode(shapes_of(migration.classes | self._writer.classes | enums)))
 
     def check_keys(self, tables: dict[int, Table[Any, Any]]) -> None:
         """Raise `Unkeepable` for a key that the upgrade had to replace, and has left in one of these tables."""
@@ -61,12 +57,32 @@ class OpenedState:
             if key in tables.get(number, ()):
                 dumps(key)
 
+    def _check_timers(self, handlers: Mapping[str, Handler], shapes: Shapes) -> set[type]:
+        """Refuse enums that give the message of a timer another meaning, and return all enums of timers.
+
+        A message that cannot be read at all is set aside when its timer is due.
+        """
+        enums: set[type] = set()
+        for _, timer in self._entries.of(TIMER):
+            opaque = self._entries.opaque(timer[2])
+            handler = handlers.get(opaque.name)
+            if handler is not None and enums_in(handler.message):
+                enums.update(enums_in(handler.message))
+                try:
+                    message = read_body(handler.message, opaque)
+                except Exception:  # noqa: S112
+                    continue
+                check_members(message, shapes)
+        return enums
+
     def _table(self, number: int) -> Table[Any, Any]:
         if number not in self.tables:
             self.tables[number] = table_of(self._rows.get(number, ()))
         return self.tables[number]
 
     def _number(self, table: Any) -> int:
+        if table.__class__ is not Table:
+            refuse(table)
         return next(number for number, each in self.tables.items() if each is table)
 
     def _read(self, content: bytes, *other: Any) -> tuple[Any, bytes]:

@@ -91,6 +91,11 @@ _break = decoder(tuple[int, str])
 _layout = decoder(tuple[str, bytes])
 
 
+def _unread(kind: str, letter: Letter) -> Opaque:
+    """Return the message of a letter that becomes a dead letter, so that the log has its name."""
+    return Opaque(name=kind.partition(MARK)[0], body=letter.body)
+
+
 def _is_told(ask: RemoteAsk) -> bool:
     """Return whether an ask is the `tell` of a durable actor."""
     return len(ask.chain) == 3 and ask.chain[1][0] == TOLD
@@ -403,8 +408,7 @@ class Mailroom:
         for each in letters:
             kernel.received += 1
             ask = None if each.ask is None else self._asked(link, sender, each.id, each.ask)
-            message = Opaque(name=kind.partition(MARK)[0], body=each.body)
-            mail = Mail(message, each.id, each.cause, each.root, each.hlc, key, ask, size)
+            mail = Mail(_unread(kind, each), each.id, each.cause, each.root, each.hlc, key, ask, size)
             kernel.dead_letter("forbidden", mail, target, Forbidden(because))
 
     def _take_alike(self, link: Link, names: list[str], letter: Letter, size: int) -> bool:
@@ -488,6 +492,7 @@ class Mailroom:
                 kernel.subscribing.take(link, names, letter, size or 1, bulk)
                 letter.count = 0  # its further messages were taken, too
                 return False
+            mail.message = _unread(kind, letter)
             kernel.dead_letter("unknown", mail, target, ActorStopped(f"there is no actor {target}"))
             return False
         handler = cell.wires.get(kind) or find_handler(cell, kind, link.layouts.get(kind))
@@ -503,7 +508,7 @@ class Mailroom:
                 if bulk or handler.is_bulk:
                     mail.message = unsplit(message, arranged(bulk, handler.places) if handler.places else bulk)
             except Exception as problem:  # a message may check itself, with its own code and errors
-                mail.message = None
+                mail.message = _unread(kind, letter)
                 kernel.dead_letter(
                     "undecodable", mail, target, Unhandled(f"{target}: {handler.message.wire}: {problem}")
                 )
@@ -513,6 +518,7 @@ class Mailroom:
             if Opaque not in cell.handlers:
                 own = sorted(name for name in cell.wires if MARK not in name and BUILT_IN not in name)
                 known = ", ".join(own) or "nothing"
+                mail.message = _unread(kind, letter)
                 kernel.dead_letter("unhandled", mail, target, Unhandled(f"{target} handles {known}, not {name}"))
                 return False
             twice, layout = letter.ask is not None and letter.ask.is_idempotent, link.layouts.get(kind)

@@ -56,6 +56,13 @@ def read_message(cell: Cell, message: Opaque) -> Message[Any]:
     return unsplit(value, blobs) if blobs or handler.is_bulk else value  # type: ignore[no-any-return]
 
 
+def read_body(kind: type[Message[Any]], message: Opaque) -> Any:
+    """Decode an `Opaque` without bulk, which any version of a class has written. Raises as `read_message` does."""
+    if message.layout is None or message.layout.mark == layout_of(kind).mark:
+        return read(decoder(kind), kind, message.body)
+    return _decoder(kind, reading(kind, message.layout.text))(message.body)
+
+
 def _other(own: Handler, layout: Layout | None) -> Handler:
     """Return a handler for messages that another version of its class wrote."""
     try:
@@ -75,7 +82,7 @@ def _refuse(because: str, _body: Any) -> Any:
 def _decoder(kind: Any, how: Reading) -> Callable[[Any], Any]:
     decode = decoder(kind)
     if how.map is None:
-        return decode
+        return functools.partial(read, decode, kind)
 
     def decode_mapped(body: Any) -> Any:
         assert how.map is not None

@@ -21,7 +21,8 @@ from zactor.values import classes, models
 from zactor.values.classes import class_named, field_names
 from zactor.values.comparing import fits
 from zactor.values.renames import former_names_of
-from zactor.values.shapes import arms_of, class_of, is_model, resolved, types_of
+from zactor.values.secret import parts_in
+from zactor.values.shapes import arms_of, class_of, is_model, resolved, types_in, types_of
 from zactor.values.stored import (
     FieldDump,
     StandIn,
@@ -104,6 +105,27 @@ def are_current(shapes: Shapes) -> bool:
         kinds = [class_named(*name.split(":")) for name in shapes]
         return shapes_of(kind for kind in kinds if kind is not None) == shapes
     return False
+
+
+@functools.lru_cache(maxsize=4096)
+def enums_in(kind: Any) -> list[type]:
+    """Return the enums that the fields of a class declare, at any depth."""
+    return [each for each in types_in(kind) if isinstance(each, type) and issubclass(each, enum.Enum)]
+
+
+def check_members(value: Any, shapes: Shapes) -> None:
+    """Raise `Misfit` if a message has a member of an enum whose value had another name when it was kept."""
+    for member in (each for each in parts_in(value) if isinstance(each, enum.Enum)):
+        kind = member.__class__
+        old = shapes.get(f"{kind.__module__}:{kind.__qualname__}")
+        names = [] if old is None or old == shape_of(kind) else _names(old, member.value)
+        if any(name in kind.__members__ and kind[name] not in _flags(member) for name in names):
+            what = f"a timer has {kind.__name__}.{names[0]}, whose value now means {member.name}"
+            raise Misfit(f"{what}: give the members their old values, or cancel the timer in an `upgrade`")
+
+
+def _flags(member: Any) -> list[Any]:
+    return [member, *member] if isinstance(member, enum.Flag) else [member]
 
 
 class Migration:

@@ -25,10 +25,9 @@ from typing import Any
 
 import msgspec
 
-from zactor import shipped
 from zactor.values.shapes import is_model, is_row, is_struct, names_of
 
-_OWN_FOLDERS = (__file__.rsplit("/", 2)[0] + "/", shipped.FOLDER + "/")
+_OWN_FOLDERS = (__file__.rsplit("/", 2)[0] + "/", __file__.rsplit("/", 3)[0] + "/nodes/")
 
 _may_import = contextvars.ContextVar("may_import", default=True)
 

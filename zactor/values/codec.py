@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import collections.abc
 import enum
+import re
 import types
 from pathlib import PurePath
 from typing import Any
@@ -25,6 +26,7 @@ from zactor.values.plain import (
     UNDECODABLE,
     Decode,
     Pack,
+    Unkeepable,
     decode_any,
     encode,
     encoded,
@@ -35,7 +37,7 @@ from zactor.values.plain import (
 )
 from zactor.values.reading import OBJECTS, read, reader_of, value_of
 from zactor.values.secret import is_secret
-from zactor.values.shapes import is_model, is_struct
+from zactor.values.shapes import is_model, is_struct, names_of
 
 __all__ = [
     "EXACT",
@@ -49,6 +51,7 @@ __all__ = [
     "UNDECODABLE",
     "Decode",
     "Pack",
+    "check_readable",
     "decode_any",
     "decoder",
     "encode",
@@ -80,3 +83,16 @@ def is_sendable(kind: Any) -> bool:
 def decoder(kind: Any) -> Decode:
     """Return a function that decodes bytes to a checked value of that type, or raises one of `UNDECODABLE`."""
     return reader_of(kind).decode
+
+
+def check_readable(kind: Any, body: bytes, what: str = "") -> None:
+    """Raise `Unkeepable` for a value that a reader of its type would refuse. `what` names it, if its class does not."""
+    try:
+        read(decoder(kind), kind, body)
+    except UNDECODABLE as problem:
+        text, _, path = str(problem).replace("`", "").partition(" - at $")
+        if (place := re.match(r"\[([0-9]+)\]", path)) and not what:
+            path = (
+                f".{names_of(kind)[int(place[1]) - (kind.__struct_config__.tag is not None)][0]}{path[place.end() :]}"
+            )
+        raise Unkeepable(f"{what or kind.__name__}{path}: {text}: give it a value of its type") from None

@@ -61,6 +61,8 @@ def _copied(value: Any, shares_handles: bool) -> Any:
             return value.copy()
         pairs = {_copied(key, shares_handles): _copied(item, shares_handles) for key, item in value.items()}
         return pairs if kind is dict else kind(value.default_factory, pairs) if kind is defaultdict else kind(pairs)
+    if kind is bytearray:
+        return value.copy()
     if kind is deque:
         return deque([_copied(item, shares_handles) for item in value], value.maxlen)
     if isinstance(value, enum.Enum):

@@ -35,7 +35,6 @@ from zactor.values.plain import (
     encoded,
     exactly,
     is_scalar_of_library,
-    mapping_of,
     refusal,
 )
 from zactor.values.reading import DECLARED, LOOSE, OBJECTS, concrete, reader_of
@@ -240,8 +239,10 @@ class _Packers:
         return pack_all
 
     def _pairs(self, kind: Any, value: Any, pairs: list[tuple[Any, Any]]) -> Any:
-        if resolved(pair_types(kind)[0]) is Any and resolved(pair_types(kind)[1]) is Any:
-            return mapping_of(pairs)
+        if all(resolved(each) is Any for each in pair_types(kind)):
+            return exactly(dict(value), self._loose)
+        if self._checks and any(map(_is_map, types_in(pair_types(kind)[0]))):
+            return self._exact(kind, value)  # no reader without the type, as that of a recording, takes such a key
         with contextlib.suppress(TypeError):  # a key has become an extension, or a list
             if all(key.__class__ is not Ext for key, _ in pairs) and self._reader.in_c(dict[pair_types(kind)[0], Any]):  # type: ignore[misc]
                 return dict(pairs)
@@ -302,6 +303,11 @@ def _changes(kind: type, fields: list[tuple[str, Pack]], get: Any) -> dict[str, 
 def _is_own(kind: Any) -> bool:
     own = class_of(kind)
     return isinstance(own, type) and (field_names(own) is not None or issubclass(own, enum.Enum))
+
+
+def _is_map(kind: Any) -> bool:
+    own = class_of(kind)
+    return is_model(own) or (is_struct(own) and not getattr(getattr(own, "__struct_config__", None), "array_like", 0))
 
 
 def _is_path(kind: Any) -> bool:

@@ -192,10 +192,11 @@ def exactly(value: Any, other: Pack | None = None) -> Any:
         return value
     if kind is list:
         return value if PLAIN.issuperset(map(type, value)) else [exactly(item, other) for item in value]
+    if other is not None and kind in (dict, set, frozenset) and not all(map(_is_standard, value)):
+        return other(value)  # an extension that is not decoded can be no key
     if kind is dict:
         return mapping_of([(exactly(key, other), exactly(item, other)) for key, item in value.items()])
-    is_time = isinstance(value, datetime.datetime | datetime.time)
-    if other is not None and (kind not in _NAMES or (is_time and not has_text(value))):
+    if other is not None and kind not in (tuple, set, frozenset) and not _is_standard(value):
         return other(value)
     name = next((_NAMES[base] for base in kind.__mro__ if base in _NAMES), None)
     if name is None:
@@ -204,6 +205,14 @@ def exactly(value: Any, other: Pack | None = None) -> Any:
         value = [exactly(item, other) for item in value]
     # The text of a `datetime` keeps its UTC offset: msgpack has only the moment.
     return Ext(TYPED, encoded((name, value.isoformat() if name == "datetime" else value)))
+
+
+def _is_standard(value: Any) -> bool:
+    """Return whether a value that cannot change is plain or of `TYPES`, with all its parts."""
+    kind = value.__class__
+    if kind is tuple or kind is frozenset:
+        return all(map(_is_standard, value))
+    return has_text(value) if kind in (datetime.datetime, datetime.time) else kind in PLAIN or kind in _NAMES
 
 
 def changed(value: Any, changes: dict[str, Any]) -> Any:

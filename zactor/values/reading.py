@@ -20,7 +20,7 @@ import msgspec
 from msgspec import Raw, ValidationError
 
 from zactor.values import classes, models, stored
-from zactor.values.classes import base_of, class_named, field_names, is_shipped, with_subclasses
+from zactor.values.classes import base_of, class_named, field_names, is_shipped, with_subclasses, without_imports
 from zactor.values.comparing import fits
 from zactor.values.plain import Decode, decode_any, extension, simple_of
 from zactor.values.secret import is_secret
@@ -124,7 +124,6 @@ class Reader:
 
     def __init__(self, kind: Any) -> None:
         self._kind = kind
-        self._classes: dict[tuple[str, str], type] = {}
         self._decoders: list[tuple[Any, Decode | None]] = []
         self.decode: Decode = self.in_c(kind) or self.by_parts
 
@@ -142,16 +141,22 @@ class Reader:
 
     def find(self, module: str, name: str) -> type | None:
         """Return a class by its name. Those that the type declares come first: a file is imported in several ways."""
-        found = self._classes.get((module, name))
-        if found is None:
-            declared = [own for own in map(class_of, types_in(self._kind)) if isinstance(own, type)]
-            declared += [own.__pydantic_generic_metadata__["origin"] or own for own in declared if is_model(own)]  # type: ignore[attr-defined]
-            declared += [each for own in declared if field_names(own) is not None for each in with_subclasses(own)]
-            named = [each for each in declared if each.__qualname__ == name and _may_be(each.__module__, module)]
-            found = min(named, key=lambda each: each.__module__ != module) if named else class_named(module, name)
-            if found is not None:
-                self._classes[module, name] = found
-        return found
+        named = [each for each in self._declared if each.__qualname__ == name and _may_be(each.__module__, module)]
+        if not named and "<locals>" not in name:
+            with without_imports():
+                known = class_named(module, name)
+            if known is not None and not self._declared.keys().isdisjoint(known.__mro__):
+                return known
+            below = (each for own in self._declared for each in reversed(with_subclasses(own)))
+            named = [each for each in below if each.__qualname__ == name and _may_be(each.__module__, module)]
+        return min(named, key=lambda each: each.__module__ != module) if named else class_named(module, name)
+
+    @functools.cached_property
+    def _declared(self) -> dict[type, None]:
+        """The classes of people that the type names, in their order."""
+        found = [own for own in map(class_of, types_in(self._kind)) if isinstance(own, type)]
+        found += [getattr(own, "__pydantic_generic_metadata__", {}).get("origin") or own for own in found]
+        return {own: None for own in found if own.__module__ not in ("builtins", "typing", "collections.abc")}
 
     def _extension(self, code: int, content: memoryview) -> Any:
         if code not in OBJECTS:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 import typing
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, ClassVar
 
 from zactor.values.shapes import hints_of, is_model, is_struct, names_of
@@ -145,15 +145,18 @@ def is_secret(thing: Any) -> bool:
 
 def holds_secret(thing: Any) -> bool:
     """Return whether a type or a value is a secret, or has one somewhere in it."""
+    return any(map(is_secret, parts_in(thing)))
+
+
+def parts_in(thing: Any) -> Iterator[Any]:
+    """Yield a type and all types within it, or a value and all values within it."""
     waiting, seen = [thing], {}
     while waiting:
         each = waiting.pop()
         if id(each) not in seen:
-            if is_secret(each):
-                return True
+            yield each
             seen[id(each)] = each  # it is held, so nothing else gets its identity
             waiting += _parts_of(each)
-    return False
 
 
 def _parts_of(thing: Any) -> list[Any]:

@@ -55,8 +55,8 @@ def _condition(annotation: Any, value: str, names: dict[str, Any], is_plain: Cal
         return has(int if kind == Duration else kind)
     if len(arms := arms_of(kind)) == 2 and type(None) in arms:
         return f"({value} is None or {part(arms[arms[0] is type(None)], value)})"
-    if own is dict:
-        return has(own, for_all(pair_types(kind)[0], value), for_all(pair_types(kind)[1], f"{value}.values()"))
+    if own is dict and is_plain(pair_types(kind)[0]):
+        return has(own, for_all(pair_types(kind)[1], f"{value}.values()"))
     if own in (list, set, frozenset, tuple) and parts and (own is not tuple or parts[-1] is Ellipsis):
         return has(own, for_all(parts[0], value))
     if not is_struct(own) or may_change_when_made(own):

@@ -12,8 +12,6 @@ import contextlib
 import datetime
 import decimal
 import enum
-import functools
-import operator
 import typing
 import uuid
 from collections import Counter, OrderedDict, defaultdict, deque
@@ -171,6 +169,7 @@ class Writer:
     def _model(self, value: Any) -> Any:
         kind, fields = value.__class__, _fields_in(value)
         generic = kind.__pydantic_generic_metadata__
+        marked, self._marks_members = self._marks_members, True  # people see them by their values, as pydantic has it
         try:
             if not kind.model_fields.keys().isdisjoint(value.__pydantic_extra__ or ()):
                 raise Unkeepable(f"{kind.__name__} has an extra value with the name of a field: remove it")
@@ -190,6 +189,8 @@ class Writer:
                 if same(models.from_stored_dump(kind, plain := models.dump_of(value)), value):
                     return _TAGS["class"], *self._name(kind), self._packed(plain)
             raise
+        finally:
+            self._marks_members = marked
 
     def _attributes(self, value: Any) -> dict[str, Any]:
         attributes = attributes_in(value)
@@ -356,10 +357,10 @@ def class_for(stored: StoredObject, find: Find = class_named) -> type:
 
 def _type_of(plain: Any, find: Find) -> Any:
     if not isinstance(plain, tuple):
-        return {"...": Ellipsis, "any": Any, None: type(None)}[plain]
+        return {"...": Ellipsis, "any": Any, None: None}[plain]
     if len(plain) == 2:
-        literal: Any = typing.Literal
-        return literal[plain[1]] if plain[0] == "literal" else functools.reduce(operator.or_, _types_of(plain[1], find))
+        literal, union = typing.cast("tuple[Any, Any]", (typing.Literal, typing.Union))
+        return literal[plain[1]] if plain[0] == "literal" else union[_types_of(plain[1], find)]
     module, name, arguments = plain
     kind: Any = find(module, name)
     if kind is None:

@@ -1,0 +1,275 @@
+"""Values of the manual's types, and of random classes made of them, come back on every way that a value can take."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import random
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.durability.ground import Ground
+from tests.values.samples import Row, changeable, module, picture, table
+from zactor import ActorFailed, Ref
+from zactor.debug.recorder import Recorder
+from zactor.debug.recording import Mapped, read
+from zactor.debug.replay import Replay
+from zactor.debug.values import decode_entries, freeze, thaw
+from zactor.durability.copies import read_copy, write_copy
+from zactor.message import detached
+from zactor.sim.virtual import Virtual
+from zactor.values import codec, stored
+from zactor.values.copying import copied
+
+SEEDS = int(os.environ.get("ZACTOR_TEST_VALUES", "60"))
+
+ROWS = table()
+LEAVES = [row for row in ROWS if row.travels and row.is_kept]
+
+MORE = {
+    "int": ["0", "True", "2**63", "2**64"],
+    "float": ["-0.0", "float('nan')", "0.1"],
+    "str": ["''", "'5'", "'2026-03-02'"],
+    "bytes": ["b''", "b'text'"],
+    "Decimal": ["Decimal('1E+3')", "Decimal('-0')"],
+    "date": ["datetime(2026, 3, 2, 1)"],
+    "time": ["time(1, 2)", "time(1, tzinfo=UTC)"],
+    "datetime": [
+        *("datetime(2026, 3, 2)", "datetime(2026, 3, 2, tzinfo=UTC)", "datetime(1, 1, 1, fold=1)"),
+        *(f"datetime(2026, 3, 2, tzinfo=timezone(timedelta(seconds={each})))" for each in (19800, -61)),
+    ],
+    "timedelta": ["timedelta(0)", "timedelta(seconds=-1)"],
+    "dict[int, str]": ["{}", "{10**30: 'a'}", "OrderedDict({1: 'a'})"],
+    "Sequence[int]": ["[1]"],
+    "str | Decimal | bytes": ["'1.0'", "b'1.0'"],
+}
+"""Further values for the manual's types."""
+
+ACTORS = """
+class Put(Message[{type}]):
+    value: {type}
+
+class Get(Message[{type}]):
+    pass
+
+class Echo(Actor):
+    seen = []
+
+    @on
+    def put(self, message: Put) -> {type}:
+        self.seen.append(message.value)
+        return message.value
+
+class Parent(Actor):
+    @on
+    async def put(self, message: Put) -> {type}:
+        return await self.ask(self.spawn(Child, setting=(message.value,)), Get())
+
+class Child(Actor):
+    setting: tuple[{type}]
+
+    @on
+    def get(self, message: Get) -> {type}:
+        return self.setting[0]
+"""
+
+KEEPER = """
+class Keep(Message[None]):
+    pass
+
+class Keeper(Actor, durable=True):
+    rows: Table
+
+    @on
+    def keep(self, message: Keep) -> None:
+        self.attribute = make()
+        if not isinstance(self.attribute, Table):
+            self.rows["row"] = make()
+"""
+
+
+class Classes:
+    """Writes the source of random classes. Types and values are source, too."""
+
+    def __init__(self, seed: int) -> None:
+        self.rng, self.source, self._numbers = random.Random(seed), "T = TypeVar('T')\n", itertools.count()
+
+    def any(self, depth: int) -> tuple[str, str]:
+        """A type, and a value of it."""
+        rng = self.rng
+        if depth == 0 or rng.random() < 0.15:
+            row = rng.choice(LEAVES)
+            return row.type, rng.choice([row.example, *MORE.get(row.type, ())])
+        return rng.choice([self._container, self._enum, *[self._class] * 4])(depth - 1)
+
+    def _container(self, depth: int) -> tuple[str, str]:
+        kind, value = self.any(depth)
+        forms = [
+            (f"list[{kind}]", f"[{value}, {value}]"),
+            (f"tuple[{kind}, ...]", f"({value},)"),
+            (f"tuple[int, {kind}]", f"(1, {value})"),
+            (f"dict[str, {kind}]", f"{{'a': {value}}}"),
+            (f"dict[Money, {kind}]", f"{{Money(1): {value}}}"),
+            (f"dict[datetime, {kind}]", f"{{datetime(2026, 3, 2, tzinfo=ZoneInfo('Asia/Tokyo')): {value}}}"),
+            (f"list[{kind}] | None", f"[{value}]"),
+            (f"list[{kind}] | Money | Box", f"[{value}]"),
+            ("Any", value),
+        ]
+        return self.rng.choice(forms)
+
+    def _enum(self, _depth: int) -> tuple[str, str]:
+        name = f"E{next(self._numbers)}"
+        base, one, other = self.rng.choice(
+            [("enum.Enum", (1, 2), "b"), ("str, enum.Enum", "a", "b"), ("enum.IntEnum", 1, 2), ("enum.Flag", 1, 2)]
+        )
+        self.source += f"class {name}({base}):\n    A = {one!r}\n    B = {other!r}\n"
+        return name, f"{name}.A | {name}.B" if "Flag" in base else f"{name}.{self.rng.choice('AB')}"
+
+    def _class(self, depth: int) -> tuple[str, str]:
+        rng = self.rng
+        fields = [self.any(depth) for _ in range(rng.randrange(1, 4))]
+        name, sort = f"C{next(self._numbers)}", rng.choice(["dataclass", "struct", "model", "model"])
+        is_frozen, is_generic, changes = (rng.random() < 0.3 for _ in range(3))
+        kinds = ["T" if is_generic and not place else kind for place, (kind, _) in enumerate(fields)]
+        body = "".join(f"    f{place}: {kind}\n" for place, kind in enumerate(kinds)) + "    n: int = 1\n"
+        generic, whole = (", Generic[T]", f"{name}[{fields[0][0]}]") if is_generic else ("", name)
+        given = ", ".join(f"f{place}={value}" for place, (_, value) in enumerate(fields))
+        decorator = ""
+        if sort == "model":
+            self._model(name, generic, body, is_frozen, changes)
+            return whole, f"complete({whole}.model_construct({given}))"
+        setter = "object.__setattr__" if sort == "dataclass" else "msgspec.structs.force_setattr"
+        body += f"    def __post_init__(self):\n        {setter}(self, 'n', self.n * 100)\n" * changes
+        has_slots = rng.random() < 0.3
+        if sort == "dataclass":
+            decorator = f"@dataclasses.dataclass(frozen={is_frozen}, slots={has_slots}, kw_only=True)\n"
+            self.source += f"{decorator}class {name}({generic[2:]}):\n{body}"
+        else:
+            options = rng.choice(["", ", array_like=True", ", tag=True", ", rename='upper'", ", omit_defaults=True"])
+            self.source += f"class {name}(msgspec.Struct{generic}, frozen={is_frozen}, kw_only=True{options}):\n{body}"
+        if not is_generic and rng.random() < 0.25:
+            self.source += f"{decorator}class Sub{name}({name}):\n    more: str = 'more'\n"
+            return name, f"Sub{name}({given})"
+        is_beside = sort == "dataclass" and not has_slots and not is_frozen and rng.random() < 0.3
+        return whole, f"beside({name}({given}))" if is_beside else f"{name}({given})"
+
+    def _model(self, name: str, generic: str, body: str, is_frozen: bool, changes: bool) -> None:
+        features = [
+            "    cents: int = Field(0, alias='amountCents')\n",
+            "    hidden: int = Field(0, exclude=True)\n",
+            "    _tries: list[int] = PrivateAttr(default_factory=list)\n",
+            "    @pydantic.computed_field\n    def twice(self) -> int:\n        return 2 * self.n\n",
+            "    @pydantic.field_serializer('n')\n    def shown(self, n):\n        return n + 1\n",
+        ]
+        body += "".join(each for each in features if self.rng.random() < 0.3)
+        body += "    @pydantic.field_validator('n')\n    def times(cls, n):\n        return n * 100\n" * changes
+        options = f"frozen={is_frozen}, extra={self.rng.choice(['ignore', 'forbid', 'allow'])!r}"
+        self.source += f"class {name}(BaseModel{generic}, {options}, arbitrary_types_allowed=True):\n{body}"
+
+
+COMPLETE = """
+def complete(model):
+    vars(model).update({name: 250 for name in ("cents", "hidden") if name in type(model).model_fields})
+    if hasattr(model, "_tries"):
+        model._tries.append(3)
+    if model.__pydantic_extra__ is not None:
+        model.__pydantic_extra__["extra"] = Decimal("1.10")
+    return model
+
+def beside(value):
+    value.beside = [1]
+    return value
+"""
+
+
+def generated(seed: int, more: str = "") -> Any:
+    classes = Classes(seed)
+    kind, value = classes.any(3)
+    source = f"{COMPLETE}{classes.source}def make():\n    return {value}\n{(ACTORS + more).format(type=kind)}"
+    print(source)  # shown if the test fails
+    return module(source)
+
+
+def of_row(row: Row, actors: str) -> Any:
+    return module(f"def make():\n    return {row.example}\n{actors.format(type=row.type)}")
+
+
+def check(came: Any, sent: Any) -> None:
+    assert picture(came) == picture(sent)
+    assert not changeable(came).keys() & changeable(sent).keys()
+
+
+def travel(made: Any, folder: Path, process: str) -> None:
+    """Send a value as a message, an answer and a setting, and replay the receiver."""
+    virtual = Virtual()
+    kernel = virtual.add("p")
+    virtual.add("q")
+    kernel.life.add("echo", made.Echo, {})
+    kernel.life.add("parent", made.Parent, {})
+    Recorder(kernel, Mapped(folder / f"{process}.rec", 0, 0))
+    virtual.start()
+    outside, value, seen = virtual.outside(process), made.make(), made.Echo.seen
+    seen.clear()
+    waits = [outside.ask(outside.to(name), made.Put(value=value)) for name in ("echo", "echo", "echo", "parent")]
+    for answer in map(virtual.result, waits):
+        check(answer, value)
+        check(answer, seen[0])
+    check(seen[2], value)
+    seen.clear()
+    outcome = Replay(read(folder / f"{process}.rec"), "echo", made.Echo).run()
+    assert (outcome.difference, outcome.unkept) == (None, "")
+    assert picture(seen[2], has_secrets=False) == picture(value, has_secrets=False)
+
+
+def keep(made: Any) -> None:
+    """Keep a value in an attribute and in a row, restart, save and restore."""
+    ground = Ground(p={"a": made.Keeper})
+    ground.ask(made.Keep())
+    ground.restart()
+    for _ in range(2):
+        cell = ground.cell("a")
+        for came in (cell.actor.attribute, *cell.actor.rows.values()):
+            assert picture(came) == picture(made.make())
+        cell.durable.restore(read_copy(write_copy(cell.durable.entries)))
+
+
+@pytest.mark.parametrize("row", ROWS, ids=[row.type for row in ROWS])
+def test_the_manual_says_whether_a_type_travels_and_is_kept(row: Row, tmp_path: Path) -> None:
+    if row.travels:
+        made = of_row(row, ACTORS)
+        travel(made, tmp_path, "p")
+        travel(made, tmp_path, "q")
+    else:
+        with pytest.raises(TypeError, match=r"Put\.value.*: (make|use) "):
+            travel(of_row(row, ACTORS), tmp_path, "q")
+    if row.is_kept:
+        keep(of_row(row, KEEPER))
+    else:
+        with pytest.raises(ActorFailed, match=r"Keeper\.rows: .*: use "):
+            keep(of_row(row, KEEPER))
+
+
+@pytest.mark.parametrize("seed", range(SEEDS))
+def test_a_value_of_random_classes_comes_back_on_every_way(seed: int, tmp_path: Path) -> None:
+    made = generated(seed, KEEPER)
+    value, kind = made.make(), made.Put
+    message = kind(value=value)
+
+    check(codec.read(codec.decoder(kind), kind, codec.encoded(codec.packed(message, kind))).value, value)
+    check(detached(message).value, value)
+    check(copied(value, shares_handles=True), value)
+    check(stored.loads(stored.dumps(value)), value)
+    check(thaw(decode_entries(codec.encode([freeze(value, may_share=True)]))[0]), value)
+    if seed % 4 == 0:
+        travel(made, tmp_path, "p")
+        travel(made, tmp_path, "q")
+        keep(made)
+
+
+def test_the_picture_of_a_value_shows_what_equality_overlooks() -> None:
+    made = module("pairs = (1, True), (Decimal('1.0'), Decimal('1')), (Email('a'), 'a'), ([(1,)], [(1.0,)])")
+
+    assert all(one == other and picture(one) != picture(other) for one, other in made.pairs)
+    assert len(changeable(([], {1: Ref("a")}))) == 2

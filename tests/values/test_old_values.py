@@ -1,0 +1,131 @@
+"""What zactor 0.1.0 has stored, saved and recorded opens with the values that it had, and its processes are understood.
+
+`294d9b2.tar.xz` was made by that commit from the `oldshop.py` in it: `zactor ask front Go` before and after a restart
+of `shop`, `zactor state save`, `zactor state get --json` and `zactor save`.
+"""
+
+from __future__ import annotations
+
+import importlib
+import json
+import shutil
+import sys
+import tarfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.durability.ground import Ground
+from tests.live.running import zactor
+from tests.values.samples import module
+from zactor import Refused
+from zactor.debug.recording import read
+from zactor.debug.replay import Replay
+from zactor.durability.copies import attributes_of, read_copy, write_copy
+from zactor.sim.virtual import Virtual
+from zactor.values import codec, words
+
+
+@pytest.fixture(scope="module")
+def old(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    folder = tmp_path_factory.mktemp("old")
+    with tarfile.open(Path(__file__).with_name("294d9b2.tar.xz")) as archive:
+        archive.extractall(folder, filter="data")
+    return folder
+
+
+@pytest.fixture
+def shop(old: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
+    monkeypatch.syspath_prepend(old)
+    yield importlib.import_module("oldshop")
+    del sys.modules["oldshop"]
+
+
+def restored(kind: Any, content: bytes) -> Ground:
+    ground = Ground(p={"a": kind})
+    ground.run(0.1)
+    ground.cell("a").durable.restore(read_copy(content))
+    return ground
+
+
+def test_a_saved_state_has_the_values_that_it_had(old: Path, shop: Any) -> None:
+    content = (old / "shop.state").read_bytes()
+    ground = restored(shop.Shop, content)
+
+    assert ground.ask(shop.Differing()) == "[]"
+    ground.restart()
+    assert ground.ask(shop.Differing()) == "[]"
+    assert json.loads(words.to_json(words.plain(attributes_of(read_copy(content))))) == json.loads(
+        (old / "state.json").read_text()
+    )
+
+
+def test_old_rows_get_their_shape_from_the_code_that_first_opens_them(old: Path, shop: Any) -> None:
+    opened = write_copy(restored(shop.Shop, (old / "shop.state").read_bytes()).cell("a").durable.entries)
+    source = (old / "oldshop.py").read_text()
+
+    for before, after, named in [
+        ("    cents: int = 0", "    amount: int = 0", "Order"),
+        ("price: D", "cost: D", "Line"),
+    ]:
+        with pytest.raises(Refused, match=rf"{named}\.\w+ is stored, and the class has no such field"):
+            restored(module(source.replace(before, after), "oldshop").Shop, opened)
+
+
+@pytest.mark.parametrize(("recording", "node"), [("front.1", "front"), ("shop.1", "shop"), ("shop.2", "shop")])
+def test_a_recording_replays(old: Path, shop: Any, recording: str, node: str) -> None:
+    outcome = Replay(read(old / "run" / f"{recording}.rec"), node, getattr(shop, node.title())).run()
+
+    assert (outcome.difference, outcome.unkept) == (None, "")
+    assert outcome.outputs > 0
+
+
+def test_what_travelled_well_has_the_bytes_that_it_had(old: Path, shop: Any) -> None:
+    message = shop.Fill(bill=shop.bill(), box=shop.Box((1,)), at=shop.AT, anything={"at": (shop.AT,)})
+
+    assert codec.encoded(codec.packed(message, shop.Fill)) in (old / "run" / "shop.1.rec").read_bytes()
+
+
+def test_an_older_process_gets_the_forms_that_it_knows() -> None:
+    made = module("""
+class Put(Message[None]):
+    at: datetime
+    anything: Any
+class Taker(Actor):
+    seen = []
+    @on
+    def put(self, message: Put) -> None:
+        self.seen.append(message)
+at = datetime(2026, 3, 2, tzinfo=ZoneInfo("Asia/Tokyo"))
+""")
+    virtual = Virtual()
+    virtual.add("old").life.add("taker", made.Taker, {})
+    kernel = virtual.add("new")
+    virtual.start()
+    outside, message = virtual.outside("new"), made.Put(at=made.at, anything=(made.Money(5), made.Colour.RED))
+    virtual.result(outside.ask(outside.to("taker"), message))
+    assert kernel.peers.links["old"].reads_objects
+    kernel.peers.links["old"].reads_objects = False
+    virtual.result(outside.ask(outside.to("taker"), message))
+
+    assert made.Taker.seen == [message, made.Put(at=made.at, anything=({"units": 5}, "red"))]
+    assert [str(each.at.tzinfo) for each in made.Taker.seen] == ["Asia/Tokyo", "UTC+09:00"]
+
+
+@pytest.mark.live
+@pytest.mark.extra
+def test_a_state_folder_and_a_save_open(old: Path, tmp_path: Path) -> None:
+    def run(*given: str) -> str:
+        return zactor(*given, folder=tmp_path).stdout
+
+    shutil.copytree(old, tmp_path, dirs_exist_ok=True)
+    for _ in ("the state folder", "the save"):
+        try:
+            run("up", "-d", "oldshop.yaml")
+            assert run("ask", "shop", "Differing", "-t", "oldshop.yaml", "--timeout", "30s") == "[]\n"
+        finally:
+            run("down", "-t", "oldshop.yaml")
+        shutil.rmtree(tmp_path / ".zactor")
+        run("restore", "saved", "-t", "oldshop.yaml", "--yes")
