@@ -8,8 +8,8 @@ work is given up, and begun again in a fork. Only its result or its error comes 
 from __future__ import annotations
 
 import contextlib
-import errno
 import os
+import re
 import select
 import signal
 import socket
@@ -36,6 +36,10 @@ PRINTED_BYTES_MAX = 2000
 
 _may_import: ContextVar[bool] = ContextVar("may_import", default=True)
 _is_throwaway = False
+_lacked_port = False
+
+_NO_PORT = re.compile("address already in use|failed to bind", re.IGNORECASE)
+"""What libraries say of a port that is taken: the words of the system, and those of gRPC."""
 
 
 class ForeignCode(BaseException):
@@ -48,6 +52,7 @@ class _Outcome(msgspec.Struct):
     result: msgspec.Raw = msgspec.Raw(b"null")
     error: str = ""
     text: str = ""
+    lacked_port: bool = False
 
 
 _ERRORS: dict[str, type[Exception]] = {each.__name__: each for each in (UserError, Refused, ZactorError)}
@@ -64,7 +69,7 @@ def apart(function: Callable[..., T], *arguments: Any) -> T:
     with contextlib.suppress(ForeignCode), only_shipped():
         return function(*arguments)
     outcome = _in_a_fork(lambda: function(*arguments), is_offline=False)
-    if os.strerror(errno.EADDRINUSE).lower() in (outcome.text + bytes(outcome.result).decode()).lower():
+    if outcome.lacked_port:
         # A library in C has opened a port that the running node holds. In an empty network all ports are free.
         with contextlib.suppress(UserError):
             outcome = _in_a_fork(lambda: function(*arguments), is_offline=True)
@@ -72,6 +77,11 @@ def apart(function: Callable[..., T], *arguments: Any) -> T:
         raise _ERRORS[outcome.error](outcome.text)
     result: T = msgspec.json.decode(outcome.result, type=get_type_hints(function)["return"])
     return result
+
+
+def is_throwaway() -> bool:
+    """Return whether this is a throwaway process."""
+    return _is_throwaway
 
 
 @contextlib.contextmanager
@@ -88,6 +98,12 @@ def before_import() -> None:
     """Announce an import of code that does not ship with zactor. Raises `ForeignCode` within `only_shipped`."""
     if not _may_import.get():
         raise ForeignCode
+
+
+def import_failed(because: str) -> None:
+    """Note the error of an import. If a port was taken, the work of a throwaway process is tried once more."""
+    global _lacked_port
+    _lacked_port |= _is_throwaway and _NO_PORT.search(because) is not None
 
 
 @contextlib.contextmanager
@@ -161,6 +177,9 @@ def _free_ports() -> Iterator[None]:
 def _in_a_fork(work: Callable[[], object], *, is_offline: bool) -> _Outcome:
     """Do the work in a fork, and end it with all that it has started. Raises `UserError` if it gives no outcome."""
     _flush()
+    if signal.getsignal(signal.SIGCHLD) == signal.SIG_IGN:  # inherited; the system would then reap the child at once
+        with contextlib.suppress(ValueError):  # this is not the main thread
+            signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     (outcome, outcome_end), (printed, printed_end), (alive_end, alive) = os.pipe(), os.pipe(), os.pipe()
     try:
         child = os.fork()
@@ -236,10 +255,10 @@ def _work(work: Callable[[], object], outcome: int, printed: int, alive: int, *,
 
 def _outcome_of(work: Callable[[], object]) -> _Outcome:
     try:
-        return _Outcome(msgspec.Raw(encode(work())))
+        return _Outcome(msgspec.Raw(encode(work())), lacked_port=_lacked_port)
     except ZactorError as error:
         name = next(name for name, kind in _ERRORS.items() if isinstance(error, kind))
-        return _Outcome(error=name, text=readable(str(error)))
+        return _Outcome(error=name, text=readable(str(error)), lacked_port=_lacked_port)
 
 
 def _end_with_parent(alive: int) -> None:

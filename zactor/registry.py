@@ -31,7 +31,7 @@ from typing import Annotated, Any, TypeAlias, TypeVar
 
 from zactor import shipped
 from zactor.actor import Actor, describe
-from zactor.apart import before_import
+from zactor.apart import before_import, import_failed
 from zactor.errors import UserError, other_plugin_name
 from zactor.statemachine import StateMachine
 from zactor.text import did_you_mean as did_you_mean
@@ -493,6 +493,7 @@ def _guarded(what: str, folder: Path | None, run: Callable[[], T]) -> T:
     except (Exception, SystemExit) as error:
         text = error.msg if isinstance(error, SyntaxError) else str(error)
         place = place_of(error, folder)
+        import_failed(text)
         raise UserError(f"{what}: {place}{type(error).__name__}: {text}") from error
 
 

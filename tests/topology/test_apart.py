@@ -100,6 +100,29 @@ def test_a_class_that_a_setting_of_a_shipped_kind_names_is_imported_apart_too(fo
     assert f"ValueError: {os.getpid()}" not in str(raised.value)
 
 
+def test_files_that_do_not_get_on_in_one_process_are_refused_only_if_they_share_one(folder: Path) -> None:
+    (folder / "vocabulary.py").write_text("import zactor\nclass Pay(zactor.Message[None]): pass\n")
+    for name in ("orders", "bills"):
+        (folder / name).mkdir()
+        (folder / name / "own_config.py").write_text(f"{name} = 1")
+        (folder / name / f"{name}_node.py").write_text(
+            f"import os, zactor\nfrom own_config import {name}\nfrom vocabulary import Pay\n"
+            f"assert os.environ.setdefault('DATABASE', '{name}') == '{name}'\n"
+            "class A(zactor.Actor):\n    other: zactor.Ref[Pay]\n"
+            "    @zactor.on\n    def pay(self, message: Pay) -> None: pass\n"
+        )
+    text = (
+        "name: t\nnodes:\n  a: {kind: './orders/orders_node.py:A', links: {other: b}}\n"
+        "  b: {kind: './bills/bills_node.py:A', links: {other: a}}\n"
+    )
+    (folder / "t.yaml").write_text(text)
+    (folder / "together.yaml").write_text(text + "processes: {p: {nodes: [a, b]}}")
+
+    assert list(load_file(Path("t.yaml")).nodes) == ["a", "b"]
+    with pytest.raises(TopologyError, match="cannot import name 'bills'"):
+        load_file(Path("together.yaml"))
+
+
 @pytest.mark.extra  # not every system gives a process a network of its own
 @pytest.mark.usefixtures("folder")
 def test_a_port_that_a_library_in_c_opens_may_be_held() -> None:

@@ -123,7 +123,7 @@ def _word(text: str, field: FieldDescription, where: str) -> Word:
 
 def _text(name: str, where: str) -> str:
     try:
-        return text_of(_content(name, where)).replace("\r\n", "\n")
+        return text_of(_content(name, where))
     except UnicodeDecodeError:
         raise UserError(f"{where}: {'standard input' if name == '-' else name} is no UTF-8 text") from None
 

@@ -10,10 +10,10 @@ import msgspec
 
 from zactor import registry
 from zactor.actor import Actor, Placed, describe
-from zactor.apart import within
 from zactor.errors import UserError
 from zactor.topology.diagnostics import Report, join
 from zactor.topology.facts import asked_of, secrets_of
+from zactor.topology.imports import Imports
 from zactor.topology.links import Links, expand
 from zactor.topology.model import Node
 from zactor.topology.settings import convert_settings
@@ -23,20 +23,27 @@ from zactor.values.words import digits_kept
 
 
 def find_kinds(
-    nodes: dict[str, Node], environments: Mapping[str, Mapping[str, str]], tree: Tree, folder: Path, report: Report
+    nodes: dict[str, Node],
+    environments: Mapping[str, Mapping[str, str]],
+    homes: Mapping[str, str],
+    tree: Tree,
+    folder: Path,
+    report: Report,
 ) -> dict[str, type[Actor]]:
     """Return the class of each node that has one, and report the others. `tree` is `nodes`.
 
-    A file is imported with the environment of its first node.
+    A file is imported with the environment of its first node. `homes` has the process of each instance that is in a
+    group.
     """
     kinds: dict[str, type[Actor]] = {}
     found: dict[str, type[Actor] | UserError] = {}
     secrets: dict[str, tuple[str, ...] | None] = {}
+    imports, mixed = Imports(), _mixed(nodes, homes)
     for node in nodes.values():
         if node.kind not in found:
             try:
-                with within(environments[node.name]):
-                    kind = found[node.kind] = registry.find(node.kind, folder)
+                kind = imports.find(node.kind, folder, environments[node.name], is_alone=node.kind not in mixed)
+                found[node.kind] = kind
                 secrets[node.kind] = secrets_of(kind)
             except UserError as error:
                 found[node.kind], secrets[node.kind] = error, None if registry.is_file(node.kind) else ()
@@ -46,6 +53,16 @@ def find_kinds(
         else:
             kinds[node.name] = each
     return kinds
+
+
+def _mixed(nodes: dict[str, Node], homes: Mapping[str, str]) -> set[str]:
+    """Return the kinds in files that share a process with another kind in a file."""
+    together: dict[str, set[str]] = {}
+    for instance, home in homes.items():
+        node = nodes.get(instance.partition("/")[0])
+        if node is not None and registry.is_file(node.kind):
+            together.setdefault(home, set()).add(node.kind)
+    return {kind for kinds in together.values() if len(kinds) > 1 for kind in kinds}
 
 
 def check_nodes(

@@ -92,7 +92,8 @@ class Environments:
     def __init__(self, folder: Path, earlier: Mapping[str, str] | None = None) -> None:
         self.folder = folder
         self.taken = dict(earlier or {})
-        self._own = dict(os.environ)  # before any import of a kind changes it
+        self.current = _current_folder()  # before any import of a kind changes it, or the variables
+        self._own = dict(os.environ)
         self._read: dict[str, list[tuple[str, str, bool]]] = {}
 
     def take(self, name: str) -> str | None:
@@ -187,3 +188,10 @@ def check_alone(processes: Iterable[Process], nodes: Mapping[str, Node], tree: T
             text = f"a process has one environment, and {name} shares process {word(process.name)} with {other}"
             fix = f"; write it under processes.{process.name}, or take {name} out of that process"
             report.add(tree.place(*path, of_key=True), join(*path), text, fix)
+
+
+def _current_folder() -> Path:
+    try:
+        return Path.cwd()
+    except FileNotFoundError:  # it was removed; a topology with an absolute path does not need it
+        return Path("/")

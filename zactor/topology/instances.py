@@ -7,9 +7,9 @@ from pathlib import Path
 
 from zactor import registry
 from zactor.actor import Actor, describe
-from zactor.apart import within
 from zactor.errors import UserError
 from zactor.kernel.life import Life
+from zactor.topology.imports import Imports
 from zactor.topology.model import Instance, Process
 from zactor.topology.settings import typed_settings
 
@@ -20,11 +20,11 @@ def kinds_in(processes: Iterable[Process], names: Collection[str] | None = None)
     Commands call this in a throwaway process: see `zactor.apart`. Raises `UserError`.
     """
     found: dict[str, type[Actor]] = {}
+    imports = Imports()
     for process in processes:
         chosen = [each for each in process.instances if names is None or each.name in names]
-        with within(process.environment if chosen else {}):
-            known = {each.kind: each.folder for each in chosen}
-            kinds = {kind: registry.find(kind, Path(folder)) for kind, folder in known.items()}
+        known = {each.kind: Path(each.folder) for each in chosen}
+        kinds = {kind: imports.find(kind, folder, process.environment) for kind, folder in known.items()}
         found |= {each.name: kinds[each.kind] for each in chosen}
     return found
 

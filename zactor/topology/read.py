@@ -101,7 +101,7 @@ def read(
     if not inline:
         placement.check_count(written.groups, nodes, homes, tree, report)
     environments = _environments(written, homes)
-    kinds = check.find_kinds(nodes, environments, node_tree, folder, report)
+    kinds = check.find_kinds(nodes, environments, homes, node_tree, folder, report)
     secrets = SecretReader(report, written.environments, overrides or {}, piped)
     for name, kind in kinds.items():
         settings = (nodes[name].settings, node_tree.follow(name, "settings"), join("nodes", name, "settings"))

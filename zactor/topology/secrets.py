@@ -104,7 +104,7 @@ class SecretReader:
         """Return a path as it is seen from the topology's folder."""
         if name.startswith(("/", "~")):
             return name
-        return os.path.relpath(os.path.abspath(base / name), self._environments.folder)
+        return os.path.relpath(self._environments.current / base / name, self._environments.folder)
 
 
 def wants_piped(overrides: Overrides) -> bool:

@@ -1,0 +1,76 @@
+"""A kernel describes the messages of its nodes, and converts words and answers, for programs without the classes."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import msgspec
+
+from zactor import Actor, Message, on
+from zactor.errors import ActorStopped, Forbidden, Refused
+from zactor.kernel.describing import Describe, Encoded, Show, Write, controls
+from zactor.kernel.descriptions import Shown, Word
+from zactor.kernel.rights import Rights
+from zactor.message import answer_decoder, decoder, encode
+from zactor.units import Duration
+
+
+class Sum(msgspec.Struct, frozen=True, array_like=True):
+    total: int
+
+
+class Add(Message[Sum], idempotent=True):
+    """Adds a number."""
+
+    number: int
+    within: Duration = 10**9
+
+    def __post_init__(self) -> None:
+        if self.number == 13:
+            raise SystemExit("bad luck")
+
+
+class Adder(Actor):
+    @on
+    def add(self, message: Add) -> Sum:
+        return Sum(message.number)
+
+
+def asked(question: Any, rights: Rights | None = None) -> Any:
+    """Return the answer to a question as its asker decodes it, or the error."""
+    found = []
+    mailroom = SimpleNamespace(answer=lambda _cell, _ask, value, error: found.append(error or encode(value)))
+    kernel = SimpleNamespace(cells={"adder": SimpleNamespace(kind=Adder)}, mailroom=mailroom)
+    link, letter = SimpleNamespace(rights=rights, process="@a"), SimpleNamespace(id=1, body=encode(question))
+    controls(kernel)[question.wire](link, "", "", letter)
+    return found[0] if isinstance(found[0], Exception) else answer_decoder(type(question))(found[0])
+
+
+def test_a_description_has_all_that_people_and_programs_need_to_write_a_message() -> None:
+    add = asked(Describe(node="adder")).messages["Add"]
+
+    assert (add.wire, add.about, add.answer, add.is_idempotent) == (Add.wire, "Adds a number.", "Sum", True)
+    assert (add.listed(), str(add.layout)) == ("number: int, within: duration = 1s", "Add(number, within)")
+
+
+def test_words_become_the_message_and_the_answer_gets_the_names_of_its_fields() -> None:
+    written = asked(Write(node="adder", message="Add", words=(Word("", b'{"number": 1}'), Word("within", b"2s"))))
+    shown = asked(Show(node="adder", message="Add", result=Encoded(encode(Sum(3)), (), None)))
+
+    assert decoder(Add)(written.body) == Add(number=1, within=2 * 10**9)
+    assert shown == Shown('{"total":3}', None)
+
+
+def test_no_question_ends_the_process() -> None:
+    exits = asked(Write(node="adder", message="Add", words=(Word("number", b"13"),)))
+    damaged = asked(Show(node="adder", message="Add", result=Encoded(b"\xc1", (), None)))
+    unknown = asked(Write(node="adder", message="Subtract", words=()))
+
+    assert [type(each) for each in (exits, damaged, unknown)] == [Refused] * 3
+    assert isinstance(asked(Describe(node="nobody")), ActorStopped)
+
+
+def test_a_program_learns_only_of_the_nodes_of_its_key() -> None:
+    assert isinstance(asked(Describe(node="adder"), Rights("k", nodes=("other",))), Forbidden)
+    assert asked(Describe(node="adder"), Rights("k", nodes=("adder",))).name == "Adder"

@@ -1,0 +1,74 @@
+"""Imports of several kinds into one throwaway process, whose files may not get on with each other.
+
+Each would have a process of its own. Here the second may find the variables of the first, its `config.py`, or its names
+in the registry of a library. So a file that fails after others is tried once more, without their traces.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import sys
+from collections.abc import Iterator, Mapping
+from importlib.machinery import EXTENSION_SUFFIXES
+from pathlib import Path
+from types import ModuleType
+
+from zactor import registry
+from zactor.actor import Actor
+from zactor.apart import is_throwaway, within
+from zactor.errors import UserError
+from zactor.message import Message
+
+
+class Imports:
+    """Finds the kinds of a topology, one after the other."""
+
+    def __init__(self) -> None:
+        self._before = (set(sys.modules), list(sys.path), dict(os.environ))
+        self._has_others = False
+
+    def find(self, kind: str, folder: Path, environment: Mapping[str, str], *, is_alone: bool = True) -> type[Actor]:
+        """Return the class of a kind, imported with these variables. Raises `UserError`.
+
+        `is_alone`: no other kind runs in its process.
+        """
+        may_retry = self._has_others and is_alone and is_throwaway()
+        self._has_others |= registry.is_file(kind)
+        try:
+            with within(environment):
+                return registry.find(kind, folder)
+        except UserError as error:
+            if not may_retry or error.__cause__ is None:  # without a cause, no code of the file has failed
+                raise
+        with self._without_others(), within(environment):
+            return registry.find(kind, folder)
+
+    @contextlib.contextmanager
+    def _without_others(self) -> Iterator[None]:
+        """Hide the modules, folders and variables that earlier imports have added."""
+        modules, path, environment = self._before
+        added = {name: module for name, module in sys.modules.copy().items() if name not in modules}
+        kept = {name.partition(".")[0] for name, module in added.items() if _must_stay(module)}
+        kept |= {*sys.stdlib_module_names, *(name.partition(".")[0] for name in modules)}
+        hidden = {name: sys.modules.pop(name) for name in added if name.partition(".")[0] not in kept}
+        later_path, later_environment = list(sys.path), dict(os.environ)
+        sys.path[:] = path
+        os.environ.clear()
+        os.environ.update(environment)
+        try:
+            yield
+        finally:
+            sys.path += [folder for folder in later_path if folder not in sys.path]
+            os.environ.update(later_environment)
+            for name, module in hidden.items():
+                sys.modules.setdefault(name, module)
+
+
+def _must_stay(module: ModuleType) -> bool:
+    """Return whether a module cannot be imported twice: it is compiled, or links are checked by its classes."""
+    names = getattr(module, "__dict__", {})
+    if str(names.get("__file__")).endswith(tuple(EXTENSION_SUFFIXES)):
+        return True
+    classes = [each for each in list(names.values()) if issubclass(type(each), type)]
+    return any(issubclass(each, Message | Actor) and each.__module__ == names.get("__name__") for each in classes)
