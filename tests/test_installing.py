@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+import sys
 import tomllib
 
 import pytest
@@ -96,3 +97,16 @@ def test_the_wheel_works_with_the_newest_dependencies_on_each_python(tmp_path, r
     assert found
     for (_, minor), python in found.items():
         try_wheel(python, tmp_path / f"3.{minor}")
+
+
+@pytest.mark.extra
+@pytest.mark.live
+def test_a_clone_sets_itself_up_however_its_user_has_set_up_git_shell_and_pip(tmp_path):
+    clone = tmp_path / "my projects" / "zactor"
+    run("git", "clone", "--quiet", "--config", "core.autocrlf=true", ROOT, clone)
+    environment = os.environ | {"CDPATH": ".:/tmp", "PIP_USER": "1", "PYTHON": sys.executable}
+
+    run("bin/zactor", "check", "configs/tour.yaml", cwd=clone, env=environment)
+    (clone / ".venv" / "bin" / "python").unlink()  # as when its Python was upgraded
+    (clone / ".venv" / "bin" / "python").symlink_to("/gone")
+    run("bin/zactor", "check", "configs/tour.yaml", cwd=clone, env=environment)
