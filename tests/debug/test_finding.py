@@ -272,3 +272,22 @@ def test_a_replay_goes_on_with_other_values_in_a_durable_timer(tmp_path: Path) -
     assert [(deed.does, deed.recorded) for deed in trial.deeds] == [
         ("sends Settle(sold=False) to stock", "Settle(sold=True)")
     ]
+
+
+def test_a_message_to_a_node_that_has_said_goodbye_is_a_dead_letter_and_no_warning() -> None:
+    virtual = Virtual(1)
+    near, far = virtual.add("near"), virtual.add("far")
+    far.life.add("worker", Worker)
+    virtual.start()
+    outside = virtual.outside("near")
+    outside.say("worker", Job(number=5))
+    virtual.run(seconds=1)
+    assert near.ledger.level("peer lost", "worker") == "warning"
+
+    far.peers.leave()
+    virtual.run(seconds=1)
+    outside.say("worker", Job(number=6))
+    outside.say("nobody", Job(number=7))
+
+    levels = {fields["target"]: level for level, _, event, fields in virtual.logs if event == "dead_letter"}
+    assert levels == {"worker": "info", "nobody": "warning"}

@@ -92,6 +92,7 @@ def test_levels_filters_formatters_and_files_of_logging_work_as_in_a_script(even
     ]
     texts = ["below the level of the file", "for both", "card XXXX", "through a queue"]
     assert [event["event"] for event in of(events, "filed")] == texts
+    assert [event["event"] for event in of(events, "quiet")] == ["wanted"]
     assert (project / "audit.txt").read_text() == "for the file alone\n"
     assert (project / "filed.txt").read_text() == "WARNING for both\n"
 

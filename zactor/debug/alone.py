@@ -1,17 +1,23 @@
-"""The surroundings of an actor in a replay: a world in which nothing happens, and inputs from the recording."""
+"""The surroundings of an actor in a replay: a world in which nothing happens, recorded inputs, and a debugger."""
 
 from __future__ import annotations
 
+import contextlib
+import pdb
 import random
+import sys
 from collections import deque
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 from zactor.debug.outcome import Differs
+from zactor.debug.shown import code_of
+from zactor.debug.values import Unkept, checksum_of
 from zactor.kernel import Kernel
 from zactor.kernel.cell import Cell, Wait
 from zactor.message import format_id
-from zactor.world import Operation
+from zactor.world import Operation, Read
 
 OnLog = Callable[[str, str, str, dict[str, Any]], None]
 """Level, node, event and fields of a log event."""
@@ -85,3 +91,25 @@ def place_below(cell: Cell, nodes: list[str]) -> None:
         if cell.name.startswith(f"{node}/") and cell.name not in nodes:
             folder = node + cell.name.removeprefix(node).replace("/", "/@")
             cell.__class__ = type("Child", (Cell,), {"__slots__": (), "folder": folder})
+
+
+def break_at(debugger: pdb.Pdb, function: Any) -> None:
+    """Stop at the first line of a handler, also of one that is a coroutine and runs later."""
+    code = code_of(function)
+    lines = sorted({line for _, _, line in code.co_lines() if line and line > code.co_firstlineno})
+    debugger.reset()
+    debugger.botframe = sys._getframe()
+    debugger.set_break(code.co_filename, lines[0] if lines else code.co_firstlineno, temporary=True)
+    debugger.set_continue()
+    sys.settrace(debugger.trace_dispatch)
+
+
+def read_again(state: Path | None, operation: Any, unkept: Unkept) -> bytes | None:
+    """Repeat a read of which only length and checksum were kept: the file may still have the same bytes."""
+    if state is not None and isinstance(operation, Read):
+        with contextlib.suppress(OSError), (state / operation.folder / operation.file).open("rb") as file:
+            file.seek(operation.offset)
+            content = file.read(len(unkept))
+            if (len(content), checksum_of(content)) == (len(unkept), unkept.checksum):
+                return content
+    return None

@@ -6,12 +6,10 @@ hears comes from the recording, at the times of the recording. It runs in a real
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import os
 import pdb
 import random
-import sys
 from array import array
 from collections import deque
 from pathlib import Path
@@ -23,14 +21,14 @@ from msgspec import Raw
 from zactor.actor import Actor, Handler
 from zactor.clock import Interval
 from zactor.debug.alone import OnLog as OnLog
-from zactor.debug.alone import RecordedInputs, ReplayWorld, place_below
+from zactor.debug.alone import RecordedInputs, ReplayWorld, break_at, place_below, read_again
 from zactor.debug.boundlogs import with_cell
 from zactor.debug.objects import Absent, Needed
 from zactor.debug.outcome import Difference as Difference
 from zactor.debug.outcome import Differs as Differs
 from zactor.debug.outcome import Outcome as Outcome
 from zactor.debug.recording import NothingRecorded, Recording
-from zactor.debug.shown import code_of, own_message, place_of, recorded_text
+from zactor.debug.shown import code_of, output_after, own_message, place_of, recorded_text
 from zactor.debug.shown import text_of as text_of
 from zactor.debug.story import ANSWERS, TIMER_FIELDS, Doubt, Fed, Known, Story, Turn, body_of
 from zactor.debug.values import FUNCTIONS, Lost, Unfrozen, Unkept, checksum_of, find_class, operation_digest, thaw
@@ -46,7 +44,7 @@ from zactor.message import MESSAGE_SIZE_MAX, UNDECODABLE, Load, Opaque, Ref, dec
 from zactor.supervision import Supervision
 from zactor.values.codec import encoded, exactly, read
 from zactor.values.secret import Secret, blanked, has_blank
-from zactor.world import List, Operation, Read
+from zactor.world import List, Operation
 
 FAILURES_SHOWN = 3
 
@@ -281,26 +279,18 @@ class Replay:
     def _missed(self, replayed: str) -> Differs:
         """An input is damaged: so the next output that was recorded cannot be as it was."""
         recorded = f"the record at offset {self._story.doubts[0].offset} is damaged"
-        return Differs(self._output_after(self._turn), recorded, replayed)
+        return Differs(output_after(self._story, self._turn, self._outputs), recorded, replayed)
 
     def _doubted(self, doubt: Doubt) -> Differs:
         """Nothing differs, as far as can be seen: then it is the first output after the damage that is in doubt."""
         turns = self._story.turns
         self._turn = turns[min(doubt.next, len(turns) - 1)] if turns else None
         text = "the same, as far as the recording can be read"
-        return Differs(self._output_after(self._turn), f"the record at offset {doubt.offset} is damaged", text)
-
-    def _output_after(self, turn: Turn | None) -> str:
-        """The first output that is known from a turn on; the last one when there is none."""
-        story, since = self._story, 0 if turn is None else turn.when[0]
-        sent = sorted(story.sent)
-        number = next((each for each in sent if each > since), None)
-        if number is not None:
-            known = story.sent[number]
-            return f"{known.wire} {format_id(number)} to {known.to}"
-        if turn is not None and turn.mail and turn.mail[0].ask is not None:
-            return f"the answer to {format_id(turn.mail[0].id)}"
-        return f"output {self._outputs}" if self._outputs else "all that it does"
+        return Differs(
+            output_after(self._story, self._turn, self._outputs),
+            f"the record at offset {doubt.offset} is damaged",
+            text,
+        )
 
     def _begin_at_checkpoint(self) -> None:
         start, cell = self._story.start, self._cell
@@ -447,7 +437,10 @@ class Replay:
         if how == "value":
             found = self._thawed(value)
             if isinstance(found, Unkept):
-                found = self._read_again(wait.operation, found)
+                content = read_again(self._state_folder, wait.operation, found)
+                if content is None:
+                    self._note_unkept(f"a read of {len(found)} bytes")
+                found = found if content is None else content
             return tuple(found) if isinstance(wait.operation, List) else found, None
         kind: Any = wait.message.__class__
         load, mark = None, ""
@@ -475,20 +468,6 @@ class Replay:
         except Unfrozen as problem:
             self._unkept = self._unkept or f"the result of a call cannot be made again: {problem}"
             raise Differs("an input", "the result of a call", "nothing") from None
-
-    def _read_again(self, operation: Any, unkept: Unkept) -> bytes:
-        """Repeat a read of which only length and checksum were kept: the file may still have the same bytes."""
-        if self._state_folder is not None and isinstance(operation, Read):
-            with (
-                contextlib.suppress(OSError),
-                (self._state_folder / operation.folder / operation.file).open("rb") as file,
-            ):
-                file.seek(operation.offset)
-                content = file.read(len(unkept))
-                if (len(content), checksum_of(content)) == (len(unkept), unkept.checksum):
-                    return content
-        self._note_unkept(f"a read of {len(unkept)} bytes")
-        return unkept
 
     def _note_unkept(self, text: str) -> None:
         mend = "keep all of it with `record: full`"
@@ -718,23 +697,12 @@ class Replay:
                     if self._debugger is None:
                         raise Stopped
                     self._stop_at = self._stop_at or -1
-                    _break(self._debugger, cell.handlers.get(type(own_message(cell, values[0])), handler).function)
+                    break_at(self._debugger, cell.handlers.get(type(own_message(cell, values[0])), handler).function)
                 return handler.function(actor, *values)
 
             return msgspec.structs.replace(handler, function=before)
 
         cell.handlers = {kind: watched(handler) for kind, handler in cell.handlers.items()}
-
-
-def _break(debugger: pdb.Pdb, function: Any) -> None:
-    """Stop at the first line of a handler, also of one that is a coroutine and runs later."""
-    code = code_of(function)
-    lines = sorted({line for _, _, line in code.co_lines() if line and line > code.co_firstlineno})
-    debugger.reset()
-    debugger.botframe = sys._getframe()
-    debugger.set_break(code.co_filename, lines[0] if lines else code.co_firstlineno, temporary=True)
-    debugger.set_continue()
-    sys.settrace(debugger.trace_dispatch)
 
 
 def _same_value(one: bytes, other: bytes, kind: Any) -> bool:

@@ -34,8 +34,6 @@ class Request:
         self.root = format_id(root)
         self._causes: set[str] = set()
         self._effects = {self._id}
-        if logged == number:
-            return
         causes = {} if traces is None else traces.causes(root)
         with Log(folder) as log:
             for event in log.read(is_last=True, may_fit=_naming(self.root)):

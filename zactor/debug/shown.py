@@ -14,13 +14,13 @@ from pathlib import Path
 from types import CodeType
 from typing import Any
 
-from zactor.debug.story import Known
+from zactor.debug.story import Known, Story, Turn
 from zactor.debug.values import Lost
 from zactor.kernel.cell import Cell
 from zactor.kernel.versions import read_message
 from zactor.kernel.wire import unsplit
 from zactor.layouts import layout_of
-from zactor.message import Message, Opaque, decoder
+from zactor.message import Message, Opaque, decoder, format_id
 from zactor.values.codec import decode_any, read
 from zactor.values.secret import hidden
 
@@ -97,3 +97,15 @@ def place_of(problem: BaseException) -> str:
         for frame in reversed([each for each in frames if not each.filename.startswith(_LIBRARIES)] or frames):
             return f"{os.path.realpath(frame.filename)}:{frame.lineno} {frame.name}"
     return ""
+
+
+def output_after(story: Story, turn: Turn | None, count: int) -> str:
+    """Name the first output that is known from a turn on. If there is none, that is the last of `count` so far."""
+    since = 0 if turn is None else turn.when[0]
+    number = min((each for each in story.sent if each > since), default=None)
+    if number is not None:
+        known = story.sent[number]
+        return f"{known.wire} {format_id(number)} to {known.to}"
+    if turn is not None and turn.mail and turn.mail[0].ask is not None:
+        return f"the answer to {format_id(turn.mail[0].id)}"
+    return f"output {count}" if count else "all that it does"

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from zactor.actor import Actor
 from zactor.kernel.cell import NOTHING, Cell, Mail, Wait
 from zactor.kernel.rights import Rights
-from zactor.message import format_id
+from zactor.message import BUILT_IN, format_id
 from zactor.text import readable
 from zactor.version import VERSION
 from zactor.world import Call, Hear, InThread, Listen
@@ -181,7 +181,9 @@ class Slow:
             self.watched.add(cell)
             self._kernel.waits.at(now_ns + SLOW_EVERY_NS, lambda: self.watched.discard(cell))
         handler = type(mail.message).__name__
-        if mail is NOTHING:
+        if getattr(mail.message, "wire", "") == f"{BUILT_IN}Due":  # the timer of a durable actor names its message
+            handler = mail.message.message  # type: ignore[union-attr]
+        elif mail is NOTHING:
             handler = "on_stop" if cell.state == "stopped" else "on_start"
         last_ns = self._logged_ns.get((cell.kind, handler))
         if last_ns is not None and now_ns - last_ns < SLOW_EVERY_NS:
@@ -189,5 +191,5 @@ class Slow:
         self._logged_ns[cell.kind, handler] = now_ns
         fields: dict[str, Any] = {"message": handler, "busy_ms": round(busy_ns / 1e6, 1), "handled": count}
         if mail.id:
-            fields["message_id"] = format_id(mail.id)
+            fields |= {"message_id": format_id(mail.id), "root_id": format_id(mail.root or mail.id)}
         self._kernel.world.log("warning", cell.name, "slow_handler", fields)

@@ -6,3 +6,4 @@ nodes:
   rendered: {kind: ./rendered.py:Rendered}
   formatted: {kind: ./formatted.py:Formatted}
   filed: {kind: ./filed.py:Filed}
+  quiet: {kind: ./quiet.py:Quiet}

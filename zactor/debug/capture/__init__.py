@@ -33,6 +33,8 @@ def listen(listener: Listener) -> None:
     records.hook()
     chains.hook()
     if listener not in listeners.present:
+        if not listeners.present:  # a later WARNING is the choice of users
+            records.lower_level(True)
         listeners.present.append(listener)
     _renew()
 
@@ -41,6 +43,8 @@ def leave(listener: Listener) -> None:
     """Undo `listen`."""
     if listener in listeners.present:
         listeners.present.remove(listener)
+    if not listeners.present:
+        records.lower_level(False)
     _renew()
 
 
@@ -55,5 +59,4 @@ def listening(listener: Listener) -> Iterator[None]:
 
 
 def _renew() -> None:
-    records.lower_level(bool(listeners.present))
     events.outlet = next((_Outlet(each) for each in listeners.present if not each.is_simulated), None)
