@@ -168,7 +168,7 @@ def test_a_flipped_byte_and_a_changed_handler_end_with_4_and_name_the_output(tmp
 
     (flipped,) = replay(launched, "far-writer", code=4)
     difference = flipped["difference"]
-    assert (difference["recorded"], difference["replayed"]) == (f"[{line + 1}]", f"Line(number={line})")
+    assert (difference["recorded"], difference["replayed"]) == (f"Line(number={line + 1})", f"Line(number={line})")
     assert len(flipped["damage"]) == 1
 
     path.write_bytes(content)

@@ -2,7 +2,14 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import msgspec
+
+from zactor.kernel.cell import Mail
+from zactor.message import format_id
+
+FAILURES_SHOWN = 3
 
 
 class Difference(msgspec.Struct, frozen=True):
@@ -45,3 +52,20 @@ class Differs(BaseException):
         super().__init__(output)
         self.parts = (output, recorded, replayed)
         self.cause = cause  # the id of the message that should have led to it, when it is not the one being handled
+
+
+class Failures:
+    """Counts the exceptions of handlers in a replay, and keeps the texts of the first ones."""
+
+    def __init__(self) -> None:
+        self.first: list[str] = []
+        self.count = 0
+        self.has_new = False
+
+    def add(self, mail: Mail, event: str, fields: dict[str, Any], *, is_new: bool) -> None:
+        """Add the event that reports one. `is_new`: the recording does not have it."""
+        self.count += 1
+        self.has_new |= is_new
+        if len(self.first) < FAILURES_SHOWN:
+            during = f"{type(mail.message).__name__} {format_id(mail.id)}" if mail.id else fields.get("where", event)
+            self.first.append(f"{during}: {fields['error']}".partition("\n")[0])

@@ -26,9 +26,10 @@ from zactor.debug.boundlogs import with_cell
 from zactor.debug.objects import Absent, Needed
 from zactor.debug.outcome import Difference as Difference
 from zactor.debug.outcome import Differs as Differs
+from zactor.debug.outcome import Failures
 from zactor.debug.outcome import Outcome as Outcome
 from zactor.debug.recording import NothingRecorded, Recording
-from zactor.debug.shown import code_of, output_after, own_message, place_of, recorded_text
+from zactor.debug.shown import code_of, output_after, own_message, place_of, recorded_text, same_value
 from zactor.debug.shown import text_of as text_of
 from zactor.debug.story import ANSWERS, TIMER_FIELDS, Doubt, Fed, Known, Story, Turn, body_of
 from zactor.debug.values import FUNCTIONS, Lost, Unfrozen, Unkept, checksum_of, find_class, operation_digest, thaw
@@ -40,13 +41,12 @@ from zactor.kernel.tap import digest_of
 from zactor.kernel.versions import read_answer
 from zactor.kernel.wire import split, split_answer, unsplit, unwrap
 from zactor.layouts import MARK, Layout, layout_of
-from zactor.message import MESSAGE_SIZE_MAX, UNDECODABLE, Load, Opaque, Ref, decoder, format_id
+from zactor.message import BUILT_IN, MESSAGE_SIZE_MAX, Load, Opaque, Ref, format_id
 from zactor.supervision import Supervision
 from zactor.values.codec import encoded, exactly, read
 from zactor.values.secret import Secret, blanked, has_blank
+from zactor.version import VERSION
 from zactor.world import List, Operation
-
-FAILURES_SHOWN = 3
 
 ANSWER_BYTES = MESSAGE_SIZE_MAX - 4096
 """A smaller answer fits into a message, whatever its envelope is."""
@@ -80,7 +80,7 @@ class Replay:
         state: Path | None = None,
     ) -> None:
         self._story = story = Story(recording, name)
-        about = recording.head[4]
+        about, self._version, *_ = *recording.head[4:], ""
         self._layouts: dict[str, Any] = about.get("layouts", {}) if isinstance(about, dict) else {}
         if not story.seen:
             raise NothingRecorded(f"{recording.name}: nothing of {name} was recorded")
@@ -103,9 +103,7 @@ class Replay:
         self._caught: Differs | None = None
         self._logged: tuple[str, str, dict[str, Any]] = ("", "", {})
         self._timers: dict[int, Known] = {}
-        self._failures: list[str] = []
-        self._failure_count = 0
-        self._has_new_failure = False
+        self._failures = Failures()
         self._world = ReplayWorld(on_log)
         self._kernel = kernel = Kernel(self._world, process="replay")
         kernel.log_debug = True
@@ -267,7 +265,7 @@ class Replay:
         if self._debugger is not None and self._debugger.quitting:
             difference, stopped_at = None, "the debugger was left"
         counts = self._inputs, self._compared, self._unknown
-        failures = tuple(self._failures), self._failure_count, self._has_new_failure
+        failures = tuple(self._failures.first), self._failures.count, self._failures.has_new
         return Outcome(self._story.name, *counts, difference, self._unkept, stopped_at, *failures)
 
     # --- where the recording is damaged
@@ -538,7 +536,7 @@ class Replay:
             self._unknown += 1
             return
         pieces = [(len(blob), checksum_of(blob)) for blob in blobs]
-        same = blanked(encoded(body)) == known.body or _same_value(encoded(body), known.body, kind)
+        same = blanked(encoded(body)) == known.body or same_value(encoded(body), known.body, kind)
         if not same and any(map(has_blank, value if isinstance(value, tuple) else (value,))):
             self._unknown += 1  # stored bytes with a secret: their checksum cannot be as it was
             return
@@ -579,6 +577,9 @@ class Replay:
             self._unknown += 1
             return
         known = answers.pop(0)
+        if self._version != VERSION and getattr(ask.message, "wire", "") == f"{BUILT_IN}GetCopy":
+            self._unknown += 1  # a copy of a state is in the format of the version that gives it
+            return
         output = f"the answer to {format_id(ask.id)}"
         if error is None:
             try:
@@ -622,14 +623,7 @@ class Replay:
         self._logged, unknown = (level, event, {} if is_own else fields), self._unknown
         events.log(self._kernel, level, cell, event, fields, is_own)
         if level == "error" and not is_own and "error" in fields:
-            self._failure_count += 1
-            self._has_new_failure |= self._unknown > unknown
-            if len(self._failures) < FAILURES_SHOWN:
-                mail = self._kernel.current
-                during = (
-                    f"{type(mail.message).__name__} {format_id(mail.id)}" if mail.id else fields.get("where", event)
-                )
-                self._failures.append(f"{during}: {fields['error']}".partition("\n")[0])
+            self._failures.add(self._kernel.current, event, fields, is_new=self._unknown > unknown)
 
     def output(self, cell: Cell, kind: str, _digest: int) -> None:
         _, event, fields = self._logged
@@ -703,12 +697,3 @@ class Replay:
             return msgspec.structs.replace(handler, function=before)
 
         cell.handlers = {kind: watched(handler) for kind, handler in cell.handlers.items()}
-
-
-def _same_value(one: bytes, other: bytes, kind: Any) -> bool:
-    """Whether they say the same; a set's order is not the same in every process."""
-    decode = decoder(kind)
-    try:
-        return bool(read(decode, kind, one) == read(decode, kind, other))
-    except UNDECODABLE:
-        return False

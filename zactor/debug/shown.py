@@ -20,7 +20,7 @@ from zactor.kernel.cell import Cell
 from zactor.kernel.versions import read_message
 from zactor.kernel.wire import unsplit
 from zactor.layouts import layout_of
-from zactor.message import Message, Opaque, decoder, format_id
+from zactor.message import UNDECODABLE, Message, Opaque, decoder, format_id
 from zactor.values.codec import decode_any, read
 from zactor.values.secret import hidden
 
@@ -109,3 +109,12 @@ def output_after(story: Story, turn: Turn | None, count: int) -> str:
     if turn is not None and turn.mail and turn.mail[0].ask is not None:
         return f"the answer to {format_id(turn.mail[0].id)}"
     return f"output {count}" if count else "all that it does"
+
+
+def same_value(one: bytes, other: bytes, kind: Any) -> bool:
+    """Return whether two bodies say the same; a set's order is not the same in every process."""
+    decode = decoder(kind)
+    try:
+        return bool(read(decode, kind, one) == read(decode, kind, other))
+    except UNDECODABLE:
+        return False

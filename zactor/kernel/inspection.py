@@ -191,5 +191,5 @@ class Slow:
         self._logged_ns[cell.kind, handler] = now_ns
         fields: dict[str, Any] = {"message": handler, "busy_ms": round(busy_ns / 1e6, 1), "handled": count}
         if mail.id:
-            fields |= {"message_id": format_id(mail.id), "root_id": format_id(mail.root or mail.id)}
+            fields["message_id"] = format_id(mail.id)
         self._kernel.world.log("warning", cell.name, "slow_handler", fields)
