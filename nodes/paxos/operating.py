@@ -12,8 +12,7 @@ from typing import Any
 from zactor.errors import Failure, UserError
 from zactor.message import Ref
 from zactor.replication.client import Door, SessionClient
-from zactor.replication.messages import Recover, Survived
-from zactor.replication.verbs import RECOVER_S
+from zactor.replication.messages import RECOVER_S, Recover, Survived
 from zactor.text import did_you_mean
 
 from .messages import PeerStatus, Reconfigure, Resign, Status

@@ -12,8 +12,7 @@ from typing import Any
 from zactor.errors import Failure, Refused
 from zactor.message import Ref
 from zactor.replication.client import Door, Patience, SessionClient
-from zactor.replication.messages import Unavailable
-from zactor.replication.verbs import RECOVER_S
+from zactor.replication.messages import RECOVER_S, Unavailable
 
 from .members import NOT_NOW, Members
 from .messages import AddPeer, PeerStatus, RemovePeer, StandAlone, Status, Survived, TakeSnapshotNow, Transfer

@@ -83,9 +83,9 @@ def until_whole(peers: Peers) -> None:
             for name in peers.names
         )
 
-    peers.stage.until(is_whole)
-    peers.stage.run(0.6)
-    peers.stage.until(is_whole)
+    for _ in range(3):  # a leader that has just begun knows of nothing that is wrong
+        peers.stage.until(is_whole)
+        peers.stage.run(0.3)
 
 
 def agree(peers: Peers, message: MayGo | LetGo | Welcome) -> Verdict:

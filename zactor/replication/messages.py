@@ -33,6 +33,9 @@ Level = Literal["linearizable", "bounded", "session", "eventual"]
 
 WAIT_NS_MAX = 60 * 10**9
 
+RECOVER_S = 600.0
+"""Seconds that a recovery may take. A Paxos peer writes a snapshot."""
+
 
 class SessionExpired(Refused):
     """The session is over: its client was silent for too long, or ended it. This request was not done."""

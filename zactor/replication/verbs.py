@@ -6,9 +6,6 @@ import time
 
 from .messages import Survived
 
-RECOVER_S = 600.0
-"""Seconds that a recovery may take. A Paxos peer writes a snapshot."""
-
 
 def recovery_question(peer: str) -> str:
     """Return the question that an operator confirms before a recovery."""

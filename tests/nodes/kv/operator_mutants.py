@@ -72,17 +72,16 @@ PAXOS = (
         "if node in adding}",
     ),
     Mutant(
-        "old_folder: a leader believes that what has arrived stays",
-        "nodes/paxos/leader.py",
-        "        self._look_for_losses(progress, message.arrived)\n",
-        "        is_same = message.kept or message.arrived\n"
-        "        self._look_for_losses(progress, max(message.arrived, progress.arrived if is_same else 0))\n",
+        "old_folder: an older copy that has caught up stays out of elections",
+        FOUNDING,
+        "(has_caught_up or not doubt.because)",
+        "not doubt.because",
     ),
     *SHARED,
 )
 
-SEEDS: dict[str, tuple[int, ...]] = {"raft": (0,) * 7, "paxos": (0,) * 7}
-"""The first seed that finds each."""
+SEEDS: dict[str, tuple[int, ...]] = {"raft": (13, 6, 6, 17, 2, 1, 1), "paxos": (1, 0, 6, 38, 2, 1, 1)}
+"""For each, the first of the seeds with its fault that finds it."""
 
 MUTANTS = {
     name: tuple([mutant._replace(seed=seed) for mutant, seed in zip(mutants, SEEDS[name], strict=True)])
