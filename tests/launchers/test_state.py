@@ -6,12 +6,13 @@ import asyncio
 import shutil
 
 import pytest
+import typer
 
 from tests.launchers.keeping import PATIENCE_S, Operator, kinds, story
 from zactor.cli.save import restore, save
 from zactor.errors import UserError
 from zactor.launchers import keeper
-from zactor.launchers.memory import MEMORY, forget
+from zactor.launchers.memory import MEMORY, forget, read_memory
 from zactor.launchers.statefiles import StateFiles
 
 BOTH = {"shop": "Counter", "docs": "Filer"}
@@ -171,6 +172,28 @@ async def test_a_folder_that_is_removed_while_in_use_stops_that_node_alone(opera
     assert await operator.add("shop") == 2
     await operator.up(BOTH, processes={"one": {"nodes": ["*"]}}, discard=["docs"])
     assert await counts(operator) == [3, 1]
+
+
+@story
+async def test_the_memory_learns_of_changes_while_a_node_runs(operator: Operator) -> None:
+    await operator.up({"shop": "Counter"})
+    first = read_memory(operator.home).stamps
+
+    await operator.add("shop")
+
+    await until(lambda: read_memory(operator.home).stamps != first)
+
+
+@story
+async def test_a_save_says_which_state_it_lacks(operator: Operator) -> None:
+    await operator.up(BOTH)
+    await counts(operator)
+    await operator.down()
+    (operator.folder / "t.yaml").write_text(operator.text(BOTH))
+    shutil.rmtree(operator.home.state / "docs")
+
+    with pytest.raises(typer.Exit):
+        save(operator.folder / "saved", str(operator.folder / "t.yaml"))
 
 
 @story

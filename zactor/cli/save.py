@@ -13,7 +13,7 @@ from typing import Annotated
 import msgspec
 import typer
 
-from zactor.cli.common import DEFAULT_FILE, DirOption, TopologyOption, find_running, home_for, say
+from zactor.cli.common import DEFAULT_FILE, FAILED, DirOption, TopologyOption, find_running, home_for, say
 from zactor.cli.take import end_all
 from zactor.cli.topology import confirm_removal, stopped_topology
 from zactor.durable import write_whole
@@ -21,7 +21,7 @@ from zactor.errors import UserError
 from zactor.launchers.control import IsThere, with_image
 from zactor.launchers.folders import CLUSTER, AlreadyRunning, Home, NotRunning, make_folder
 from zactor.launchers.hosts import check_free, survey
-from zactor.launchers.memory import forget, write_memory
+from zactor.launchers.memory import Memory, forget, read_memory, write_memory
 from zactor.launchers.places import places_of, sources, targets
 from zactor.launchers.restoring import check_kinds, memory_of
 from zactor.launchers.saves import (
@@ -36,6 +36,7 @@ from zactor.launchers.saves import (
     read_save,
 )
 from zactor.launchers.statefiles import states_in
+from zactor.launchers.stateplan import listing
 from zactor.setbacks import SETBACK, Setback
 from zactor.statefolder import DURABLE, STATE_NOTE
 from zactor.topology.model import Topology
@@ -71,6 +72,7 @@ def save(
         if not (about.hosts or has_state(home)):
             raise UserError(f"{home.name} does not run, and has no state") from None
     head = head_of(about, home)
+    known = [name for name, record in (read_memory(home) or Memory()).records.items() if not record.is_released]
     with new_save(folder, head) as writer, ExitStack() as opened:
         copy = partial(_copy, about, home, head, writer, opened)
         if is_running:
@@ -80,6 +82,10 @@ def save(
             copy(0, lambda _wait_s: True)
         end = writer.finish()
     typer.echo(f"{home.name}: saved {_counted(end.files, end.bytes)} in {time.monotonic() - started_s:.2f} s")
+    saved = states_in(folder / STATE)
+    if missing := [name for name in known if name not in saved.plain and name not in saved.durable]:
+        say(f"the save lacks the state of {listing(missing)}: it is missing, or on a host that the file has no more")
+        raise typer.Exit(FAILED)
 
 
 def _copy(

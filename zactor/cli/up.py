@@ -44,7 +44,7 @@ class Apart:
 
     def ready(self, log: Path) -> None:
         """Let the command end. From here on nobody reads: the terminal has its prompt back."""
-        with log.open("ab") as file:
+        with open(log, "ab", opener=partial(os.open, mode=0o600)) as file:
             for stream in (1, 2):
                 os.dup2(file.fileno(), stream)
         printed.nobody_reads()

@@ -24,8 +24,8 @@ ANSWER_NS = 2_000_000_000
 PROGRESS_S = 1.0
 """Least seconds between two lines of progress."""
 
-STOPPED = "it does not run"
-"""The beginning of the reason for a replica that will not answer by itself."""
+STOPPED = "it does not run; `zactor start` starts it"
+"""The reason for a replica that will not answer by itself."""
 
 Replicas = Callable[[str], Mapping[str, str]]
 """Returns the replicas of a node, each with the reason why it cannot be asked, or ""."""
@@ -111,7 +111,7 @@ class Asking:
         shown_s = moved_s = loop.time()
         while True:
             replicas = self._replicas(node)
-            if all(because.startswith(STOPPED) for because in replicas.values()):
+            if all(because == STOPPED for because in replicas.values()):
                 return Verdict("pass", f"{node} does not run; start it with: {command_name()} start {node}")
             answers = await asyncio.gather(*(self._ask(name, because, message) for name, because in replicas.items()))
             verdict = decide(dict(zip(replicas, answers, strict=True)))

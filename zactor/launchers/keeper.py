@@ -21,8 +21,8 @@ from msgspec.structs import replace
 
 from zactor.errors import Corrupt, UserError
 from zactor.launchers.books import BOOK
-from zactor.launchers.folders import Home, command_name
-from zactor.launchers.memory import Consent, Memory, Place, Record, place_of, read_memory, write_memory
+from zactor.launchers.folders import Home, command_name, file_of
+from zactor.launchers.memory import MEMORY, Consent, Memory, Place, Record, place_of, read_memory, write_memory
 from zactor.launchers.places import files_at
 from zactor.launchers.statefiles import Job, Result, Survey, note_for
 from zactor.launchers.stateplan import Look, StatePlan, Wish, group_of, listing, named, plan_state
@@ -34,8 +34,9 @@ from zactor.topology.resizes import Resize, circles_of, placed, resizes, widened
 
 T = TypeVar("T")
 
-WRITE_S, RETRY_S = 0.1, 1.0
-"""Seconds for which changes of the memory are gathered, and between two attempts on a full disk."""
+WRITE_S, RENEWED_S, RETRY_S = 0.1, 0.5, 1.0
+"""Seconds for which changes of the memory are gathered; the same for stamps of folders in use; and between two attempts
+on a full disk."""
 
 SURVEYS_MAX = 8
 """Most hosts that are asked at a time."""
@@ -78,6 +79,8 @@ class Keeper:
         guests = [name for name in going if name not in there and name not in discarded]
         first = widened(wanted, last, set(guests), asked) if asked else wanted
         plan = plan_state(self.memory, first, Wish(consent, self.command(wanted), None, going), look)
+        if self._is_new and not records:
+            plan.notes += _former_names(self._home, wanted)
         if guests:
             plan.notes.append(f"{listing(guests)}: not in the file; started once more, until {listing(asked)} lets go")
         return Launch(first, {node: resize for node, resize in found.items() if any(resize)}, plan)
@@ -146,8 +149,12 @@ class Keeper:
         for name in plan.adopts:
             self.memory.stamps.pop(self.memory.records[name].key, None)
             self._inodes.pop(self.memory.records[name].key, None)
+        batches: dict[tuple[str, ...], list[str]] = {}  # durable states share their journals, which are read once
         for name, place in plan.moves.items():
-            await self._move(name, place)
+            record = self.memory.records[name]
+            batches.setdefault((record.place.key, place.key, "" if record.is_durable else name), []).append(name)
+        for names in batches.values():
+            await self._move(tuple(names), plan.moves[names[0]])
         setback = Setback("restored", time.time_ns())
         for name in plan.adopts:
             if not (record := self.memory.records[name]).is_durable:
@@ -199,19 +206,24 @@ class Keeper:
             self._put(new, after[old], None if before.is_durable else before)
         self._commit()
 
-    async def _move(self, name: str, place: Place) -> None:
-        record = self.memory.records[name]
-        receive = Job("receive", note=note_for(name, record.kind, self._home.cluster()))
+    async def _move(self, names: tuple[str, ...], place: Place) -> None:
+        """Move one folder, or durable states of one place."""
+        records = self.memory.records
+        first = records[names[0]]
+        export = Job("export", names, is_durable=first.is_durable)
+        receive = Job("receive", note=note_for(names[0], first.kind, self._home.cluster()))
 
         def copy() -> Result:
-            files = files_at(record.place, self._home).export(Job("export", (name,), is_durable=record.is_durable))
-            return files_at(place, self._home).do(receive, files)
+            return files_at(place, self._home).do(receive, files_at(first.place, self._home).export(export))
 
-        found = (await asyncio.to_thread(_explained, copy)).written[name]
-        self._put(name, replace(record, place=place, folder=found.folder), None if record.is_durable else record)
+        written = (await asyncio.to_thread(_explained, copy)).written
+        for name, found in written.items():
+            self._put(
+                name, replace(records[name], place=place, folder=found.folder), None if first.is_durable else first
+            )
         self._commit()
         with contextlib.suppress(UserError):  # a copy that stays behind is older, and is put aside if the node returns
-            await asyncio.to_thread(self._do, record.place, Job("leave", (name,), generation=found.order))
+            await asyncio.to_thread(self._do, first.place, Job("leave", names, generation=written[names[0]].order))
 
     def _put(self, name: str, record: Record, before: Record | None) -> None:
         """Give a node a record. Its folder has the stamp of the record `before`."""
@@ -250,11 +262,13 @@ class Keeper:
     def stamped(self, stamped: Stamped, process: Process, instance: Instance | None, topology: Topology) -> None:
         """Note a stamp of a process: in the folder of that instance, or in its journals."""
         record = Record(place_of(process, topology), stamped.folder, "")
-        self.memory.stamps[record.key] = max(stamped.stamp, self.memory.stamp_of(record))
-        self._inodes[record.key] = stamped.inode
+        if stamped.stamp < self.memory.stamp_of(record) and record.key in self._inodes and not stamped.setback:
+            return  # a report from a thread was overtaken
+        is_renewed = stamped.inode and self._inodes.get(record.key) == stamped.inode
+        self.memory.stamps[record.key], self._inodes[record.key] = stamped.stamp, stamped.inode
         if instance is not None:
             self.keeps(instance, process, topology)
-        self._changed()
+        self._changed(RENEWED_S if is_renewed else WRITE_S)
 
     def keeps(self, instance: Instance, process: Process, topology: Topology) -> None:
         """Note that a node has its state in its process's place. A durable one has it there when it is ready."""
@@ -333,6 +347,17 @@ def _surveyed(look: Look, places: Iterable[Place]) -> list[tuple[Place, Survey]]
     with ThreadPoolExecutor(SURVEYS_MAX) as pool:
         found = list(pool.map(look, distinct) if len(distinct) > 1 else map(look, distinct))
     return [(place, survey) for place, survey in zip(distinct, found, strict=True) if isinstance(survey, Survey)]
+
+
+def _former_names(home: Home, wanted: Topology) -> list[str]:
+    """Say where the state is that the same file had under another `name`."""
+    notes = []
+    for path in sorted(home.folder.parent.glob(f"*/{MEMORY}")):
+        with contextlib.suppress(UserError, OSError):
+            memory = read_memory(Home(path.parent, path.parent.name))
+            if memory and memory.records and memory.last and file_of(memory.last) == file_of(wanted):
+                notes.append(f"{wanted.name} starts empty; the state of this file as {memory.last.name} is kept")
+    return notes
 
 
 def _last_run(home: Home) -> Topology | None:

@@ -77,7 +77,7 @@ class Run(Processes):
         """Start nodes that do not run, and wait until they are ready. Their processes' restarts count from 0 again."""
         async with self._one_at_a_time(timeout_s) as deadline_s:
             self._check_held_back(names)
-            self._renew(renewed)
+            self._renew(renewed, restarts=False)
             nodes = self.nodes
             words = {name: "runs already" if nodes[name].runs else "started" for name in names}
             return (await self._start(names, deadline_s)).with_words(words)

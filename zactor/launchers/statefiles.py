@@ -124,7 +124,7 @@ class StateFiles:
             case Job(do="discard"):
                 self.discard(job.names)
             case Job(do="leave"):
-                self.leave(job.names[0], job.generation)
+                self.leave(job.names, job.generation)
             case Job(do="rename", note=StateNote() as note):
                 self.rename(job.names[0], note)
             case Job(do="rename_durable"):
@@ -132,7 +132,7 @@ class StateFiles:
             case Job(do="mark", setback=Setback() as setback):
                 self.mark(job.names, setback)
             case Job(do="receive", note=StateNote() as note) if files is not None:
-                return Result(written={note.node: self.receive(note, files)})
+                return Result(written=self.receive(note, files))
             case _:
                 raise UserError(f"{job.do} is no whole job")
         return Result()
@@ -151,12 +151,12 @@ class StateFiles:
         for name in names:
             self._delete(name)
 
-    def leave(self, name: str, generation: int) -> None:
-        """Remove a state that another place has now: a durable one in that generation, or with 0 a folder."""
+    def leave(self, names: tuple[str, ...], generation: int) -> None:
+        """Remove states that another place has now: durable ones in that generation, or with 0 a folder."""
         if generation:
-            homefiles.write_home(self._state, {}, (name,), generation=generation - 1)
+            homefiles.write_home(self._state, {}, names, generation=generation - 1)
         else:
-            self._delete(name)
+            self._delete(*names)
 
     def rename(self, old: str, note: StateNote) -> None:
         """Give the folder of a node to the node of a note, which may be the same one with another kind."""
@@ -189,14 +189,17 @@ class StateFiles:
             leave_setback(self._state / name, setback)
 
     def export(self, job: Job) -> Files:
-        """Yield the files of a node's state. That of a durable node is one file."""
-        (name,) = job.names
+        """Yield the files of a node's state, or one file with the states of durable nodes."""
         if job.is_durable:
-            home = homefiles.listed(self._state).get(name)
-            if home is None or home.has_left:
-                raise UserError(f"the state of {name} is missing in {self._state / DURABLE}")
-            yield DURABLE, [encode((home.generation, homefiles.read_states(self._state, {name: home})[name]))]
+            listed = homefiles.listed(self._state)
+            for name in job.names:
+                if name not in listed or listed[name].has_left:
+                    raise UserError(f"the state of {name} is missing in {self._state / DURABLE}")
+            states = homefiles.read_states(self._state, {name: listed[name] for name in job.names})
+            content = encode((max(listed[name].generation for name in job.names), states))
+            yield DURABLE, (content[at : at + PIECE_SIZE] for at in range(0, len(content), PIECE_SIZE))
             return
+        (name,) = job.names
         folder = self._state / name
         waiting = _own(folder, name)
         while waiting:
@@ -207,7 +210,7 @@ class StateFiles:
             elif path.name != IMAGES:
                 waiting += path.iterdir()
 
-    def receive(self, note: StateNote, files: Files) -> Found:
+    def receive(self, note: StateNote, files: Files) -> dict[str, Found]:
         """Take the files of `export` as the state of a note's node. It appears when all are on the disk."""
         self._home.make()
         self._home.cluster(note.cluster)
@@ -226,17 +229,18 @@ class StateFiles:
                 file.writelines(pieces)
         if durable:
             part.rmdir()
-            return self._receive_durable(note.node, durable)
+            return self._receive_durable(durable)
         sync_all(part)
         self._give(part, note)
-        return Found(note.node)
+        return {note.node: Found(note.node)}
 
-    def _receive_durable(self, name: str, content: bytes) -> Found:
-        generation, entries = msgspec.msgpack.decode(content)
-        self._shadow([name])
-        # One generation stays free, by which the former place lists the actor as gone.
-        folder = homefiles.write_home(self._state, {name: entries}, above=generation + 1)
-        return Found(folder, order=homefiles.listed(self._state)[name].generation)
+    def _receive_durable(self, content: bytes) -> dict[str, Found]:
+        generation, states = msgspec.msgpack.decode(content)
+        self._shadow(list(states))
+        # One generation stays free, by which the former place lists the actors as gone.
+        folder = homefiles.write_home(self._state, states, above=generation + 1)
+        listed = homefiles.listed(self._state)
+        return {name: Found(folder, order=listed[name].generation) for name in states}
 
     def _delete(self, name: str) -> None:
         """Remove the files of a node. A folder on another disk stays in its place, empty."""

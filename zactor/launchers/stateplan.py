@@ -80,7 +80,7 @@ def plan_state(memory: Memory, wanted: Topology, wish: Wish, look: Look) -> Stat
 def named(words: Collection[str], memory: Memory, others: Iterable[str]) -> list[str]:
     """Return the nodes that names and patterns mean. The exact name of a state means that one, and not its replicas."""
     exact = [word for word in words if word in memory.records]
-    return exact + chosen([word for word in words if word not in exact], {*memory.records, *others})
+    return exact + chosen([word for word in words if word not in memory.records], {*memory.records, *others})
 
 
 def group_of(node: Node) -> str:

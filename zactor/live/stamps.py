@@ -1,9 +1,8 @@
 """Stamps tell the last state folder of a node from an older copy, and from none.
 
-A process writes a rising number into each state folder when it opens it and when it stops, and reports the number after
-the sync. So the launcher never knows a higher stamp than the disk has. The process keeps the file open: a folder that
-is removed or replaced meanwhile has another inode. A copy that is made and put back between two stamps, while no
-process and no launcher of that run is there, cannot be noticed.
+A process writes a rising number into each state folder when it opens it, each second in which its files change, and
+when it stops. It reports the number after the sync, so the launcher never knows a higher stamp than the disk has. The
+process keeps the file open: a folder that is removed or replaced meanwhile has another inode.
 """
 
 from __future__ import annotations
@@ -14,8 +13,9 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from itertools import islice
 from pathlib import Path
-from typing import Literal, NamedTuple
+from typing import Literal
 
 import msgspec
 
@@ -30,8 +30,8 @@ STAMP = "@stamp"
 DIGITS = 20
 """A stamp has a fixed length, so that a full disk can take the next one, and one sector holds it."""
 
-LOOKS_MAX = 200
-"""Most folders that are checked in one look, which takes half a millisecond then."""
+LOOKS_MAX, FILES_MAX = 50, 32
+"""Most folders that are checked in one look, and most entries of each whose times show a change."""
 
 CLOSE_S = 0.3
 """Seconds for the stamps of a process that stops. Further folders keep the stamp of the start."""
@@ -62,9 +62,10 @@ class StateMissing(UserError):
     """A node is not started, since its state is lost or older than its launcher knows it to be."""
 
 
-class _Held(NamedTuple):
+class _Held(msgspec.Struct):
     handle: int
     inode: int
+    changed_ns: int = 0  # the time of the folder's last change, at the last look
 
 
 def read_stamp(folder: Path) -> int:
@@ -192,19 +193,19 @@ class Stamps:
             path = self._state / folder
             is_new = not (path / STAMP).exists()
             handle = os.open(path / STAMP, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-            self._held[folder] = held = _Held(handle, os.fstat(handle).st_ino)
+            self._held[folder] = held = _Held(handle, os.fstat(handle).st_ino, _changed_ns(path))
             self._watched.append(folder)
             stamp = self._write(folder, handle)
             if is_new:
                 sync(path)
             self._report(Stamped(folder, stamp, held.inode, setback))
 
-    def _write(self, folder: str, handle: int) -> int:
+    def _write(self, folder: str, handle: int, sync_file: Callable[[int], None] = os.fsync) -> int:
         before = os.pread(handle, DIGITS, 0)
         known = self.expected.get(folder, Expected(folder)).stamp
         stamp = max(time.time_ns(), known + 1, int(before) + 1 if before.isdigit() else 0)
         os.pwrite(handle, b"%0*d\n" % (DIGITS, stamp), 0)
-        os.fsync(handle)
+        sync_file(handle)
         return stamp
 
     def release(self, folder: str) -> None:
@@ -219,23 +220,54 @@ class Stamps:
             os.close(held.handle)
 
     def look(self) -> str:
-        """Return why the process has to end, or "": a folder in use is not in its place any more."""
-        with self._lock:
+        """Return why the process has to end, or "": a folder in use is not in its place any more.
+
+        Folders that have changed get their next stamp in a thread.
+        """
+        if not self._lock.acquire(blocking=False):  # the disk is slow
+            return ""
+        try:
+            changed = []
             for _ in range(min(LOOKS_MAX, len(self._watched))):
                 folder = self._watched[0]
                 self._watched.rotate(-1)
-                if _inode(self._state / folder / STAMP) != self._held[folder].inode:
-                    return f"the state in {self._state / folder} was removed or replaced while it was in use"
+                held, path = self._held[folder], self._state / folder
+                if _inode(path / STAMP) != held.inode:
+                    return f"the state in {path} was removed or replaced while it was in use"
+                before_ns, held.changed_ns = held.changed_ns, _changed_ns(path)
+                changed += [folder] * (before_ns != held.changed_ns)
+        finally:
+            self._lock.release()
+        if changed:
+            threading.Thread(target=self._renew, args=(changed,), name="stamps", daemon=True).start()
         return ""
+
+    def _renew(self, folders: list[str]) -> None:
+        for folder in folders:
+            with self._lock, contextlib.suppress(OSError):
+                if (held := self._held.get(folder)) is not None:
+                    self._report(Stamped(folder, self._write(folder, held.handle, os.fdatasync), held.inode))
 
     def close(self) -> None:
         """Stamp all folders for the last time, after the last write."""
         deadline_s = time.monotonic() + CLOSE_S
         while self._watched and time.monotonic() < deadline_s:
             self.release(self._watched[0])
-        while self._held:
-            os.close(self._held.popitem()[1].handle)
-        self._watched.clear()
+        with self._lock:
+            while self._held:
+                os.close(self._held.popitem()[1].handle)
+            self._watched.clear()
+
+
+def _changed_ns(folder: Path) -> int:
+    """Return the time of the last change among the first entries of a folder, without zactor's own."""
+    try:
+        with os.scandir(folder) as entries:
+            return max(
+                (each.stat().st_mtime_ns for each in islice(entries, FILES_MAX) if each.name[0] != "@"), default=0
+            )
+    except OSError:  # an entry was removed meanwhile
+        return 0
 
 
 def _inode(path: Path) -> int:
