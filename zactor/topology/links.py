@@ -10,14 +10,16 @@ import itertools
 import re
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from zactor.actor import Actor, Link, describe
 from zactor.message import Message, Opaque
 from zactor.registry import did_you_mean
 from zactor.topology.diagnostics import Report, join, word
 from zactor.topology.model import Node
-from zactor.topology.source import Tree
+
+if TYPE_CHECKING:  # `down` and `restart` need `expand`, and not the reader of YAML, which is slow to import
+    from zactor.topology.source import Tree
 
 SHOWN_COUNT_MAX = 8
 """Most names that an error lists."""
