@@ -75,6 +75,15 @@ def test_a_unit_of_the_system_runs_nothing_as_root_and_writes_only_to_its_own_fo
     assert "as root" in project.zactor("export", "systemd", "t.yaml", "--system", "root").err[-1]
 
 
+def test_a_folder_that_the_user_of_a_unit_cannot_enter_is_named(project: Project) -> None:
+    project.put("t.yaml", GREETER)
+    Path(".zactor").mkdir(0o700)
+
+    said = project.zactor("export", "systemd", "t.yaml", "--system", "nobody")
+
+    assert f"nobody cannot enter {project.folder}/.zactor," in "".join(said.err)
+
+
 def test_a_unit_weighs_no_less_than_others_and_waits_for_its_nodes(project: Project) -> None:
     project.put("t.yaml", GREETER)
 

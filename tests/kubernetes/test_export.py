@@ -129,6 +129,25 @@ def test_pods_get_code_from_elsewhere_and_data_byte_for_byte(project: Project) -
     assert os.access(root / "deploy/tool.sh", os.X_OK)
 
 
+def test_changed_data_replaces_the_pods_that_may_read_it(project: Project) -> None:
+    project.put("bot.py", "from zactor import Actor\nclass Bot(Actor): ...")
+    project.put("t.yaml", "name: t\nfiles: [a]\nnodes: {bot: {kind: ./bot.py:Bot}, ours: {kind: hello.greeter}}")
+    found = []
+    for content in "12":
+        project.put("a", content)
+        project.export()
+        found.append([project.template(name) for name in ("t-bot", "t-ours")])
+
+    assert [before == after for before, after in zip(*found, strict=True)] == [False, True]
+
+
+def test_plain_values_that_look_like_variables_or_line_ends_stay_themselves(project: Project) -> None:
+    project.put("t.yaml", 'name: t\nvars: {}\nnodes: {a: {kind: hello.greeter, settings: {salutation: "$${x} \\N."}}}')
+    assert project.export().code == 0
+
+    assert project.in_pod("t-a").nodes["a"].settings == {"salutation": "${x} \x85."}
+
+
 def test_each_problem_has_a_line_and_nothing_is_written(project: Project) -> None:
     project.put("prompt.txt", "")
     project.put("model.bin", "")

@@ -83,7 +83,7 @@ def kubernetes(
 
     It first checks them against the cluster of your kubectl, and creates nothing there.
     """
-    output = None if output == STANDARD else output
+    output = _folder(output)
     _refuse(_wrong_flags(namespace, image, storage_class))
     topology = load_file(file, overrides=set_ or ())
     home, target = home_for(topology, folder), f"kubernetes-{namespace}".rstrip("-")
@@ -130,6 +130,15 @@ def _tried(check: Callable[[], list[str]]) -> tuple[list[str], list[str]]:
         return [], check()
     except UserError as problem:
         return [str(problem)], []
+
+
+def _folder(output: Path | None) -> Path | None:
+    """Return the folder of `-o`, or None for standard output. Raises `UserError`."""
+    if output is None or output == STANDARD:
+        return None
+    if output.exists() and not output.is_dir():
+        raise UserError(f"-o: {output} is a file; name a folder, or leave out -o for standard output")
+    return output
 
 
 def _refuse(found: Iterable[str]) -> None:
@@ -188,7 +197,7 @@ def systemd(
     folder: DirOption = None,
 ) -> None:
     """Write a unit that runs a topology as a service of this computer."""
-    output = None if output == STANDARD else output
+    output = _folder(output)
     if file == STANDARD:
         raise UserError("a unit reads its topology at each start, so it needs a file: name one")
     given = given_file(file, set_ or ())
@@ -217,9 +226,7 @@ def systemd(
         warnings.append(f"{shown(place)} has {', '.join(service.variables)} for the unit; it must stay there")
     elif output is not None:
         place.unlink(missing_ok=True)
-    if system in ("root", "0"):
-        warnings.append("--system root lets all nodes run as root; name a user that has no other rights")
-    for line in warnings:
+    for line in (*warnings, *service.warnings()):
         say(line)
 
 

@@ -18,8 +18,8 @@ from zactor.kubernetes.layout import LAUNCHER, PodSet, Quorum, name_of
 from zactor.kubernetes.mounts import Mounts
 from zactor.kubernetes.yamltext import as_yaml as as_yaml
 from zactor.launchers.hand import seconds_to_stop
-from zactor.launchers.shipping import Gap, warnings_of
-from zactor.launchers.sources import sources_of
+from zactor.launchers.shipping import Gap, nodes_of, warnings_of
+from zactor.launchers.sources import may_read_data, sources_of
 from zactor.live.status import HEALTH, READY
 from zactor.topology.model import Resources, Topology
 from zactor.topology.resources import resources_of
@@ -220,7 +220,8 @@ class Manifests:
         instances = pods.processes[0].instances
         nodes = {each.node for each in instances}
         anywhere = [msgspec.structs.replace(each, folder="") for each in instances]
-        own = [anywhere, self.topology.peer_timeout_ns, sources_of(instances, self.topology).name]
+        reads = any(map(may_read_data, nodes_of(instances, self.topology)))
+        own = [anywhere, self.topology.peer_timeout_ns, sources_of(instances, self.topology if reads else None).name]
         own += filter(None, (pods.processes[0].environment, self._mounts.keys_of(nodes)))
         pod = self._pod(pods.component, command, container, own, nodes, int(seconds_to_stop(instances)) + GRACE_S)
         pod["spec"] |= self._apart(pods.component)

@@ -431,11 +431,14 @@ class Hosts(Engine):
         for way in self._ways.values():
             way.say(Order(end=True, forget=forget))
             way.hurry()
-        await asyncio.gather(*(way.ended() for way in self._ways.values()))
-        for name, way in list(self._ways.items()):
-            if way.has_heard:
+
+        async def leave(name: str, way: Way) -> None:
+            await way.ended()
+            if way.has_heard:  # at once: the end of its connection must not count as a host that is away
                 await way.left()
-                del self._ways[name]
+                self._ways.pop(name, None)
+
+        await asyncio.gather(*(leave(name, way) for name, way in self._ways.items()))
 
     async def owe(self) -> None:
         """Wait until the hosts that were away at the end have been told, or have another launcher."""

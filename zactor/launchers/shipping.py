@@ -48,6 +48,7 @@ def check_hosts(topology: Topology) -> list[str]:
             continue
         try:
             shipment = gathered(instances, topology)
+            found |= dict.fromkeys(map(_unmatched, shipment.unmatched))  # a mistake, wherever the host is
             own = list(gaps(shipment, nodes_of(instances, topology), topology))
             own += unset(shipment, processes, is_certain=False)  # a host may set the variable itself
         except UserError as problem:
@@ -67,8 +68,7 @@ def warnings_of(found: Iterable[Gap]) -> list[str]:
 
 def gaps(shipment: Shipment, nodes: Iterable[Node], topology: Topology) -> Iterator[Gap]:
     """Yield what these nodes use here, and would not find among the shipped files."""
-    for pattern in shipment.unmatched:
-        yield Gap(f"files: {pattern} names no file; write a path or a pattern that is relative to the topology")
+    yield from map(_unmatched, shipment.unmatched)
     for module, user in shipment.unfound.items():
         mend = "name its file or folder in `files`"
         yield Gap(f"{_shown(user, shipment)} imports {module}, which is neither installed nor shipped; {mend}")
@@ -83,6 +83,10 @@ def gaps(shipment: Shipment, nodes: Iterable[Node], topology: Topology) -> Itera
                 yield Gap(f"nodes.{node.name}.settings.{setting}: {name} is not shipped; {mend}", is_path)
             named.add(path)
     yield from _opened(shipment, named | {shipment.folder / Path(topology.file).name})
+
+
+def _unmatched(pattern: str) -> Gap:
+    return Gap(f"files: {pattern} names no file; write a path or a pattern that is relative to the topology")
 
 
 def _opened(shipment: Shipment, known: set[Path]) -> Iterator[Gap]:

@@ -20,7 +20,7 @@ from zactor import registry, shipped
 from zactor.errors import UserError
 from zactor.launchers.scan import Import, scan
 from zactor.registry import is_file, names_class
-from zactor.topology.model import Instance, Topology
+from zactor.topology.model import Instance, Node, Topology
 from zactor.units import format_size
 
 FILES_MAX = 2_000
@@ -60,14 +60,12 @@ def sources_in(topology: Topology) -> Sources:
 
 
 def gathered(instances: tuple[Instance, ...], topology: Topology | None) -> Shipment:
-    """Return the files of some nodes. zactor's own kinds get data files only if a setting may name one."""
+    """Return the files of some nodes, with the data files of their topology."""
     shipment = Shipment(Path(instances[0].folder))
     kinds = {each.node: each for each in instances}.values()
     shipment.add_code(name for each in kinds for name in (each.kind, *filter(names_class, each.settings.values())))
     if topology is not None:
-        nodes = [topology.nodes[each.node] for each in kinds if each.node in topology.nodes]
-        if shipment.files or any(not _is_ours(node.kind) or {*node.paths} - {*node.secret_files} for node in nodes):
-            shipment.add_data(topology.files)
+        shipment.add_data(topology.files)
     return shipment
 
 
@@ -77,6 +75,12 @@ def gathered_in(topology: Topology) -> Shipment:
     if topology.sim is not None:
         shipment.add_code((topology.sim.workload, *topology.sim.judges, *topology.sim.settles))
     return shipment
+
+
+def may_read_data(node: Node) -> bool:
+    """Return whether a node may read data files. zactor's own kinds read only what a setting names."""
+    is_ours = not is_file(node.kind) and os.path.isdir(os.path.join(shipped.FOLDER, node.kind.partition(".")[0]))
+    return not is_ours or any(map(names_class, node.settings.values())) or bool({*node.paths} - {*node.secret_files})
 
 
 def checksum(content: bytes) -> str:
@@ -240,10 +244,6 @@ def origin_of(module: str) -> str:
 
 def _is_module(path: Path, module: str) -> bool:
     return path.suffix == ".py" and module in (path.stem, path.parent.name)
-
-
-def _is_ours(kind: str) -> bool:
-    return not is_file(kind) and os.path.isdir(os.path.join(shipped.FOLDER, kind.partition(".")[0]))
 
 
 def _is_our_package(folder: Path) -> bool:

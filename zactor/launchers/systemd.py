@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import pwd
 import re
 import shlex
 import socket
@@ -118,6 +119,29 @@ class Service:
         if not re.fullmatch(r"(\w[\w.-]*)?", self._user):
             found.append(f"--system: expected the name of a user, found {self._user!r}")
         return found
+
+    def warnings(self) -> list[str]:
+        """Return what may be wrong with the user of a unit of the system."""
+        if not self._user:
+            return []
+        try:
+            user = pwd.getpwuid(int(self._user)) if self._user.isdecimal() else pwd.getpwnam(self._user)
+        except (KeyError, OverflowError):
+            return [f"there is no user {self._user} here; create it first: useradd --system {self._user}"]
+        if user.pw_uid == 0:
+            return [f"--system {self._user} lets all nodes run as root; name a user that has no other rights"]
+        groups = os.getgrouplist(user.pw_name, user.pw_gid)
+
+        def is_closed(folder: Path) -> bool:
+            found = folder.stat()
+            shift = 6 if found.st_uid == user.pw_uid else 3 if found.st_gid in groups else 0
+            return not found.st_mode >> shift & 1
+
+        paths = [Path(each) for each in (os.path.realpath(sys.executable), file_of(self._topology), *self._written())]
+        closed = {each: None for path in paths for each in path.parents if os.path.isdir(each) and is_closed(each)}
+        return [
+            f"{self._user} cannot enter {each}, so the unit would not start; open it, or use another" for each in closed
+        ]
 
     def steps(self) -> list[str]:
         """Return the commands that start the unit now and at each boot."""
