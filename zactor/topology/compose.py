@@ -15,6 +15,7 @@ import re
 import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
@@ -210,7 +211,22 @@ def as_one(text: str, tree: Tree, overrides: Overrides) -> str:
     """Return the text of a single file for a topology, without included files, variables or overrides."""
     if tree.keys.keys().isdisjoint(_OWN) and not any(overrides.values()):
         return text
-    return msgspec.json.format(_encode(tree.plain()), indent=2).decode()
+    return as_text(escaped(tree.plain()))
+
+
+def escaped(value: Any) -> Any:
+    """Return a value in which no text is taken for a variable."""
+    if isinstance(value, dict):
+        return {key: escaped(item) for key, item in value.items()}
+    if isinstance(value, list | tuple):
+        return [escaped(item) for item in value]
+    return re.sub(r"\$\{[^}]*\}", r"$\g<0>", value) if isinstance(value, str) else value
+
+
+def as_text(plain: Any) -> str:
+    """Return a value as JSON that a reader of YAML takes as it is."""
+    text = msgspec.json.format(_encode(plain), indent=2).decode()
+    return re.sub("[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]", lambda sign: f"\\u{ord(sign[0]):04x}", text)
 
 
 def overrides_from(words: Sequence[str]) -> Overrides:
