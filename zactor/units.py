@@ -82,7 +82,7 @@ class Nanoseconds(int):
     __rmul__ = __mul__
 
 
-TimeSpan: TypeAlias = float | timedelta
+TimeSpan: TypeAlias = int | float | timedelta
 """A time for a timer or a timeout: seconds, a `timedelta`, or the value of a `Duration` setting."""
 
 

@@ -56,7 +56,8 @@ TURN_NS = 2_000_000
 """The longest time of an actor's turn and of a pass of the queue, so that no actor waits long for a busy one."""
 
 STRIDE = 8
-"""The number of messages between two checks of the clock in a turn."""
+"""The number of messages between two checks of the clock in a turn. The first check follows the first message, so
+that a burst of slow ones does not keep a process from hearing of its stop."""
 
 RUN_TURNS = 256
 LOUD_DEAD_LETTERS = 10
@@ -380,7 +381,7 @@ class Kernel:
             self.tap.mail(cell, budget)
         kind: type | None = None
         taken = freed = 0
-        stride = look = 1 if cell in self.slow.watched else STRIDE
+        stride, look = 1 if cell in self.slow.watched else STRIDE, 1
         is_sized = cell.bytes > 0  # else all messages come from within the process
         for taken in range(1, budget + 1):
             self.current = mail = mailbox.popleft()

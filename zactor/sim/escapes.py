@@ -92,7 +92,7 @@ def _instead_of(awaitable: Any, stand_ins: StandIns) -> Any:
                     for each in signature.parameters.values()
                     if known[each.name] is not each.default
                 }
-                arguments = inspect.BoundArguments(signature, given)  # type: ignore[arg-type]
+                arguments = inspect.BoundArguments(signature, given)
                 return instead(*arguments.args, **arguments.kwargs)
     raise SimulationEscape(f"self.call({name}) needs a stand-in here: stand_ins[{name}] = function")
 
