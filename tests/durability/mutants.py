@@ -47,14 +47,14 @@ MUTANTS = (
     Mutant(
         "a timer that is overdue is over",
         TIMERS,
-        "            self.wake(number, max(0,",
-        "            due_ns > kernel.hlc and self.wake(number, max(0,",
+        "            self._wake(number, timer, left_ns)\n        return has_changed",
+        "            left_ns and self._wake(number, timer, left_ns)\n        return has_changed",
     ),
     Mutant(
         "on_start tells again",
         SHELL,
-        "None\n        attributes.load(source)",
-        "None\n        self._actor.on_start()\n        attributes.load(source)",
+        "self._forget_step()\n        if version",
+        "self._forget_step()\n        self._actor.on_start()\n        if version",
     ),
     Mutant("older journals go with the first piece", JOURNALS, "if self._older and not piece:", "if self._older:"),
     Mutant(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import enum
 import random
 import re
@@ -12,7 +13,9 @@ import pytest
 
 from zactor import Actor, Message, Topic, on
 from zactor.sim.virtual import Virtual
+from zactor.subscriptions import AsyncSubscription
 from zactor.topics import Interest, key_of, matches
+from zactor.topology.subscriptions import doubtful_patterns
 
 
 class Room(str, enum.Enum):  # noqa: UP042 - its text is not its value
@@ -102,3 +105,32 @@ def test_the_refusal_of_a_subclass_says_what_to_write():
 
     with pytest.raises(TypeError, match=r"write Topic\[Issue \| Extra\]"):
         paper.actor.publish(paper.actor.issues, Extra(key=""))
+
+
+def test_wildcards_of_mqtt_get_a_warning():
+    nodes = {"n": SimpleNamespace(subscribe={"paper": ("room/#", "+/speed", "c++", "irc/#general", "room/*")})}
+
+    found = list(doubtful_patterns(SimpleNamespace(nodes=nodes)))
+
+    assert [each.rpartition(" ")[2] for each in found] == ["'room/*'", "'*/speed'"]
+
+
+def test_the_subscription_of_a_program_follows_replicas():
+    async def heard() -> list[list[str]]:
+        virtual = Virtual()
+        papers = [virtual.add(f"p{number}").life.add(f"paper/{number}", Paper).cell for number in range(3)]
+        subscription = AsyncSubscription(["paper/0"], Issue, "*", "paper")
+        subscription._join(virtual.add("@program"))
+        virtual.start()
+        found = []
+        for names in (["paper/0"], ["paper/0", "paper/1", "paper/2"], [], ["paper/2"]):
+            subscription._follow(names)
+            virtual.run()
+            await subscription.ready()
+            for paper in papers:
+                paper.actor.publish(paper.actor.issues, Issue(key=paper.name[-1]))
+            virtual.run()
+            found.append([each.key for each in await subscription.several(9)])
+        return found
+
+    assert asyncio.run(heard()) == [["0"], ["0", "1", "2"], ["0", "1", "2"], ["2"]]

@@ -35,6 +35,9 @@ async def add(a, b=0):
     await asyncio.sleep(0)
     return a + b
 
+async def wait_for(result):
+    await result
+
 async def throw(error):
     raise error
 
@@ -123,6 +126,7 @@ def test_the_trouble_of_a_library_stays_with_its_actor(place):
         "self.call(throw, SystemExit(3))": "SystemExit: 3",
         "self.call(throw, KeyboardInterrupt())": "RuntimeError: the function raised KeyboardInterrupt",
         "self.call(throw, asyncio.CancelledError())": "CallCancelled",
+        "self.call(wait_for, self.sleep(1))": "TypeError: a coroutine of self.call cannot await self.ask",
         "self.call(plan, int, 'no number')": "alive",
         "self.call(plan, sys.exit, 0)": "alive",
     }

@@ -80,6 +80,9 @@ async def _awaited(call: Call) -> Outcome:
     except (asyncio.CancelledError, GeneratorExit):
         raise
     except BaseException as error:
+        if isinstance(error, RuntimeError) and str(error).startswith("Task got bad yield: Wait("):
+            own = "self.ask, self.sleep or another call of self"
+            return None, TypeError(f"a coroutine of self.call cannot await {own}: await that in the handler")
         return None, as_result(error)
 
 

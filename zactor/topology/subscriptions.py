@@ -13,7 +13,7 @@ from zactor.registry import did_you_mean
 from zactor.topics import EACH_KEY, INTERESTS_MAX, KEPT_MAX, PATTERN_LENGTH_MAX, Interest, Interests, Keep
 from zactor.topology.diagnostics import Report, join, word
 from zactor.topology.links import complaint, expand
-from zactor.topology.model import Node
+from zactor.topology.model import Node, Topology
 from zactor.topology.source import Tree
 from zactor.topology.values import Values
 
@@ -90,6 +90,16 @@ def _mistakes(
                 yield f"{message.__name__} has no key", "; give it a field or a property `key`"
             if subscriber is not None and subscriber._handlers.keys().isdisjoint((message, Opaque)):
                 yield f"{subscriber.__name__} does not handle {message.__name__} of {publisher.name}.{name}", ""
+
+
+def doubtful_patterns(topology: Topology) -> Iterator[str]:
+    """Yield a warning for each pattern of keys that has a level `#` or `+`, which are wildcards only in MQTT."""
+    for name, node in topology.nodes.items():
+        for pattern in (each for patterns in node.subscribe.values() for each in patterns):
+            levels = pattern.split("/")
+            if levels[-1] == "#" or "+" in levels:
+                meant = "/".join("*" if each in ("#", "+") else each for each in levels)
+                yield f"{name}: `#` and `+` stand for themselves in the key {pattern!r}; for any text write {meant!r}"
 
 
 def subscriptions_of(node: Node, instance: str, nodes: dict[str, Node]) -> dict[str, Interests]:
