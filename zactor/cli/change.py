@@ -15,13 +15,11 @@ from collections.abc import Callable, Mapping, Sequence
 from zactor.cli.common import DEADLINE, FAILED, OK, say
 from zactor.cli.versions import check_states, warn
 from zactor.errors import UserError
-from zactor.launchers.changes import Change, chosen, new
+from zactor.launchers.changes import Change, chosen, listing, new
 from zactor.launchers.control import Apply, Fault, Heal, Nodes, Plan, ask_launcher
 from zactor.launchers.folders import Home, Lock, Unreachable, command_name
-from zactor.launchers.keeper import Keeper
 from zactor.launchers.member import Outcome
 from zactor.launchers.memory import NO_CONSENT, Consent
-from zactor.launchers.stateplan import listing
 from zactor.text import harmless
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
@@ -61,6 +59,8 @@ def show_changes(
 ) -> int:
     """Show what `up` would do, and do nothing."""
     if lock is None:
+        from zactor.launchers.keeper import Keeper  # slow to import
+
         started = (new(process, each.name) for process in topology.processes for each in process.instances)
         plan = Plan(tuple(started), notes=tuple(Keeper(home).plan_launch(topology, consent, {}).state.notes))
     else:

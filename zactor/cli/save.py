@@ -18,6 +18,7 @@ from zactor.cli.take import end_all
 from zactor.cli.topology import confirm_removal, stopped_topology
 from zactor.durable import write_whole
 from zactor.errors import UserError
+from zactor.launchers.changes import listing
 from zactor.launchers.control import IsThere, with_image
 from zactor.launchers.folders import CLUSTER, AlreadyRunning, Home, NotRunning, make_folder
 from zactor.launchers.hosts import check_free, survey
@@ -36,7 +37,6 @@ from zactor.launchers.saves import (
     read_save,
 )
 from zactor.launchers.statefiles import states_in
-from zactor.launchers.stateplan import listing
 from zactor.setbacks import SETBACK, Setback
 from zactor.statefolder import DURABLE, STATE_NOTE
 from zactor.topology.model import Topology

@@ -24,6 +24,9 @@ from zactor.units import format_duration
 VALUE_LENGTH_MAX = 60
 """Most characters of a value in the text of a change."""
 
+NAMES_MAX = 8
+"""Most names in one line, and most lines of one sort."""
+
 
 class Change(msgspec.Struct, frozen=True):
     """A change to a node: it is started (`+`), stopped (`-`), restarted (`~`), or goes on (`=`). `text` says why."""
@@ -85,6 +88,12 @@ def chosen(wanted: Collection[str], known: Collection[str]) -> list[str]:
             raise UserError(f"there is no node {word!r}.{did_you_mean(word, sorted(meanings)) or listed}")
         found |= dict.fromkeys(fitting)
     return list(found)
+
+
+def listing(names: Collection[str]) -> str:
+    """Join names for a sentence; many are cut short."""
+    more = f" and {len(names) - NAMES_MAX} more" if len(names) > NAMES_MAX else ""
+    return ", ".join(list(names)[:NAMES_MAX]) + more
 
 
 def check_hosts(running: Topology, wanted: Topology) -> None:

@@ -15,7 +15,7 @@ import socket
 import struct
 import time
 from collections.abc import Callable, Collection, Sequence
-from typing import Annotated, Any, Literal
+from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import msgspec
 
@@ -25,17 +25,19 @@ from zactor.launchers import programs
 from zactor.launchers.changes import Change
 from zactor.launchers.changes import chosen as chosen
 from zactor.launchers.faults import between
-from zactor.launchers.folders import Home, Late, Unreachable, command_name, file_of
+from zactor.launchers.folders import Busy, Home, Late, Unreachable, command_name, file_of
 from zactor.launchers.images import TAKE_S
 from zactor.launchers.member import Outcome
 from zactor.launchers.memory import NO_CONSENT, Consent
-from zactor.launchers.run import Busy, Run
 from zactor.live.faults import Kind, ProcessFault
 from zactor.live.host import encode_line
 from zactor.live.leftovers import Pidfd
 from zactor.live.unixpath import reachable
 from zactor.topology.model import Process, Topology
 from zactor.units import format_size
+
+if TYPE_CHECKING:
+    from zactor.launchers.run import Run  # commands import this module, and need no launcher
 
 SOCKET = "launcher"
 

@@ -10,11 +10,10 @@ import re
 from collections.abc import Collection
 
 from zactor.errors import UserError
-from zactor.launchers.changes import chosen
+from zactor.launchers.changes import chosen, listing
 from zactor.launchers.folders import Home, command_name, make_folder
 from zactor.launchers.keeper import Keeper
 from zactor.launchers.memory import NO_CONSENT, Memory, Place, Record, read_memory, write_memory
-from zactor.launchers.stateplan import listing
 from zactor.topology.model import Node, Topology
 from zactor.topology.resizes import circles_of, placed, predecessors, resizes
 

@@ -100,6 +100,10 @@ class Late(ZactorError):
     """The time was over before a launcher could do the request."""
 
 
+class Busy(ZactorError):
+    """Another change of a run is still under way."""
+
+
 class NotRunning(UserError):
     """No topology of that name runs, or none at all."""
 

@@ -13,9 +13,10 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mappi
 
 import msgspec
 
-from zactor.errors import UserError, ZactorError
+from zactor.errors import UserError
 from zactor.launchers.changes import Change, check_hosts, check_moves, differences, renumbered
 from zactor.launchers.changing import Changing, Step
+from zactor.launchers.folders import Busy as Busy
 from zactor.launchers.folders import Home, command_name
 from zactor.launchers.keeper import Keeper
 from zactor.launchers.local import Engine
@@ -38,10 +39,6 @@ from zactor.topology.resizes import Resize
 
 REMOVED = "removed from the topology"
 CHANGED = "changed in the topology"
-
-
-class Busy(ZactorError):
-    """Another change of this run is still under way."""
 
 
 class Run(Processes):

@@ -13,16 +13,13 @@ from typing import Literal, TypeAlias
 import msgspec
 
 from zactor.errors import UserError
-from zactor.launchers.changes import chosen
+from zactor.launchers.changes import NAMES_MAX, chosen, listing
 from zactor.launchers.memory import Consent, Memory, Place, Record, place_of
 from zactor.launchers.statefiles import Found, Survey
 from zactor.live.stamps import mend_text, trouble_text
 from zactor.statefolder import durable_folder
 from zactor.topology.model import Node, Topology
 from zactor.topology.resizes import can_be_renamed, placed, predecessors
-
-NAMES_MAX = 8
-"""Most names in one line, and most lines of one sort."""
 
 Look: TypeAlias = Callable[[Place], Survey | str]
 """Returns the survey of a place, or why there is none."""
@@ -86,12 +83,6 @@ def named(words: Collection[str], memory: Memory, others: Iterable[str]) -> list
 def group_of(node: Node) -> str:
     """Return a name for the actors that repair each other: the replicas of a node, or all servers of one kind."""
     return node.name if node.asked else node.kind
-
-
-def listing(names: Collection[str]) -> str:
-    """Join names for a sentence; many are cut short."""
-    more = f" and {len(names) - NAMES_MAX} more" if len(names) > NAMES_MAX else ""
-    return ", ".join(list(names)[:NAMES_MAX]) + more
 
 
 class _Planner:
