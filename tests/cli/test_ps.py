@@ -124,3 +124,10 @@ def test_on_a_terminal_a_hung_node_is_first_and_red(
     assert said(client, capsys)[1].split()[:2] == ["b", "\x1b[31mhung\x1b[0m"]
     monkeypatch.setenv("NO_COLOR", "1")
     assert said(client, capsys)[1].split()[:2] == ["b", "hung"]
+
+
+def test_the_warnings_of_a_node_stand_below_the_table(capsys: pytest.CaptureFixture[str]) -> None:
+    about = process("a")
+    about["actors"][0]["warnings"] = {"data_out_of_reach": "3 files have no copy"}
+
+    assert said(Answers(a=about), capsys)[-1] == "a: WARNING data_out_of_reach: 3 files have no copy"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 from typing import Any, ClassVar
 
@@ -9,8 +10,9 @@ import msgspec
 import pytest
 
 from zactor import Actor, Message, Ref, on
+from zactor.cli.replaycode import Project
 from zactor.debug.recorder import Recorder
-from zactor.debug.recording import Mapped, read
+from zactor.debug.recording import FORMAT, HEAD, Mapped, Recording, read
 from zactor.debug.replay import Replay
 from zactor.debug.requests import Request
 from zactor.debug.run import Run
@@ -291,3 +293,21 @@ def test_a_message_to_a_node_that_has_said_goodbye_is_a_dead_letter_and_no_warni
 
     levels = {fields["target"]: level for level, _, event, fields in virtual.logs if event == "dead_letter"}
     assert levels == {"worker": "info", "nobody": "warning"}
+
+
+def test_the_code_of_a_renamed_package_is_imported_under_the_name_that_it_had(tmp_path: Path) -> None:
+    folder = tmp_path / "renamed"
+    folder.mkdir()
+    (folder / "__init__.py").write_text("")
+    (folder / "words.py").write_text("from zactor import Message\nclass Hi(Message[None]): ...")
+    handler = "class App(Actor):\n    @on\n    def hi(self, message: Hi) -> None: ..."
+    (folder / "app.py").write_text(f"from zactor import Actor, on\nfrom .words import Hi\n{handler}")
+    node = Instance("app", "app", "./app.py:App", "/gone/as_it_ran", {}, {}, None)
+    recording = Recording("p", [(0, [HEAD, FORMAT, "p", 1, {"instances": [msgspec.to_builtins(node)]}])], True)
+
+    with Project(str(folder / "topology.yaml"), tmp_path) as project:
+        kind, _ = project.kind_of(recording, "app")
+        asyncio.get_running_loop()  # as clients of libraries do in an `on_start`
+
+    assert kind is not None
+    assert [message.wire for message in kind._handlers] == ["as_it_ran.Hi"]

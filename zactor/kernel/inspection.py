@@ -80,6 +80,9 @@ def _about(cell: Cell) -> dict[str, Any]:
     if busy is not None:
         target = busy.wait.target
         waits_for = "itself" if target is None else target.name
+    # Other warnings count after some seconds, since a start or a quick restart is no reason for one.
+    warnings = {name: text for name, text in early_warnings(cell).items() if name.startswith("state_")}
+    warnings |= cell.kernel.warnings.get(cell.name, {})
     return {
         "name": cell.name,
         "kind": cell.kind.__name__,
@@ -94,7 +97,7 @@ def _about(cell: Cell) -> dict[str, Any]:
         "status": status(cell),
         **({} if cell.durable is None else {"durable": cell.durable.about()}),
         **({"measures": cell.measured().about()} if cell.name in cell.kernel.measures else {}),
-        **({"warnings": cell.kernel.warnings[cell.name]} if cell.name in cell.kernel.warnings else {}),
+        **({"warnings": warnings} if warnings else {}),
     }
 
 
@@ -182,7 +185,7 @@ class Slow:
             self._kernel.waits.at(now_ns + SLOW_EVERY_NS, lambda: self.watched.discard(cell))
         handler = type(mail.message).__name__
         if getattr(mail.message, "wire", "") == f"{BUILT_IN}Due":  # the timer of a durable actor names its message
-            handler = mail.message.message  # type: ignore[union-attr]
+            handler = mail.message.message
         elif mail is NOTHING:
             handler = "on_stop" if cell.state == "stopped" else "on_start"
         last_ns = self._logged_ns.get((cell.kind, handler))
