@@ -72,11 +72,12 @@ class IsSound:
 class KeepsCopies:
     """The invariant under operators, who take whole folders away: each chunk of each file is on some server.
 
-    Only a file may be without content that was removed or replaced in a log that `recover` has lost.
+    Only a file may be without content that was removed or replaced in a log that `recover` has lost. No inode is given
+    twice.
     """
 
     def __init__(self) -> None:
-        self._index = 0
+        self._index = self._next_inode = 0
         self._chunks: dict[int, Chunk] = {}
         self._freed: set[int] = set()
         self._held: dict[str, tuple[FileServer, tuple[int, ...], set[int]]] = {}  # as each server was last seen
@@ -92,7 +93,9 @@ class KeepsCopies:
         if metadata.applied > self._index:
             before, self._chunks = self._chunks, {each.chunk: each for each in chunks_of(metadata.namespace)}
             self._freed |= before.keys() - self._chunks.keys()
-            self._index, is_changed = metadata.applied, True
+            if metadata.namespace.next_inode < self._next_inode:
+                return f"inode {metadata.namespace.next_inode:x} is the next one to be given, and was given before"
+            self._index, self._next_inode, is_changed = metadata.applied, metadata.namespace.next_inode, True
             if problem := room_adds_up(metadata.namespace) or what_is_read_stays(metadata.namespace):
                 return problem
         for chunk in self._chunks.values() if is_changed else ():

@@ -47,6 +47,9 @@ _NOISE = b"".join(blake2b(index.to_bytes(4, "little")).digest() for index in ran
 LIVES_LONG_AFTER = 8
 """How often a client does something alone, before it does more by one session than all others in a run."""
 
+FOR_GOOD = 3
+"""Files that a client puts at its start and never touches, where operators are at work."""
+
 AT_ONCE = 64
 """Changes of a long life that are under way together."""
 
@@ -81,8 +84,8 @@ def _block(size: int, index: int) -> bytes:
 class FilesWorkload(Workload):
     """One user of `folders` folders with two names in each. Between two operations it rests up to `rest_ms`.
 
-    `rewinds`: operators go back in time. Then it has no files of its own, which it would miss, and it removes a file
-    that has come back without its content, as the manual says.
+    `rewinds`: operators go back in time. Then it never asks for files of its own, which it might miss, and it removes
+    a file that has come back without its content, as the manual says.
     """
 
     metadata: Refs[Submit | Query | OpenSession | Renew | EndSession]
@@ -99,6 +102,8 @@ class FilesWorkload(Workload):
         """Mostly put and get; sometimes everything else."""
         self._files = FilesClient(self, self.metadata)
         await self._make_folders()
+        for _ in range(FOR_GOOD * self.rewinds):
+            await self._put_for_good()
         while True:
             dice = self.rng.getrandbits(8)
             folder = f"/{self.rng.getrandbits(16) % self.folders}"
@@ -122,7 +127,7 @@ class FilesWorkload(Workload):
             elif dice < 248:
                 await self._begin_anew()
             elif self.rewinds:
-                await self._list(folder)
+                await self._put_for_good()
             else:
                 self._own += 1
                 await (self._keep_house() if self._own % LIVES_LONG_AFTER else self._live_long())
@@ -273,6 +278,15 @@ class FilesWorkload(Workload):
                 self.bad_answer(f"{first}: nobody else is there, and yet {type(error).__name__}: {error}")
         except Failure as error:
             self.log.info("house_left", path=first, because=str(error))
+
+    async def _put_for_good(self) -> None:
+        """A file that nobody touches again, so that it has to outlive all that operators do. Invariants look at it."""
+        self._own += 1
+        size, path = self._size(), f"/kept-{self.number}-{self._own}"
+        try:
+            await self._files.put(content_of(size), path, size=size)
+        except Failure as error:
+            self.log.info("put_left", path=path, because=str(error))
 
     async def _move_house(self, first: str, then: str) -> None:
         files, size = self._files, self._size()

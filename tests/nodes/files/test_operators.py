@@ -11,13 +11,14 @@ from typing import Any
 import pytest
 
 from nodes.files import check, report
-from nodes.files.messages import NoRoom
+from nodes.files.messages import LeaseExpired, NoRoom
 from nodes.files.metadata import Metadata
 from nodes.files.namespace import Namespace
-from nodes.files.operations import Create, Lead, Remove, Stat, decode_outcomes
+from nodes.files.operations import Allocate, Begin, Configure, Create, Lead, Remove, Report, Stat, decode_outcomes
 from nodes.files.source import SourceReader
 from tests.docs.pages import ROOT
 from tests.nodes.files.conftest import System
+from tests.nodes.files.machine import Machine
 from zactor.errors import UserError
 from zactor.kernel.inspection import early_warnings
 from zactor.kernel.inspection import status as own_status
@@ -211,6 +212,38 @@ def test_an_index_of_the_wall_clock_leaves_room_for_inodes() -> None:
     )
 
     assert decode_outcomes(made)[0].inode > 1 << 40
+
+
+def test_a_put_ends_when_time_goes_back() -> None:
+    machine = Machine()
+    machine.do(Report("a", 1, "", 1 << 30, 0, 1 << 30), 0)
+    machine.do(Configure(1, 1 << 20), 0)
+    (inode,) = machine.do(Begin((None,))).inodes
+
+    machine.namespace.rewound(1 << 50)
+
+    with pytest.raises(LeaseExpired):
+        machine.do(Allocate(inode, 1, 1))
+
+
+def test_the_last_copy_is_kept_where_a_lost_log_has_moved_it() -> None:
+    system = filled(servers=2, copies=1)
+    holder, other = system.servers if system.content("/1").chunks[0].servers == ("store/0",) else system.servers[::-1]
+    system.kill("metadata")
+    before = folder_of(system, "metadata")
+    system.restart("metadata")
+    assert until_decided(system, LetGo(going=(holder,))).word == "yes"
+    system.run(1.0)
+
+    system.kill("metadata")
+    for key in folder_of(system, "metadata"):
+        del system.disk.files[key]
+    system.disk.files.update({key: bytearray(file) for key, file in before.items()})
+    system.restart("metadata")
+    system.run(60.0)
+
+    check_files(system, copies=1)
+    assert system.content("/1").chunks[0].servers == (other,)
 
 
 # --- room
