@@ -247,7 +247,7 @@ def test_two_lost_folders_of_three_are_said_and_recover_goes_on(peers: Peers) ->
     start(peers, *others)
     peers.stage.run(5.0)
 
-    assert all({"no_leader", "no_group"} & warnings(peers, name).keys() for name in peers.names)
+    assert [[*warnings(peers, name)] for name in (survivor, *others)] == [["no_leader"], ["state_lost"], ["state_lost"]]
     peers.stage.ask(survivor, Recover(), 10.0)
     until_whole(peers)
     assert peers.until_equal() == [b"a"]

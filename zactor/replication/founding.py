@@ -75,6 +75,8 @@ class Founding(Generic[A, R]):
         self._joined = Here(0, {})  # a member of the group that it is about to join
         self._is_older = self._is_inquiring = self._is_writing = self._is_recovering = False
         self.doubt: Doubt | None = None
+        self.is_lost = False
+        """Its launcher has found its folder missing, and it has heard no leader since."""
 
     @property
     def lack(self) -> str:
@@ -130,6 +132,7 @@ class Founding(Generic[A, R]):
         if setback.cause == "restored" and setback.wall_ns != known.restored_ns:
             await self.remember(lineage=next_lineage(known.lineage, setback.wall_ns), restored_ns=setback.wall_ns)
             actor.log.warning("state_restored", floor=self._known.lineage[0], because="a save was restored")
+        self.is_lost = setback.cause == "lost"
         self._is_older = setback.cause == "older" and bool(known.identity)
         if not self._is_older:
             await clear_setback(actor)

@@ -29,6 +29,8 @@ def wrong_settings(setting: Callable[[str], int]) -> Iterator[tuple[str, str]]:
 
 def warnings_of(member: Member[Any], founding: Founding[Any, Any], down: frozenset[str]) -> dict[str, str]:
     """Return the early warnings of a member, while the actors `down` are down."""
+    if founding.is_lost:
+        return {"state_lost": "its folder was missing or discarded, and no leader has brought it the log yet"}
     if not member.has_group:
         return {"no_group": f"it {founding.lack}"} if founding.is_kept_waiting else {}
     found = member.regrouping.warnings() if member.is_serving else {}

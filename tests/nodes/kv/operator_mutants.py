@@ -80,7 +80,7 @@ PAXOS = (
     *SHARED,
 )
 
-SEEDS: dict[str, tuple[int, ...]] = {"raft": (13, 6, 6, 17, 2, 1, 1), "paxos": (1, 0, 6, 38, 2, 1, 1)}
+SEEDS: dict[str, tuple[int, ...]] = {"raft": (13, 6, 6, 17, 2, 1, 1), "paxos": (1, 3, 6, 38, 2, 1, 1)}
 """For each, the first of the seeds with its fault that finds it."""
 
 MUTANTS = {
