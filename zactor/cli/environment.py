@@ -12,6 +12,7 @@ import msgspec
 from zactor.cli.common import say
 from zactor.errors import UserError
 from zactor.launchers.folders import Home, Lock, command_name
+from zactor.launchers.prepared import MARKS_FILE, marks_of_environment
 from zactor.topology.model import STOP_TIMEOUT_NS, Instance, Process, Topology
 
 NAMES_MAX = 5
@@ -76,17 +77,16 @@ def warn_of_shared(topology: Topology, changed: Collection[Process]) -> None:
             )
 
 
-def warn_of_launcher(lock: Lock, topology: Topology) -> None:
+def warn_of_launcher(home: Home, lock: Lock, topology: Topology) -> None:
     """Warn of variables that this command has and the launcher lacks: nodes get the environment of the launcher."""
     try:
-        entries = Path(f"/proc/{lock.pid}/environ").read_bytes().split(b"\0")
-    except OSError:  # it has ended, or belongs to another user
+        theirs = msgspec.json.decode((home.run_folder(lock.run) / MARKS_FILE).read_bytes(), type=dict[str, int])
+    except FileNotFoundError:  # it has just been started, or has an older zactor
         return
-    theirs = {name: value for name, _, value in (os.fsdecode(entry).partition("=") for entry in entries)}
     named = {name for process in topology.processes for name in process.environment} | topology.taken.keys()
     differing = [
         name
-        for name, value in sorted(os.environ.items())
+        for name, value in sorted(marks_of_environment().items())
         if theirs.get(name) != value and name not in named and not _OF_A_SESSION.fullmatch(name)
     ]
     if differing:

@@ -94,7 +94,7 @@ def _operate(verb: Verb, nodes: list[str], timeout: str | None, topology: str | 
             warn_of_shared(running, changed)
             running = replace(running, processes=tuple(_with_new(running, changed)))
         if verb in ("start", "restart"):
-            warn_of_launcher(lock, running)
+            warn_of_launcher(home, lock, running)
         if verb == "restart":
             warn(home, running, meant)
             check_states(home, running, meant, timeout_s)

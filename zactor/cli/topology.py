@@ -134,7 +134,7 @@ def up(
     if lock is not None and metrics is not None:
         raise UserError(f"--metrics is for a launch, and {topology.name} is running already; bring it down first")
     if lock is not None:
-        warn_of_launcher(lock, topology)
+        warn_of_launcher(home, lock, topology)
         if timeout is None and (before := _running(home, lock)) is not None:
             startup_s = with_stops(startup_s, before)
         raise typer.Exit(change_running(topology, home, lock, startup_s, consent=consent))

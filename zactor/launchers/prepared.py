@@ -13,11 +13,13 @@ import subprocess
 import sys
 import threading
 import weakref
+import zlib
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 
 from zactor.live import prepared
 from zactor.live.openfiles import raise_limit
+from zactor.text import readable
 
 _SET_CHILD_SUBREAPER, _GET_CHILD_SUBREAPER = 36, 37  # prctl(2)
 
@@ -27,6 +29,9 @@ _READ_AT_START = re.compile(r"(PYTHON|LD_|MALLOC_|GLIBC_|LC_|LANG|ZACTOR_|MSGPAC
 """Variables that the loader, the C library, Python or zactor's imports read only once, so a fork cannot change them."""
 
 Variables = frozenset[tuple[str, str]]
+
+MARKS_FILE = "environment.json"
+"""A file in a run's folder with the launcher's `marks_of_environment`, by which commands notice other values."""
 
 LATE_ANSWER_S = 2.0
 """How long a start that was cancelled waits for its process, in order to end it."""
@@ -112,6 +117,11 @@ class Prepared:
         finally:
             loop.remove_reader(channel.fileno())
             channel.close()
+
+
+def marks_of_environment() -> dict[str, int]:
+    """Return the variables that new processes inherit, each with 16 bits of a checksum: too few to tell a secret."""
+    return {readable(name): zlib.crc32(os.fsencode(value)) & 0xFFFF for name, value in os.environ.items()}
 
 
 def read_at_start(environment: Mapping[str, str]) -> Variables:

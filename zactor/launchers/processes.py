@@ -28,6 +28,7 @@ from zactor.launchers.images import Images
 from zactor.launchers.local import HOST_LOST, Engine
 from zactor.launchers.member import STOP_S as STOP_S
 from zactor.launchers.member import STOPPED_FILE, LaunchedProcess, NodeState, Outcome, how
+from zactor.launchers.prepared import MARKS_FILE, marks_of_environment
 from zactor.launchers.programs import Programs, kinds_of
 from zactor.launchers.reporter import Reporter
 from zactor.launchers.runfiles import RunFiles
@@ -124,6 +125,7 @@ class Processes:
         """Start all processes, and wait until every node is ready. Raises `StartFailed`; then call `stop`."""
         async with self._turn:
             self._files.write("run.json", self._topology)
+            self._files.write(MARKS_FILE, marks_of_environment())
             for member in self._members.values():
                 self._launch(member)
             try:
@@ -158,6 +160,7 @@ class Processes:
                 member.nodes[node].wanted, member.nodes[node].because = False, book.stopped[node]
         async with self._turn:
             self._files.write("run.json", self._topology)
+            self._files.write(MARKS_FILE, marks_of_environment())
             coming = [member for member in self._members.values() if member.gone is None and member.wanted()]
             for member in coming:
                 self._launch(member)
