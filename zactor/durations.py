@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import copy
-import dataclasses
 import functools
 import typing
 from datetime import timedelta
@@ -11,6 +10,8 @@ from typing import Any
 
 from zactor.units import Nanoseconds, Unit, parse_duration, to_ns
 from zactor.values.shapes import arms_of, bare
+
+_LISTINGS = ("__dataclass_fields__", "__struct_fields__", "_fields", "model_fields")
 
 
 def has_durations(annotation: Any, seen: frozenset[type] = frozenset()) -> bool:
@@ -39,12 +40,16 @@ def _within(value: Any, kind: Any) -> Any:
     origin, arguments = typing.get_origin(kind), typing.get_args(kind)
     if len(arms_of(kind)) > 1:
         return with_durations(value, kind)
+    if typing.is_typeddict(kind):
+        is_dict = isinstance(value, dict)
+        return {key: with_durations(each, _fields(kind).get(key)) for key, each in value.items()} if is_dict else value
     if origin is None and isinstance(value, kind):
-        fields = {name: with_durations(getattr(value, name), each) for name, each in _fields(kind).items()}
+        timed = {name: each for name, each in _fields(kind).items() if has_durations(each)}
+        fields = {name: with_durations(getattr(value, name), each) for name, each in timed.items()}
         if isinstance(value, tuple):
             return value._replace(**fields)  # type: ignore[attr-defined]
         if hasattr(value, "__struct_fields__"):
-            return value.__replace__(**fields) if hasattr(value, "__replace__") else value
+            return value.__replace__(**fields)
         value = copy.copy(value)
         for name, each in fields.items():
             object.__setattr__(value, name, each)  # it may be frozen
@@ -64,15 +69,14 @@ def _is_duration(annotation: Any) -> bool:
 
 @functools.lru_cache(1024)
 def _fields(kind: type) -> dict[str, Any]:
-    """Return the types of the fields of a dataclass, a struct, a named tuple or a pydantic model."""
-    if dataclasses.is_dataclass(kind):
-        names: Any = [each.name for each in dataclasses.fields(kind)]
-    else:
-        names = next(
-            filter(None, (getattr(kind, each, ()) for each in ("__struct_fields__", "_fields", "model_fields"))), ()
-        )
-    try:
-        hints = typing.get_type_hints(kind, include_extras=True) if names else {}
-    except NameError:  # a class within a function, whose annotations name others there
+    """Return the types of the fields of a dataclass, a struct, a named tuple, a typed dict or a pydantic model."""
+    listings = (getattr(kind, each, None) for each in _LISTINGS)
+    names = next((each for each in listings if isinstance(each, tuple | dict)), None)
+    if names is None and not typing.is_typeddict(kind):
         return {}
-    return {name: hints[name] for name in names if name in hints}
+    try:
+        hints = typing.get_type_hints(kind, include_extras=True)
+    except (NameError, TypeError):  # such as a class within a function, whose annotations name others there
+        return {}
+    own = {name: hint for name, hint in hints.items() if typing.get_origin(hint) is not typing.ClassVar}
+    return {name: hint for name, hint in own.items() if names is None or name in names}

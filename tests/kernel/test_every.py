@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypedDict
 
 import msgspec
 import pytest
@@ -126,6 +126,10 @@ class Limits(msgspec.Struct, frozen=True):
     longest: Duration | None = 5
 
 
+class Options(TypedDict):
+    pause: Duration
+
+
 class Pair(NamedTuple):
     pause: Duration
     count: int
@@ -138,6 +142,7 @@ def test_durations_have_their_type_at_any_depth_and_no_object_shares_a_setting()
         by_name: dict[str, list[Duration]]
         retry: Retry = Retry()
         limits: Limits = Limits()
+        options: Options = Options(pause=9)
         pair: Pair = Pair(6, 7)
         names: list[list[str]]
 
@@ -154,6 +159,7 @@ def test_durations_have_their_type_at_any_depth_and_no_object_shares_a_setting()
         *actor.by_name["a"],
     ]
     assert [(type(each), each) for each in found] == [(Nanoseconds, each) for each in (SECOND, 1, 2, 3, 5, 6, 8)]
+    assert type(actor.options["pause"]) is Nanoseconds
     assert (type(actor.retry.count), type(actor.pair.count), given["names"]) == (int, int, [["x"]])
 
 

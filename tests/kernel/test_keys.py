@@ -120,8 +120,9 @@ def test_the_subscription_of_a_program_follows_replicas():
         virtual = Virtual()
         papers = [virtual.add(f"p{number}").life.add(f"paper/{number}", Paper).cell for number in range(3)]
         subscription = AsyncSubscription(["paper/0"], Issue, "*", "paper")
-        subscription._join(virtual.add("@program"))
+        program = virtual.add("@program")
         virtual.start()
+        subscription._join(program)
         found = []
         for names in (["paper/0"], ["paper/0", "paper/1", "paper/2"], [], ["paper/2"]):
             subscription._follow(names)
@@ -133,4 +134,4 @@ def test_the_subscription_of_a_program_follows_replicas():
             found.append([each.key for each in await subscription.several(9)])
         return found
 
-    assert asyncio.run(heard()) == [["0"], ["0", "1", "2"], ["0", "1", "2"], ["2"]]
+    assert asyncio.run(asyncio.wait_for(heard(), 30)) == [["0"], ["0", "1", "2"], ["0", "1", "2"], ["2"]]
