@@ -147,10 +147,10 @@ def test_among_many_messages_the_slow_one_is_known_from_the_second_time_on() -> 
 
     # In the long run nobody pays for one bad moment.
     virtual.run(seconds=SLOW_EVERY_NS / 1e9)
-    for takes_ms in (60, 0):
+    for takes_ms in (0, 60, 0):
         outside.say("worker", Work(takes_ns=takes_ms * MS))
     virtual.run(seconds=1.0)
-    assert slow(virtual)[-1]["handled"] == 2
+    assert slow(virtual)[-1]["handled"] == 3
 
 
 def test_a_slow_start_is_logged_as_such() -> None:
