@@ -112,7 +112,7 @@ else:
                 cls.wire = wire or f"{plugin_name(cls.__module__)}.{name}"
                 cls.idempotent = idempotent
                 cls.signed = UNSIGNED
-                cls.former_names = former_names_of(cls) | former
+                cls.former_names = former_names_of.__wrapped__(cls) | former
                 cls._may_change = True
                 answers = [
                     typing.get_args(base)[0]

@@ -173,6 +173,19 @@ def test_a_number_of_numpy_is_sent_as_the_number_and_a_subclass_in_c_is_refused(
         stored.dumps(numpy.float64(0.5))
 
 
+@pytest.mark.parametrize("base", ["Message", "msgspec.Struct", "BaseModel"])
+def test_a_field_may_take_any_message_struct_or_model(base: str) -> None:
+    made = module(
+        f"class Inner({base}):\n    items: list[int]\nclass Outer(Message[None]):\n    inner: {base}".replace(
+            "Inner(Message)", "Inner(Message[None])"
+        )
+    )
+    message = made.Outer(inner=made.Inner(items=[1]))
+
+    assert sent(message, made.Outer) == detached(message) == message
+    assert detached(message).inner.items is not message.inner.items
+
+
 def test_what_does_no_harm_is_accepted() -> None:
     assert sent([1, 2], tuple[int, ...]) == (1, 2)
     assert sent([datetime.date(2026, 3, 2)], tuple[datetime.date, ...]) == (datetime.date(2026, 3, 2),)

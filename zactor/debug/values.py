@@ -187,7 +187,7 @@ class _Freezer:
             return _tagged("enum", kind.__module__, kind.__qualname__, [self.freeze(value.value)])
         if isinstance(value, tuple) and hasattr(kind, "_fields"):
             return _tagged("row", kind.__module__, kind.__qualname__, self._items((), value), value._fields)  # type: ignore[attr-defined]
-        is_generic = is_model(kind) and kind.__pydantic_generic_metadata__["origin"] is not None
+        is_generic = classes.generic_of(kind) is not kind or getattr(kind, "__pydantic_root_model__", False)
         if self._takes_attributes and (dataclasses.is_dataclass(kind) or is_model(kind)) and not is_generic:
             with contextlib.suppress(Unfrozen):  # else its class makes the rest from its fields
                 return self._object(value)
@@ -341,7 +341,8 @@ def _instance(tag: str, kind: Any, items: list[Any], more: list[Any]) -> Any:
     if tag == "object" and (is_model(kind) or hasattr(kind, "__dataclass_fields__")):
         return with_attributes(object.__new__(kind), dict(zip(more[0], items, strict=True)))
     if tag == "struct" and is_struct(kind):
-        return classes.made(kind, dict(zip([name for name, _ in names_of(kind)], items, strict=True)))
+        fields = dict(zip([name for name, _ in names_of(kind)], items, strict=True))
+        return classes.with_attributes(kind(**fields), fields)  # whatever its `__post_init__` makes of them
     raise Unfrozen(f"{kind.__qualname__} is another sort of class than it was in the run")
 
 

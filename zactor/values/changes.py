@@ -183,7 +183,7 @@ class Migration:
             what, _, mend = str(problem).partition(": ")
             names = {"name": next(iter(_names(old, fields["value"])), None)} if old and old.members else {}
             return StandIn(self._refuse(what, mend, "replaces its values"), fields | names)
-        generic = getattr(kind, "__pydantic_generic_metadata__", {}).get("origin") or kind
+        generic = classes.generic_of(kind)
         self.classes.add(generic)
         shape = shape_of(generic)
         self.is_changed |= (generic.__module__, generic.__qualname__) != stored[:2]

@@ -46,6 +46,8 @@ def without_imports() -> Iterator[None]:
 def class_named(module: str, name: str) -> type | None:
     """Return a class by its module and qualified name. The module is imported if that is needed, and allowed."""
     found: Any = sys.modules.get(module)
+    if isinstance(usual := getattr(found, name, None), type):
+        return usual
     if found is None and _may_import.get() and not module.endswith("__main__"):  # that would run a program
         try:
             found = importlib.import_module(module)
@@ -63,9 +65,17 @@ def class_named(module: str, name: str) -> type | None:
 
 
 def is_shipped(kind: Any) -> bool:
-    """Return whether a class is one of zactor's own or of its nodes. Those hold only what their fields declare."""
-    module = sys.modules.get(kind.__module__) if isinstance(kind, type) else None
+    """Return whether a class is one of zactor's own or of its nodes. Those hold only what their fields declare.
+
+    `Message` is none of them, since it stands for its subclasses.
+    """
+    module = sys.modules.get(kind.__module__) if isinstance(kind, type) and kind.__name__ != "Message" else None
     return (getattr(module, "__file__", None) or "").startswith(_OWN_FOLDERS)
+
+
+def generic_of(kind: type) -> type:
+    """Return `Page` for the pydantic model `Page[Item]`, and any other class itself."""
+    return getattr(kind, "__pydantic_generic_metadata__", {}).get("origin") or kind
 
 
 def with_subclasses(kind: type) -> list[type]:
@@ -81,7 +91,7 @@ def with_subclasses(kind: type) -> list[type]:
 def field_names(kind: Any) -> tuple[str, ...] | None:
     """Return the names of the fields of a class, with the private ones of a model; None if it has no fields."""
     if is_model(kind):
-        return (*kind.model_fields, *kind.__private_attributes__)
+        return (*kind.model_fields, *getattr(kind, "__private_attributes__", ()))  # `BaseModel` has none
     if is_struct(kind):
         return tuple(name for name, _ in names_of(kind))
     return tuple(kind._fields) if is_row(kind) else None
@@ -89,12 +99,18 @@ def field_names(kind: Any) -> tuple[str, ...] | None:
 
 def fields_in(value: Any) -> dict[str, Any]:
     """Return the fields of an object; of a model also the extra and private ones. Raises AttributeError."""
-    kind = value.__class__
-    if not is_model(kind):
-        return {name: getattr(value, name) for name in field_names(kind) or ()}
+    names, has_more = _public_names(value.__class__)
+    if not has_more:
+        return {name: getattr(value, name) for name in names}
     own = vars(value)
-    fields = {name: own[name] if name in own else getattr(value, name) for name in kind.model_fields}
+    fields = {name: own[name] if name in own else getattr(value, name) for name in names}
     return fields | (value.__pydantic_extra__ or {}) | (value.__pydantic_private__ or {})
+
+
+@functools.lru_cache(maxsize=4096)
+def _public_names(kind: Any) -> tuple[tuple[str, ...], bool]:
+    """Return the names of the fields that every object of a class has, and whether it is a model."""
+    return (tuple(kind.model_fields), True) if is_model(kind) else (field_names(kind) or (), False)
 
 
 def attributes_in(value: Any) -> dict[str, Any]:
@@ -184,6 +200,16 @@ def made(kind: Any, fields: Mapping[str, Any], is_set: Collection[str] | None = 
     # No struct is made without its `__post_init__`. So that gets copies, and what it has changed is set back.
     struct = kind(**{name: item if item.__class__.__hash__ else copy.deepcopy(item) for name, item in values.items()})
     return with_attributes(struct, values)
+
+
+def model_of(kind: Any, fields: dict[str, Any], is_set: Collection[str] | None = None) -> Any:
+    """Do a `made` for a model that has exactly these fields, and no private or extra ones."""
+    model, set_slot = object.__new__(kind), object.__setattr__
+    set_slot(model, "__dict__", fields)
+    set_slot(model, "__pydantic_fields_set__", set(fields if is_set is None else is_set))
+    set_slot(model, "__pydantic_extra__", None)
+    set_slot(model, "__pydantic_private__", None)
+    return model
 
 
 def _model(kind: Any, values: dict[str, Any], fields: Mapping[str, Any], is_set: Collection[str] | None) -> Any:

@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Collection, Mapping
 from typing import Any
 
-from zactor.values.classes import attributes_in, field_names, fields_in
+from zactor.values.classes import attributes_in, field_names, fields_in, generic_of
 from zactor.values.shapes import arms_of, class_of, is_model, is_typed_dict, item_types, pair_types, resolved, types_of
 from zactor.values.times import zone_of
 
@@ -79,7 +79,7 @@ def fits(annotation: Any, value: Any) -> bool:
             fits(type_, value[n]) for n, type_ in types_of(kind).items() if n in value
         )
     if is_model(own):
-        return isinstance(value, own.__pydantic_generic_metadata__["origin"] or own)  # type: ignore[attr-defined]
+        return isinstance(value, generic_of(own))
     if not isinstance(value, COLLECTIONS if own in COLLECTIONS else int | float if own is float else own):
         return False
     if field_names(own) is not None:

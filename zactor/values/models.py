@@ -7,19 +7,32 @@ model with serializers of its own. `exact_dump` says whether a dump is enough; i
 from __future__ import annotations
 
 import contextlib
+import datetime
+import decimal
+import enum
 import functools
+import math
 import types
 import typing
-from collections.abc import Mapping
+import uuid
+from collections.abc import Callable, Mapping
 from typing import Any
 
-from zactor.values.classes import allows_extra, made
+from zactor.values.classes import allows_extra, made, model_of
 from zactor.values.comparing import COLLECTIONS, same
 from zactor.values.renames import former_names_of
 from zactor.values.shapes import arms_of, class_of, is_model, is_struct, item_types, pair_types, resolved, types_of
+from zactor.values.times import has_text
 
 _JSON_OPTIONS = ("use_enum_values", "json_encoders", "ser_json_bytes", "ser_json_timedelta", "ser_json_temporal")
 """Options of a model by which its dump differs from that of the types of its fields."""
+
+
+_WAYS_TO_DUMP = ("model_dump", "__get_pydantic_core_schema__")
+_CHECKS = ("AfterValidator", "BeforeValidator", "Strict", "StringConstraints", "_PydanticGeneralMetadata")
+"""Metadata of fields that leaves their dump as it is."""
+
+_TEXTS = (datetime.datetime, decimal.Decimal, datetime.date, uuid.UUID)
 
 
 class Ambiguous(ValueError):
@@ -55,11 +68,75 @@ def exact_dump(value: Any) -> tuple[Any] | None:
     kind = value.__class__
     with contextlib.suppress(Exception):  # serializers are people's code
         plain = dump_of(value)
-        if isinstance(plain, dict) and not allows_extra(kind):  # for readers that still have the former names
+        if (
+            former_names_of(kind) and isinstance(plain, dict) and not allows_extra(kind)
+        ):  # for readers that still have the former names
             plain = {was: plain[name] for name, was in former_names_of(kind).items() if was} | plain
-        if same(_model(kind, plain, is_trial=True), value):
+        if _is_usual(kind)(value) or same(_model(kind, plain, is_trial=True), value):
             return (plain,)
     return None
+
+
+def _is_usual(annotation: Any) -> Callable[[Any], bool]:
+    """Return a quick test for values of a type whose dump is known to bring them back."""
+    if is_model(annotation):
+        return _is_usual_model(annotation)
+    own, parts = class_of(annotation), typing.get_args(annotation)
+    if annotation in (str, int, bool, type(None), datetime.date, uuid.UUID) or _is_simple_enum(annotation):
+        return lambda value: value.__class__ is annotation
+    if annotation in (float, decimal.Decimal):
+        return lambda value: value.__class__ is annotation and math.isfinite(value)
+    if annotation is datetime.datetime:
+        return lambda value: value.__class__ is annotation and has_text(value)
+    if len(arms_of(annotation)) == 2 and type(None) in parts:
+        other = _is_usual_later(parts[parts[0] is type(None)])
+        return lambda value: value is None or other(value)
+    if parts and (own is list or (own is tuple and parts[-1] is Ellipsis)):
+        item = _is_usual_later(parts[0])
+        return lambda value: value.__class__ is own and all(map(item, value))
+    if own is dict and parts[:1] == (str,):
+        key, item = _is_usual(str), _is_usual_later(parts[1])
+        return lambda value: value.__class__ is own and all(map(key, value)) and all(map(item, value.values()))
+    return lambda _value: False
+
+
+def _is_usual_later(annotation: Any) -> Callable[[Any], bool]:
+    """Do as `_is_usual`, also for a model that contains itself."""
+    return (lambda value: _is_usual_model(annotation)(value)) if is_model(annotation) else _is_usual(annotation)
+
+
+def _is_simple_enum(kind: Any) -> bool:
+    is_enum = isinstance(kind, type) and issubclass(kind, enum.Enum) and not issubclass(kind, enum.Flag)
+    return is_enum and {type(member.value) for member in kind} in ({str}, {int})
+
+
+@functools.lru_cache(maxsize=4096)
+def _is_usual_model(kind: Any) -> Callable[[Any], bool]:
+    fields = kind.model_fields
+    options = (type(each) for field in fields.values() for each in field.metadata)
+    if (
+        usual_fields(kind) is None
+        or kind.model_config.get("serialize_by_alias")
+        or any(field.exclude or getattr(field, "exclude_if", None) for field in fields.values())
+        or any(each.__module__ != "annotated_types" and each.__name__ not in _CHECKS for each in options)
+        or not all(getattr(kind, name).__module__.startswith("pydantic") for name in _WAYS_TO_DUMP)
+    ):
+        return lambda _value: False
+    tests = {name: _is_usual_later(field.annotation) for name, field in fields.items()}
+
+    def is_usual(value: Any) -> bool:
+        if value.__class__ is not kind or (own := value.__dict__).keys() != tests.keys():
+            return False
+        return all([test(own[name]) for name, test in tests.items()])  # noqa: C419 - faster
+
+    return is_usual
+
+
+@functools.lru_cache(maxsize=4096)
+def usual_fields(kind: Any) -> dict[str, Any] | None:
+    """Return the types of the fields of a model that consists of nothing else, and has the usual dump."""
+    has_more = kind.__private_attributes__ or kind.__pydantic_root_model__ or allows_extra(kind)
+    return None if has_more or _has_own_dump(kind) else types_of(kind)
 
 
 def from_dump(kind: Any, plain: Any) -> Any:
@@ -91,6 +168,9 @@ def from_stored_dump(kind: Any, plain: Any) -> Any:
 
 
 def _model(kind: Any, plain: Any, *, is_trial: bool) -> Any:
+    known = usual_fields(kind)
+    if known is not None and plain.__class__ is dict and plain.keys() == known.keys():
+        return model_of(kind, {name: _value(type_, plain[name], is_trial) for name, type_ in known.items()})
     if _has_own_dump(kind) or kind.__private_attributes__:
         if is_trial and _has_validators(kind):
             raise ValueError("its validators would run again")
@@ -137,6 +217,8 @@ def _value(annotation: Any, plain: Any, is_trial: bool) -> Any:
     """Return the value of a part of a dump, by its type alone. Raises ValueError and TypeError."""
     if annotation is plain.__class__:
         return plain
+    if annotation in _TEXTS:
+        return adapter_of(annotation).validate_python(plain)
     kind = resolved(annotation)
     own = class_of(kind)
     if kind is Any or kind is plain.__class__:

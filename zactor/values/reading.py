@@ -155,7 +155,7 @@ class Reader:
     def _declared(self) -> dict[type, None]:
         """The classes of people that the type names, in their order."""
         found = [own for own in map(class_of, types_in(self._kind)) if isinstance(own, type)]
-        found += [getattr(own, "__pydantic_generic_metadata__", {}).get("origin") or own for own in found]
+        found += [classes.generic_of(own) for own in found]
         return {own: None for own in found if own.__module__ not in ("builtins", "typing", "collections.abc")}
 
     def _extension(self, code: int, content: memoryview) -> Any:

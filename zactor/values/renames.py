@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import sys
 from collections.abc import Mapping
 from typing import Any
@@ -59,6 +60,7 @@ class _Pending:
         delattr(owner, own_name)
 
 
+@functools.lru_cache(maxsize=4096)
 def former_names_of(kind: type) -> dict[str, str]:
     """Return the former name of each renamed field of a class."""
     found: dict[str, str] = {}

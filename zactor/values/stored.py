@@ -9,9 +9,11 @@ are made. Equal sets have equal bytes, whatever the hashes of the process are.
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import datetime
 import decimal
 import enum
+import functools
 import typing
 import uuid
 from collections import Counter, OrderedDict, defaultdict, deque
@@ -133,6 +135,10 @@ class Writer:
             return exactly(value)
         if kind is datetime.datetime or kind is datetime.time:
             return _time(value)
+        if kind in self.classes and (names := _simple_fields(kind)) is not None:  # the usual object, a short way
+            fields = value.__dict__
+            if tuple(fields) == names:
+                return _TAGS["class"], kind.__module__, kind.__qualname__, self._fields(kind, fields)
         return (_TAGS["unset"], None) if value is msgspec.UNSET else self._object(value)
 
     def _each(self, values: Collection[Any]) -> list[Any]:
@@ -242,11 +248,18 @@ class Writer:
             return self._type(parts[0])
         if own is typing.Literal or len(arms_of(annotation)) > 1:
             return ("literal", parts) if own is typing.Literal else ("union", [self._type(each) for each in parts])
-        if is_model(own) and (generic := own.__pydantic_generic_metadata__)["origin"] is not None:
-            own, parts = generic["origin"], generic["args"]
+        if is_model(own) and classes.generic_of(own) is not own:
+            own, parts = classes.generic_of(own), own.__pydantic_generic_metadata__["args"]
         if not isinstance(own, type) or own is type(None):
             return "..." if own is Ellipsis else None if own in (None, type(None)) else "any"
         return *self._name(own), [self._type(each) for each in parts]
+
+
+@functools.lru_cache(maxsize=4096)
+def _simple_fields(kind: Any) -> tuple[str, ...] | None:
+    """Return the fields of a dataclass that has all its attributes in its `__dict__`."""
+    is_simple = dataclasses.is_dataclass(kind) and not issubclass(kind, enum.Enum)
+    return field_names(kind) if is_simple and not any("__slots__" in vars(each) for each in kind.__mro__) else None
 
 
 def _fields_in(value: Any) -> dict[str, Any]:
@@ -350,7 +363,7 @@ def keys_for_people(keys: list[Any], text: Callable[[Any], str] = str) -> list[s
 
 def class_for(stored: StoredObject, find: Find = class_named) -> type:
     """Return the class of an object. Raises LookupError."""
-    arguments = (stored.more or {}).get("arguments", ())
+    arguments = stored.more.get("arguments", ()) if stored.more else ()
     kind: type = _type_of((stored.module, stored.name, arguments), find)
     return kind
 
@@ -381,8 +394,12 @@ def object_of(stored: StoredObject, kind: Any = None, new_names: dict[str, str] 
     """Return an object. New fields get their defaults, and those that are gone are left out."""
     kind = kind or class_for(stored)
     fields, more = stored.fields, stored.more or {}
+    if not (more or new_names) and fields.__class__ is dict and tuple(fields) == _simple_fields(kind):
+        return classes.with_attributes(object.__new__(kind), fields)
     if issubclass(kind, enum.Enum):
         return kind(fields["value"])
+    if stored.more is not None and more.keys() <= {"set"} and not new_names and _has_usual_fields(kind, fields):
+        return classes.model_of(kind, fields, more.get("set"))
     attributes = more.get("attributes", {})
     names = field_names(kind)
     if names is None:
@@ -405,6 +422,12 @@ def object_of(stored: StoredObject, kind: Any = None, new_names: dict[str, str] 
     is_set = [(new_names or {}).get(name, name) for name in more["set"]] if "set" in more else None
     value = classes.made(kind, fields, is_set)
     return classes.with_attributes(value, {name: item for name, item in attributes.items() if name not in names})
+
+
+def _has_usual_fields(kind: Any, fields: Any) -> bool:
+    """Return whether these are exactly the fields of a model, as they are in it."""
+    known = models.usual_fields(kind) if is_model(kind) else None
+    return known is not None and list(fields) == list(known) and FieldDump not in map(type, fields.values())
 
 
 def _without_fields(kind: Any, content: Any) -> Any:

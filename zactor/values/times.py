@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import datetime
-import sys
 from typing import Any, TypeAlias
 
 Time: TypeAlias = datetime.datetime | datetime.time
@@ -19,11 +18,11 @@ def zone_of(time: Time) -> Zone | None:
     zone: Any = time.tzinfo
     if zone is None:
         return "none", None
-    if isinstance(getattr(zone, "key", None), str):
-        return "zoneinfo", zone.key
-    if (offset := zone.utcoffset(None)) is not None:
-        return "fixed", offset // _MICROSECOND
     library = zone.__class__.__module__.partition(".")[0]
+    if isinstance(getattr(zone, "key", None), str):
+        return library if library in ("dateutil", "pendulum") else "zoneinfo", zone.key
+    if (offset := zone.utcoffset(None)) is not None:
+        return "pendulum" if library == "pendulum" else "fixed", offset // _MICROSECOND
     if library == "pytz":
         return library, (zone.zone, zone._utcoffset // _MICROSECOND, zone._tzname)
     if library == "dateutil" and "/zoneinfo/" in getattr(zone, "_filename", ""):
@@ -51,10 +50,11 @@ def _zone(library: str, name: Any) -> Any:
     if library == "fixed":
         return datetime.timezone(name * _MICROSECOND)
     if library == "pytz":  # it has an object for each offset of a zone
-        __import__(library)
-        zone = sys.modules[library].timezone(name[0])
+        zone = __import__(library).timezone(name[0])
         offsets = {(each._utcoffset // _MICROSECOND, each._tzname): each for each in zone._tzinfos.values()}
         return offsets[name[1], name[2]]
+    if library == "pendulum":  # its times take no other zones
+        return __import__(library).timezone(name if isinstance(name, str) else name // 10**6)
     import zoneinfo  # most processes never need it
 
     zone = zoneinfo.ZoneInfo(name)  # which refuses a name that leads to another file
