@@ -183,7 +183,7 @@ class Migration:
             what, _, mend = str(problem).partition(": ")
             names = {"name": next(iter(_names(old, fields["value"])), None)} if old and old.members else {}
             return StandIn(self._refuse(what, mend, "replaces its values"), fields | names)
-        generic = classes.generic_of(kind)
+        generic: Any = classes.generic_of(kind)
         self.classes.add(generic)
         shape = shape_of(generic)
         self.is_changed |= (generic.__module__, generic.__qualname__) != stored[:2]

@@ -60,7 +60,7 @@ def class_named(module: str, name: str) -> type | None:
         found = getattr(found, part, None)
     kind = getattr(found, last + bracket + arguments, None)
     if kind is None and bracket and isinstance(generic := getattr(found, last, None), type):
-        kind = next((each for each in generic.__subclasses__() if each.__qualname__ == name), None)
+        kind = next((each for each in with_subclasses(generic) if each.__qualname__ == name), None)
     return kind if isinstance(kind, type) else None
 
 

@@ -261,7 +261,8 @@ def field_adapter(kind: Any, name: str) -> Any:
     field = kind.model_fields[name]
     whole = typing.cast("Any", typing.Annotated)[field.annotation, *field.metadata, None]
     # As the item of a list, since a model or a dataclass alone takes no configuration.
-    return pydantic.TypeAdapter(types.GenericAlias(list, whole), config={"arbitrary_types_allowed": True})
+    in_list: Any = types.GenericAlias(list, whole)
+    return pydantic.TypeAdapter(in_list, config={"arbitrary_types_allowed": True})
 
 
 @functools.lru_cache(maxsize=4096)

@@ -162,10 +162,10 @@ class Reader:
         if code not in OBJECTS:
             return extension(code, content, self._extension)
         if code == DECLARED:
-            return self.stored(bytes(content))
+            return self.of_stored(bytes(content))
         return stored.loads(bytes(content), _same, make=self._object_or_fields)
 
-    def stored(self, content: bytes) -> Any:
+    def of_stored(self, content: bytes) -> Any:
         """Decode a value in the form of `stored.py`. Raises ValueError."""
         return stored.loads(content, _same, make=self._object)
 
@@ -240,7 +240,7 @@ class Reader:
             raise problem
         fields = {name: self.part(types[name], parts[key]) for name, key in keys.items() if key in parts}
         if not dataclasses.is_dataclass(own):
-            return own(**fields)  # type: ignore[operator]
+            return own(**fields)
         value = classes.made(own, fields)
         if hasattr(value, "__post_init__"):  # as the decoder in C does
             value.__post_init__()

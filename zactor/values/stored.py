@@ -243,13 +243,14 @@ class Writer:
 
     def _type(self, annotation: Any) -> Any:
         """Return an argument of a generic model as plain values."""
-        own, parts = class_of(annotation), typing.get_args(annotation)
+        own: Any = class_of(annotation)
+        parts = typing.get_args(annotation)
         if own is typing.Annotated:
             return self._type(parts[0])
         if own is typing.Literal or len(arms_of(annotation)) > 1:
             return ("literal", parts) if own is typing.Literal else ("union", [self._type(each) for each in parts])
         if is_model(own) and classes.generic_of(own) is not own:
-            own, parts = classes.generic_of(own), own.__pydantic_generic_metadata__["args"]
+            own, parts = classes.generic_of(own), annotation.__pydantic_generic_metadata__["args"]
         if not isinstance(own, type) or own is type(None):
             return "..." if own is Ellipsis else None if own in (None, type(None)) else "any"
         return *self._name(own), [self._type(each) for each in parts]
@@ -258,7 +259,7 @@ class Writer:
 @functools.lru_cache(maxsize=4096)
 def _simple_fields(kind: Any) -> tuple[str, ...] | None:
     """Return the fields of a dataclass that has all its attributes in its `__dict__`."""
-    is_simple = dataclasses.is_dataclass(kind) and not issubclass(kind, enum.Enum)
+    is_simple = not issubclass(kind, enum.Enum) and dataclasses.is_dataclass(kind)
     return field_names(kind) if is_simple and not any("__slots__" in vars(each) for each in kind.__mro__) else None
 
 

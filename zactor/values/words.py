@@ -125,12 +125,12 @@ def _has_objects(value: Any) -> bool:
     if isinstance(value, Mapping | list | tuple | set | frozenset):
         return any(map(_has_objects, value.values() if isinstance(value, Mapping) else value))
     is_zoned = isinstance(value, datetime.datetime | datetime.time) and not has_text(value)
-    return is_zoned or field_names(type(value)) is not None or hasattr(value, "get_secret_value")
+    return is_zoned or field_names(value.__class__) is not None or hasattr(value, "get_secret_value")
 
 
 def _of_a_program(digits: Any, annotation: Any) -> Any:
     try:
-        value = reader_of(annotation).stored(bytes.fromhex(digits))
+        value = reader_of(annotation).of_stored(bytes.fromhex(digits))
     except (ValueError, TypeError) as problem:
         raise WrongValueError((), f"the value that the program gave cannot be read: {problem}") from None
     if not fits(annotation, value):
