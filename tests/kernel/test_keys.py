@@ -126,11 +126,11 @@ def test_the_subscription_of_a_program_follows_replicas():
         found = []
         for names in (["paper/0"], ["paper/0", "paper/1", "paper/2"], [], ["paper/2"]):
             subscription._follow(names)
-            virtual.run()
+            virtual.run(seconds=0.1)
             await subscription.ready()
             for paper in papers:
                 paper.actor.publish(paper.actor.issues, Issue(key=paper.name[-1]))
-            virtual.run()
+            virtual.run(seconds=0.1)
             found.append([each.key for each in await subscription.several(9)])
         return found
 

@@ -8,7 +8,6 @@ collector runs at Python's own pace, and less often only while the kernel makes 
 from __future__ import annotations
 
 import gc
-import time
 from collections.abc import Callable
 
 COLLECT_AFTER = 50_000
@@ -20,8 +19,8 @@ GROWTH = 4
 OBJECTS_MAX = 20
 """New objects for each message or actor up to which they count as the kernel's."""
 
-GARBAGE_MIN, GARBAGE_S = 30, 10.0
-"""A run that frees so many objects keeps Python's own pace for so many seconds."""
+GARBAGE_MIN, GARBAGE_RUNS = 30, 20
+"""A run that frees so many objects keeps Python's own pace for so many runs."""
 
 
 class Collector:
@@ -30,7 +29,7 @@ class Collector:
     def __init__(self, work: Callable[[], int]) -> None:
         self._work, self._worked = work, work()
         self._usual = self._present = gc.get_threshold()
-        self._usual_until_s = 0.0
+        self._usual_runs = 0
 
     def begin(self) -> None:
         """Exempt all that was imported from collections, and begin to set the pace."""
@@ -47,9 +46,8 @@ class Collector:
             return
         before, self._worked = self._worked, self._work()
         young = self._present[0]
-        if info["collected"] >= GARBAGE_MIN:
-            self._usual_until_s = time.monotonic() + GARBAGE_S
-        if time.monotonic() < self._usual_until_s or abs(self._worked - before) * OBJECTS_MAX < young:
+        self._usual_runs = GARBAGE_RUNS if info["collected"] >= GARBAGE_MIN else max(0, self._usual_runs - 1)
+        if self._usual_runs or abs(self._worked - before) * OBJECTS_MAX < young:
             self._set(self._usual)
         else:
             self._set((min(young * GROWTH, COLLECT_AFTER), 20, 100))
