@@ -337,6 +337,11 @@ class Child(Told):
         if not self._commands.is_closing():
             self._commands.write(encode_line(command))
 
+    def stop(self, because: str) -> None:
+        """Tell it to stop. If somebody has paused it with a signal, it goes on, so that it can stop in order."""
+        super().stop(because)
+        self.resume()
+
     def signal(self, number: int) -> None:
         """Send it a signal, unless it has ended."""
         if not self._has_ended:

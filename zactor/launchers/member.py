@@ -22,7 +22,7 @@ from zactor.topology.stopping import ENDING_S
 from zactor.units import format_duration
 
 STOP_S = 1.5
-"""Seconds for a process to stop before it is killed, if none of its nodes can be at work."""
+"""Seconds for a process to stop before it is killed, if none of its nodes has begun."""
 
 STOPPED_FILE = "stopped.json"
 """A file in a run's folder, for `down`: the `Outcome` of the run's end, if the stop of a node was cut short."""
@@ -192,8 +192,7 @@ class LaunchedProcess:
 
     def patience_s(self) -> float:
         """Return the seconds in which it has to end, after it was told to stop or a node of it has stopped."""
-        is_paused = any(fault.do == "pause" for fault in self.faults.values())
-        if self.endpoint is None or is_paused:  # its nodes have not begun, or cannot go on
+        if self.endpoint is None:  # its nodes have not begun
             return STOP_S
         return ENDING_S + self.process.stop_timeout_ns / 1e9
 

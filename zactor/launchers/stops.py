@@ -64,6 +64,8 @@ class Stops:
 
     def _tell(self, member: LaunchedProcess, handle: Handle, because: str) -> None:
         handle.stop(because)
+        if any(fault.do == "pause" for fault in member.faults.values()):
+            handle.resume()
         if member.overdue is None:
             self._told.add(member)
             member.progress_s = asyncio.get_running_loop().time()
