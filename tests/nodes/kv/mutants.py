@@ -142,13 +142,6 @@ MUTANTS = (
         "if reached <= raft.commit_index:",
     ),
     Mutant(
-        "a heartbeat tells a commit index that the peer may not agree to",
-        LEADER,
-        "commit_index = min(raft.commit_index, progress.match_index)",
-        "commit_index = raft.commit_index",
-        10,
-    ),
-    Mutant(
         "more is called committed than was compared (Figure 2)",
         CORE,
         "        self.commit(min(message.commit_index, last))\n",

@@ -64,7 +64,6 @@ MUTANTS = (
         SCOUT,
         "known.ballot < each.ballot",
         "known.ballot > each.ballot",
-        23,
     ),
     Mutant(
         "what others have accepted is not adopted (P2c)",
