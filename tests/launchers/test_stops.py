@@ -92,3 +92,31 @@ def test_the_waits_of_commands_add_up_the_timeouts_along_the_links() -> None:
     assert stop_seconds(chain.processes[:2]) == 1 + 2 + 60 + 2 * ENDING_S
     assert with_stops(30, chain, {"store"}) > 60 + ENDING_S
     assert with_stops(30, chain, {"front"}) == 30
+
+
+def test_a_waiter_that_pauses_between_its_looks_misses_no_change(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("zactor.launchers.processes.SLOW_LOOK_S", -1)
+
+    async def main() -> None:
+        story = Story(tmp_path)
+        await story.up()
+        looks = {"slow": 0, "quick": 0}
+
+        def slow() -> bool:
+            looks["slow"] += 1
+            sum(range(100_000))
+            return story.run.nodes["a"].state == "restarting"
+
+        def quick() -> None:
+            looks["quick"] += 1
+
+        waiters = [asyncio.ensure_future(story.run._until(each)) for each in (slow, quick)]
+        await story.turns(lambda: all(looks.values()))
+        story.engine.last("a").on_report(life("a", "restarting", "it has failed"))
+
+        await asyncio.wait_for(waiters[0], PATIENCE_S)
+        waiters[1].cancel()
+
+    asyncio.run(main())

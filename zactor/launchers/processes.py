@@ -321,9 +321,10 @@ class Processes:
             if condition():
                 return
             self._changed.clear()
-            if (spent_s := time.thread_time() - began_s) > SLOW_LOOK_S:  # many nodes: handle their reports in batches
+            spent_s = time.thread_time() - began_s
+            await self._changed.wait()  # before any pause, in which another waiter may clear the event
+            if spent_s > SLOW_LOOK_S:  # many nodes: handle their reports in batches
                 await asyncio.sleep(10 * spent_s)
-            await self._changed.wait()
 
     def _homes(self, names: Iterable[str]) -> dict[str, LaunchedProcess]:
         homes = {name: member for member in self._members.values() for name in member.nodes}
