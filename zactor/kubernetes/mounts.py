@@ -12,14 +12,13 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import msgspec
-
 from zactor.errors import UserError
 from zactor.kubernetes.inside import FOLDER, NAME
 from zactor.launchers import shipping
 from zactor.launchers.shipping import Gap, named_files, texts_in
 from zactor.launchers.sources import Shipment, gathered_in, origin_of
 from zactor.topology import source
+from zactor.topology.compose import as_text, escaped
 from zactor.topology.diagnostics import Report
 from zactor.topology.environment import Environments
 from zactor.topology.model import Node, Topology
@@ -28,8 +27,6 @@ INCLUDED = ".secrets.yaml"
 
 SECRET_LENGTH_MIN = 4
 """Characters of a secret that is also looked for in other settings and in data files. A shorter one is in most."""
-
-_encode = msgspec.json.Encoder(decimal_format="number").encode
 
 
 class Mounts:
@@ -91,14 +88,14 @@ class Mounts:
         for name, node in topology.nodes.items():
             for setting, value in list(public["nodes"][name].get("settings", {}).items()):
                 if setting in node.secrets and value is not None:
-                    hide(("nodes", name, "settings", setting), _escaped(node.settings[setting]))
+                    hide(("nodes", name, "settings", setting), escaped(node.settings[setting]))
                 elif self._has_secret(value):
                     hide(("nodes", name, "settings", setting), value)
         for path, entries, variables in _layers(public, topology):
             written = entries.get("env", {})
             for name, value in variables.items():
                 if name not in written:
-                    hide((*path, "env", name), _escaped(value))
+                    hide((*path, "env", name), escaped(value))
             for name in [name for name, value in written.items() if self._has_secret(value)]:
                 hide((*path, "env", name), written[name])
             entries.pop("env_file", None)
@@ -182,19 +179,5 @@ def _parsed(topology: Topology) -> dict[str, Any]:
     return found
 
 
-def _escaped(value: Any) -> Any:
-    """Return a value in which no text is taken for a variable."""
-    if isinstance(value, dict):
-        return {key: _escaped(item) for key, item in value.items()}
-    if isinstance(value, list | tuple):
-        return [_escaped(item) for item in value]
-    return re.sub(r"\$\{[^}]*\}", r"$\g<0>", value) if isinstance(value, str) else value
-
-
 def _text(tree: dict[str, Any]) -> bytes:
-    """Return a tree as JSON that a reader of YAML takes as it is."""
-    text = msgspec.json.format(_encode(tree), indent=2).decode()
-    return (
-        re.sub("[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]", lambda sign: f"\\u{ord(sign[0]):04x}", text).encode()
-        + b"\n"
-    )
+    return f"{as_text(tree)}\n".encode()

@@ -18,7 +18,7 @@ from zactor.launchers import way
 from zactor.launchers.folders import file_of
 from zactor.launchers.shipping import inherited
 from zactor.launchers.sources import gathered_in
-from zactor.topology.compose import VARIABLE, Overrides
+from zactor.topology.compose import VARIABLE, Overrides, as_text, escaped
 from zactor.topology.model import Topology
 from zactor.topology.resources import resources_of
 from zactor.topology.stopping import stop_seconds
@@ -79,7 +79,7 @@ class Service:
     """The service of a topology whose state is below `folder`. `user` is "" for a unit of the user's own.
 
     `variables` are those that the topology and its code take from this environment. They may be secret, so they go into
-    a file of their own. So do all overrides if the topology has a secret: anybody can read a command line.
+    a file of their own. So do all overrides if it has a secret or an `env`: anybody can read a command line.
     """
 
     def __init__(self, topology: Topology, folder: Path, user: str, overrides: Overrides, piped: str = "") -> None:
@@ -87,6 +87,7 @@ class Service:
         self._here = [name for name, host in topology.hosts.items() if way.is_this_computer(host)]
         self._overrides = [self._anywhere(line, piped) for lines in overrides.values() for line in lines]
         is_secret = any(name in node.settings for node in topology.nodes.values() for name in node.secrets)
+        is_secret |= any(process.environment for process in topology.processes)
         hidden = len(self._overrides if is_secret else overrides.get(VARIABLE, ()))
         self._flags = [f"--set={line}" for line in self._overrides[hidden:]]
         self.variables = dict(topology.taken)
@@ -99,8 +100,7 @@ class Service:
         """Return an override that means the same in another folder, and without standard input."""
         target, _, value = override.partition("=")
         if value == "@-" and piped:
-            secret = re.sub(r"\$\{[^}]*\}", r"$\g<0>", piped.rstrip("\r\n"))
-            return f"{target}={json.dumps(secret, ensure_ascii=False)}"
+            return f"{target}=" + as_text(escaped(piped.rstrip("\r\n")))
         sources = {os.path.abspath(each) for each in self._topology.secret_sources}
 
         def absolute(found: re.Match[str]) -> str:
