@@ -66,10 +66,10 @@ MISTAKES = (
         (Namespace, "_lead", "max(self.next_inode, least)", "self.next_inode"),
     ),
     Mistake(
-        "the index after a restore is taken for an inode, which is too large",
+        "a put goes on whose chunks went with the restore",
         "restore",
-        1,
-        (Namespace, "_lead", "self._index // CLOCK_STEP", "self._index"),
+        31,
+        (Namespace, "rewound", "sorted(self.writes.puts)", "()"),
     ),
 )
 
