@@ -18,7 +18,7 @@ from typing import Any
 import pytest
 
 from tests.durability.ground import Ground
-from tests.live.running import zactor
+from tests.live.running import private_runtime, zactor
 from tests.values.samples import module
 from zactor import Refused
 from zactor.debug.recording import read
@@ -114,8 +114,15 @@ at = datetime(2026, 3, 2, tzinfo=ZoneInfo("Asia/Tokyo"))
     assert [str(each.at.tzinfo) for each in made.Taker.seen] == ["Asia/Tokyo", "UTC+09:00"]
 
 
+@pytest.fixture
+def runtime() -> Iterator[Path]:
+    with private_runtime() as folder:
+        yield folder
+
+
 @pytest.mark.live
 @pytest.mark.extra
+@pytest.mark.usefixtures("runtime")
 def test_a_state_folder_and_a_save_open(old: Path, tmp_path: Path) -> None:
     def run(*given: str) -> str:
         return zactor(*given, folder=tmp_path).stdout

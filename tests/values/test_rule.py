@@ -18,6 +18,7 @@ from zactor import Actor, ActorFailed, Message, Overloaded, on
 from zactor.durability.copies import attributes_of
 from zactor.message import detached
 from zactor.sim.virtual import Virtual
+from zactor.topics import Interest
 from zactor.units import Duration, Nanoseconds
 from zactor.values import codec, stored, words
 from zactor.values.classes import without_imports
@@ -79,6 +80,40 @@ def test_an_ask_to_a_full_mailbox_is_overloaded(process: str) -> None:
     with pytest.raises(Overloaded, match="the mailbox of keeper holds 2 messages"):
         virtual.result(waits[2])
     assert virtual.result(waits[1]) == [1]
+
+
+@pytest.mark.parametrize("process", ["p", "q"])
+def test_each_subscriber_timer_and_told_actor_has_a_copy_of_its_own(process: str) -> None:
+    made = module("""
+class Items(Message[None]):
+    items: list[int]
+class Go(Message[None]):
+    pass
+seen = []
+class Taker(Actor):
+    @on
+    def take(self, message: Items) -> None:
+        seen.append(list(message.items))
+        message.items.append(9)
+class Sender(Taker, durable=True):
+    news: Topic[Items]
+    @on
+    def go(self, message: Go) -> None:
+        self.items = [1]
+        self.publish(self.news, Items(items=self.items))
+        self.after(0.1, Items(items=self.items))
+        self.tell(Ref("one"), Items(items=self.items))
+        self.items.append(2)
+""")
+    takers = {"one": made.Taker, "two": made.Taker}
+    ground = Ground(**{"p": {"a": made.Sender} | takers} if process == "p" else {"p": {"a": made.Sender}, "q": takers})
+    for name in takers:
+        ground.cell(name).kernel.life.add_topics(name, {"a": (Interest(),)}, {}, {})
+    ground.run(1)
+    ground.ask(made.Go())
+    ground.run(1)
+
+    assert made.seen == [[1]] * 4
 
 
 def test_a_message_that_cannot_change_is_shared_and_not_prepared() -> None:

@@ -20,7 +20,8 @@ from zactor.values.stored import keys_for_people, loads
 from zactor.version import VERSION
 
 FIRST_LINE = b"the state of a durable actor of zactor\n"
-FORMAT = 1
+FORMAT = 2
+"""Format 2 has longer timers, and more forms of objects. A copy without both has format 1, for zactor 0.1.0."""
 
 PIECE_SIZE = 512 << 10
 """Bytes of a copy in one message, unless one entry has more."""
@@ -57,8 +58,9 @@ def _entry(key: str, content: msgspec.Raw) -> Any:
 def write_copy(entries: Entries) -> bytes:
     """Return a copy of attributes, tables, timers and chance."""
     values = entries.values
+    number = FORMAT if entries.shapes() or any(entries.of(TIMER)) else 1
     body = encode(
-        (FORMAT, VERSION, {key: values[key] for key in sorted(values) if key[0] in OWN or key == NUMBER + TIMER})
+        (number, VERSION, {key: values[key] for key in sorted(values) if key[0] in OWN or key == NUMBER + TIMER})
     )
     return FIRST_LINE + crc32c(body).to_bytes(4, "little") + body
 
