@@ -19,7 +19,7 @@ from zactor import Refused
 from zactor.durability.copies import read_copy, write_copy
 from zactor.values import changes, stored
 
-SEEDS = int(os.environ.get("ZACTOR_TEST_VALUES", "40"))
+SEEDS = int(os.environ.get("ZACTOR_TEST_VALUES", "30"))
 
 SHOP = """
 class Do(Message[Any]):

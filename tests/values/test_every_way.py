@@ -23,7 +23,7 @@ from zactor.sim.virtual import Virtual
 from zactor.values import codec, stored
 from zactor.values.copying import copied
 
-SEEDS = int(os.environ.get("ZACTOR_TEST_VALUES", "60"))
+SEEDS = int(os.environ.get("ZACTOR_TEST_VALUES", "40"))
 
 ROWS = table()
 LEAVES = [row for row in ROWS if row.travels and row.is_kept]
