@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable
 from io import BytesIO, TextIOBase
 from pathlib import PurePath
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Protocol, TypeAlias, cast
 
 
 class Readable(Protocol):
@@ -71,7 +71,7 @@ class SourceReader:
             return piece
         assert self._pieces is not None, "it is a file, or gives pieces"
         async for piece in self._pieces:
-            if isinstance(piece, str | int):
+            if isinstance(cast("object", piece), str | int):
                 raise TypeError(f"the pieces of a put are bytes, not {type(piece).__name__}")
             if piece:
                 return piece
