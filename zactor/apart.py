@@ -8,6 +8,7 @@ work is given up, and begun again in a fork. Only its result or its error comes 
 from __future__ import annotations
 
 import contextlib
+import gc
 import os
 import re
 import select
@@ -238,6 +239,7 @@ def _work(work: Callable[[], object], outcome: int, printed: int, alive: int, *,
     global _is_throwaway
     try:
         _is_throwaway = True
+        gc.enable()  # a command may have paused it for its own imports
         os.setsid()
         os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
         for stream in (1, 2):

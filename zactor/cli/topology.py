@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import gc
+import os
 import shutil
 import sys
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Annotated
 
@@ -16,6 +19,7 @@ from zactor.cli.common import (
     DEFAULT_FILE,
     DEFAULT_TIMEOUT,
     FAILED,
+    STANDARD,
     DirOption,
     JsonOption,
     OutputOption,
@@ -102,22 +106,23 @@ def up(
 
         run_launcher(file)
         return
-    from zactor.cli.change import change_running, show_changes
-    from zactor.cli.environment import check_launcher, warn_of_launcher
-    from zactor.cli.metrics import bound
-    from zactor.cli.up import part, run_up
-    from zactor.launchers.memory import Consent
-    from zactor.launchers.prepared import Prepared
+    with _uncollected():
+        from zactor.cli.metrics import bound
+        from zactor.cli.up import part, run_up
+        from zactor.launchers.memory import Consent
+        from zactor.launchers.prepared import Prepared
 
     startup_s = seconds(timeout or DEFAULT_TIMEOUT)
     consent = Consent(tuple(discard_state or ()), tuple(adopt_state or ()))
-    given = given_file(file, set_ or ())  # before a detached launcher gives up standard input
+    is_piped = file == STANDARD or any("=@-" in word for word in (*(set_ or ()), os.environ.get("ZACTOR_SET", "")))
+    given = given_file(file, set_ or ()) if is_piped else None  # before a detached launcher gives up standard input
     apart = part() if detach and not dry_run else None
     if isinstance(apart, int):
         raise typer.Exit(apart)
     # It gets ready while the topology is read.
     prepared = None if dry_run or inline else Prepared.forked()
-    topology = given.load(inline=inline)
+    with contextlib.nullcontext() if inline else _uncollected():
+        topology = (given or given_file(file, set_ or ())).load(inline=inline)
     _check_hosts(topology)
     topology = msgspec.structs.replace(recorded(topology, record), metrics=metrics)
     home = home_for(topology, folder)
@@ -127,6 +132,9 @@ def up(
 
         left = find_left(topology, home, may_start=yes)
         raise typer.Exit(run_up(topology, home, prepared, apart, startup_s, left, yes=yes, consent=consent))
+    if lock is not None or dry_run:
+        from zactor.cli.change import change_running, show_changes
+        from zactor.cli.environment import check_launcher, warn_of_launcher
     if lock is not None:
         check_launcher(home, lock, topology)
     if dry_run:
@@ -141,6 +149,18 @@ def up(
     if metrics is not None:
         bound(metrics).close()  # before anything is begun
     raise typer.Exit(run_up(topology, home, prepared, apart, startup_s, consent=consent))
+
+
+@contextlib.contextmanager
+def _uncollected() -> Iterator[None]:
+    """Let Python's garbage collector rest during imports. They leave little garbage, and it slows them."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
 
 
 @app.command()
@@ -256,7 +276,8 @@ def _stopped(home: Home, lock: Lock, patience_s: float) -> bool:
 
     A program that launched it goes on, and is not waited for.
     """
-    from zactor.launchers.control import ask_down
+    with _uncollected():
+        from zactor.launchers.control import ask_down
 
     deadline_s = time.monotonic() + patience_s
     launcher = None

@@ -10,7 +10,8 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from zactor.cli.common import STANDARD, say, shown
+from zactor.apart import quietly
+from zactor.cli.common import STANDARD, given_file, say, shown
 from zactor.cli.runs import home_and_run
 from zactor.durable import write_output
 from zactor.errors import UserError
@@ -31,6 +32,13 @@ def need_numpy() -> None:
 def place_of(word: str, topology: str | None, folder: Path | None) -> tuple[Home | None, Path]:
     """Return home and folder of a run, of the latest run of a topology's file, or of a bundle."""
     path = Path(word)
+    if path == STANDARD:
+        text = given_file(path).text
+        return (
+            (None, _of_bundle(path, folder, text))
+            if '"zactor_bundle"' in text
+            else home_and_run(word, folder, "latest")
+        )
     if path.is_dir() or not (path.is_file() or path.suffix in (".json", ".yaml", ".yml")):
         return home_and_run(topology, folder, word)
     if not path.is_file():
@@ -40,7 +48,7 @@ def place_of(word: str, topology: str | None, folder: Path | None) -> tuple[Home
     return (None, _of_bundle(path, folder)) if path.suffix == ".json" else home_and_run(word, folder, "latest")
 
 
-def _of_bundle(path: Path, folder: Path | None) -> Path:
+def _of_bundle(path: Path, folder: Path | None, text: str | None = None) -> Path:
     """Return the recordings that were made with a bundle. Without them, it is simulated again."""
     from zactor.cli.sim import bundles_of
     from zactor.debug.trialnote import FILE
@@ -48,12 +56,13 @@ def _of_bundle(path: Path, folder: Path | None) -> Path:
     from zactor.sim import runner
     from zactor.sim.bundle import read_bundle
 
-    bundle = read_bundle(path)
+    bundle = read_bundle(path, text)
     with contextlib.suppress(OSError):
         if bundle.result.trace.encode() in (path.with_suffix("") / FILE).read_bytes():
             return path.with_suffix("")
-    topology = bundle.topology(path.parent)
-    runner.check(topology)
+    with quietly():
+        topology = bundle.topology(path.parent)
+        runner.check(topology)
     kept = bundles_of(topology, folder) / f"{path.stem}-{bundle.result.trace[:8].encode().hex()}"
     say(f"seed {bundle.plan.seed} is simulated again, with the present code")
     if run_recorded(topology, bundle.plan, kept).trace != bundle.result.trace:
