@@ -551,7 +551,7 @@ def _blank(kind: type[Actor]) -> dict[str, Any]:
 
 
 def assemble(kind: type[Actor], cell: Any, given: dict[str, Any]) -> Actor:
-    """A new object of a kind with its own settings and links. Raises TypeError for one that is unknown or missing."""
+    """A new object of a kind with its settings and links. Raises TypeError for one that is unknown or missing."""
     if kind._blank is None:
         kind._blank = _blank(kind)
     if given:
@@ -570,7 +570,7 @@ def assemble(kind: type[Actor], cell: Any, given: dict[str, Any]) -> Actor:
     for name, value in given.items():
         if name in about.durations:
             value = with_durations(value, about.settings[name].type)
-        setattr(actor, name, value if name in about.links else copied(value, shares_handles=True))
+        setattr(actor, name, value)
     if kind._durability is None:
         actor.__init__()  # type: ignore[misc]
     else:

@@ -135,7 +135,7 @@ class Pair(NamedTuple):
     count: int
 
 
-def test_durations_have_their_type_at_any_depth_and_no_object_shares_a_setting():
+def test_durations_have_their_type_at_any_depth():
     class Deep(Actor):
         optional: Duration | None = None
         steps: tuple[Duration, ...] = (1, 2)
@@ -144,11 +144,9 @@ def test_durations_have_their_type_at_any_depth_and_no_object_shares_a_setting()
         limits: Limits = Limits()
         options: Options = Options(pause=9)
         pair: Pair = Pair(6, 7)
-        names: list[list[str]]
 
-    given = {"optional": timedelta(seconds=1), "by_name": {"a": [8]}, "names": [["x"]]}
+    given = {"optional": timedelta(seconds=1), "by_name": {"a": [8]}}
     actor = assemble(Deep, None, given)
-    actor.names[0].append("y")
 
     found = [
         actor.optional,
@@ -160,7 +158,21 @@ def test_durations_have_their_type_at_any_depth_and_no_object_shares_a_setting()
     ]
     assert [(type(each), each) for each in found] == [(Nanoseconds, each) for each in (SECOND, 1, 2, 3, 5, 6, 8)]
     assert type(actor.options["pause"]) is Nanoseconds
-    assert (type(actor.retry.count), type(actor.pair.count), given["names"]) == (int, int, [["x"]])
+    assert (type(actor.retry.count), type(actor.pair.count)) == (int, int)
+
+
+def test_a_setting_that_an_actor_has_changed_is_fresh_after_a_failure():
+    class Listing(Ticker):
+        names: list[list[str]]
+
+    virtual = Virtual()
+    cell = virtual.add("p").life.add("t", Listing, {"names": [["x"]]}).cell
+    virtual.start()
+    for _ in range(2):
+        virtual.outside("p").say("t", Do(code="self.names[0].append('y') or [][0]"))
+        virtual.run(seconds=0.4)
+
+    assert (cell.generation, cell.actor.names) == (2, [["x"]])
 
 
 def test_every_yields_to_a_setting_of_its_name():

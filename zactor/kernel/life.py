@@ -140,9 +140,7 @@ class Life:
             raise ValueError(f"{name!r} is no name for a child: use a-z, 0-9, - and _")
         if self._kernel.tap is not None:
             self._kernel.output(parent, "spawn", (name, kind.__name__))
-        if given:  # the parent may change them before the child restarts
-            links = describe(kind).links
-            given = {key: each if key in links else copied(each, shares_handles=True) for key, each in given.items()}
+        given = given and _copy_of(kind, given)
         try:
             cell = self._create(f"{parent.name}/{name}", kind, given)
         except ValueError as problem:  # whether a name is free again does not follow from the parent's own inputs
@@ -170,7 +168,10 @@ class Life:
         if self._kernel.tap is not None:
             self._kernel.fresh = True
             self._kernel.tap.input(cell, "boot")
-        cell.actor = assemble(cell.kind, cell, cell.given)
+        given = cell.given
+        if given:  # this object may change a list among them, and the next one begins without that
+            cell.given = _copy_of(cell.kind, given)
+        cell.actor = assemble(cell.kind, cell, given)
         cell.state = "starting"
         if cell.kind.on_start is Actor.on_start and cell.durable is None:
             self.ready(cell)
@@ -504,6 +505,12 @@ class Life:
         """Deliver a notice to a watcher here, even if its mailbox is full, if it still watches."""
         if cell.watching is not None and notice.ref.name in cell.watching and type(notice) in cell.handlers:
             self._kernel.push_due(cell, Mail(notice, 0, 0, 0, 0, notice.ref.name))
+
+
+def _copy_of(kind: type[Actor], given: dict[str, Any]) -> dict[str, Any]:
+    """Return settings and links that share no value that can change with these."""
+    links = describe(kind).links
+    return {name: each if name in links else copied(each, shares_handles=True) for name, each in given.items()}
 
 
 def _advice(error: BaseException) -> str:

@@ -409,7 +409,7 @@ class Kernel:
             if taken == look:
                 if self.world.now_ns() > self.now_ns + TURN_NS:
                     break
-                look += stride
+                look += stride - look % stride
         self._last, self.current = mail, NOTHING
         if self.tap is not None and budget > 1:
             self.tap.taken(cell, taken)
