@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import signal
 import sys
 import time
@@ -173,6 +174,8 @@ def write_out(text: str, output: Path | None) -> None:
 
 def say(problem: str) -> None:
     """Write one line on standard error, for messages that are no answer of a verb."""
+    with contextlib.suppress(OSError, ValueError):  # so that both streams keep their order in one file
+        sys.stdout.flush()
     sys.stderr.write(f"zactor: {harmless(problem)}\n")
 
 
