@@ -144,7 +144,7 @@ MUTANTS = (
         SERVER,
         "            await self._written(files.seal(partial), chunk)\n        await passed.done()\n",
         "            await self._written(files.seal(partial), chunk)\n",
-        16,
+        6,
     ),
     Mutant(
         "a reopened chunk keeps what was behind the cut",
