@@ -37,10 +37,13 @@ def warnings_of(member: Member[Any], founding: Founding[Any, Any], down: frozens
     away = (member.nodes & down) | (member.voters - member.nodes)
     without = f"without {', '.join(sorted(away))}"
     if away and not member.can_commit_without(away):
-        found["quorum_lost"] = f"{without} there is no quorum"
-    elif member.trouble:
-        found["state_outdated" if founding.doubt else "no_leader"] = member.trouble
-    elif away and not all(member.can_commit_without({*away, name}) for name in member.nodes):
+        return found | {"quorum_lost": f"{without} there is no quorum"}
+    is_at_risk = bool(away) and not all(member.can_commit_without({*away, name}) for name in member.nodes)
+    if member.trouble and founding.doubt:
+        found["state_outdated"] = member.trouble
+    elif member.trouble and not is_at_risk:  # else the peers that are down explain it
+        found["no_leader"] = member.trouble
+    if is_at_risk:
         found["quorum_at_risk"] = f"{without}, one more failure ends the quorum"
     return found
 

@@ -103,7 +103,7 @@ class Launcher:
         for name, process in wanted.items():
             if name not in self.members:
                 number = len(self.members) + len(self._retired) + 1
-                self.members[name] = self._retired.pop(name, None) or SimulatedProcess(replace(process, number=number))
+                self.members[name] = self._retired.pop(name, SimulatedProcess(replace(process, number=number)))
                 self._held[name] = True
                 self.let(name)
             elif _fixed_links(process) != _fixed_links(self.members[name].process):

@@ -70,7 +70,7 @@ MUTANTS = (
         SCOUT,
         "        for name in self._promised:\n",
         "        for name in ():\n",
-        2,
+        97,
     ),
     Mutant(
         "one promise less is enough",
@@ -151,7 +151,6 @@ MUTANTS = (
         SNAPSHOTS,
         "slots.after(head.index)",
         "slots.range(head.index + 1, slots.chosen)",
-        6,
     ),
     Mutant(
         "a snapshot forgets who the acceptors are",

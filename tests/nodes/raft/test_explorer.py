@@ -47,7 +47,7 @@ def test_a_violation_says_how_it_came_to_that() -> None:
 
     assert caught.value.what == "election safety: two lead term 1"
     assert [line for line in caught.value.steps if line.endswith("is killed and started again")]
-    assert caught.value.steps[-1].endswith("Vote(term=1, is_granted=True, is_pre=False)")
+    assert caught.value.steps[-1].endswith("Vote(term=1, is_granted=True, is_pre=False, lineage=())")
 
 
 def test_states_that_differ_by_names_are_one() -> None:
