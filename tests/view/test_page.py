@@ -100,10 +100,10 @@ def test_the_mistake_of_the_bank_is_found_by_clicks_alone(browser: Browser, plac
 
 def test_a_failing_seed_shows_two_leaders(browser: Browser, place: Place, tmp_path: Path) -> None:
     with broken("who voted votes again for another"):
-        said = place.command("zactor sim raft-trial.yaml --seed 5").out
+        said = place.command("zactor sim raft-trial.yaml --seed 1").out
     *leaders, term = re.findall(r"(\S+) and (\S+) both lead in term (\d+)", said)[0]
 
-    with opened(browser, one_file(place, ".zactor/raft-trial/sim/seed-5.json"), color_scheme="dark") as page:
+    with opened(browser, one_file(place, ".zactor/raft-trial/sim/seed-1.json"), color_scheme="dark") as page:
         expect(page.locator(".card", has_text=f"leader, term {term}").locator("b")).to_have_text(sorted(leaders))
         picture(page, tmp_path, "raft-1-the-whole-seed")
         page.click("#verdict")
