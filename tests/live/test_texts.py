@@ -87,7 +87,7 @@ def test_what_is_printed_is_in_the_logs_with_the_node_that_did_it(tmp_path: Path
         "second [info ] counted",
         "second [info ] half",
         "second [warning] a line",
-        "second [warning] battery is low",
+        "second [warning] battery is low logger=scales",
         "second [info ] from a coroutine",
         "second [info ] from a thread",
     ]
