@@ -8,8 +8,11 @@ import msgspec
 import pytest
 
 from tests.launchers.story import instance, topology
+from zactor.cli.change import _apply
 from zactor.errors import UserError
 from zactor.launchers.changes import VALUE_LENGTH_MAX, check_moves, differences, renumbered
+from zactor.launchers.memory import Consent
+from zactor.live.host import encode_line
 from zactor.message import CLIENT_NUMBER
 from zactor.topology.model import Host, Instance, Node, Process, Restart, Topology
 
@@ -199,3 +202,9 @@ def test_a_link_follows_only_if_the_code_that_runs_lets_it() -> None:
     ]
     assert said(linked("b/0"), linked("b/1", follows=("to",))) == ["~ a: links.to b/0 -> b/1"]
     assert said(linked("b/0"), linked("b/0", follows=("to",))) == ["~ a: its process loads the new code of a"]
+
+
+def test_a_plain_up_sends_only_the_fields_that_an_older_launcher_knows() -> None:
+    sent = msgspec.json.decode(encode_line(_apply(topology(instance("a")), True, 1.0, Consent())))
+
+    assert sent.keys() == {"type", "topology", "only_show", "timeout_s"}

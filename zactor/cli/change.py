@@ -12,6 +12,8 @@ import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 
+import msgspec
+
 from zactor.cli.common import DEADLINE, FAILED, OK, say
 from zactor.cli.versions import check_states, warn
 from zactor.errors import UserError
@@ -76,8 +78,7 @@ def show_changes(
 
 
 def _apply(topology: Topology, only_show: bool, timeout_s: float, consent: Consent) -> Apply:
-    # Only the default itself is left out of the request, and an older launcher refuses a field that it does not know.
-    return Apply(topology, only_show, timeout_s, NO_CONSENT if consent == NO_CONSENT else consent)
+    return Apply(topology, only_show, timeout_s, msgspec.UNSET if consent == NO_CONSENT else consent)
 
 
 def _preview(topology: Topology, home: Home, lock: Lock, timeout_s: float, consent: Consent) -> Plan:

@@ -99,7 +99,8 @@ class Apply(msgspec.Struct, frozen=True, tag="apply", forbid_unknown_fields=True
     topology: Topology
     only_show: bool
     timeout_s: Seconds
-    consent: Consent = NO_CONSENT
+    consent: Consent | msgspec.UnsetType = msgspec.UNSET
+    """Unset without any, and then not sent: an older launcher refuses a field that it does not know."""
 
 
 class TakeImage(msgspec.Struct, frozen=True, tag="image", forbid_unknown_fields=True, omit_defaults=True):
@@ -262,7 +263,7 @@ class Control:
         return await run.kill_nodes(names, because, timeout_s)
 
     async def _apply(self, request: Apply, writer: asyncio.StreamWriter) -> Done:
-        run, wanted = self._run, request.topology
+        run, wanted, consent = self._run, request.topology, request.consent or NO_CONSENT
         if wanted.name != run.topology.name:
             raise UserError(f"this launcher runs {run.topology.name}, not {wanted.name}")
 
@@ -280,9 +281,9 @@ class Control:
         alive = asyncio.create_task(show_life())
         try:
             if request.only_show:
-                show(*await run.preview(wanted, request.timeout_s, request.consent))
+                show(*await run.preview(wanted, request.timeout_s, consent))
                 return Done(Outcome())
-            outcome = await run.change(wanted, show, request.timeout_s, request.consent, lambda text: show((), [text]))
+            outcome = await run.change(wanted, show, request.timeout_s, consent, lambda text: show((), [text]))
         finally:
             alive.cancel()
         self._home.note(run.id, file_of(wanted))
