@@ -159,7 +159,7 @@ def test_what_an_actor_waits_for_is_cancelled_when_it_stops() -> None:
 
     async def work(world: LiveWorld, actor: Actor) -> None:
         actor.call(for_ever)
-        await eventually_in_loop(lambda: world._tasks)
+        await eventually_in_loop(lambda: world._calls._futures)
         await asyncio.sleep(0)
         world.kernel.life.stop("outside")
         await eventually_in_loop(lambda: ended)
