@@ -57,9 +57,10 @@ def test_a_saved_state_has_the_values_that_it_had(old: Path, shop: Any) -> None:
     assert ground.ask(shop.Differing()) == "[]"
     ground.restart()
     assert ground.ask(shop.Differing()) == "[]"
-    assert json.loads(words.to_json(words.plain(attributes_of(read_copy(content))))) == json.loads(
-        (old / "state.json").read_text()
-    )
+    for entries in (read_copy(content), ground.cell("a").durable.entries):
+        assert json.loads(words.to_json(words.plain(attributes_of(entries)))) == json.loads(
+            (old / "state.json").read_text()
+        )
 
 
 def test_old_rows_get_their_shape_from_the_code_that_first_opens_them(old: Path, shop: Any) -> None:

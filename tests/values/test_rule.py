@@ -228,6 +228,13 @@ def test_what_does_no_harm_is_accepted() -> None:
     assert sent(5, float) == 5.0
 
 
+def test_a_number_keeps_the_zeros_at_its_end_for_a_decimal() -> None:
+    written = words.number("12.10")
+
+    assert str(words.typed(words.digits_kept(written, Decimal), Decimal)) == "12.10"
+    assert [picture(words.digits_kept(written, kind)) for kind in (float, Any)] == [picture(12.1)] * 2
+
+
 def test_a_duration_keeps_its_unit_where_it_is_declared_or_kept() -> None:
     wait = Nanoseconds(5)
 
@@ -268,3 +275,20 @@ def test_keys_with_the_same_text_are_all_shown() -> None:
     assert state["table"] == {"1 (int)": "a", "1": "b", "None": "c"}
     assert state["seen"] == [{"2 (str)": "a", "2": "b"}]
     assert words.to_json(words.plain({Decimal(1): "a", "1": "b"})) == '{"1 (Decimal)":"a","1":"b"}'
+
+
+def test_a_stored_model_is_shown_as_pydantic_dumps_it_with_what_that_hides() -> None:
+    made = module("""
+class Waits(pydantic.RootModel[list[timedelta]]): ...
+class Job(BaseModel):
+    waits: Waits
+    note: bytes
+    token: SecretStr
+    hidden: int = Field(1, exclude=True)
+job = Job(waits=[90], note=b"text", token="abc")
+""")
+    content = stored.dumps(made.job)
+    shown = json.loads(words.to_json(words.plain(stored.loads(content, for_people=True))))
+
+    assert shown == made.job.model_dump(mode="json") | {"hidden": 1}
+    assert stored.loads(content) == made.job

@@ -77,6 +77,11 @@ def exact_dump(value: Any) -> tuple[Any] | None:
     return None
 
 
+def is_shown_by_fields(value: Any) -> bool:
+    """Return whether the dump of a model is known to be its fields, as JSON has any such values."""
+    return not value.__class__.__pydantic_computed_fields__ and _is_usual(value.__class__)(value)
+
+
 def _is_usual(annotation: Any) -> Callable[[Any], bool]:
     """Return a quick test for values of a type whose dump is known to bring them back."""
     if is_model(annotation):

@@ -27,10 +27,10 @@ from msgspec.msgpack import Ext
 from zactor.values import classes, models
 from zactor.values.classes import attributes_in, base_of, class_named, field_names, fields_in
 from zactor.values.comparing import same
-from zactor.values.plain import PLAIN, TOO_DEEP, decode_any, encoded, exactly, is_scalar_of_library, refusal
+from zactor.values.plain import PLAIN, TOO_DEEP, decode_any, encoded, exactly, is_scalar_of_library, plain_of, refusal
 from zactor.values.plain import Unkeepable as Unkeepable
 from zactor.values.renames import former_names_of
-from zactor.values.secret import BLANK, Secret, is_secret, unwrapped, wrapped
+from zactor.values.secret import BLANK, Secret, holds_secret, is_secret, parts_in, unwrapped, wrapped
 from zactor.values.shapes import Ref, arms_of, class_of, is_model
 from zactor.values.times import has_text, time_of, zone_of
 
@@ -55,7 +55,7 @@ class StoredObject(NamedTuple):
     `fields` are its fields by name; of a secret or of a subclass of a standard type, the value in it. `more` is None
     for an object that has only fields, and for the dump of a model. Else it may have `attributes` beside the fields,
     the fields of a model that were `set`, the type `arguments` of a generic model, and that it is a
-    `member` of an enum.
+    `member` of an enum. A model also has what `_shown` says.
     """
 
     module: str
@@ -92,11 +92,13 @@ def dumps(value: Any, other: Callable[[Any], Any] = refuse) -> bytes:
 class Writer:
     """Encodes values. `classes` are those that it has named so far; each of them is found again by `find`."""
 
-    __slots__ = ("_find", "_marks_members", "_other", "classes")
+    __slots__ = ("_find", "_is_sent", "_marks_members", "_other", "classes")
 
     def __init__(self, other: Callable[[Any], Any] = refuse, find: Find | None = None) -> None:
         self._other, self._find = other, find or class_named
-        self._marks_members = find is not None  # another process may lack the enum, and then takes the value
+        self._is_sent = self._marks_members = (
+            find is not None
+        )  # another process may lack the enum, and then takes the value
         self.classes: set[type] = set()
 
     def dumps(self, value: Any) -> bytes:
@@ -184,12 +186,10 @@ class Writer:
                 more["set"] = self._packed(sorted(value.__pydantic_fields_set__))
             if generic["origin"] is not None:
                 more["arguments"] = self._packed([self._type(each) for each in generic["args"]])
-            return (
-                _TAGS["object"],
-                *self._name(generic["origin"] or kind),
-                self._fields(kind, fields),
-                self._packed_more(more),
-            )
+            packed = self._fields(kind, fields)
+            if not self._is_sent and not models.is_shown_by_fields(value):
+                more |= {key: self._packed(each) for key, each in _shown(value, fields, packed).items() if each}
+            return _TAGS["object"], *self._name(generic["origin"] or kind), packed, self._packed_more(more)
         except Unkeepable:
             with contextlib.suppress(Exception):  # its own serializers and validators may know how
                 if same(models.from_stored_dump(kind, plain := models.dump_of(value)), value):
@@ -261,6 +261,33 @@ def _simple_fields(kind: Any) -> tuple[str, ...] | None:
     """Return the fields of a dataclass that has all its attributes in its `__dict__`."""
     is_simple = not issubclass(kind, enum.Enum) and dataclasses.is_dataclass(kind)
     return field_names(kind) if is_simple and not any("__slots__" in vars(each) for each in kind.__mro__) else None
+
+
+def _shown(model: Any, fields: dict[str, Any], packed: Any) -> dict[str, Any]:
+    """Return where the dump of a model differs from its stored fields, so that it can be shown without its class.
+
+    `shown` has values of the dump, `texts` the fields of bytes that it has as texts, and `bare` says that it is no
+    mapping of fields.
+    """
+    try:
+        dump = models.dump_of(model)
+    except Exception:  # serializers are people's code
+        return {}
+    is_bare = model.__pydantic_root_model__ or not isinstance(dump, dict)
+    seen, has_secret = loads(encoded(packed), lambda plain: plain, for_people=True), holds_secret(model)
+    shown, texts = {}, []
+    for key, item in ({"root": dump} if is_bare else dump).items():
+        field = fields.get(key)
+        if field.__class__ is bytes and isinstance(item, str) and item.encode() == field:
+            texts.append(key)
+        elif (has_secret and key not in fields) or holds_secret(field):  # people's code may have revealed it
+            shown |= {key: item} if isinstance(item, str) and not item.strip("*") else {}
+        elif key not in fields or not any(isinstance(each, set | frozenset) for each in parts_in(field)):  # no order
+            with contextlib.suppress(TypeError, KeyError):
+                if msgspec.to_builtins(seen[key], str_keys=True, enc_hook=plain_of) == item:
+                    continue
+            shown[key] = item
+    return {"shown": shown, "texts": texts, "bare": is_bare and ("root" in fields or "root" in shown)}
 
 
 def _fields_in(value: Any) -> dict[str, Any]:
@@ -341,7 +368,9 @@ def fields_for_people(stored: StoredObject) -> Any:
     if stored.more == {"member": True}:
         return fields["value"]
     if isinstance(fields, dict):
-        return fields | (stored.more or {}).get("attributes", {})
+        more = stored.more or {}
+        fields = fields | {name: fields[name].decode() for name in more.get("texts", ())} | more.get("shown", {})
+        return fields["root"] if more.get("bare") else fields | more.get("attributes", {})
     return fields[1] if stored.more == {} and isinstance(fields, list | tuple) and _is_secret(fields) else fields
 
 
@@ -399,7 +428,12 @@ def object_of(stored: StoredObject, kind: Any = None, new_names: dict[str, str] 
         return classes.with_attributes(object.__new__(kind), fields)
     if issubclass(kind, enum.Enum):
         return kind(fields["value"])
-    if stored.more is not None and more.keys() <= {"set"} and not new_names and _has_usual_fields(kind, fields):
+    if (
+        stored.more is not None
+        and more.keys() <= {"set", "shown", "texts"}
+        and not new_names
+        and _has_usual_fields(kind, fields)
+    ):
         return classes.model_of(kind, fields, more.get("set"))
     attributes = more.get("attributes", {})
     names = field_names(kind)

@@ -269,15 +269,11 @@ def _walk_one(arms: tuple[Any, ...], value: Any, path: Path, leaf: Leaf) -> Any:
 
 
 def number(text: str) -> float | Decimal:
-    """Return a number whose type is not known yet: a `Decimal` where a float would lose digits."""
+    """Return a number whose type is not known yet: a `Decimal` where a float would lose digits, as of `12.10`."""
     real = float(text)
+    if text[-1] == "0" and text[-2:] != ".0" and "." in text and "e" not in text.lower():
+        return Decimal(text)
     return real if math.isfinite(real) and Decimal(text) == Decimal(repr(real)) else Decimal(text)
-
-
-def _number_as_written(text: str) -> float | Decimal:
-    """Do as `number`, and keep the zeros at the end of `12.10`, too."""
-    found = number(text)
-    return Decimal(text) if text[-1] == "0" and repr(found) != text and "e" not in text.lower() else found
 
 
 def floats(value: Any) -> Any:
@@ -322,7 +318,7 @@ def read(text: str, annotation: Any) -> Any:
 
 def decoder(kind: Any) -> Callable[[bytes | str], Any]:
     """A decoder of JSON in which numbers of no declared type lose no digits."""
-    decode: Callable[[bytes | str], Any] = msgspec.json.Decoder(kind, float_hook=_number_as_written).decode
+    decode: Callable[[bytes | str], Any] = msgspec.json.Decoder(kind, float_hook=number).decode
     return decode
 
 
