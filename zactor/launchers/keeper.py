@@ -43,6 +43,10 @@ SURVEYS_MAX = 8
 """Most hosts that are asked at a time."""
 
 
+class StateUnreadable(UserError):
+    """The state in the topology's own folder cannot be read, or is that of a newer zactor."""
+
+
 class Launch(NamedTuple):
     """The plan for a topology that is down. `first` starts: the wanted one, with the actors that have to be let go."""
 
@@ -112,7 +116,7 @@ class Keeper:
                     found[place.key] = away.get(place.key) or self._do(place, Job("survey")).survey or "no survey"
                 except UserError as problem:
                     if place.host is None:
-                        raise
+                        raise StateUnreadable(str(problem)) from None
                     found[place.key] = str(problem)
             return found[place.key]
 

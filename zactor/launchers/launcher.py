@@ -19,7 +19,7 @@ from zactor.launchers.control import Control
 from zactor.launchers.folders import AlreadyRunning, Home, file_of
 from zactor.launchers.hosts import ALONE_S, TAKE_BITS, Hosts
 from zactor.launchers.inline import Inline
-from zactor.launchers.keeper import Keeper
+from zactor.launchers.keeper import Keeper, StateUnreadable
 from zactor.launchers.local import Engine, Local
 from zactor.launchers.memory import NO_CONSENT, Consent, Place
 from zactor.launchers.prepared import Prepared
@@ -130,7 +130,10 @@ class Launcher:
         The processes of hosts that are `away` start when these answer.
         """
         run, keeper, wanted = self.run, self._keeper, self.run.topology
-        launch = await asyncio.to_thread(keeper.plan_launch, wanted, self._consent, away)
+        try:
+            launch = await asyncio.to_thread(keeper.plan_launch, wanted, self._consent, away)
+        except StateUnreadable as problem:
+            raise StartFailed(str(problem)) from None
         forced = keeper.named(self._consent.discard, launch.first)
         for text in launch.state.notes:
             run.note(text)
