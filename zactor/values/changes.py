@@ -178,7 +178,7 @@ class Migration:
         old = (self._shapes or {}).get(f"{stored.module}:{stored.name}")
         fields = stored.fields if isinstance(stored.fields, dict) else {"value": stored.fields}
         try:
-            kind = class_for(stored)
+            kind: Any = class_for(stored)
         except LookupError as problem:
             what, _, mend = str(problem).partition(": ")
             names = {"name": next(iter(_names(old, fields["value"])), None)} if old and old.members else {}
@@ -192,7 +192,7 @@ class Migration:
             return StandIn(self._refuse(what, "", "replaces them"), fields)
         if issubclass(kind, enum.Enum):
             return self._member(kind, fields["value"], old)
-        if field_names(kind) is None or not isinstance(stored.fields, dict) or _is_root_dump(kind, stored):
+        if field_names(generic) is None or not isinstance(stored.fields, dict) or _is_root_dump(kind, stored):
             return object_of(stored, kind)
         return self._object(stored, kind, old, shape)
 
