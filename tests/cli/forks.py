@@ -43,7 +43,7 @@ def serve(handle: int) -> None:
     """Fork a keeper for each caller, until standard input ends."""
     from tests.live import commands
 
-    commands.registry.look_around()
+    commands.load()
     sys.path.remove(str(ROOT))
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     with socket.socket(fileno=handle) as listener:

@@ -6,6 +6,9 @@ What is to be tried from a shell, or as a new Python, is started as users do it.
 
 from __future__ import annotations
 
+import ctypes
+import gc
+import importlib
 import json
 import os
 import select
@@ -19,15 +22,23 @@ from pathlib import Path
 from typing import NoReturn
 
 from zactor import registry
-from zactor.cli import client, main, topology, up
+from zactor.cli import main
 from zactor.launchers.prepared import _adopt
 from zactor.live.leftovers import Pidfd
 from zactor.live.prepared import ROOM, STREAMS, _fork, _show_command_line
 
 REQUEST_BYTES_MAX = 1 << 18
 
-LOADED = (client, main, topology, up)
-"""Modules that most commands use; they are imported before a command is forked."""
+LOADED = (
+    "zactor.cli.client zactor.cli.logs zactor.cli.nodes zactor.cli.operate zactor.cli.ps zactor.cli.replay"
+    " zactor.cli.save zactor.cli.topology zactor.cli.trace zactor.cli.up zactor.durability.kinds"
+    " nodes.balancer.cli nodes.files.cli nodes.files.namespace nodes.kv.cli nodes.kv.store"
+    " nodes.paxos.cli nodes.raft.cli"
+)
+"""Modules that many commands and nodes use. They are imported once, before the first command is forked."""
+
+RUNTIME = "XDG_RUNTIME_DIR"
+"""The variable by which tests find their processes in /proc."""
 
 
 class Started:
@@ -74,13 +85,14 @@ class Started:
 
 
 class Commands:
-    """Starts commands. What it has started goes on when it is closed."""
+    """Starts commands for all runtime folders whose names are as long as the present one. They outlive `close`."""
 
     def __init__(self) -> None:
         self._turn = threading.Lock()
         self._channel, there = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         with there:
-            self._server = subprocess.Popen([sys.executable, "-P", __file__, ROOM], stdin=there.fileno())
+            environment = os.environ | {RUNTIME: "/" * len(os.fsencode(os.environ[RUNTIME]))}
+            self._server = subprocess.Popen([sys.executable, "-P", __file__, ROOM], stdin=there, env=environment)
 
     def start(self, arguments: Sequence[str], folder: Path, stdout: int, stderr: int) -> Started:
         """Start `zactor` with these arguments. It reads nothing."""
@@ -109,10 +121,27 @@ def serve(channel: socket.socket) -> None:
         pid = _fork()
         if pid == 0:
             channel.close()
-            become(streams, *json.loads(request))
+            arguments, folder, environment = json.loads(request)
+            _show_runtime(environment[RUNTIME])
+            become(streams, arguments, folder, environment)
         for stream in streams:
             os.close(stream)
         channel.send(str(pid).encode())
+
+
+def _show_runtime(folder: str) -> None:
+    """Write the runtime folder over the server's, in the memory that /proc shows as the environment."""
+    getenv = ctypes.CDLL(None).getenv
+    getenv.restype = ctypes.c_void_p
+    ctypes.memmove(getenv(RUNTIME.encode()), os.fsencode(folder), len(os.fsencode(folder)))
+
+
+def load() -> None:
+    """Import what the commands share."""
+    for name in LOADED.split():
+        importlib.import_module(name)
+    registry.look_around()
+    gc.freeze()
 
 
 def become(streams: Sequence[int], arguments: list[str], folder: str, environment: dict[str, str]) -> NoReturn:
@@ -135,5 +164,5 @@ def become(streams: Sequence[int], arguments: list[str], folder: str, environmen
 
 
 if __name__ == "__main__":
-    registry.look_around()
+    load()
     serve(socket.socket(fileno=os.dup(0)))

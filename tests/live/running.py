@@ -7,7 +7,9 @@ the failure.
 from __future__ import annotations
 
 import asyncio
+import atexit
 import os
+import resource
 import shutil
 import signal
 import subprocess
@@ -32,7 +34,7 @@ from zactor.live.world import Book
 T = TypeVar("T")
 
 LOOK_S = 0.005
-PATIENCE_S = 20.0
+PATIENCE_S = 60.0
 """Generous: a busy machine is no failure."""
 
 ACTORS = str(Path(__file__).with_name("actors.py"))
@@ -94,15 +96,17 @@ def tried(*arguments: str, folder: Path, timeout_s: float = 60.0) -> subprocess.
     return subprocess.CompletedProcess(arguments, process.wait(), *said)
 
 
-_started: dict[str, Commands] = {}
+_started: dict[object, Commands] = {}
 
 
 def _commands() -> Commands:
-    """The process that starts commands for the current runtime folder; its environment shows whose they are."""
-    folder = os.environ["XDG_RUNTIME_DIR"]
-    if folder not in _started:
-        _started[folder] = Commands()
-    return _started[folder]
+    """The process that starts commands: one for all tests, unless they change what Python reads at its start."""
+    read_at_start = sorted(item for item in os.environ.items() if item[0].startswith(("PYTHON", "LC_", "LANG", "TZ")))
+    key = (len(os.fsencode(os.environ["XDG_RUNTIME_DIR"])), resource.getrlimit(resource.RLIMIT_NOFILE), *read_at_start)
+    if key not in _started:
+        _started[key] = Commands()
+        atexit.register(_started[key].close)
+    return _started[key]
 
 
 def command(*arguments: str) -> list[str]:
@@ -248,8 +252,6 @@ def private_runtime() -> Iterator[Path]:
         patch.setenv("XDG_RUNTIME_DIR", str(folder))
         patch.delenv("ZACTOR_DIR", raising=False)
         yield folder
-        if str(folder) in _started:
-            _started.pop(str(folder)).close()
         left = processes_here()
         for pid in left:
             os.kill(pid, signal.SIGKILL)
