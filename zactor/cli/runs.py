@@ -20,6 +20,7 @@ from zactor.cli.common import (
     TopologyOption,
     find_running,
     home_of_file,
+    is_given,
     print_json,
     print_table,
     say,
@@ -148,7 +149,7 @@ def home_of_run(topology: str | None, folder: Path | None) -> Home:
         return find_running(topology, folder)[0]
     except NotRunning:
         path = Path(topology or DEFAULT_FILE)
-        if path.is_file():
+        if is_given(path):
             return home_of_file(path, folder)
         raise NotRunning("no topology is running; for one that has stopped, name its file with -t FILE") from None
 
