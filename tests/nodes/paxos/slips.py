@@ -151,6 +151,7 @@ MUTANTS = (
         SNAPSHOTS,
         "slots.after(head.index)",
         "slots.range(head.index + 1, slots.chosen)",
+        39,
     ),
     Mutant(
         "a snapshot forgets who the acceptors are",
