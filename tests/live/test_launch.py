@@ -178,12 +178,14 @@ def test_ctrl_c_twice_kills(tmp_path: Path) -> None:
 
 
 def test_a_process_that_does_not_stop_is_killed(tmp_path: Path) -> None:
-    with Launched(tmp_path, f"name: stubborn\nnodes:\n  node: {{kind: {kind('NeverStops')}}}\n") as launched:
+    with Launched(
+        tmp_path, f"name: stubborn\nnodes:\n  node: {{kind: {kind('NeverStops')}, stop_timeout: 1s}}\n"
+    ) as launched:
         pids = launched.ready().pids()
 
         launched.process.send_signal(signal.SIGTERM)
 
-        assert launched.wait() == 0
+        assert launched.wait() == 1
         assert not any(map(alive, pids))
 
 
