@@ -78,8 +78,8 @@ def test_a_prepared_process_that_is_killed_takes_nothing_with_it_and_another_one
     tmp_path: Path,
 ) -> None:
     async def work(engine: Local, child: Child, heard: Heard) -> None:
-        assert engine._prepared is not None
-        os.kill(engine._prepared.pid, signal.SIGKILL)
+        [prepared] = engine._prepared.values()
+        os.kill(prepared.pid, signal.SIGKILL)
         eventually(lambda: prepared_of(os.getpid()) == [])
 
         later = Heard()
@@ -192,3 +192,22 @@ def test_a_prepared_process_ends_when_nobody_refers_to_it() -> None:
     del prepared
 
     assert prepared_of(os.getpid()) == []
+
+
+def test_a_changed_file_of_a_shipped_kind_outdates_the_prepared_process(monkeypatch: pytest.MonkeyPatch) -> None:
+    import nodes.hello
+    from zactor.launchers import prepared as module
+
+    async def main() -> None:
+        prepared = Prepared.spawned()
+        with open(os.devnull, "r+b") as nothing:
+            module.end_child(await prepared.start("p", "mark", [nothing.fileno()] * 3, ["hello.greeter", "./a.py:A"]))
+        assert not prepared.is_outdated()
+
+        state = module._state
+        monkeypatch.setattr(module, "_state", lambda file: None if file == nodes.hello.__file__ else state(file))
+
+        assert prepared.is_outdated()
+        prepared.close()
+
+    asyncio.run(main())

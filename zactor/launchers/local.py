@@ -186,7 +186,7 @@ class Local(Engine):
             with stdin, stdout:
                 async with self._turn:
                     streams = [each.fileno() for each in (stdin, stdout, written)]
-                    pid = await self._start(assignment.process, read_at_start(assignment.environment), mark, streams)
+                    pid = await self._start(assignment, mark, streams)
             writer, _ = await asyncio.get_running_loop().connect_write_pipe(asyncio.BaseProtocol, commands)
         except BaseException:  # perhaps it is no longer wanted
             if pid:
@@ -218,11 +218,14 @@ class Local(Engine):
                 ended, self._ended = self._ended, {}
                 await asyncio.to_thread(end_leftovers, ended)
 
-    async def _start(self, process: str, variables: Variables, mark: str, streams: Sequence[int]) -> int:
+    async def _start(self, assignment: Assignment, mark: str, streams: Sequence[int]) -> int:
+        process, variables = assignment.process, read_at_start(assignment.environment)
+        # An import may depend on the environment, so a process that has its own imports its kinds itself.
+        kinds = () if assignment.environment else {each.kind for each in assignment.instances}
         if variables not in self._prepared or self._prepared[variables].is_outdated():
             self._prepared[variables] = Prepared.spawned(variables)
         try:
-            return await self._prepared[variables].start(process, mark, streams)
+            return await self._prepared[variables].start(process, mark, streams, kinds)
         except Gone:
             self.close()  # the next one has a new environment
             environment = os.environ | dict(variables) | {MARK: mark}

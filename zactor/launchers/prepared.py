@@ -17,6 +17,7 @@ import zlib
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 
+from zactor import shipped
 from zactor.live import prepared
 from zactor.live.openfiles import raise_limit
 from zactor.text import readable
@@ -49,6 +50,7 @@ class Prepared:
         self.pid = pid
         self._channel = channel
         self._source = source
+        self._packages: set[str] = set()  # of shipped kinds, which it has imported
         raise_limit()  # a launcher holds two pipes for each process
         self._inherited = _inheritance()
         self.close = weakref.finalize(self, _end, channel, pid, os.getpid())
@@ -80,15 +82,19 @@ class Prepared:
         """Return whether a new process without it would have another version of zactor, or inherit other settings."""
         return self._inherited != _inheritance() or any(_state(file) != was for file, was in self._source.items())
 
-    async def start(self, process: str, mark: str, streams: Sequence[int]) -> int:
+    async def start(self, process: str, mark: str, streams: Sequence[int], kinds: Iterable[str] = ()) -> int:
         """Start a process of a topology, with a mark in its environment. Return its process id. One at a time.
 
         Raises `Gone`, and `OSError` when the system cannot start another process.
         """
+        packages = _shipped_packages(kinds)
+        if not packages <= self._packages:
+            self._packages |= packages
+            self._source = {**_source(shipped.NAME), **_source(), **self._source}  # it is about to import them
         try:
             _adopt(+1)
             try:
-                socket.send_fds(self._channel, [f"{process} {mark}".encode()], list(streams))
+                socket.send_fds(self._channel, [" ".join([process, mark, *sorted(packages)]).encode()], list(streams))
                 answer = await self._answer()
             finally:
                 _adopt(-1)
@@ -166,10 +172,19 @@ def _inheritance() -> object:
     return folder, dict(os.environ), [resource.getrlimit(limit) for limit in _LIMITS]
 
 
-def _source() -> dict[str, object]:
-    """Return the loaded files of zactor, each with its state, to notice another version."""
+def _shipped_packages(kinds: Iterable[str]) -> set[str]:
+    """Return the packages of those kinds that ship with zactor and are loaded here, so that their files are known."""
+    if not str(getattr(sys.modules.get(shipped.NAME), "__file__", "")).startswith(shipped.FOLDER + os.sep):
+        return set()  # a user's package has that name, too
+    names = {f"{shipped.NAME}.{kind.partition('.')[0]}" for kind in kinds}
+    files = {name: str(getattr(sys.modules.get(name), "__file__", "")) for name in names}
+    return {name for name, file in files.items() if file.startswith(shipped.FOLDER + os.sep)}
+
+
+def _source(package: str = "zactor") -> dict[str, object]:
+    """Return the loaded files of a package, each with its state, to notice another version."""
     modules = sys.modules.copy()  # other threads may import something
-    files = [getattr(module, "__file__", None) for name, module in modules.items() if name.split(".")[0] == "zactor"]
+    files = [getattr(module, "__file__", None) for name, module in modules.items() if name.split(".")[0] == package]
     return {file: _state(file) for file in files if file is not None}
 
 

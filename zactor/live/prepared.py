@@ -1,8 +1,9 @@
 """The prepared process, from which the processes of a topology are forked. It has imported zactor, and no code of
 users.
 
-It gets requests by a socket: the name of a process and its mark, with its three standard streams. It answers with the
-process id of the new process. It has no thread, no loop and no socket of ZeroMQ, so a fork can break nothing.
+It gets requests by a socket: the name of a process, its mark and the packages of its shipped kinds, with its three
+standard streams. It imports those packages, forks, and answers with the process id of the new process. It has no
+thread, no loop and no socket of ZeroMQ, so a fork can break nothing.
 
 A new process is a child of the launcher, which adopts it: the launcher waits for it, it dies with the launcher, and it
 does not notice when the prepared process ends. When the launcher was killed, no other process is there to end the
@@ -16,6 +17,7 @@ import contextlib
 import ctypes
 import errno
 import gc
+import importlib
 import os
 import signal
 import socket
@@ -32,7 +34,7 @@ from zactor.live.host import die_with_parent
 from zactor.live.leftovers import MARK, end_all, is_marked, variable
 
 REQUEST_BYTES_MAX = 4096
-"""Largest request in bytes: the name of a process, which is a word of a topology and perhaps a number, and its mark."""
+"""Largest request in bytes: the name of a process, its mark, and some names of packages."""
 
 ANSWER_BYTES_MAX = 32
 
@@ -76,7 +78,8 @@ def serve(channel: socket.socket, launcher: int) -> NoReturn:
             request, streams, _, _ = socket.recv_fds(channel, REQUEST_BYTES_MAX, STREAMS)
             if not request:
                 raise LauncherGone
-            process, mark = request.decode().split(" ")
+            process, mark, *packages = request.decode().split(" ")
+            _import_once(packages)
             child = _fork()
             if child == 0:
                 channel.close()
@@ -100,6 +103,14 @@ def serve(channel: socket.socket, launcher: int) -> NoReturn:
         os._exit(0)
     except (OSError, KeyboardInterrupt):
         os._exit(1)  # the launcher notices, and starts the next process without it
+
+
+def _import_once(packages: Sequence[str]) -> None:
+    """Import packages of shipped kinds, so that not each of their processes has to."""
+    for package in (each for each in packages if each not in sys.modules):
+        with contextlib.suppress(Exception):  # the process tries again, and reports it
+            importlib.import_module(package)
+        gc.freeze()
 
 
 def _raise_gone(_number: int, _frame: object) -> NoReturn:
