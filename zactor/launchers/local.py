@@ -23,6 +23,7 @@ from zactor.live.host import Assignment, Command, Report, encode_line
 from zactor.live.image import ImageStep
 from zactor.live.leftovers import MARK, Pidfd, end_leftovers
 from zactor.live.listeners import Listeners
+from zactor.live.openfiles import first_limit
 from zactor.live.stamps import Expected
 from zactor.live.world import Book
 from zactor.topology.model import Instance, Topology
@@ -199,7 +200,8 @@ class Local(Engine):
         if len(self._outputs) == 1:
             self._look()
         self._listeners = self._listeners or Listeners()
-        writer.write(encode_line(msgspec.structs.replace(assignment, listeners=self._listeners.address)))
+        given = msgspec.structs.replace(assignment, listeners=self._listeners.address, open_files=first_limit())
+        writer.write(encode_line(given))
         return Child(pid, writer, reports, written, on_report, on_exit, partial(self._sweep, pid, mark))
 
     def _look(self) -> None:
