@@ -162,6 +162,7 @@ def _pyright(folder: Path, program: str) -> str:
     return done.stdout
 
 
+@pytest.mark.extra
 def test_pyright_knows_the_type_of_an_answer_and_refuses_each_mistake_on_its_line(tmp_path: Path) -> None:
     good = _pyright(tmp_path, GOOD)
     bad = _pyright(tmp_path, BAD)

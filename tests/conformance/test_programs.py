@@ -63,6 +63,7 @@ def test_in_virtual_time_its_story_is_always_the_same(name: str) -> None:
 @every_program
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("harm", [(), HARMLESS], ids=["calm", "harm"])
+@pytest.mark.share(4)
 def test_in_the_simulated_world_it_tells_the_same(name: str, seed: int, harm: tuple[str, ...]) -> None:
     assert on_sim.story(program(name), seed, harm=harm) == virtual_story(name)
 

@@ -24,6 +24,7 @@ def test_every_example_with_a_test_passes(page: Path, pytester: pytest.Pytester)
     pytester.runpytest_subprocess("-W", "error").assert_outcomes(passed=count)
 
 
+@pytest.mark.extra
 def test_a_type_checker_accepts_every_example(
     tmp_path: Path, pytestconfig: pytest.Config, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -39,6 +39,7 @@ def test_another_launcher_goes_on_with_the_same_processes_when_the_first_is_kill
     assert zactor("ask", "greeter", "Greet", "name=world", folder=two.folder).stdout == "Hello, world!\n"
 
 
+@pytest.mark.extra
 def test_a_program_s_key_is_known_to_the_next_launcher(two: Launched) -> None:
     """It has it from what runs, as it may be on a computer where nobody made that key."""
     zactor("key", "new", "report", "--node", "greeter", folder=two.folder)
@@ -65,6 +66,7 @@ def test_what_runs_without_a_launcher_can_be_ended(two: Launched) -> None:
     zactor("up", "-d", str(two.file), folder=two.folder)
 
 
+@pytest.mark.extra
 def test_the_state_of_all_hosts_is_removed(two: Launched) -> None:
     zactor("kv", "put", "greeting", "hello", folder=two.folder)
 
@@ -76,6 +78,7 @@ def test_the_state_of_all_hosts_is_removed(two: Launched) -> None:
     zactor("up", "-d", str(two.file), folder=two.folder)
 
 
+@pytest.mark.extra
 def test_two_topologies_of_one_name_do_not_share_a_folder(two: Launched) -> None:
     zactor("down", "-t", "two", folder=two.folder)
     other = two.folder / "other"

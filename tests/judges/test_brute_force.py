@@ -44,6 +44,7 @@ def histories(
             yield operations
 
 
+@pytest.mark.extra
 def test_thousands_of_histories_are_judged_as_brute_force_judges_them(thorough: bool) -> None:
     count = HISTORIES if thorough else HISTORIES_SHARE
     said: Counter[str] = Counter()

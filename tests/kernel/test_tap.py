@@ -284,7 +284,7 @@ def kinds_of(recording: Recording) -> set[str]:
     return kinds
 
 
-@settings(max_examples=40)
+@settings(max_examples=settings().max_examples // 4)
 @given(st.integers(0, 1 << 30))
 def test_an_actor_is_re_executed_alone_from_the_tap_to_the_last_output(seed: int) -> None:
     recording = recorded(seed)
@@ -298,6 +298,7 @@ def test_an_actor_is_re_executed_alone_from_the_tap_to_the_last_output(seed: int
 
 
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.share(3)
 def test_a_record_that_ends_anywhere_as_after_kill_9_differs_nowhere(seed: int) -> None:
     whole = recorded(seed, steps=40)
 

@@ -64,6 +64,7 @@ def test_a_register_that_keeps_its_promises_is_ok_while_it_is_killed_and_paused(
     assert found["operations"] > 100
 
 
+@pytest.mark.extra
 def test_sides_are_parted_or_slowed_and_what_was_lost_between_them_is_no_violation(trial: Path) -> None:
     sides = ['[register, "*"]', '["@client-0", "*"]', '["*", register], one_way: true', "[register, other]"]
     faults = ", ".join(
@@ -91,6 +92,7 @@ def test_one_that_forgets_is_found_and_its_history_can_be_judged_again(trial: Pa
     zactor("judge", found["history"], folder=trial, code=3)
 
 
+@pytest.mark.extra
 def test_a_mistake_that_a_node_logged_is_a_violation(trial: Path) -> None:
     done = zactor("chaos", str(topology(trial, settings="raises: true")), "--json", folder=trial, code=3)
 
@@ -98,6 +100,7 @@ def test_a_mistake_that_a_node_logged_is_a_violation(trial: Path) -> None:
     assert "ValueError" in found["because"]
 
 
+@pytest.mark.extra
 def test_it_works_on_a_copy_of_the_state(trial: Path) -> None:
     path = topology(trial)
     value = Home(trial / ".zactor" / "trial", "trial").state / "register" / "value"
@@ -111,6 +114,7 @@ def test_it_works_on_a_copy_of_the_state(trial: Path) -> None:
     assert "77" in found_in(done.stdout)["because"]  # that nobody wrote: the judge begins with an empty register
 
 
+@pytest.mark.extra
 def test_what_does_not_come_up_is_no_verdict(trial: Path) -> None:
     done = zactor("chaos", str(topology(trial, settings="dies: true")), folder=trial, code=1)
 

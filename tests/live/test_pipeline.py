@@ -57,6 +57,7 @@ def rows(command: Command) -> dict[str, dict[str, Any]]:
     return {row["node"]: row for row in map(json.loads, command("ps --json").splitlines())}
 
 
+@pytest.mark.extra
 def test_killed_at_random_every_loss_is_counted_and_the_publisher_stays(
     command: Command, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

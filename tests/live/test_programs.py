@@ -86,6 +86,7 @@ def kill_launcher(folder: Path) -> None:
 
 
 @pytest.mark.parametrize("work", [kill_nodes, stop_in_order, kill_launcher])
+@pytest.mark.share(3)
 def test_what_an_actor_starts_ends_with_its_process(tmp_path: Path, work: Callable[[Path], None]) -> None:
     run_alone(work, tmp_path)
 

@@ -105,6 +105,7 @@ PUT, GET = ("fs", "put", "file", "/a"), ("fs", "get", "/a", "again")
 
 
 @pytest.mark.parametrize(("size", "record"), [(60_000, "ring"), (300_000, "full")])
+@pytest.mark.share(2)
 def test_every_actor_of_the_quickstart_is_replayed_after_kill_9(tmp_path: Path, size: int, record: str) -> None:
     (tmp_path / "file").write_bytes(random.Random(1).randbytes(size))
     topology = QUICKSTART.read_text().replace("replicas: 2", f"replicas: 2\n    record: {record}")
@@ -120,6 +121,7 @@ def test_every_actor_of_the_quickstart_is_replayed_after_kill_9(tmp_path: Path, 
     assert outputs > 30
 
 
+@pytest.mark.extra
 def test_what_a_ring_does_not_keep_is_taken_from_the_file_or_named(tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(random.Random(1).randbytes(300_000))
     with Launched(tmp_path, QUICKSTART.read_text()) as launched:

@@ -151,6 +151,7 @@ def restored(folder: Path, topology: str) -> Launched:
 
 
 @pytest.mark.parametrize("algorithm", ["raft", "paxos"])
+@pytest.mark.share(2)
 def test_every_put_that_was_answered_before_a_save_is_there_when_it_is_restored(tmp_path: Path, algorithm: str) -> None:
     answered: dict[bytes, bytes] = {}
     numbers = itertools.count()

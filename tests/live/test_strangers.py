@@ -455,6 +455,7 @@ def is_shut(connection: socket.socket) -> bool:
     return True
 
 
+@pytest.mark.share(2)
 def test_half_handshakes_and_silence_are_cut_off_and_named(target: Launched) -> None:
     starts = (b"", GREETING[:1], GREETING[:10], GREETING[:40], GREETING)
     with unharmed(target), contextlib.ExitStack() as stack:
@@ -504,6 +505,7 @@ def test_a_flood_of_hellos_at_full_speed_from_another_process_is_endured(target:
     assert refusals(target, "poured on") > 0 or endpoint(target).startswith("ipc")  # only libzmq reads ahead
 
 
+@pytest.mark.extra
 def test_what_a_flood_leaves_behind_is_not_held_against_who_has_the_number_of_its_connection(target: Launched) -> None:
     wrong = hello(target, "flood", 1, run="another").hex()
 
@@ -539,6 +541,7 @@ def test_whoever_fills_the_queue_of_a_process_that_is_busy_and_vanishes_does_no_
     assert said == "still there\n"
 
 
+@pytest.mark.share(2)
 def test_a_message_of_endless_parts_is_cut_off(target: Launched) -> None:
     part = b"\x03" + (1 << 16).to_bytes(8, "big") + bytes(1 << 16)  # and more follow
     before = refusals(target, "too much")
@@ -551,6 +554,7 @@ def test_a_message_of_endless_parts_is_cut_off(target: Launched) -> None:
             eventually(lambda: refusals(target, "too much") == before + number + 1)  # noqa: B023 - called here
 
 
+@pytest.mark.extra
 def test_ten_thousand_connections_are_shut_out_and_leave_nothing(target: Launched) -> None:
     room = resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 2  # of both sides: fewer at a time where the limit is lower
     wave = min(WAVE, room)

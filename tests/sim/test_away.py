@@ -22,13 +22,14 @@ LINKED_FIRST = """\
 
 
 @pytest.mark.parametrize(("name", "seed"), [("files-trial", 12)])
-def test_clients_get_on_without_who_is_away(name: str, seed: int) -> None:
+def test_clients_get_on_without_who_is_away(name: str, seed: int, thorough: bool) -> None:
     """These seeds fail when a node starts only after all nodes that it links to."""
     topology = load(CONFIGS / f"{name}.yaml")
     plan = plan_of(topology, seed)
     assert "stop" in [fault.do for fault in plan.faults]
 
-    assert run(topology, plan).verdict == "ok"
+    if thorough:
+        assert run(topology, plan).verdict == "ok"
     with mistaken(Life, "start_node", "        self._begin(cell)", LINKED_FIRST):
         found = run(topology, plan)
 

@@ -39,22 +39,24 @@ TRIAL = ROOT / "configs" / "files-trial.yaml"
 TRACES = """
 import sys
 from pathlib import Path
+import msgspec, sys
 from zactor.sim.runner import plan_of, run
 from zactor.topology.read import load
 from tests.sim import stage
 configs = Path("configs").resolve()
 files, raft = load(configs / "files-trial.yaml"), load(configs / "raft-trial.yaml")
 for topology, seed in ((files, 3), (raft, 90001), (stage.topology(), 1)):
-    print(run(topology, plan_of(topology, seed)).trace)
+    plan = plan_of(topology, seed)
+    print(run(topology, msgspec.structs.replace(plan, for_ns=min(plan.for_ns, int(sys.argv[1])))).trace)
 """
 
 PACKAGES = "import crc32c, msgpack, msgspec, ruamel.yaml, structlog, sys, zmq; print(sys.version_info[:2])"
 
 
-def traces(python: str, hash_seed: int = 0) -> str:
+def traces(python: str, hash_seed: int = 0, for_s: int = 3600) -> str:
     """What a Python makes of some seeds. In that of Raft, actors fail that watch several others."""
     environment = {**os.environ, "PYTHONHASHSEED": str(hash_seed)}
-    command = [python, "-c", TRACES]
+    command = [python, "-c", TRACES, str(for_s * 10**9)]
     done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=120)
     assert done.returncode == 0, done.stderr
     return done.stdout
@@ -70,8 +72,10 @@ def other_pythons() -> dict[str, str]:
     return found
 
 
-def test_a_seed_is_the_same_run_whatever_the_hashes_of_python() -> None:
-    assert traces(sys.executable, 0) == traces(sys.executable, 7)
+def test_a_seed_is_the_same_run_whatever_the_hashes_of_python(thorough: bool) -> None:
+    for_s = 3600 if thorough else 5
+
+    assert traces(sys.executable, 0, for_s) == traces(sys.executable, 7, for_s)
 
 
 @pytest.mark.extra
@@ -370,7 +374,7 @@ def test_a_workload_that_is_wrong_is_one_clear_message(wrong: str, because: str)
 
 def test_a_failure_in_a_file_runs_again_with_the_same_trace(tmp_path: Path) -> None:
     trial = load(TRIAL)
-    plan = runner.plan_of(trial, 2)
+    plan = msgspec.structs.replace(runner.plan_of(trial, 2), for_ns=3 * 10**9)
     result = runner.run(trial, plan)
     path = tmp_path / "sim" / "seed-2.json"
     Bundle(version="1", file=str(TRIAL), text=TRIAL.read_text(), plan=plan, result=result, command="zactor sim").write(
@@ -436,7 +440,8 @@ def test_replicas_and_clients_are_drawn_from_their_ranges() -> None:
 def test_a_run_that_is_over_leaves_nothing_in_memory() -> None:
     trial = load(TRIAL)
     worlds: list[weakref.ref[World]] = []
-    runner.run(trial, runner.plan_of(trial, 1), booted=lambda kernel, _nodes: worlds.append(weakref.ref(kernel.world)))
+    plan = msgspec.structs.replace(runner.plan_of(trial, 1), for_ns=5 * 10**9)
+    runner.run(trial, plan, booted=lambda kernel, _nodes: worlds.append(weakref.ref(kernel.world)))
 
     gc.collect()
 

@@ -43,12 +43,14 @@ def verdict(topology: Topology, seed: int) -> tuple[str, str]:
 
 
 @pytest.mark.parametrize("seed", [1, 2, 5])
+@pytest.mark.share(3)
 def test_a_seed_finds_nothing_wrong(seed: int) -> None:
     """1: who was back was taken for who was gone. 5: who hung at what was given up hung for ever."""
     assert verdict(load(TRIAL), seed) == ("ok", "")
 
 
 @pytest.mark.parametrize("seed", [3, 7])
+@pytest.mark.share(2)
 def test_clients_of_a_file_system_read_and_write_through_it(seed: int) -> None:
     """The history of their reads and writes is linearizable under all faults, also of the balancer.
 
@@ -58,8 +60,8 @@ def test_clients_of_a_file_system_read_and_write_through_it(seed: int) -> None:
 
 
 @pytest.mark.parametrize("mutant", CASES, ids=lambda mutant: mutant.name)
-def test_a_mistake_is_found_under_faults_and_not_without_them(mutant: Mutant) -> None:
+def test_a_mistake_is_found_under_faults_and_not_without_them(mutant: Mutant, thorough: bool) -> None:
     with checkout(mutant) as copy:
-        found = hunt_in(copy, mutant.seed, mutant.seed, TRIAL, CALM)
+        found = hunt_in(copy, mutant.seed, mutant.seed, TRIAL, CALM if thorough else None)
 
     assert (found.seed, found.calm) == (mutant.seed, 0)

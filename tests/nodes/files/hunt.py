@@ -78,8 +78,11 @@ class Hunt(msgspec.Struct):
         return bool(self.seed) and not self.calm
 
 
-def hunt(first: int, last: int, trial: Path = TRIAL, calm: Sequence[str] = ()) -> Hunt:
-    """Run these seeds of a trial until one finds something wrong; then those without faults, and with `calm` set."""
+def hunt(first: int, last: int, trial: Path = TRIAL, calm: Sequence[str] | None = ()) -> Hunt:
+    """Run these seeds of a trial until one finds something wrong; then those without faults, and with `calm` set.
+
+    `calm` None leaves those out. They show that a mutant counts, and cost the most: tests run them with `--all`.
+    """
     topology = load(trial)
     found = Hunt(first)
     for seed in range(first, last + 1):
@@ -88,6 +91,8 @@ def hunt(first: int, last: int, trial: Path = TRIAL, calm: Sequence[str] = ()) -
         if result.verdict in WRONG:
             found.seed, found.rules = seed, (result.rule,)
             break
+    if calm is None:
+        return found
     topology = load(trial, overrides=calm)
     for seed in range(first, found.seed + 1):
         plan = msgspec.structs.replace(plan_of(topology, seed), faults=())
@@ -142,9 +147,9 @@ def checkout(mutant: Mutant) -> Iterator[Path]:
         yield copy
 
 
-def hunt_in(copy: Path, first: int, last: int, trial: Path = TRIAL, calm: Sequence[str] = ()) -> Hunt:
+def hunt_in(copy: Path, first: int, last: int, trial: Path = TRIAL, calm: Sequence[str] | None = ()) -> Hunt:
     """`hunt` in a copy of the checkout."""
-    return _in(copy, f"hunt({first}, {last}, ROOT / 'configs' / {trial.name!r}, {list(calm)!r})", Hunt)
+    return _in(copy, f"hunt({first}, {last}, ROOT / 'configs' / {trial.name!r}, {calm!r})", Hunt)
 
 
 def all_rules_in(copy: Path, seed: int, trial: Path = TRIAL) -> tuple[str, ...]:

@@ -162,6 +162,7 @@ def test_ctrl_c_in_a_put_leaves_no_file_there_and_frees_its_bytes(files: Launche
     assert [server["reserved"] for server in servers] == [0, 0, 0]
 
 
+@pytest.mark.extra
 def test_a_put_waits_for_a_pipe_longer_than_a_lease(tmp_path: Path) -> None:
     with Launched(tmp_path, TOPOLOGY.replace("chunk_size", "lease: 3s, chunk_size")) as launched:
         put = begin(launched.ready(), "put", "-", "/a", stdin=subprocess.PIPE)
@@ -198,6 +199,7 @@ def test_a_reader_that_goes_ends_a_cat_quietly(files: Launched) -> None:
     assert (done.stdout.strip(), done.stderr) == (b"5", b"")
 
 
+@pytest.mark.extra
 def test_a_bar_is_drawn_on_a_terminal_alone() -> None:
     place = Place()
     try:
@@ -290,6 +292,7 @@ def test_a_full_disk_is_one_clear_error_and_what_was_there_stays(files: Launched
     assert [files.book().processes[store].incarnation for store in stores] == [1, 1, 1]
 
 
+@pytest.mark.extra
 def test_a_server_that_was_added_is_filled_and_one_that_is_drained_can_be_taken_away(tmp_path: Path) -> None:
     with Launched(tmp_path, TOPOLOGY.replace("30s", "1s").replace("1GiB", "128MiB")) as files:
         content = put_random(files.ready(), "/a", 60_000_000)
@@ -318,6 +321,7 @@ def _share(files: Launched, name: str) -> float:
     return next((each["used"] / each["capacity"] for each in servers if each["server"] == name), 0.0)
 
 
+@pytest.mark.extra
 def test_ctrl_c_leaves_a_draining_under_way(files: Launched) -> None:
     put_random(files, "/a")
     fs(files, "drain", "-d", "store/0")
@@ -397,6 +401,7 @@ def test_files_beside_one_that_is_got_stay(files: Launched) -> None:
 
 @pytest.mark.parametrize("size", [10, SIZE])
 @pytest.mark.parametrize("verb", [["get"], ["get", "--resume"], ["get", "-r"]])
+@pytest.mark.share(3)
 def test_a_pipe_is_written_into_and_stays_one(files: Launched, verb: list[str], size: int) -> None:
     content = put_random(files, "/a", size)
     pipe = files.folder / "pipe"

@@ -33,7 +33,7 @@ from tests.nodes.files.conftest import FSSPEC
 pytestmark = [pytest.mark.live, pytest.mark.usefixtures("running")]
 
 alone_and_replicated = pytest.mark.parametrize(
-    "running", [0, 3], ids=["alone", "replicas"], indirect=True, scope="module"
+    "running", [0, pytest.param(3, marks=pytest.mark.extra)], ids=["alone", "replicas"], indirect=True, scope="module"
 )
 
 LARGE = random.Random(1).randbytes(5 * PIECE_SIZE + 12_345)
@@ -56,16 +56,19 @@ class Suite(AbstractFixtures):
 
 
 @alone_and_replicated
+@pytest.mark.share(3)
 class TestCopy(AbstractCopyTests, Suite):
     pass
 
 
 @alone_and_replicated
+@pytest.mark.share(3)
 class TestGet(AbstractGetTests, Suite):
     pass
 
 
 @alone_and_replicated
+@pytest.mark.share(3)
 class TestPut(AbstractPutTests, Suite):
     pass
 

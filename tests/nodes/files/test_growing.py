@@ -27,6 +27,7 @@ def runtime() -> Iterator[Path]:
         yield folder
 
 
+@pytest.mark.extra
 def test_names_survive_that_their_server_gets_replicas_and_that_two_of_three_disks_are_lost(tmp_path: Path) -> None:
     def run(*words: str, code: int = 0) -> str:
         done = zactor(*words, folder=tmp_path, code=code)

@@ -104,6 +104,7 @@ def test_small_chunks_that_were_answered_are_whole(crash: str) -> None:
 
 
 @CRASHES
+@pytest.mark.share(2)
 def test_segments_are_merged_without_a_moment_in_which_something_could_be_lost(crash: str) -> None:
     kept = [chunk_id(inode, 0) for inode in range(2, 20, 3)]
     dropped = [chunk_id(inode, 0) for inode in range(1, 20) if chunk_id(inode, 0) not in kept]
@@ -188,6 +189,7 @@ def test_what_is_set_aside_is_in_one_of_two_places(crash: str) -> None:
 
 
 @CRASHES
+@pytest.mark.share(2)
 def test_a_crash_while_an_open_segment_is_written_again_at_the_start_loses_nothing(crash: str) -> None:
     for steps in range(60):
         stage = Stage(1)

@@ -43,7 +43,7 @@ LONG_LIFE = 8
 
 
 @pytest.mark.parametrize("seed", sorted({1, 4, LONG_LIFE, 9, 75, *(mutant.seed for mutant in FOUND)}))
-@pytest.mark.share(3)
+@pytest.mark.share(7)
 def test_a_seed_finds_nothing_wrong(seed: int) -> None:
     """75: a put that had ended kept a place in the window of its session."""
     topology = load(TRIAL)
@@ -53,6 +53,7 @@ def test_a_seed_finds_nothing_wrong(seed: int) -> None:
     assert (result.verdict, result.because) == ("ok", "")
 
 
+@pytest.mark.extra
 def test_damage_beyond_what_copies_can_mend_is_reported_as_loss() -> None:
     """So the faults are real: no number of copies outlives that all of them rot."""
     topology = load(TRIAL)
@@ -72,6 +73,7 @@ def test_damage_beyond_what_copies_can_mend_is_reported_as_loss() -> None:
 
 
 @pytest.mark.parametrize("seed", [2, 4, 35, 63])
+@pytest.mark.share(4)
 def test_a_file_outlives_the_disk_of_a_host_since_its_copies_lie_apart(seed: int) -> None:
     """35: the only server of the other zone rested after a failed copy. 63: a client had avoided it."""
     assert on_hosts(seed) == ("ok", "")
@@ -111,6 +113,7 @@ def on_hosts(seed: int) -> tuple[str, str]:
     return result.verdict, result.because
 
 
+@pytest.mark.extra
 def test_copies_move_to_servers_that_are_back_while_files_are_put_and_read() -> None:
     topology = load(UNEQUAL)
     moved = []
@@ -134,9 +137,9 @@ def test_a_mistake_in_moving_is_found(mutant: Mutant) -> None:
 
 
 @pytest.mark.parametrize("mutant", CASES, ids=lambda mutant: mutant.name)
-def test_a_mistake_is_found_under_faults_and_not_without_them(mutant: Mutant) -> None:
+def test_a_mistake_is_found_under_faults_and_not_without_them(mutant: Mutant, thorough: bool) -> None:
     with checkout(mutant) as copy:
-        found = hunt_in(copy, mutant.seed, mutant.seed)
+        found = hunt_in(copy, mutant.seed, mutant.seed, TRIAL, () if thorough else None)
 
     assert (found.seed, found.calm) == (mutant.seed, 0)
 

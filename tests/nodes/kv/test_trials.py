@@ -18,7 +18,7 @@ FOUND = [mutant for mutant in MUTANTS if mutant.seed]
 
 
 @pytest.mark.parametrize("seed", sorted({6, 14, 229, 279, 304, *(mutant.seed for mutant in FOUND)}))
-@pytest.mark.share(3)
+@pytest.mark.share(9)
 def test_a_seed_finds_nothing_wrong(seed: int) -> None:
     topology = load(TRIAL)
 
@@ -53,9 +53,9 @@ def test_what_rots_on_all_disks_is_not_made_up_for() -> None:
 
 
 @pytest.mark.parametrize("mutant", FOUND, ids=lambda mutant: mutant.name)
-def test_a_mistake_is_found_under_faults_and_not_without_them(mutant: Mutant) -> None:
+def test_a_mistake_is_found_under_faults_and_not_without_them(mutant: Mutant, thorough: bool) -> None:
     with checkout(mutant) as copy:
-        found = hunt_in(copy, mutant.seed, mutant.seed, TRIAL)
+        found = hunt_in(copy, mutant.seed, mutant.seed, TRIAL, () if thorough else None)
 
     assert (found.seed, found.calm) == (mutant.seed, 0)
 

@@ -22,6 +22,7 @@ FOUND = [mutant for mutant in MUTANTS if mutant.name in USUAL]
 
 
 @pytest.mark.parametrize("seed", [2, 5])
+@pytest.mark.share(2)
 def test_a_seed_finds_nothing_wrong(seed: int) -> None:
     """5: of the first three servers to answer two lied, and the third was believed to be right with both."""
     topology = load(TRIAL)
@@ -32,9 +33,9 @@ def test_a_seed_finds_nothing_wrong(seed: int) -> None:
 
 
 @pytest.mark.parametrize("mutant", FOUND, ids=lambda mutant: mutant.name)
-def test_a_mistake_is_found(mutant: Mutant) -> None:
+def test_a_mistake_is_found(mutant: Mutant, thorough: bool) -> None:
     with checkout(mutant) as copy:
-        assert hunt_in(copy, mutant.seed, mutant.seed, TRIAL, CALM).counts()
+        assert hunt_in(copy, mutant.seed, mutant.seed, TRIAL, CALM if thorough else None).counts()
 
 
 def test_the_lesson_shows_whom_a_pupil_believes() -> None:

@@ -89,6 +89,7 @@ def test_leaders_that_are_killed_and_paused_are_replaced_and_every_peer_replays(
         assert "outputs as recorded" in zactor("replay", name, "-t", str(group.file), folder=group.folder).stdout
 
 
+@pytest.mark.extra
 def test_without_a_quorum_a_put_says_so(group: Launched) -> None:
     run(group, "kv", "put", "a", "A")
     for name in [name for name in NAMES if name != leader(group)]:

@@ -18,7 +18,7 @@ CONFIGS = Path(__file__).parents[3] / "configs"
 @pytest.mark.parametrize(
     ("name", "seed"), [("paxos-kv-trial", 3), ("paxos-kv-trial", 5), ("paxos-roles-trial", 2), ("paxos-roles-trial", 5)]
 )
-@pytest.mark.share(2)
+@pytest.mark.share(4)
 def test_a_seed_finds_nothing_wrong(name: str, seed: int) -> None:
     topology = load(CONFIGS / f"{name}.yaml")
 
@@ -35,9 +35,9 @@ def test_a_mistake_can_still_be_made(mutant: Mutant) -> None:
 
 
 @pytest.mark.parametrize("mutant", [mutant for mutant in MUTANTS if mutant.seed], ids=lambda mutant: mutant.name)
-def test_a_mistake_is_found_under_faults_and_not_without_them(mutant: Mutant) -> None:
+def test_a_mistake_is_found_under_faults_and_not_without_them(mutant: Mutant, thorough: bool) -> None:
     with checkout(mutant) as copy:
-        found = hunt_in(copy, mutant.seed, mutant.seed, TRIAL)
+        found = hunt_in(copy, mutant.seed, mutant.seed, TRIAL, () if thorough else None)
 
     assert (found.seed, found.calm) == (mutant.seed, 0)
 

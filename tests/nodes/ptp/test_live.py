@@ -99,6 +99,7 @@ def test_ptp4l_has_our_time(tmp_path: Path, places: Parted) -> None:
     assert all(re.fullmatch(r"[+-]\d+", frequency) for _, frequency in found), found
 
 
+@pytest.mark.extra
 def test_we_have_the_time_of_ptp4l(tmp_path: Path, places: Parted) -> None:
     topology = TOPOLOGY.replace("PRIORITY", "200")
     with ptp4l(tmp_path, places.inside(0)), Launched(tmp_path, topology, inside=places.inside(1)) as launched:

@@ -20,6 +20,7 @@ FOUND = [mutant for mutant in MUTANTS if mutant.name in USUAL]
 
 
 @pytest.mark.parametrize("seed", [9, 77, 933])
+@pytest.mark.share(4)
 def test_a_seed_finds_nothing_wrong(seed: int) -> None:
     """9: what a few exchanges with one master had seemed to say of our frequency was believed of the next.
 
@@ -42,6 +43,6 @@ def test_of_several_primary_clocks_one_leads_in_the_end() -> None:
 
 
 @pytest.mark.parametrize("mutant", FOUND, ids=lambda mutant: mutant.name)
-def test_a_mistake_is_found(mutant: Mutant) -> None:
+def test_a_mistake_is_found(mutant: Mutant, thorough: bool) -> None:
     with checkout(mutant) as copy:
-        assert hunt_in(copy, mutant.seed, mutant.seed, TRIAL).counts()
+        assert hunt_in(copy, mutant.seed, mutant.seed, TRIAL, () if thorough else None).counts()

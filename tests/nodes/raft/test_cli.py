@@ -130,6 +130,7 @@ def test_a_peer_is_left_out_and_taken_in_again(group: Launched) -> None:
     eventually(lambda: all_have(group, "a"))
 
 
+@pytest.mark.extra
 def test_a_lost_disk_comes_back_under_another_name_and_a_damaged_one_is_mended(group: Launched) -> None:
     for number in range(5):
         put(group, f"k{number}")
@@ -154,6 +155,7 @@ def test_a_lost_disk_comes_back_under_another_name_and_a_damaged_one_is_mended(g
     assert "journal_damaged" in run(group, "logs", "-n", damaged)
 
 
+@pytest.mark.extra
 def test_a_survivor_goes_on_when_the_disks_of_a_majority_are_gone(group: Launched) -> None:
     for number in range(5):
         put(group, f"k{number}")
@@ -175,6 +177,7 @@ def test_a_survivor_goes_on_when_the_disks_of_a_majority_are_gone(group: Launche
     eventually(lambda: all_have(group, *[f"k{number}" for number in range(5)], "after"))
 
 
+@pytest.mark.extra
 def test_a_snapshot_takes_the_place_of_the_log(group: Launched) -> None:
     for number in range(5):
         put(group, f"k{number}")
@@ -185,6 +188,7 @@ def test_a_snapshot_takes_the_place_of_the_log(group: Launched) -> None:
     assert (group.home.state / "kv" / "0" / "snapshot.2").exists()
 
 
+@pytest.mark.extra
 def test_without_a_majority_a_put_says_so(group: Launched) -> None:
     put(group, "a")
     for name in [name for name in NAMES if name != leader(group)]:
