@@ -19,6 +19,7 @@ from tests.gate import Waiting as Waiting
 from zactor.actor import Actor, Down, Up, on
 from zactor.errors import AskCycle, Overloaded, Refused
 from zactor.message import Message, Ref
+from zactor.units import parse_size
 
 
 class Say(Message[str]):
@@ -309,17 +310,13 @@ async def fail_in_a_task() -> None:
     await asyncio.sleep(0)
 
 
-def fail_in_a_callback() -> None:
-    raise RuntimeError("a mistake of zactor")
-
-
 class Saboteur(Actor):
     @on
     async def sabotage(self, message: Break) -> None:
         if message.task:
             await self.call(fail_in_a_task)
         else:
-            asyncio.get_running_loop().call_soon(fail_in_a_callback)
+            asyncio.get_running_loop().call_soon(parse_size, "a mistake of zactor")  # zactor's own code raises
 
     @on
     def pid(self, message: Pid) -> int:

@@ -21,6 +21,7 @@ from zactor.topology.model import REPLICA_COUNT_MAX, Host, Node
 from zactor.topology.source import Tree
 from zactor.topology.trials import FAULTS, OPERATIONS, PLACES, Fault, Kind, Trial
 from zactor.units import parse_duration
+from zactor.values.words import floats
 from zactor.workload import Workload
 
 CLIENTS_MAX = 64
@@ -67,7 +68,10 @@ class TrialReader:
             "away": ("away", self._names),
             "operators": ("operators", self._operators),
             "ppm": ("ppm", lambda each, path: self._number(each, path, 1, PPM_MAX)),
-            "settings": ("settings", lambda each, path: each.plain() if self._entries(each, path) is not None else {}),
+            "settings": (
+                "settings",
+                lambda each, path: {} if self._entries(each, path) is None else floats(each.plain()),
+            ),
         }
         entries = self._entries(tree, "sim", readers, ("workload",))
         if entries is None or "workload" not in entries:
