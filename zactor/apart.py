@@ -182,15 +182,19 @@ def _in_a_fork(work: Callable[[], object], *, is_offline: bool) -> _Outcome:
         with contextlib.suppress(ValueError):  # this is not the main thread
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     (outcome, outcome_end), (printed, printed_end), (alive_end, alive) = os.pipe(), os.pipe(), os.pipe()
+    # Python drops a KeyboardInterrupt that comes in the hooks of a fork. So Ctrl-C waits until the child can be ended.
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
     try:
         child = os.fork()
     except OSError as problem:
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
         raise UserError(f"no process can be started to import the kinds: {problem.strerror}") from None
     for handle in (outcome, printed, alive) if child == 0 else (outcome_end, printed_end, alive_end):
         os.close(handle)
     if child == 0:
         _work(work, outcome_end, printed_end, alive_end, is_offline=is_offline)
     try:
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
         line, last_words = _hear(child, outcome, printed)
     finally:
         for kill in (os.kill, os.killpg):  # it is not reaped yet, so the number is still its own
