@@ -57,7 +57,7 @@ def let_go(namespace: Namespace, health: Health, going: Collection[str]) -> tupl
     known = [each for each in namespace.servers.space() if each.server in going]
     if changes := [Drain(each.server) for each in known if not each.is_leaving]:
         return Verdict("wait", f"draining {', '.join(going)}"), changes
-    if stranded := _stranded(namespace, health, going, ("lost",)):
+    if stranded := _stranded(namespace, health, going, ["lost"]):
         return Verdict("no", stranded), []
     left = [
         f"{each.server} has {each.chunks} chunks left" if each.chunks else f"{each.server} has puts under way"

@@ -155,7 +155,8 @@ class Names:
     async def health(self) -> Health | None:
         """Ask the leader what is missing. None: it is of an older version, which does not say."""
         try:
-            return decode_health(await self._session.query(ASK_HEALTH))
+            health: Health = decode_health(await self._session.query(ASK_HEALTH))
+            return health
         except (NotLeader, Unavailable):
             raise
         except Refused:

@@ -275,7 +275,8 @@ def _shown(model: Any, fields: dict[str, Any], packed: Any) -> dict[str, Any]:
         return {}
     is_bare = model.__pydantic_root_model__ or not isinstance(dump, dict)
     seen, has_secret = loads(encoded(packed), lambda plain: plain, for_people=True), holds_secret(model)
-    shown, texts = {}, []
+    shown: dict[Any, Any] = {}
+    texts = []
     for key, item in ({"root": dump} if is_bare else dump).items():
         field = fields.get(key)
         if field.__class__ is bytes and isinstance(item, str) and item.encode() == field:

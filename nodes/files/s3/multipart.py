@@ -231,7 +231,8 @@ def _of_whole(
         raise S3Error("InvalidRequest", f"{TYPE}: expected {COMPOSITE} or {FULL_OBJECT}")
     if begun and kind not in ("", begun):
         raise S3Error("BadDigest", f"{TYPE} is {kind}, and the upload began with {begun}")
-    kind, found = kind or begun, {}
+    kind = kind or begun
+    found: dict[str, str] = {}
     shared = [name for name in CHECKSUMS if all(name in each for each in sums)]
     for name in [*_wanted(about), *given] or shared[:1]:
         right = checksums.of_parts(

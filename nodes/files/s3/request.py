@@ -74,7 +74,8 @@ class Request:
     async def content(self, payload: Payload) -> AsyncGenerator[bytes, None]:
         """Yield the content of the body, and add it to the payload's sums. Close the generator."""
         exchange = self._exchange
-        if not exchange.has_body or (payload.size is not None and payload.size <= LARGE_BYTES):
+        is_small = not exchange.has_body or (payload.size is not None and payload.size <= LARGE_BYTES)
+        if is_small:
             while exchange.has_body:
                 payload.add(content := payload.content(await exchange.piece()))
                 yield content
