@@ -171,6 +171,7 @@ def test_pyright_knows_the_type_of_an_answer_and_refuses_each_mistake_on_its_lin
     assert {int(number) for number in re.findall(r"program\.py:(\d+):\d+ - error", bad)} == _wrong_lines(), bad
 
 
+@pytest.mark.extra
 def test_the_vocabulary_has_no_other_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(ROOT)
 

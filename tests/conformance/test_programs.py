@@ -81,6 +81,6 @@ def test_with_real_processes_it_tells_the_same(
 
 @pytest.mark.live
 @every_program
-@pytest.mark.share(4)
+@pytest.mark.share(11)
 def test_with_keys_it_tells_the_same(name: str, runtime: Path, tmp_path: Path) -> None:
     assert on_live.story(program(name), tmp_path / "home", "tcp", new_secret()) == virtual_story(name)

@@ -122,6 +122,7 @@ def test_no_file_of_a_run_has_it_also_behind_a_balancer() -> None:
 
 
 @pytest.mark.live
+@pytest.mark.extra
 def test_a_worker_in_the_process_of_its_balancer_is_replayed_and_shown() -> None:
     place = Place()
     (place.folder / "vault.py").write_text(VAULT)

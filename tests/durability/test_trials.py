@@ -20,6 +20,7 @@ from zactor.topology.read import load
 
 
 @pytest.mark.parametrize("seed", [3, 7, 13])
+@pytest.mark.share(3)
 def test_a_seed_finds_nothing_wrong_and_each_life_of_a_durable_actor_replays(seed: int, tmp_path: Path) -> None:
     topology = load(TRIAL)
     tapes: list[tuple[Memory, list[str]]] = []

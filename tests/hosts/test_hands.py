@@ -57,6 +57,7 @@ def test_a_program_s_key_is_known_to_the_next_launcher(two: Launched) -> None:
     assert "report" not in zactor("key", "list", folder=two.folder).stdout
 
 
+@pytest.mark.extra
 def test_what_runs_without_a_launcher_can_be_ended(two: Launched) -> None:
     two.process.kill()
     two.wait()

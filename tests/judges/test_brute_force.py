@@ -62,6 +62,7 @@ def test_thousands_of_histories_are_judged_as_brute_force_judges_them(thorough: 
 
 
 @pytest.mark.parametrize("model", ALIKE)
+@pytest.mark.share(3)
 def test_histories_whose_calls_write_the_same_are_judged_as_brute_force_judges_them(model: str, thorough: bool) -> None:
     specification = BUILT_IN[model]
     for operations in histories(model, 1_000 if thorough else 300, services=ALIKE):
@@ -76,6 +77,7 @@ def test_histories_whose_calls_write_the_same_are_judged_as_brute_force_judges_t
     [(SEQUENTIAL, in_program), (STALE, stale(BOUND_NS))],
     ids=["sequential", "stale"],
 )
+@pytest.mark.share(3)
 def test_weaker_orders_are_judged_as_brute_force_judges_them(
     model: str, criterion: Criterion, comes_before: Callable[[Operation, Operation], bool], thorough: bool
 ) -> None:
@@ -94,6 +96,7 @@ def of_few(operations: Sequence[Operation], clients: int) -> list[Operation]:
 
 @pytest.mark.parametrize("model", SERVICES)
 @pytest.mark.parametrize("clients", [1, 2])
+@pytest.mark.share(3)
 def test_the_order_of_a_client_holds_for_calls_without_an_answer_and_for_those_that_overlap(
     model: str, clients: int, thorough: bool
 ) -> None:

@@ -237,6 +237,7 @@ def test_mail_that_waits_for_the_first_greeting_arrives_before_the_goodbye() -> 
 
 @pytest.mark.parametrize("when_ns", [0, 1, LATENCY_NS // 2, LATENCY_NS])
 @pytest.mark.parametrize("leaver", [0, 1])
+@pytest.mark.share(3)
 def test_one_leaves_under_floods_both_ways(when_ns: int, leaver: int) -> None:
     virtual, kernels = processes("front", "back")
     goes, stays = kernels[leaver], kernels[1 - leaver]

@@ -310,6 +310,7 @@ def test_a_record_that_ends_anywhere_as_after_kill_9_differs_nowhere(seed: int) 
 
 
 @pytest.mark.parametrize("seed", range(12))
+@pytest.mark.share(3)
 def test_it_is_re_executed_from_whatever_a_ring_still_holds(seed: int, tmp_path: Path) -> None:
     recording = recorded(seed, steps=400, ring=tmp_path / "hub.rec")
 

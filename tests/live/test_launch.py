@@ -337,6 +337,7 @@ def test_a_node_that_links_to_a_restarted_process_is_linked_again_when_it_restar
             assert with_client(launched, lambda client: ask_until_answered(client, "front", say)) == process  # noqa: B023
 
 
+@pytest.mark.extra
 def test_a_failure_with_a_very_long_text_is_noticed_all_the_same(tmp_path: Path) -> None:
     topology = (
         f"name: long\nnodes:\n  echo: {{kind: {kind('Echo')}, restart: {{backoff: 1ms..2ms, limit: 1 in 60s}}}}\n"

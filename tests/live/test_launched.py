@@ -382,6 +382,7 @@ def test_single_nodes_are_stopped_restarted_and_killed(folder: Path, inline: boo
 # --- how a program ends
 @pytest.mark.parametrize("text", [RUNNING, RUNNING_IN_A_LOOP])
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL, signal.SIGTERM])
+@pytest.mark.share(3)
 def test_a_program_that_ends_takes_its_processes_with_it(folder: Path, text: str, number: signal.Signals) -> None:
     with program(text, folder) as process:
         pid = int(next(lines_of(process)))

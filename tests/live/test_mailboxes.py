@@ -61,6 +61,7 @@ async def empty(client: AsyncClient, pids: list[int]) -> tuple[int, int]:
     return count, wrong
 
 
+@pytest.mark.extra
 def test_a_million_messages_to_a_paused_receiver_stay_within_bounds_and_all_arrive_in_order(tmp_path: Path) -> None:
     with Launched(tmp_path, TOPOLOGY) as launched:
         launched.ready()

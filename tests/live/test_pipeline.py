@@ -150,7 +150,7 @@ def test_a_program_that_does_not_read_is_named_and_goes_on_with_the_next_run(com
         with pytest.raises(zactor.UserError, match="reader publishes Reading, not Total"):
             client.subscribe("reader", pipeline.Total)
         subscription = client.subscribe("reader", pipeline.Reading, key="room.*", timeout_s=30)
-        subscription._inner._feeds[0].cell.capacity = 3
+        next(iter(subscription._inner._feeds.values())).cell.capacity = 3
         until(lambda: re.search(r"full +Reading.* reader +@", command("lost")))
         assert subscription.missed
     with client, zactor.launch(FILE, folder=tmp_path):
@@ -160,6 +160,7 @@ def test_a_program_that_does_not_read_is_named_and_goes_on_with_the_next_run(com
         assert list(subscription) == []
 
 
+@pytest.mark.extra
 def test_an_async_subscription_and_a_retry_follow_nodes_that_move(command: Command, tmp_path: Path) -> None:
     moved = tmp_path / "moved.yaml"
     moved.write_text(FILE.read_text().replace("./", f"{CONFIGS}/"))

@@ -176,7 +176,10 @@ def test_a_flipped_byte_and_a_changed_handler_end_with_4_and_name_the_output(tmp
     path.write_bytes(content)
     (tmp_path / "diary.py").write_text(DIARY.replace("self._number += 1", "self._number += 1 + self._number // 70"))
     (changed,) = replay(launched, "near-writer", code=4)
-    assert (changed["difference"]["recorded"], changed["difference"]["replayed"]) == ("[71]", "Line(number=72)")
+    assert (changed["difference"]["recorded"], changed["difference"]["replayed"]) == (
+        "Line(number=71)",
+        "Line(number=72)",
+    )
     assert "diary.py:" in changed["difference"]["where"]
 
 
@@ -186,6 +189,7 @@ def _lines(launched: Launched, node: str) -> int:
 
 
 @pytest.mark.parametrize("number", range(KILLS))
+@pytest.mark.share(3)
 def test_after_kill_9_no_recorded_input_is_lost(tmp_path: Path, number: int) -> None:
     (tmp_path / "diary.py").write_text(DIARY)
     with Launched(tmp_path, TOPOLOGY) as launched:

@@ -193,6 +193,7 @@ def test_every_put_that_was_answered_before_a_save_is_there_when_it_is_restored(
         eventually(lambda: agree(launched))
 
 
+@pytest.mark.extra
 def test_files_that_were_put_before_a_save_are_whole_when_it_is_restored(tmp_path: Path) -> None:
     rng = random.Random(1)
     numbers = itertools.count()

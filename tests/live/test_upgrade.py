@@ -151,6 +151,7 @@ def check_books(launched: Launched) -> None:
 @pytest.mark.parametrize(
     ("nodes", "rounds"), [(("kv/0", "metadata", "store/0"), 1), pytest.param(NODES, 10, marks=pytest.mark.extra)]
 )
+@pytest.mark.extra
 def test_nothing_answered_is_lost_while_two_versions_run_side_by_side(
     tmp_path: Path, nodes: tuple[str, ...], rounds: int
 ) -> None:

@@ -17,7 +17,7 @@ LINKED_FIRST = """\
         if all(peer.ours == "open" for peer in map(peers.links.get, linked) if peer is not None):
             self._begin(cell)
         else:
-            self._kernel.waits.at(self._kernel.world.now_ns() + 1_000_000, lambda: self.start_node(cell))"""
+            self._kernel.waits.at(self._kernel.world.now_ns() + 50_000_000, lambda: self.start_node(cell))"""
 """A node that waits until all have greeted that it links to."""
 
 

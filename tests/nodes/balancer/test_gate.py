@@ -178,6 +178,7 @@ def test_majordomo_s_asynchronous_client_gets_all_its_answers(programs: Programs
     assert answers == [[b"", b"MDPC01", b"crowd", b"%d" % number] for number in range(count)]
 
 
+@pytest.mark.extra
 def test_req_sockets_that_check_whose_answer_it_is_are_answered_also_behind_a_proxy(programs: Programs) -> None:
     worker = programs.worker()
     client, front, back = programs.socket(zmq.REQ, "inproc://front"), programs.socket(zmq.ROUTER), programs.socket()

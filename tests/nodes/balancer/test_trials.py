@@ -50,7 +50,7 @@ def test_a_seed_finds_nothing_wrong(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", [3, 7])
-@pytest.mark.share(2)
+@pytest.mark.extra
 def test_clients_of_a_file_system_read_and_write_through_it(seed: int) -> None:
     """The history of their reads and writes is linearizable under all faults, also of the balancer.
 

@@ -117,6 +117,7 @@ def test_a_file_that_is_got_is_the_one_that_was_put(files: Launched) -> None:
     assert len(chunks(files)) == 5 * COPIES
 
 
+@pytest.mark.extra
 def test_files_outlive_the_run(tmp_path: Path) -> None:
     with Launched(tmp_path, TOPOLOGY) as launched:
         content = put_random(launched.ready(), "/a", 5_000_000)
@@ -126,6 +127,7 @@ def test_files_outlive_the_run(tmp_path: Path) -> None:
     assert (tmp_path / "back").read_bytes() == content
 
 
+@pytest.mark.extra
 def test_ctrl_c_in_a_get_leaves_nothing_here(files: Launched) -> None:
     put_random(files, "/a")
     stores = [files.pid(f"store/{number}") for number in range(3)]
@@ -190,6 +192,7 @@ def test_a_get_is_resumed_where_it_ended(files: Launched) -> None:
     assert not part.exists()
 
 
+@pytest.mark.extra
 def test_a_reader_that_goes_ends_a_cat_quietly(files: Launched) -> None:
     put_random(files, "/a")
 
@@ -249,6 +252,7 @@ def test_a_byte_that_changed_on_one_disk_harms_nobody_and_is_healed(files: Launc
     assert list(files.home.state.glob("store/*/aside/*"))
 
 
+@pytest.mark.extra
 def test_a_byte_that_changed_on_all_disks_is_one_clear_error_and_no_file(files: Launched) -> None:
     put_random(files, "/a")
     chunk = chunks(files)[0].name.partition(".")[0]
@@ -386,6 +390,7 @@ def test_every_name_that_is_here_is_stored_and_comes_back(files: Launched) -> No
     assert b"  caf\xe9.txt\n" in shown.stdout
 
 
+@pytest.mark.extra
 def test_files_beside_one_that_is_got_stay(files: Launched) -> None:
     content = put_random(files, "/a")
     for name in ("back.part", ".back.part"):
@@ -401,7 +406,7 @@ def test_files_beside_one_that_is_got_stay(files: Launched) -> None:
 
 @pytest.mark.parametrize("size", [10, SIZE])
 @pytest.mark.parametrize("verb", [["get"], ["get", "--resume"], ["get", "-r"]])
-@pytest.mark.share(3)
+@pytest.mark.share(6)
 def test_a_pipe_is_written_into_and_stays_one(files: Launched, verb: list[str], size: int) -> None:
     content = put_random(files, "/a", size)
     pipe = files.folder / "pipe"
@@ -415,6 +420,7 @@ def test_a_pipe_is_written_into_and_stays_one(files: Launched, verb: list[str], 
     assert (get.returncode, pipe.is_fifo(), pipe.stat().st_mode & 0o777) == (0, True, 0o600)
 
 
+@pytest.mark.extra
 def test_a_device_and_a_descriptor_are_written_into(files: Launched) -> None:
     put_random(files, "/a", 10)
     device = files.folder / "null"
@@ -446,6 +452,7 @@ def test_a_link_with_a_slash_is_the_folder_behind_it(files: Launched) -> None:
     assert fs(files, "tree", "/copy").endswith("x  10B\n")
 
 
+@pytest.mark.extra
 def test_a_link_with_a_slash_leads_on_from_the_folder_that_it_is_in(files: Launched) -> None:
     for folder in ("a/b", "a/docs", "links"):
         (files.folder / folder).mkdir(parents=True)

@@ -713,6 +713,7 @@ def test_nothing_is_moved_between_servers_that_differ_by_little_or_for_a_moment(
 
 
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.share(3)
 def test_nothing_moves_twice_while_files_come_and_go(seed: int) -> None:
     chance, yard = Random(seed), filled(count=400, capacity=8 << 30)
     there = [f"/{number}" for number in range(1, 401)]

@@ -178,6 +178,7 @@ class Realm:
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.share(3)
 def test_a_leader_that_was_replaced_has_nothing_dropped_that_is_needed(seed: int) -> None:
     Realm(seed).live()
 

@@ -97,6 +97,7 @@ class Busy:
 
 
 @pytest.mark.parametrize("seed", range(6))
+@pytest.mark.share(3)
 def test_a_snapshot_is_the_state_at_its_call_whatever_changes_meanwhile(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -58,6 +58,7 @@ def lines(log: Path) -> list[str]:
         (["elect", "chief", "me"], signal.SIGINT),
     ],
 )
+@pytest.mark.share(2)
 def test_who_is_told_to_end_ends_its_command_first(
     store: Launched, log: Path, verb: list[str], number: signal.Signals
 ) -> None:
@@ -166,7 +167,7 @@ def test_a_command_may_read_from_the_terminal(store: Launched, log: Path) -> Non
         (b"a word", b"a word\n"),
     ],
 )
-@pytest.mark.share(3)
+@pytest.mark.share(5)
 def test_the_bytes_of_a_value_reach_a_pipe(store: Launched, value: bytes, shown: bytes) -> None:
     subprocess.run(command("kv", "put", "a", "-"), cwd=store.folder, input=value, check=True, capture_output=True)
 

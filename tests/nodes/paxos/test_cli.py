@@ -70,6 +70,7 @@ def test_only_name_and_kind_differ_from_the_store_on_raft() -> None:
     assert ours["nodes"] == theirs["nodes"]
 
 
+@pytest.mark.extra
 def test_leaders_that_are_killed_and_paused_are_replaced_and_every_peer_replays(group: Launched) -> None:
     run(group, "kv", "put", "a", "A")
     paused = leader(group)

@@ -76,6 +76,7 @@ def test_the_story_is_short_and_every_line_of_it_says_why() -> None:
 
 
 @pytest.mark.parametrize("seed", range(1, 4))
+@pytest.mark.share(3)
 def test_a_seed_of_the_trial_finds_nothing_wrong(seed: int) -> None:
     topology = load(TRIAL)
 

@@ -249,6 +249,7 @@ def test_a_quorum_of_phase_2_may_be_small_if_that_of_phase_1_is_large(stage: Sim
 
 # --- all of it at once
 @pytest.mark.parametrize("seed", range(1, 13))
+@pytest.mark.share(4)
 def test_whatever_goes_wrong_what_was_answered_is_there_once(seed: int) -> None:
     with Simulated(seed) as stage:
         peers = Peers(stage, snapshot_bytes=3000, keep_bytes=300)

@@ -32,6 +32,7 @@ def test_one_term_with_a_kill_is_right_in_every_state() -> None:
 
 
 @pytest.mark.parametrize("each", SCOPES, ids=lambda each: each.name)
+@pytest.mark.share(3)
 def test_the_first_states_of_each_scope_are_right(each: Scope) -> None:
     Explorer(each).run(1_000)
 
@@ -62,6 +63,7 @@ def test_states_that_differ_by_names_are_one() -> None:
 
 
 @pytest.mark.parametrize("kills", [0, 1])
+@pytest.mark.share(2)
 def test_what_is_left_out_leaves_nothing_out(kills: int) -> None:
     """Without any of its thoughts the explorer comes to the same peers with the same pasts."""
     explorer = Explorer(Scope("tiny", 1, 0, kills, is_quick=True, is_sure=True, electors=(0, 1)))

@@ -304,6 +304,7 @@ def test_thesis_4_a_lost_disk_comes_back_as_a_learner_under_another_name(stage: 
 
 # --- all of it at once
 @pytest.mark.parametrize("seed", range(1, 13))
+@pytest.mark.share(4)
 def test_whatever_goes_wrong_what_was_answered_is_there_once(seed: int) -> None:
     with Simulated(seed) as stage:
         peers = Peers(stage, snapshot_bytes=3000, keep_bytes=300)
