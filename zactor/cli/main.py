@@ -189,6 +189,7 @@ def main() -> None:
     except KeyboardInterrupt:
         code = 130  # it came while modules were being imported
     except BrokenPipeError:
+        code = 1
         # The reader has gone, as in `zactor logs | head -1`. What is still buffered would complain at the exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
     sys.exit(code)
