@@ -14,6 +14,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import tarfile
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -135,6 +136,13 @@ def processes_here() -> dict[int, str]:
         except OSError:  # it ended meanwhile, or is not ours
             continue
     return found
+
+
+def unpack(archive: Path, folder: Path) -> None:
+    """Unpack an archive of these tests. Python has filters since 3.11.4, and Debian 12 has 3.11.2."""
+    with tarfile.open(archive) as opened:
+        opened.extraction_filter = getattr(tarfile, "data_filter", None)
+        opened.extractall(folder)
 
 
 def resident_bytes(pid: int) -> int:

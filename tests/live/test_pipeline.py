@@ -106,6 +106,7 @@ def test_killed_at_random_every_loss_is_counted_and_the_publisher_stays(
         logging.getLogger("zactor.launch").info("%s missed %d: %d + up to %d", node, len(missed), counted, unsure)
 
 
+@pytest.mark.extra
 def test_a_program_retries_and_the_first_failure_is_kept_until_it_was_replayed(
     command: Command, tmp_path: Path
 ) -> None:

@@ -6,12 +6,11 @@
 
 from __future__ import annotations
 
-import tarfile
 from pathlib import Path
 
 import pytest
 
-from tests.live.running import Launched, zactor
+from tests.live.running import Launched, unpack, zactor
 
 pytestmark = pytest.mark.live
 
@@ -34,8 +33,7 @@ def test_all_that_was_stored_is_there_and_goes_on(tmp_path: Path) -> None:
     def run(*words: str) -> str:
         return zactor(*words, folder=tmp_path).stdout
 
-    with tarfile.open(STORED) as stored:
-        stored.extractall(tmp_path / ".zactor" / "old", filter="data")
+    unpack(STORED, tmp_path / ".zactor" / "old")
     for time in ("first", "second"):
         with Launched(tmp_path, TOPOLOGY) as launched:
             launched.ready()

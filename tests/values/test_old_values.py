@@ -10,7 +10,6 @@ import importlib
 import json
 import shutil
 import sys
-import tarfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -18,7 +17,7 @@ from typing import Any
 import pytest
 
 from tests.durability.ground import Ground
-from tests.live.running import private_runtime, zactor
+from tests.live.running import private_runtime, unpack, zactor
 from tests.values.samples import module
 from zactor import Refused
 from zactor.debug.recording import read
@@ -31,8 +30,7 @@ from zactor.values import codec, words
 @pytest.fixture(scope="module")
 def old(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("old")
-    with tarfile.open(Path(__file__).with_name("294d9b2.tar.xz")) as archive:
-        archive.extractall(folder, filter="data")
+    unpack(Path(__file__).with_name("294d9b2.tar.xz"), folder)
     return folder
 
 

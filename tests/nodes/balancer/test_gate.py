@@ -135,6 +135,7 @@ def crowd_error(programs: Programs) -> bytes:
     return f"{worker['name']}: Burnt: no tea".encode()
 
 
+@pytest.mark.extra
 def test_a_worker_that_dies_is_missed_at_once(programs: Programs) -> None:
     worker, client = programs.worker(), programs.socket()
     client.send(b"tea")

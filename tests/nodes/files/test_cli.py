@@ -145,6 +145,7 @@ def test_ctrl_c_in_a_get_leaves_nothing_here(files: Launched) -> None:
     assert not [path for path in files.folder.iterdir() if "back" in path.name or path.suffix == ".part"]
 
 
+@pytest.mark.extra
 def test_ctrl_c_in_a_put_leaves_no_file_there_and_frees_its_bytes(files: Launched) -> None:
     put = begin(files, "put", "-", "/a", stdin=subprocess.PIPE)
     assert put.stdin is not None
@@ -267,6 +268,7 @@ def test_a_byte_that_changed_on_all_disks_is_one_clear_error_and_no_file(files: 
     assert zactor("fs", "stat", "/a", folder=files.folder, code=3).stderr.startswith(f"zactor: chunk {chunk}: ")
 
 
+@pytest.mark.extra
 def test_a_server_that_is_away_is_lost_and_its_copies_are_missing(files: Launched) -> None:
     put_random(files, "/a")
     zactor("stop", "store/2", folder=files.folder)
@@ -435,6 +437,7 @@ def test_a_device_and_a_descriptor_are_written_into(files: Launched) -> None:
     assert Path("/dev/stdout").is_symlink()
 
 
+@pytest.mark.extra
 def test_a_link_with_a_slash_is_the_folder_behind_it(files: Launched) -> None:
     fs(files, "mkdir", "-p", "/a/docs")
     put_random(files, "/a/docs/x", 10)

@@ -297,6 +297,7 @@ def check_all(machine: Machine, model: Model, freed: Counter[int]) -> None:
 
 
 @pytest.mark.parametrize("seed", range(4))
+@pytest.mark.share(4)
 def test_the_namespace_says_what_the_model_says(seed: int) -> None:
     assert len(compare(seed)) >= 9, "the changes at random come by every refusal"
 

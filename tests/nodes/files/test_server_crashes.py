@@ -104,7 +104,7 @@ def test_small_chunks_that_were_answered_are_whole(crash: str) -> None:
 
 
 @CRASHES
-@pytest.mark.share(2)
+@pytest.mark.extra
 def test_segments_are_merged_without_a_moment_in_which_something_could_be_lost(crash: str) -> None:
     kept = [chunk_id(inode, 0) for inode in range(2, 20, 3)]
     dropped = [chunk_id(inode, 0) for inode in range(1, 20) if chunk_id(inode, 0) not in kept]

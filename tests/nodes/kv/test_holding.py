@@ -125,6 +125,7 @@ def test_a_command_under_two_locks_ends_before_the_outer_one_is_free(store: Laun
     assert not alive(int(lines(log)[0]))
 
 
+@pytest.mark.extra
 def test_who_waits_for_a_lock_and_is_told_to_end_leaves_the_queue(store: Launched, log: Path) -> None:
     holder = begin(
         store, "lock", "deploy", "--", "sh", "-c", "echo begun >> log; while ! [ -e go ]; do sleep 0.02; done"

@@ -152,6 +152,7 @@ def test_ntplib_reads_our_server(clocks: Launched) -> None:
     assert found.stratum == 1
 
 
+@pytest.mark.extra
 def test_tshark_finds_nothing_malformed(tmp_path: Path) -> None:
     now = from_ns(1_766_300_000 * 10**9)
     packets = [encode(decode(packet)) for packet in CAPTURED.values()]

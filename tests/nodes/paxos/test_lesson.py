@@ -86,6 +86,7 @@ def test_a_seed_of_the_trial_finds_nothing_wrong(seed: int) -> None:
 
 
 @pytest.mark.live
+@pytest.mark.extra
 def test_real_processes_choose_a_value_that_the_next_run_finds(tmp_path: Path) -> None:
     file = tmp_path / "t.yaml"
     file.write_text(LESSON.read_text())

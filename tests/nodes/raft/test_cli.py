@@ -119,6 +119,7 @@ def test_leaders_that_are_killed_paused_and_cut_off_are_replaced_and_every_peer_
         assert "outputs as recorded" in zactor("replay", name, "-t", str(group.file), folder=group.folder).stdout
 
 
+@pytest.mark.extra
 def test_a_peer_is_left_out_and_taken_in_again(group: Launched) -> None:
     out = next(name for name in NAMES if name != leader(group))
 
