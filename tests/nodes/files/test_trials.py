@@ -43,7 +43,7 @@ LONG_LIFE = 8
 
 
 @pytest.mark.parametrize("seed", sorted({1, 4, LONG_LIFE, 9, 75, *(mutant.seed for mutant in FOUND)}))
-@pytest.mark.extra
+@pytest.mark.share(20)
 def test_a_seed_finds_nothing_wrong(seed: int) -> None:
     """75: a put that had ended kept a place in the window of its session."""
     topology = load(TRIAL)

@@ -22,7 +22,7 @@ FOUND = [mutant for mutant in MUTANTS if mutant.name in USUAL]
 
 
 @pytest.mark.parametrize("seed", [2, 5])
-@pytest.mark.extra
+@pytest.mark.share(2)
 def test_a_seed_finds_nothing_wrong(seed: int) -> None:
     """5: of the first three servers to answer two lied, and the third was believed to be right with both."""
     topology = load(TRIAL)

@@ -18,7 +18,7 @@ CONFIGS = Path(__file__).parents[3] / "configs"
 @pytest.mark.parametrize(
     ("name", "seed"), [("paxos-kv-trial", 3), ("paxos-kv-trial", 5), ("paxos-roles-trial", 2), ("paxos-roles-trial", 5)]
 )
-@pytest.mark.extra
+@pytest.mark.share(4)
 def test_a_seed_finds_nothing_wrong(name: str, seed: int) -> None:
     topology = load(CONFIGS / f"{name}.yaml")
 
