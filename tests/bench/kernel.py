@@ -55,7 +55,9 @@ async def _start(folder: Path, *words: str, inside: Sequence[str] = ()) -> async
 
 
 @asynccontextmanager
-async def launched(file: Path, name: str, inside: Sequence[str] = ()) -> AsyncIterator[Path]:
+async def launched(
+    file: Path, name: str, inside: Sequence[str] = (), hanging: Sequence[str] = ()
+) -> AsyncIterator[Path]:
     """The run's folder of a topology that is up. `inside` begins the command, for a network of its own."""
     with tempfile.TemporaryDirectory() as temporary:
         folder = Path(temporary)
@@ -64,13 +66,15 @@ async def launched(file: Path, name: str, inside: Sequence[str] = ()) -> AsyncIt
             home = Home(folder / name, name)
             yield home.run_folder(home.runs()[-1])
         finally:
+            if hanging:  # `down` would wait for them, and fail since it had to kill them
+                await zactor(folder, "kill", *hanging, "-t", name)
             await zactor(folder, "down", "-t", name)
 
 
 @asynccontextmanager
-async def topology(file: Path, name: str) -> AsyncIterator[AsyncClient]:
+async def topology(file: Path, name: str, hanging: Sequence[str] = ()) -> AsyncIterator[AsyncClient]:
     """A client of a topology that is up."""
-    async with launched(file, name) as run, AsyncClient(run / "book.json") as client:
+    async with launched(file, name, hanging=hanging) as run, AsyncClient(run / "book.json") as client:
         yield client
 
 
@@ -291,7 +295,7 @@ async def _open(wanted: Scale) -> AsyncIterator[list[Row]]:
         await _say_import_times()
     async with (
         topology(HERE / "kernel.yaml", "bench-kernel") as client,
-        topology(HERE / "topics.yaml", "bench-topics") as topics,
+        topology(HERE / "topics.yaml", "bench-topics", ("waiting", "blocking")) as topics,
     ):
         rows = [*_local(client, scale), *_across(client, "ipc", scale), *_across(client, "tcp", scale), *_up()]
         rows = [row for row in (*rows, *_publishes(topics, 320 * RING * scale)) if wanted.only in row.case]
