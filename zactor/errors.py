@@ -25,9 +25,13 @@ class UserError(ZactorError):
 def plugin_name(module: str) -> str:
     """The first half of a wire name: the package that holds a module, or the stem of a lone file.
 
-    `nodes.files.messages` and `nodes.files` give `files`; `greeter` gives `greeter`.
+    `nodes.files.messages` and `nodes.files` give `files`; `greeter` gives `greeter`. A module or a package whose
+    messages have moved keeps their names by `__wire__ = "files"`.
     """
     parts = module.split(".")
+    for holder in (module, module.rpartition(".")[0]):
+        if pinned := getattr(sys.modules.get(holder), "__dict__", {}).get("__wire__"):
+            return str(pinned)
     is_package = hasattr(sys.modules.get(module), "__path__")
     return parts[-1] if is_package or len(parts) == 1 else parts[-2]
 

@@ -1,11 +1,15 @@
-"""Old names of modules: programs that import one get the module itself, where it is today."""
+"""Former names: a program that imports a module or a name of 0.1.0 gets the thing itself, where it is today.
+
+A module that moves gets a row in `MOVED`. A name that goes to another module gets one in `MOVED_NAMES`. A class or a
+function that is renamed keeps an alias at the end of its module. `tests/compatibility` imports every former name.
+"""
 
 from __future__ import annotations
 
 import importlib
 import sys
 from importlib.machinery import ModuleSpec
-from types import ModuleType
+from types import CodeType, ModuleType
 from typing import Any
 
 _KERNEL = "cell cycles inspection life mailroom tap waits wire"
@@ -16,10 +20,37 @@ MOVED = {f"zactor.{name}": f"zactor.kernel.{name}" for name in _KERNEL.split()} 
     "zactor.peer": "zactor.kernel.link",
     "zactor.cli.know": "zactor.cli.kinds",
     "zactor.judges.shown": "zactor.judges.deductions",
+    "zactor.replication.host": "zactor.replication.member",
+    "zactor.replication.storage": "zactor.replication.logfiles",
     "zactor.testing.grounds": "zactor.testing.worlds",
     "nodes.files.opened": "nodes.files.fileobjects",
     "nodes.paxos.nothing": "nodes.paxos.emptymachine",
 }
+"""The old name of each module, and its name today."""
+
+MOVED_NAMES: dict[str, dict[str, str]] = {}
+"""By the old name of a module: the modules that have its names today. `OLD=NEW` has also been renamed."""
+
+
+def keep_former_names(name: str) -> None:
+    """Let a module answer for its rows in `MOVED_NAMES`. Each name is imported when it is first used."""
+    names = vars(sys.modules[MOVED.get(name, name)])
+    places = {
+        each.partition("=")[0]: (module, each.rpartition("=")[2])
+        for module, several in MOVED_NAMES[name].items()
+        for each in several.split()
+    }
+    earlier = names.get("__getattr__")
+
+    def find(attribute: str) -> Any:
+        if attribute in places:
+            module, today = places[attribute]
+            return getattr(importlib.import_module(module), today)
+        if earlier is None:
+            raise AttributeError(f"module {names['__name__']!r} has no attribute {attribute!r}")
+        return earlier(attribute)
+
+    names["__getattr__"] = find
 
 
 class _Moved:
@@ -30,14 +61,20 @@ class _Moved:
         return ModuleSpec(name, _Moved()) if name in MOVED else None  # type: ignore[arg-type]
 
     def create_module(self, spec: ModuleSpec) -> ModuleType:
-        """Load the module by its name of today, and remember what it says of itself."""
+        """Load the module by its name of today, and remember its spec."""
         module = importlib.import_module(MOVED[spec.name])
         self._spec = module.__spec__
+        if spec.name in MOVED_NAMES:
+            keep_former_names(spec.name)
         return module
 
     def exec_module(self, module: ModuleType) -> None:
-        """Undo that `import` has written the old name into the module, which was executed when it was loaded."""
+        """Restore the module's spec, which `import` has replaced by that of the old name."""
         module.__spec__ = self._spec
+
+    def get_code(self, name: str) -> CodeType:
+        """Return the program for `python -m OLD.NAME`."""
+        return compile(f"import runpy; runpy.run_module({MOVED[name]!r}, run_name='__main__')", name, "exec")
 
 
 def install() -> None:

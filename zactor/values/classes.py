@@ -25,6 +25,7 @@ from typing import Any
 
 import msgspec
 
+from zactor.moved import MOVED
 from zactor.values.shapes import is_model, is_row, is_struct, names_of
 
 _OWN_FOLDERS = (__file__.rsplit("/", 2)[0] + "/", __file__.rsplit("/", 3)[0] + "/nodes/")
@@ -45,7 +46,7 @@ def without_imports() -> Iterator[None]:
 
 def class_named(module: str, name: str) -> type | None:
     """Return a class by its module and qualified name. The module is imported if that is needed, and allowed."""
-    found: Any = sys.modules.get(module)
+    found: Any = sys.modules.get(module) or sys.modules.get(MOVED.get(module, module))
     if isinstance(usual := getattr(found, name, None), type):
         return usual
     if found is None and _may_import.get() and not module.endswith("__main__"):  # that would run a program
