@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from zactor.clock import FOREVER_NS, SLEW_PPM, UNSYNCED, Clock, Interval, Lease, Steering
+from zactor.clocks.clock import FOREVER_NS, SLEW_PPM, UNSYNCED, Clock, Interval, Lease, Steering
 
 SECOND_NS = 1_000_000_000
 

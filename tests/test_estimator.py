@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
-from zactor.estimator import DRIFT_PPM, Bounds, Estimator, Exchange, intersection, shortest
+from zactor.clocks.estimator import DRIFT_PPM, Bounds, Estimator, Exchange, intersection, shortest
 
 SECOND_NS = 1_000_000_000
 FAR_NS = 1_700_000_000 * SECOND_NS

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zactor import hlc
+from zactor.clocks import hlc
 
 WALL_NS = 1_700_000_000_000_000_000
 STAMPS = st.integers(min_value=0, max_value=(1 << 64) - 1)

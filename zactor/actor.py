@@ -15,6 +15,7 @@ from typing import Any, ClassVar, ParamSpec, TypeVar, cast, overload
 
 import msgspec
 
+from zactor.clocks.hlc import WALL_MASK
 from zactor.declarations import ASYNC as ASYNC
 from zactor.declarations import HOST_ZONE as HOST_ZONE
 from zactor.declarations import INTERLEAVED as INTERLEAVED
@@ -32,7 +33,6 @@ from zactor.declarations import link as link
 from zactor.declarations import on as on
 from zactor.door import Disk, Later, Log, Port, Time, Udp
 from zactor.durations import has_durations, with_durations
-from zactor.hlc import WALL_MASK
 from zactor.message import BUILT_IN, Message, Ref, decoder
 from zactor.supervision import Supervision
 from zactor.table import Table
@@ -442,7 +442,7 @@ class Actor:
     def wall_ns(self) -> int:
         """Nanoseconds since 1970, for people to read: as a log event now would have it, so it never goes back.
 
-        No protocol decides by it; see `zactor.hlc`.
+        No protocol decides by it; see `zactor.clocks.hlc`.
         """
         wall_ns: int = self._cell.kernel.hlc & WALL_MASK
         return wall_ns

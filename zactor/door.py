@@ -9,7 +9,7 @@ from typing import Any, Generic, Literal, NamedTuple, TypeVar
 
 import msgspec
 
-from zactor.clock import Interval, Lease, Steering
+from zactor.clocks.clock import Interval, Lease, Steering
 from zactor.errors import Failure, ReplyDropped
 from zactor.statefolder import replacing
 from zactor.world import (
@@ -248,7 +248,7 @@ def datagrams(heard: Sequence[Sequence[bytes]]) -> list[Datagram]:
 
 
 class Time(msgspec.Struct):
-    """The clock of the whole topology, which knows how wrong it can be; see `zactor.clock`.
+    """The clock of the whole topology, which knows how wrong it can be; see `zactor.clocks.clock`.
 
     Times are nanoseconds since 1970. They are those of `clock: {source: NODE}` in a topology; without it, nothing is
     known.

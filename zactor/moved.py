@@ -25,6 +25,10 @@ MOVED = {f"zactor.{name}": f"zactor.kernel.{name}" for name in _KERNEL.split()} 
     "zactor.testing.grounds": "zactor.testing.worlds",
     "nodes.files.opened": "nodes.files.fileobjects",
     "nodes.paxos.nothing": "nodes.paxos.emptymachine",
+    "zactor.clock": "zactor.clocks.clock",
+    "zactor.estimator": "zactor.clocks.estimator",
+    "zactor.hlc": "zactor.clocks.hlc",
+    "zactor.clockstatus": "zactor.clocks.status",
 }
 """The old name of each module, and its name today."""
 

@@ -15,8 +15,8 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Literal
 
-from zactor.clockstatus import SourceStatus, Stamps
-from zactor.estimator import Estimator, Exchange, shortest
+from zactor.clocks.estimator import Estimator, Exchange, shortest
+from zactor.clocks.status import SourceStatus, Stamps
 
 from .clockfilter import ClockFilter
 from .messages import Request, Response

@@ -25,7 +25,7 @@ from zactor.cli.common import (
     print_table,
     write_out,
 )
-from zactor.clockstatus import ClockStatus, SourceStatus, Status
+from zactor.clocks.status import ClockStatus, SourceStatus, Status
 from zactor.errors import Failure, UserError
 from zactor.message import Message
 

@@ -11,10 +11,10 @@ import re
 from collections.abc import Iterator
 
 from zactor.actor import Actor, Placed, link, on
-from zactor.clock import STEADY, Steering
-from zactor.clockstatus import ClockStatus, Stamps, Status
+from zactor.clocks.clock import STEADY, Steering
+from zactor.clocks.estimator import Exchange
+from zactor.clocks.status import ClockStatus, Stamps, Status
 from zactor.door import Later
-from zactor.estimator import Exchange
 from zactor.message import Envelope, Message, Ref, Refs
 from zactor.units import Duration, UdpAddress
 

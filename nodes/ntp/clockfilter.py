@@ -1,7 +1,7 @@
 """The clock filter (RFC 5905, 10): of the last eight exchanges with a server, the shortest is the truest.
 
 It tells how much they differ (jitter) and how old and coarse they are (dispersion), by which servers are compared. The
-offset itself comes from `zactor.estimator`, which holds what all of them say together.
+offset itself comes from `zactor.clocks.estimator`, which holds what all of them say together.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import math
 from collections import deque
 from typing import NamedTuple
 
-from zactor.estimator import Exchange
+from zactor.clocks.estimator import Exchange
 
 STAGES = 8
 

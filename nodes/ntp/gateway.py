@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Any
 
 from zactor.actor import Actor
-from zactor.clockstatus import Stamps
+from zactor.clocks.status import Stamps
 from zactor.door import datagrams
 from zactor.message import Envelope
 

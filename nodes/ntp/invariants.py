@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from zactor.actor import Actor
-from zactor.clock import Clock
+from zactor.clocks.clock import Clock
 from zactor.judges.history import Operation
 from zactor.judges.verdict import Verdict
 

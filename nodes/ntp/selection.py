@@ -11,7 +11,7 @@ import math
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from zactor.estimator import intersection
+from zactor.clocks.estimator import intersection
 
 SURVIVORS_MIN = 3
 """Clustering keeps at least so many, however much they differ (RFC 5905, 7.2: NMIN)."""

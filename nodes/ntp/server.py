@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Literal
 
 from zactor.actor import Actor, Placed, on
-from zactor.clockstatus import ClockStatus, Status
+from zactor.clocks.status import ClockStatus, Status
 from zactor.message import Envelope
 from zactor.units import Duration, UdpAddress, format_duration
 

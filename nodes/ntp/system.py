@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from zactor.clock import Steering
+from zactor.clocks.clock import Steering
 
 from .association import Association
 from .packet import STRATUM_MAX

@@ -7,11 +7,11 @@ from collections.abc import Iterator
 from typing import Literal
 
 from zactor.actor import Actor, Placed, link, on
-from zactor.clock import Status as Known
-from zactor.clock import Steering
-from zactor.clockstatus import ClockStatus, SourceStatus, Status
+from zactor.clocks.clock import Status as Known
+from zactor.clocks.clock import Steering
+from zactor.clocks.estimator import DRIFT_PPM, Estimator
+from zactor.clocks.status import ClockStatus, SourceStatus, Status
 from zactor.effects import Effect, Send
-from zactor.estimator import DRIFT_PPM, Estimator
 from zactor.message import Envelope, Refs
 from zactor.shell import Due, Shell
 

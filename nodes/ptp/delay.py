@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import NamedTuple
 
-from zactor.estimator import DRIFT_PPM, PPM, Exchange, shortest
+from zactor.clocks.estimator import DRIFT_PPM, PPM, Exchange, shortest
 
 from .messages import ANY_INTERVAL, Announce, DelayResp, FollowUp, Sync
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from zactor.actor import Actor
-from zactor.clock import Clock as KernelClock
+from zactor.clocks.clock import Clock as KernelClock
 
 from .actor import Clock
 from .bmca import PRIMARY_CLASS_MAX

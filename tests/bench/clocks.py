@@ -26,7 +26,7 @@ from tests.bench.parted import WITHOUT_CLOCK
 from tests.bench.regression import Regression
 from tests.bench.watch import Errors, Readings
 from zactor.client import AsyncClient
-from zactor.estimator import Estimator
+from zactor.clocks.estimator import Estimator
 
 WARM_S = 30.0
 PORT = 12_411

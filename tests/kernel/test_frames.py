@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from tests.kernel.balance import assert_all_balanced, assert_balanced
 from tests.kernel.raw import RawClient
 from zactor.actor import Actor, on
+from zactor.clocks.hlc import AHEAD_NS_MAX
 from zactor.errors import Refused
-from zactor.hlc import AHEAD_NS_MAX
 from zactor.kernel import Kernel
 from zactor.kernel.lane import EMPTY, Batch, frame
 from zactor.kernel.peers import CLIENTS_MAX

@@ -1,6 +1,6 @@
 """The times in all recordings of a run are brought onto one axis: nanoseconds since 1970.
 
-Stamps (`zactor.hlc`) go in steps of 65 µs, which is too coarse for a picture. So the axis is the monotonic clock of
+Stamps (`zactor.clocks.hlc`) go in steps of 65 µs, which is too coarse for a picture. So the axis is the monotonic clock of
 each computer, moved by one offset to its wall clock. In a simulation it is the true time.
 """
 
@@ -10,9 +10,9 @@ from typing import Any, TypeAlias
 
 import numpy as np
 
+from zactor.clocks.hlc import WALL_MASK
 from zactor.debug.scan import Scan
 from zactor.debug.trialnote import TrialNote
-from zactor.hlc import WALL_MASK
 
 Column: TypeAlias = np.ndarray[Any, Any]
 

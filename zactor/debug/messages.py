@@ -11,10 +11,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import numpy as np
 
+from zactor.clocks.hlc import WALL_MASK
 from zactor.debug.clocks import Clock, Column
 from zactor.debug.contents import Contents, Fields, call_of, short_name
 from zactor.debug.scan import ASK, FAILED, FAR, LEFT, TIMER, Scan
-from zactor.hlc import WALL_MASK
 from zactor.message import SEQUENCE_BITS
 
 ROWS = np.dtype(

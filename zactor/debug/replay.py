@@ -19,7 +19,7 @@ import msgspec
 from msgspec import Raw
 
 from zactor.actor import Actor, Handler
-from zactor.clock import Interval
+from zactor.clocks.clock import Interval
 from zactor.debug.alone import OnLog as OnLog
 from zactor.debug.alone import RecordedInputs, ReplayWorld, break_at, place_below, read_again
 from zactor.debug.boundlogs import with_cell

@@ -1,7 +1,7 @@
 """The log of a run: what its processes wrote, in one order, and while they write it.
 
 Each file is read as a stream, so a log of any length is shown from its first line at once. The order is that of the
-stamps (`zactor.hlc`), in which no effect comes before its cause.
+stamps (`zactor.clocks.hlc`), in which no effect comes before its cause.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Any, BinaryIO, Self
 
 import msgspec
 
-from zactor.hlc import COUNTER_MASK
+from zactor.clocks.hlc import COUNTER_MASK
 
 Event = dict[str, Any]
 

@@ -16,6 +16,7 @@ from typing import Any
 
 import msgspec
 
+from zactor.clocks.hlc import WALL_MASK
 from zactor.debug.contents import Contents, short_name
 from zactor.debug.hops import Hop as Hop
 from zactor.debug.hops import gather, hop_of, letters_of, turn_time
@@ -23,7 +24,6 @@ from zactor.debug.recording import DROPPED, HEAD, INPUT, MAIL, RECEIVED, SETTLED
 from zactor.debug.scan import About
 from zactor.debug.where import Condition, check_fields, paths_in
 from zactor.errors import UserError
-from zactor.hlc import WALL_MASK
 from zactor.kernel.wire import targets_of
 from zactor.message import SEQUENCE_BITS, encode, format_id, parse_id
 

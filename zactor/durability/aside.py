@@ -11,8 +11,8 @@ from typing import Any
 
 import msgspec
 
+from zactor.clocks.hlc import WALL_MASK
 from zactor.durability.entries import ASIDE, Entries, Kept, name_of
-from zactor.hlc import WALL_MASK
 from zactor.kernel.cell import Cell
 from zactor.text import readable
 

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
+from zactor.clocks.hlc import WALL_MASK
 from zactor.durability.entries import NUMBER, TIMER, Entries, Kept, name_of
 from zactor.durability.messages import Due
-from zactor.hlc import WALL_MASK
 from zactor.kernel.cell import NOTHING, Cell
 from zactor.kernel.versions import read_message
 from zactor.message import Message, Opaque

@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from zactor.clocks.hlc import merge
 from zactor.errors import ActorStopped, ConnectionLost
-from zactor.hlc import merge
 from zactor.kernel.cell import Mail, Wait
 from zactor.kernel.lane import Lane, greeting
 from zactor.kernel.ledger import reason_of, sent_again

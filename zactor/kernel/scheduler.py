@@ -21,9 +21,9 @@ from typing import Any
 
 from msgspec import Raw
 
-from zactor import hlc
 from zactor.actor import SYNC, Actor, LinkChanged
-from zactor.clock import Clock
+from zactor.clocks import hlc
+from zactor.clocks.clock import Clock
 from zactor.door import Later
 from zactor.errors import ActorStopped, AskTimeout, Overloaded, Unhandled
 from zactor.kernel import asks, events, retries

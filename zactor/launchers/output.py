@@ -13,7 +13,7 @@ import os
 import time
 from pathlib import Path
 
-from zactor import hlc
+from zactor.clocks import hlc
 from zactor.live.logs import OUTPUT_BYTES, PRINTED, Lines
 
 PART_BYTES = 1 << 20

@@ -20,7 +20,7 @@ from typing import Any, Protocol
 
 import msgspec
 
-from zactor import hlc
+from zactor.clocks import hlc
 from zactor.errors import UserError, ZactorError
 from zactor.launchers.faults import Faults
 from zactor.launchers.folders import Home

@@ -14,11 +14,11 @@ from pathlib import Path
 
 import msgspec
 
+from zactor.clocks.hlc import from_wall
 from zactor.debug.crashes import Reports
 from zactor.debug.recorder import Recorder
 from zactor.debug.recording import Memory
 from zactor.debug.trialnote import FILE, TRUE_NS, Hit, Placed, TrialNote
-from zactor.hlc import from_wall
 from zactor.kernel import Kernel
 from zactor.launchers.folders import command_name, make_folder
 from zactor.launchers.processes import file_stem

@@ -15,7 +15,7 @@ from contextvars import Context, ContextVar, copy_context
 from threading import get_ident
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from zactor import hlc
+from zactor.clocks import hlc
 from zactor.debug import capture
 from zactor.debug.capture.listeners import Write
 from zactor.door import with_traceback

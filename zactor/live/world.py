@@ -15,7 +15,7 @@ from typing import Any
 
 import msgspec
 
-from zactor import hlc
+from zactor.clocks import hlc
 from zactor.kernel import Kernel
 from zactor.kernel.peers import Entry
 from zactor.kernel.rights import Rights

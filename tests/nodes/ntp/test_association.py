@@ -12,7 +12,7 @@ from nodes.ntp.clockfilter import ClockFilter
 from nodes.ntp.messages import Request, Response
 from nodes.ntp.packet import code, from_ns, identity
 from nodes.ntp.system import System
-from zactor.estimator import Exchange
+from zactor.clocks.estimator import Exchange
 
 SECOND_NS = 1_000_000_000
 TIME_NS = 1_700_000_000 * SECOND_NS

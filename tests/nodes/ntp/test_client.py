@@ -14,7 +14,7 @@ from nodes.ntp.server import Server
 from nodes.ntp.stamper import Stamp, Stamper
 from tests.nodes.ntp.test_packet import CAPTURED
 from zactor import Actor, Message, on
-from zactor.clockstatus import ClockStatus, Status
+from zactor.clocks.status import ClockStatus, Status
 from zactor.errors import UserError
 from zactor.sim.heap import WALL_NS
 from zactor.testing import Simulated

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from nodes.ptp.actor import Clock
-from zactor.clockstatus import Status
+from zactor.clocks.status import Status
 from zactor.sim.heap import WALL_NS
 from zactor.testing import Simulated
 

@@ -15,7 +15,7 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from zactor.estimator import DRIFT_PPM, PPM
+from zactor.clocks.estimator import DRIFT_PPM, PPM
 
 FOREVER_NS = (1 << 63) - 1
 
