@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from zactor.actor import Actor, on
-from zactor.door import Later
+from zactor.context import Later
 from zactor.message import Message
 
 

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from zactor.actor import Actor, Down, Up, assemble, describe, link, on
-from zactor.door import Later
+from zactor.context import Later
 from zactor.errors import ReplyDropped
 from zactor.message import Envelope, Message, Ref, Refs
 from zactor.sim.virtual import Virtual

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from zactor.durable import make_folders, write_whole
+from zactor.storage.atomic import make_folders, write_whole
 
 
 @pytest.fixture

@@ -8,7 +8,9 @@ from hypothesis import strategies as st
 
 from zactor.actor import Actor, on
 from zactor.errors import ActorFailed, Corrupt, DiskFull, TooLarge
-from zactor.journal import (
+from zactor.message import Message
+from zactor.sim.virtual import Outside, Virtual
+from zactor.storage.journal import (
     HEADER,
     OURS,
     RECORD_SIZE_MAX,
@@ -23,9 +25,7 @@ from zactor.journal import (
     scan,
     signature,
 )
-from zactor.journal import Writer as Version
-from zactor.message import Message
-from zactor.sim.virtual import Outside, Virtual
+from zactor.storage.journal import Writer as Version
 from zactor.world import Operation, Read
 
 FILE = "events.journal"

@@ -16,7 +16,7 @@ GOOD = """\
 from zactor import AsyncClient, Client, Down, Up
 from zactor.actor import Actor, link, on
 from zactor.message import Envelope
-from zactor.door import Later
+from zactor.context import Later
 from zactor.message import Message, Ref, Refs
 
 

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from nodes.balancer.policies.policy import Policy
     from zactor.actor import Actor, Down, LinkChanged, Up, Zone, link, on
     from zactor.client import AsyncClient, Client, ClientClosed
-    from zactor.door import Disk, Later
+    from zactor.context import Later
     from zactor.durability.session import Session
     from zactor.errors import (
         ActorFailed,
@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     from zactor.replicated import Replicated
     from zactor.replication.client import SessionClient
     from zactor.statemachine import Entry, StateMachine
+    from zactor.storage.disk import Disk
     from zactor.supervision import Supervision
     from zactor.table import Table
     from zactor.topics import Topic
@@ -56,7 +57,7 @@ if TYPE_CHECKING:
 else:
     _NAMES = {
         "actor": "Actor Down LinkChanged Up Zone link on",
-        "door": "Disk Later",
+        "context": "Disk Later",
         "errors": "ActorFailed ActorStopped AskCycle AskTimeout Cancelled ConnectionLost Corrupt DiskFailed DiskFull"
         " Failure Forbidden NeverAnswered OutcomeUnknown Overloaded Refused TooLarge Unhandled UserError",
         "message": "Bulk Envelope Message Opaque Ref Refs field",

@@ -16,6 +16,7 @@ from typing import Any, ClassVar, ParamSpec, TypeVar, cast, overload
 import msgspec
 
 from zactor.clocks.hlc import WALL_MASK
+from zactor.context import Later, Log, Port, Time, Udp
 from zactor.declarations import ASYNC as ASYNC
 from zactor.declarations import HOST_ZONE as HOST_ZONE
 from zactor.declarations import INTERLEAVED as INTERLEAVED
@@ -31,9 +32,9 @@ from zactor.declarations import Zone as Zone
 from zactor.declarations import has_following_link, place_of, read_handler, read_link, read_topic
 from zactor.declarations import link as link
 from zactor.declarations import on as on
-from zactor.door import Disk, Later, Log, Port, Time, Udp
 from zactor.durations import has_durations, with_durations
 from zactor.message import BUILT_IN, Message, Ref, decoder
+from zactor.storage.disk import Disk
 from zactor.supervision import Supervision
 from zactor.table import Table
 from zactor.topics import Topic

@@ -14,7 +14,7 @@ from typing import Annotated, Any, Literal, TypeAlias, TypeVar, overload
 
 import msgspec
 
-from zactor.door import Later
+from zactor.context import Later
 from zactor.message import Message, Ref, bulk_fields, check_sendable, decoder
 
 F = TypeVar("F", bound=Callable[..., Any])

@@ -29,6 +29,11 @@ MOVED = {f"zactor.{name}": f"zactor.kernel.{name}" for name in _KERNEL.split()} 
     "zactor.estimator": "zactor.clocks.estimator",
     "zactor.hlc": "zactor.clocks.hlc",
     "zactor.clockstatus": "zactor.clocks.status",
+    "zactor.journal": "zactor.storage.journal",
+    "zactor.statefolder": "zactor.storage.statefolder",
+    "zactor.durable": "zactor.storage.atomic",
+    "zactor.setbacks": "zactor.storage.setbacks",
+    "zactor.door": "zactor.context",
 }
 """The old name of each module, and its name today."""
 

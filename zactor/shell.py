@@ -16,8 +16,8 @@ from typing import Any, TypeVar
 
 from zactor.actor import Actor
 from zactor.effects import CancelTimer, Effect, Note, Save, Send, SetTimer
-from zactor.journal import Journal
 from zactor.message import Message, Ref, decoder, encode
+from zactor.storage.journal import Journal
 
 S = TypeVar("S")
 

@@ -14,7 +14,7 @@ from typing import Any
 from msgspec import Raw
 
 from zactor.actor import Actor, Down, Placed, Up, on
-from zactor.door import Later
+from zactor.context import Later
 from zactor.errors import ActorStopped, AskTimeout, ConnectionLost, Failure, NotBegun, Overloaded, Refused, Unhandled
 from zactor.message import UNDECODABLE, Envelope, Message, Opaque, Ref, Refs, decoder
 from zactor.units import ByteSize, Duration, LocalAddress

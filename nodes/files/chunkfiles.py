@@ -12,8 +12,8 @@ from collections.abc import Awaitable
 import msgspec
 
 from zactor.actor import Actor
-from zactor.door import Disk
 from zactor.errors import Corrupt, Failure
+from zactor.storage.disk import Disk
 
 from .chunks import (
     PartialName,

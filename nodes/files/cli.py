@@ -32,8 +32,8 @@ from zactor.cli.common import (
     print_json,
     say,
 )
-from zactor.durable import is_no_file
 from zactor.errors import Refused, UserError, ZactorError
+from zactor.storage.atomic import is_no_file
 from zactor.text import harmless, readable
 from zactor.units import format_size
 

@@ -18,8 +18,8 @@ from typing import IO, Any, Self, TypeAlias
 
 import msgspec
 
-from zactor.durable import is_no_file
 from zactor.errors import Failure
+from zactor.storage.atomic import is_no_file
 
 from .chunks import block_checksums, file_checksum, seal_crc
 from .client import FilesClient

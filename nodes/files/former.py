@@ -12,12 +12,13 @@ from random import Random
 import msgspec
 
 from nodes.raft.storage import found_alone
-from zactor.door import Disk, Log
+from zactor.context import Log
 from zactor.errors import Corrupt
-from zactor.journal import Journal
 from zactor.message import UNDECODABLE, decoder
 from zactor.replication.sessions import Sessions
 from zactor.replication.snapshots import JOURNAL, SNAPSHOT, numbers, read_snapshot
+from zactor.storage.disk import Disk
+from zactor.storage.journal import Journal
 
 from .namespace import Namespace
 

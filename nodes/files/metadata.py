@@ -23,7 +23,7 @@ from typing import Any, ClassVar, cast
 
 from nodes.raft.actor import Peer
 from zactor.actor import Down, LinkChanged, Need, Placed, Up, link, on
-from zactor.door import Later
+from zactor.context import Later
 from zactor.errors import Failure, UserError
 from zactor.message import UNDECODABLE, Message, Ref, Refs, encode
 from zactor.replication.messages import Query, Unavailable

@@ -16,7 +16,7 @@ import struct
 
 import msgspec
 
-from zactor.journal import HEADER, record, scan
+from zactor.storage.journal import HEADER, record, scan
 
 from .chunks import content_crc
 from .messages import SMALL_SIZE_MAX

@@ -20,9 +20,9 @@ import msgspec
 
 from zactor.actor import Actor, Down, Placed, Up, Zone, on
 from zactor.errors import Corrupt, DiskFull
-from zactor.journal import record, scan
 from zactor.message import UNDECODABLE, Envelope, Message, decoder, encode
-from zactor.setbacks import clear_setback, read_setback
+from zactor.storage.journal import record, scan
+from zactor.storage.setbacks import clear_setback, read_setback
 from zactor.units import ByteSize, Duration, format_size
 
 from .chaining import Chaining

@@ -30,10 +30,10 @@ from zactor.cli.common import (
     say,
     seconds,
 )
-from zactor.durable import write_output
 from zactor.errors import Failure, Unhandled, UserError
 from zactor.message import encode
 from zactor.replication.messages import Level, Query
+from zactor.storage.atomic import write_output
 from zactor.units import format_size
 
 from . import operations as op

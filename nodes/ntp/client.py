@@ -14,7 +14,7 @@ from zactor.actor import Actor, Placed, link, on
 from zactor.clocks.clock import STEADY, Steering
 from zactor.clocks.estimator import Exchange
 from zactor.clocks.status import ClockStatus, Stamps, Status
-from zactor.door import Later
+from zactor.context import Later
 from zactor.message import Envelope, Message, Ref, Refs
 from zactor.units import Duration, UdpAddress
 

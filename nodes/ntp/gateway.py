@@ -12,7 +12,7 @@ from typing import Any
 
 from zactor.actor import Actor
 from zactor.clocks.status import Stamps
-from zactor.door import datagrams
+from zactor.context import datagrams
 from zactor.message import Envelope
 
 from .messages import Request, Response

@@ -11,7 +11,7 @@ from functools import partial
 from typing import ClassVar, TypeAlias
 
 from zactor.actor import LinkChanged, Need, Placed, link, on
-from zactor.door import Later
+from zactor.context import Later
 from zactor.errors import Refused, UserError
 from zactor.message import Envelope, Message, Ref, Refs, decoder, encode
 from zactor.replication import member

@@ -14,11 +14,11 @@ from collections.abc import Callable, Iterable, Iterator
 
 import msgspec
 
-from zactor.door import Disk
 from zactor.errors import Corrupt, UserError
 from zactor.message import decoder, encode
 from zactor.replication.logfiles import MEND, PART_SIZE_MAX, LogFiles
 from zactor.replication.snapshots import JOURNAL, SNAPSHOT, numbers, read_snapshot
+from zactor.storage.disk import Disk
 
 from .ballots import ZERO, Ballot
 from .configs import Config

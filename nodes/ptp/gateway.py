@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from zactor.actor import Actor
-from zactor.door import datagrams
+from zactor.context import datagrams
 
 from .messages import DelayReq, PtpMessage, Sync
 from .packet import Foreign, Malformed, decode, encode

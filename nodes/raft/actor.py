@@ -12,7 +12,7 @@ from functools import partial
 from typing import ClassVar
 
 from zactor.actor import LinkChanged, Need, Placed, link, on
-from zactor.door import Later
+from zactor.context import Later
 from zactor.errors import Refused
 from zactor.message import Envelope, Message, Refs, decoder, encode
 from zactor.registry import MachineName, machine

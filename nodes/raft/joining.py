@@ -8,7 +8,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from zactor.door import Later
+from zactor.context import Later
 from zactor.errors import Failure, Refused
 from zactor.replication.forming import Here, Known, genesis, has_formed
 from zactor.replication.founding import Founding

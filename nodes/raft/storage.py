@@ -12,13 +12,13 @@ from typing import cast
 
 import msgspec
 
-from zactor.door import Disk
 from zactor.errors import Corrupt
-from zactor.journal import Hole
 from zactor.message import decoder, encode
 from zactor.replication.forming import Known, write_down
 from zactor.replication.logfiles import MEND, PART_SIZE_MAX, LogFiles
 from zactor.replication.snapshots import JOURNAL, SNAPSHOT, numbers, read_snapshot
+from zactor.storage.disk import Disk
+from zactor.storage.journal import Hole
 
 from .core import HardState, Save
 from .members import Members

@@ -7,12 +7,12 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from zactor import door
+from zactor import context
 from zactor.live import disk
 from zactor.world import Sync
 
 
-class Folder(door.Disk):
+class Folder(context.Disk):
     """Files below a path, written as the live world does."""
 
     def __init__(self, path: Path) -> None:

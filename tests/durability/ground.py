@@ -13,7 +13,7 @@ from zactor import Refused as Refused
 from zactor.sim.disk import Machine
 from zactor.sim.heap import Chance
 from zactor.sim.virtual import Outside, Virtual
-from zactor.statefolder import DURABLE
+from zactor.storage.statefolder import DURABLE
 from zactor.world import List, Read, Sync, SyncFolder
 
 

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from tests.kernel.balance import assert_all_balanced, assert_balanced
 from zactor.actor import Actor, Down, Up, on
-from zactor.door import Later
+from zactor.context import Later
 from zactor.errors import ConnectionLost, Failure, Overloaded, Refused
 from zactor.kernel.lane import Batch, frame
 from zactor.message import Message, Ref

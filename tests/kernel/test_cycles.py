@@ -8,7 +8,7 @@ import pytest
 
 from tests.kernel.balance import assert_all_balanced
 from zactor.actor import Actor, on
-from zactor.door import Later
+from zactor.context import Later
 from zactor.errors import AskCycle, AskTimeout
 from zactor.kernel.cycles import PROBE_NS
 from zactor.message import Message, Ref

@@ -9,10 +9,10 @@ import pytest
 
 from tests.kernel.balance import assert_all_balanced
 from zactor.actor import Actor, on
+from zactor.context import Later
 from zactor.debug.recorder import Recorder
 from zactor.debug.recording import Memory
 from zactor.debug.replay import Replay
-from zactor.door import Later
 from zactor.errors import ActorFailed, Failure, Refused
 from zactor.kernel import Kernel
 from zactor.message import Envelope, Message, Opaque, Ref

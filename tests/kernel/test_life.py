@@ -10,7 +10,7 @@ import pytest
 
 from tests.kernel.balance import assert_all_balanced
 from zactor.actor import Actor, Down, on
-from zactor.door import Later
+from zactor.context import Later
 from zactor.errors import ActorFailed, ActorStopped, Overloaded
 from zactor.kernel import Kernel
 from zactor.kernel.cell import Cell, Wait

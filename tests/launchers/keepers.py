@@ -6,7 +6,7 @@ from typing import ClassVar
 
 from zactor import Actor, Message, Ref, link, on
 from zactor.resizing import LetGo, MayGo, Verdict, Welcome
-from zactor.setbacks import clear_setback, read_setback
+from zactor.storage.setbacks import clear_setback, read_setback
 
 
 class Add(Message[int]):

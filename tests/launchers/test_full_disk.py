@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from tests.launchers.story import Story
-from zactor import durable
 from zactor.launchers import processes, runfiles
 from zactor.launchers.folders import Home
+from zactor.storage import atomic
 
 
 class Full:
@@ -20,7 +20,7 @@ class Full:
 
     def __init__(self, patch: pytest.MonkeyPatch) -> None:
         self.is_full = False
-        self._write_whole = durable.write_whole
+        self._write_whole = atomic.write_whole
         patch.setattr(runfiles, "write_whole", self._write)
         patch.setattr(runfiles, "RETRY_S", 0.001)
         patch.setattr(processes, "ROOM_S", 0.001)

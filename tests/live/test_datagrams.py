@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from tests.live.running import PATIENCE_S
-from zactor.door import Datagram, datagrams
+from zactor.context import Datagram, datagrams
 from zactor.live.datagrams import UdpPort
 from zactor.live.rawclock import clocks, raw_ns
 

@@ -19,7 +19,7 @@ from zactor.errors import ActorFailed, UserError
 from zactor.live import disk
 from zactor.live.host import BECAUSE_LENGTH_MAX, Assignment, NodeProcess, Report
 from zactor.live.world import Book, BookEntry
-from zactor.statefolder import STATE_FORMAT, StateNote
+from zactor.storage.statefolder import STATE_FORMAT, StateNote
 from zactor.topology.model import PEER_TIMEOUT_NS, Instance
 from zactor.version import VERSION
 

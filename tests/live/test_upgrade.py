@@ -18,7 +18,7 @@ from nodes.kv.client import KvClient
 from nodes.kv.running import connect
 from tests.live.running import Launched, command, eventually_in_loop
 from zactor.kernel.wire import PROTOCOLS
-from zactor.statefolder import STATE_NOTE
+from zactor.storage.statefolder import STATE_NOTE
 from zactor.version import VERSION
 
 pytestmark = pytest.mark.live

@@ -16,9 +16,9 @@ from zactor.replication.lineage import FLOOR_MAX, floor_above, next_lineage
 from zactor.replication.messages import Recover
 from zactor.replication.sessions import SKIPPED
 from zactor.resizing import LetGo, MayGo, Verdict, Welcome, decide
-from zactor.setbacks import Setback, marking
 from zactor.sim.disk import Files
 from zactor.sim.heap import WALL_NS
+from zactor.storage.setbacks import Setback, marking
 from zactor.testing.stage import Simulated
 
 SLOW = {"heartbeat": 100_000_000, "election_timeout": 300_000_000}

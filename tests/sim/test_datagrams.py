@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from zactor import Actor, Message, Refused, on
-from zactor.door import datagrams
+from zactor.context import datagrams
 from zactor.testing import Simulated
 
 

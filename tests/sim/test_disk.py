@@ -9,7 +9,7 @@ import pytest
 from zactor.errors import DiskFailed, DiskFull
 from zactor.sim.disk import Machine
 from zactor.sim.heap import Chance, Heap
-from zactor.statefolder import replacing
+from zactor.storage.statefolder import replacing
 from zactor.world import Append, Operation, Read, Remove, Rename, Sync, SyncFolder, Truncate, Write
 
 FOLDER = "node"

@@ -9,9 +9,9 @@ from types import ModuleType
 import pytest
 
 from tests.mistakes import mistaken
-from zactor import statefolder
 from zactor.sim import world
 from zactor.sim.runner import plan_of, run
+from zactor.storage import statefolder
 from zactor.topology.read import load
 
 CONFIGS = Path(__file__).parents[2] / "configs"

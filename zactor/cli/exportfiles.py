@@ -9,10 +9,10 @@ from pathlib import Path
 
 import msgspec
 
-from zactor.durable import put_in_place
 from zactor.kubernetes import leftovers
 from zactor.kubernetes.manifests import SECRET_FILE, SECRET_FILES
 from zactor.launchers.folders import make_folder
+from zactor.storage.atomic import put_in_place
 
 IGNORE = ".gitignore"
 

@@ -16,7 +16,6 @@ import typer
 from zactor.cli.common import DEFAULT_FILE, FAILED, DirOption, TopologyOption, find_running, home_for, say
 from zactor.cli.take import end_all
 from zactor.cli.topology import confirm_removal, stopped_topology
-from zactor.durable import write_whole
 from zactor.errors import UserError
 from zactor.launchers.changes import listing
 from zactor.launchers.control import IsThere, with_image
@@ -37,8 +36,9 @@ from zactor.launchers.saves import (
     read_save,
 )
 from zactor.launchers.statefiles import states_in
-from zactor.setbacks import SETBACK, Setback
-from zactor.statefolder import DURABLE, STATE_NOTE
+from zactor.storage.atomic import write_whole
+from zactor.storage.setbacks import SETBACK, Setback
+from zactor.storage.statefolder import DURABLE, STATE_NOTE
 from zactor.topology.model import Topology
 from zactor.units import format_size
 

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING
 from zactor.apart import quietly
 from zactor.cli.common import STANDARD, given_file, say, shown
 from zactor.cli.runs import home_and_run
-from zactor.durable import write_output
 from zactor.errors import UserError
 from zactor.launchers.folders import Home
+from zactor.storage.atomic import write_output
 from zactor.units import parse_duration
 
 if TYPE_CHECKING:

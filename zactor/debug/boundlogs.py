@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from zactor.door import BoundLog
+from zactor.context import BoundLog
 
 
 class BoundFields(NamedTuple):

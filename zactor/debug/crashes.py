@@ -26,9 +26,9 @@ from zactor.debug.recording import RING_BYTES, read
 from zactor.debug.runlog import Event, stamp_of, time_ns
 from zactor.debug.scan import MESSAGE, TIMER, TURN, Head, Recorded, Row, Scan
 from zactor.debug.trace import events_with
-from zactor.durable import write_output
 from zactor.errors import UserError
 from zactor.message import format_id, parse_id
+from zactor.storage.atomic import write_output
 from zactor.text import harmless, readable
 from zactor.values.words import to_json
 from zactor.version import VERSION

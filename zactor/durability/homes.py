@@ -17,9 +17,9 @@ from zactor.durability.batches import Batch, States, read_parts
 from zactor.durability.entries import NODE
 from zactor.durability.journals import Journals, journals_in
 from zactor.errors import Corrupt
-from zactor.journal import Journal
 from zactor.message import UNDECODABLE, encode
-from zactor.statefolder import DURABLE
+from zactor.storage.journal import Journal
+from zactor.storage.statefolder import DURABLE
 from zactor.world import List, Operation, Read, Sync
 
 NODES = "nodes"

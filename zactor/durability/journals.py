@@ -16,8 +16,8 @@ from zactor.actor import Actor
 from zactor.durability.batches import Batch, States, apply_batch, parts_of, read_parts, whole
 from zactor.durability.entries import Changes
 from zactor.errors import DiskFull
-from zactor.journal import Journal
 from zactor.message import encode
+from zactor.storage.journal import Journal
 from zactor.world import QuickDisk, Write
 
 JOURNAL = "journal."

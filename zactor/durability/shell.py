@@ -19,7 +19,7 @@ from crc32c import crc32c
 from msgspec import Raw
 
 from zactor.actor import WITH_ENVELOPE, Actor, Handler
-from zactor.door import Later
+from zactor.context import Later
 from zactor.durability.aside import ASIDE_MAX, SLATE, STRIKES_MAX, Aside
 from zactor.durability.attributes import Attributes
 from zactor.durability.courier import Courier

@@ -20,7 +20,7 @@ from zactor.errors import Corrupt, DiskFull
 from zactor.kernel import Kernel
 from zactor.kernel.cell import Cell, Wait
 from zactor.message import encode
-from zactor.statefolder import durable_folder
+from zactor.storage.statefolder import durable_folder
 from zactor.world import Map
 
 SNAPSHOT_BYTES, SNAPSHOT_BYTES_MIN = 16 << 20, 1 << 10

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec import Raw
 
 from zactor.actor import Actor
-from zactor.door import Later
+from zactor.context import Later
 from zactor.errors import ActorFailed, Failure, NeverAnswered, Overloaded, TooLarge, Unhandled
 from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait, chain_of
 from zactor.kernel.versions import read_answer

@@ -9,7 +9,7 @@ import functools
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeAlias
 
-from zactor.door import with_traceback
+from zactor.context import with_traceback
 from zactor.kernel.cell import Cell, Mail
 from zactor.kernel.tap import digest_of
 from zactor.message import SEQUENCE_BITS, format_id

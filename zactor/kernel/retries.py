@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
-from zactor.door import Later
+from zactor.context import Later
 from zactor.errors import ActorFailed, ActorStopped, ConnectionLost
 from zactor.kernel.cell import Cell, Mail, Wait
 from zactor.kernel.tasks import resume

@@ -24,7 +24,7 @@ from msgspec import Raw
 from zactor.actor import SYNC, Actor, LinkChanged
 from zactor.clocks import hlc
 from zactor.clocks.clock import Clock
-from zactor.door import Later
+from zactor.context import Later
 from zactor.errors import ActorStopped, AskTimeout, Overloaded, Unhandled
 from zactor.kernel import asks, events, retries
 from zactor.kernel.cell import FAILURES, NOTHING, Cell, Mail, RemoteAsk, Task, Wait, sender_name, without_ask

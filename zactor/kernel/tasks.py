@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from zactor.actor import ASYNC, SYNC, WITH_ENVELOPE
-from zactor.door import Later
+from zactor.context import Later
 from zactor.errors import Cancelled
 from zactor.kernel.awaiting import misplaced
 from zactor.kernel.cell import FAILURES, NOTHING, ON_STOP, Cell, Mail, Task, Wait, without_ask

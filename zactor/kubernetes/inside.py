@@ -9,11 +9,11 @@ from pathlib import Path
 
 import msgspec
 
-from zactor.durable import write_whole
 from zactor.errors import UserError
 from zactor.kernel.wire import PROTOCOLS
 from zactor.kubernetes.layout import in_pods
 from zactor.launchers.desk import PROTOCOL
+from zactor.storage.atomic import write_whole
 from zactor.topology.loading import GivenTopology
 from zactor.topology.model import Topology
 from zactor.version import VERSION

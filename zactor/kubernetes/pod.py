@@ -21,7 +21,6 @@ from pathlib import Path
 
 import msgspec
 
-from zactor.durable import write_whole
 from zactor.ending import end_after
 from zactor.errors import UserError
 from zactor.kubernetes.inside import Card, Inside, Speaks, inside
@@ -35,6 +34,7 @@ from zactor.live import addresses, status
 from zactor.live.host import Assignment
 from zactor.live.logs import OLDER
 from zactor.live.tunnel import Caller
+from zactor.storage.atomic import write_whole
 
 INCARNATION = "incarnation"
 """The file with the number of the last incarnation. A launcher has no disk, and must not give a number twice."""

@@ -27,7 +27,6 @@ from typing import Any
 
 import msgspec
 
-from zactor.durable import make_folders, write_whole
 from zactor.errors import UserError
 from zactor.launchers.desk import NEW_S, Desk, Greet, Order, Word
 from zactor.launchers.folders import AlreadyRunning, HandHome, file_of
@@ -40,6 +39,7 @@ from zactor.launchers.sources import checksum
 from zactor.live.host import Assignment, Report
 from zactor.live.unixpath import reachable
 from zactor.live.world import Book
+from zactor.storage.atomic import make_folders, write_whole
 from zactor.topology.model import Instance, Process, Topology
 from zactor.topology.stopping import stop_seconds
 from zactor.values.words import encode

@@ -28,8 +28,8 @@ from zactor.launchers.places import files_at
 from zactor.launchers.statefiles import Job, Result, Survey, note_for
 from zactor.launchers.stateplan import Look, StatePlan, Wish, group_of, named, plan_state
 from zactor.live.stamps import Expected, Stamped
-from zactor.setbacks import Setback
-from zactor.statefolder import durable_folder
+from zactor.storage.setbacks import Setback
+from zactor.storage.statefolder import durable_folder
 from zactor.topology.model import Instance, Process, Topology
 from zactor.topology.resizes import Resize, circles_of, placed, resizes, widened
 

@@ -10,10 +10,10 @@ from typing import Any
 
 import msgspec
 
-from zactor.durable import sync, write_whole
 from zactor.errors import UserError
 from zactor.launchers.folders import Home
-from zactor.statefolder import DURABLE
+from zactor.storage.atomic import sync, write_whole
+from zactor.storage.statefolder import DURABLE
 from zactor.topology.model import Host, Process, Topology
 from zactor.values.words import encode
 from zactor.version import VERSION

@@ -30,8 +30,8 @@ from zactor.launchers.statefiles import Job, Result, StateFiles
 from zactor.launchers.way import is_this_computer, words_for
 from zactor.live.image import Image, forget_all_images
 from zactor.live.stamps import STAMP
-from zactor.setbacks import SETBACK
-from zactor.statefolder import DURABLE, durable_folder
+from zactor.storage.setbacks import SETBACK
+from zactor.storage.statefolder import DURABLE, durable_folder
 from zactor.topology.model import Topology
 
 HAND_S = 5.0

@@ -11,7 +11,6 @@ from itertools import chain, zip_longest
 
 import msgspec
 
-from zactor.durable import write_whole
 from zactor.errors import UserError
 from zactor.kernel.rights import Rights
 from zactor.launchers.folders import Home
@@ -19,6 +18,7 @@ from zactor.live import addresses
 from zactor.live.sockets import BESIDE
 from zactor.live.world import Book
 from zactor.registry import did_you_mean
+from zactor.storage.atomic import write_whole
 from zactor.topology.model import Topology
 
 FILE = "programs.json"

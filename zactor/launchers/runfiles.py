@@ -11,7 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from zactor.durable import write_whole
+from zactor.storage.atomic import write_whole
 from zactor.values.words import encode
 
 RETRY_S = 1.0

@@ -20,10 +20,10 @@ from typing import Any, Self
 import msgspec
 from crc32c import crc32c
 
-from zactor.durable import sync, sync_all
 from zactor.errors import UserError
 from zactor.launchers.folders import UNFINISHED, Home, make_folder
 from zactor.live.image import PIECE_SIZE
+from zactor.storage.atomic import sync, sync_all
 from zactor.topology.model import Topology
 from zactor.version import VERSION
 

@@ -18,7 +18,6 @@ from typing import Literal
 import msgspec
 
 from zactor.durability.batches import States
-from zactor.durable import make_folders, sync, sync_all, write_whole
 from zactor.errors import UserError
 from zactor.launchers.folders import HandHome, Home
 from zactor.live import homefiles
@@ -26,8 +25,9 @@ from zactor.live.image import IMAGES, PIECE_SIZE
 from zactor.live.stamps import STAMP, entries_of, has_content, read_stamp
 from zactor.live.statenote import leave_setback, read_note
 from zactor.message import encode
-from zactor.setbacks import Setback
-from zactor.statefolder import DURABLE, STATE_FORMAT, STATE_NOTE, StateNote
+from zactor.storage.atomic import make_folders, sync, sync_all, write_whole
+from zactor.storage.setbacks import Setback
+from zactor.storage.statefolder import DURABLE, STATE_FORMAT, STATE_NOTE, StateNote
 
 MOVING, ARRIVING, LEAVING = "@renaming", "@arriving", "@leaving"
 """Folders in the state for a node's files while it is renamed, comes from another place, or is removed."""

@@ -17,7 +17,7 @@ from zactor.launchers.changes import NAMES_MAX, chosen, listing
 from zactor.launchers.memory import Consent, Memory, Place, Record, place_of
 from zactor.launchers.statefiles import Found, Survey
 from zactor.live.stamps import mend_text, trouble_text
-from zactor.statefolder import durable_folder
+from zactor.storage.statefolder import durable_folder
 from zactor.topology.model import Node, Topology
 from zactor.topology.resizes import can_be_renamed, placed, predecessors
 

@@ -25,9 +25,9 @@ from threading import Thread
 from time import monotonic
 from typing import Any
 
-from zactor.durable import make_folders, sync
 from zactor.errors import DiskFailed, DiskFull
 from zactor.live.image import Keeper, forget_images
+from zactor.storage.atomic import make_folders, sync
 from zactor.world import (
     Append,
     DiskOperation,

@@ -17,16 +17,16 @@ from typing import Any, NamedTuple, cast
 
 import msgspec
 
-from zactor.door import Disk
 from zactor.durability.batches import Batch, States, parts_of, read_parts
 from zactor.durability.entries import ASIDE, HEARD, NODE, NUMBER, OUTGOING
 from zactor.durability.homes import ATTEMPTS, NODES
 from zactor.durability.journals import JOURNAL, PART_SIZE_MAX, journals_in
-from zactor.durable import make_folders, sync, write_whole
 from zactor.errors import Corrupt
-from zactor.journal import OURS, Journal, origin_of, record
 from zactor.message import UNDECODABLE, encode
-from zactor.statefolder import DURABLE
+from zactor.storage.atomic import make_folders, sync, write_whole
+from zactor.storage.disk import Disk
+from zactor.storage.journal import OURS, Journal, origin_of, record
+from zactor.storage.statefolder import DURABLE
 
 MOVED = "moved.x"
 """The beginning of the name of a home without a process. A process has a number after the dot, or no dot."""

@@ -18,7 +18,6 @@ from zactor import registry
 from zactor.debug.firstfailure import put_aside, sibling
 from zactor.debug.recorder import Recorder
 from zactor.debug.recording import RING_BYTES, Mapped
-from zactor.durable import make_folders
 from zactor.errors import UserError
 from zactor.kernel.mailroom import TAKEN_BACK
 from zactor.kernel.rights import Rights
@@ -34,7 +33,8 @@ from zactor.live.stamps import Expected, Stamped, Stamps, StateMissing
 from zactor.live.statenote import check_note, inherit, prepare_folder
 from zactor.live.world import Book, LiveWorld, own_generators
 from zactor.message import MESSAGE_SIZE_MAX
-from zactor.statefolder import DURABLE, durable_folder
+from zactor.storage.atomic import make_folders
+from zactor.storage.statefolder import DURABLE, durable_folder
 from zactor.topology.instances import add_instance
 from zactor.topology.model import Instance
 from zactor.values.words import encode

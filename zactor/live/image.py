@@ -19,7 +19,7 @@ from typing import Literal
 
 import msgspec
 
-from zactor.journal import HEADER, record, scan
+from zactor.storage.journal import HEADER, record, scan
 from zactor.world import Append, DiskOperation, Remove, Rename, Truncate, Write
 
 IMAGES = "@.images"

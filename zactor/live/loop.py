@@ -12,7 +12,7 @@ import traceback
 from collections.abc import Callable
 from typing import Any
 
-from zactor.door import with_traceback
+from zactor.context import with_traceback
 from zactor.live import speakers
 
 

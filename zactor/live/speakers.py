@@ -16,9 +16,9 @@ from threading import get_ident
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zactor.clocks import hlc
+from zactor.context import with_traceback
 from zactor.debug import capture
 from zactor.debug.capture.listeners import Write
-from zactor.door import with_traceback
 from zactor.kernel.cell import NOTHING, Cell, Mail
 from zactor.kernel.events import stamps
 from zactor.live import masking

@@ -19,11 +19,11 @@ from typing import Literal
 
 import msgspec
 
-from zactor.durable import sync
 from zactor.errors import UserError
 from zactor.live.statenote import leave_setback, prepare_folder
-from zactor.setbacks import Setback
-from zactor.statefolder import STATE_NOTE, durable_folder
+from zactor.storage.atomic import sync
+from zactor.storage.setbacks import Setback
+from zactor.storage.statefolder import STATE_NOTE, durable_folder
 from zactor.topology.model import Instance
 
 STAMP = "@stamp"

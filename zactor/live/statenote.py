@@ -1,4 +1,4 @@
-"""The note in a state folder that names its owner, on the disk of this machine: see `zactor.statefolder`."""
+"""The note in a state folder that names its owner, on the disk of this machine: see `zactor.storage.statefolder`."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ from pathlib import Path
 
 import msgspec
 
-from zactor.durable import make_folders, sync, write_whole
 from zactor.errors import UserError
 from zactor.live.disk import Folder
-from zactor.setbacks import SETBACK, Setback
-from zactor.statefolder import STATE_FORMAT, STATE_NOTE, StateNote, carry_out, noting, parse_note
+from zactor.storage.atomic import make_folders, sync, write_whole
+from zactor.storage.setbacks import SETBACK, Setback
+from zactor.storage.statefolder import STATE_FORMAT, STATE_NOTE, StateNote, carry_out, noting, parse_note
 
 
 def read_note(folder: Path) -> StateNote | None:

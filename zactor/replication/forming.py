@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from zactor.door import Disk
 from zactor.errors import Corrupt
-from zactor.journal import record, scan
 from zactor.message import decoder, encode
+from zactor.storage.disk import Disk
+from zactor.storage.journal import record, scan
 
 from .snapshots import JOURNAL, SNAPSHOT
 

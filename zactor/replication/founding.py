@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from zactor.errors import DiskFull, Failure, Refused
 from zactor.message import Message
-from zactor.setbacks import clear_setback, read_setback
+from zactor.storage.setbacks import clear_setback, read_setback
 
 from .doubts import Doubt, doubt_of, is_related, successor
 from .forming import (

@@ -16,10 +16,10 @@ from typing import Any, ClassVar, Generic, Protocol, TypeVar
 
 import msgspec
 
-from zactor.door import Disk
 from zactor.errors import Corrupt, DiskFull
-from zactor.journal import RECORD_SIZE_MAX, Journal
 from zactor.message import encode
+from zactor.storage.disk import Disk
+from zactor.storage.journal import RECORD_SIZE_MAX, Journal
 
 from .snapshots import (
     JOURNAL,

@@ -17,7 +17,7 @@ from typing import Any, ClassVar, Generic, TypeVar
 from msgspec.structs import replace
 
 from zactor.actor import Actor, Down, Placed, Up, on
-from zactor.door import Later
+from zactor.context import Later
 from zactor.errors import DiskFull, Refused, UserError
 from zactor.message import Envelope, Message, Ref
 from zactor.resizing import LetGo, MayGo, Verdict, Welcome

@@ -13,7 +13,7 @@ import heapq
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
-from zactor.door import Later
+from zactor.context import Later
 from zactor.errors import Failure, Overloaded, Refused
 from zactor.message import Message
 from zactor.statemachine import StateMachine, Told, Watched

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
 
-from zactor.door import Later
+from zactor.context import Later
 from zactor.errors import Failure, Overloaded
 from zactor.message import Message
 

@@ -12,10 +12,10 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
-from zactor.door import Disk
 from zactor.errors import Corrupt, DiskFull
-from zactor.journal import record, scan
 from zactor.message import decoder, encode
+from zactor.storage.disk import Disk
+from zactor.storage.journal import record, scan
 
 READ_SIZE = 1 << 20
 JOURNAL, SNAPSHOT = "journal.", "snapshot."

@@ -17,7 +17,7 @@ from zactor.kernel.following import FollowedLinks
 from zactor.kernel.peers import Entry
 from zactor.sim.heap import MILLISECOND_NS, Chance
 from zactor.sim.world import ProcessWorld, Simulation
-from zactor.statefolder import STATE_FORMAT, StateNote
+from zactor.storage.statefolder import STATE_FORMAT, StateNote
 from zactor.supervision import Restarts, Supervision
 from zactor.topology.following import followed_links
 from zactor.topology.hosts import at_place

@@ -12,11 +12,11 @@ from typing import NamedTuple
 from zactor.replication.member import Member
 from zactor.replication.messages import Recover
 from zactor.resizing import LetGo, MayGo, Welcome
-from zactor.setbacks import Setback, marking
 from zactor.sim.disk import Files, Machine
 from zactor.sim.heap import SECOND_NS, WALL_NS
 from zactor.sim.operator import OPERATOR, Operator, Steps
 from zactor.sim.timelines import Loss
+from zactor.storage.setbacks import Setback, marking
 from zactor.topology.model import Topology
 from zactor.topology.placement import with_replicas
 from zactor.topology.trials import Fault

@@ -32,7 +32,7 @@ from zactor.sim.escapes import StandIns, stand_in
 from zactor.sim.heap import Chance, Heap
 from zactor.sim.network import Network
 from zactor.sim.trace import BOOK, DISK, PASS, TIMER, Trace
-from zactor.statefolder import StateNote, carry_out, noting
+from zactor.storage.statefolder import StateNote, carry_out, noting
 from zactor.world import Append, Call, InThread, Listen, Operation, PortOperation, Say, Sync, SyncFolder, Write
 
 INLINE_BYTES = 64 << 10

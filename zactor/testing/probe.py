@@ -10,7 +10,7 @@ import msgspec
 from crc32c import crc32c
 
 from zactor.actor import Actor, Down, Up, on
-from zactor.door import Later
+from zactor.context import Later
 from zactor.durability.session import Calls
 from zactor.errors import Failure
 from zactor.kernel.cell import Cell, Wait

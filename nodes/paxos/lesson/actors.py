@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Iterable, Iterator
 from typing import Any
 
 from zactor.actor import Actor, Placed, link, on
-from zactor.door import Later
+from zactor.context import Later
 from zactor.errors import Refused, UserError
 from zactor.message import Envelope, Ref, Refs
 from zactor.shell import Due, Shell

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from tests.conformance.stage import Stage, crowd, outcome
 from tests.gate import Enter, Gate, Open
 from zactor.actor import Actor, Down, Up, on
-from zactor.door import Later
+from zactor.context import Later
 from zactor.message import Message, Ref
 
 __all__ = ["Fragile", "Gate", "Witness"]

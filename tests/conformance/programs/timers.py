@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 
 from tests.conformance.stage import Stage, outcome, told
 from zactor.actor import Actor, on
-from zactor.door import Later
+from zactor.context import Later
 from zactor.errors import Cancelled, Failure, Refused
 from zactor.message import Envelope, Message, Ref
 

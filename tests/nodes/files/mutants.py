@@ -27,7 +27,7 @@ PLACEMENT = FILES + "placement.py"
 UPLOAD, SMALL, CLIENT = FILES + "upload.py", FILES + "small.py", FILES + "client.py"
 SESSIONS, REPLICA, DOOR = (f"zactor/replication/{stem}.py" for stem in ("sessions", "replica", "client"))
 READS, SERVICE = (f"zactor/replication/{stem}.py" for stem in ("reads", "service"))
-JOURNAL = "zactor/journal.py"
+JOURNAL = "zactor/storage/journal.py"
 
 LEFT_BEHIND = Mutant(
     "a change that nobody awaits keeps its place in the session's window",

@@ -15,11 +15,11 @@ from nodes.files.namespace import Namespace
 from nodes.raft.storage import Recovered, Storage
 from tests.nodes.raft.disks import Crash, StepDisk, run
 from zactor.errors import Corrupt, DiskFull
-from zactor.journal import Journal
 from zactor.message import encode
 from zactor.replication.messages import Submit
 from zactor.replication.sessions import Sessions, encode_change, encode_open, encode_own
 from zactor.replication.snapshots import write_snapshot
+from zactor.storage.journal import Journal
 
 MACHINE, NODE = "files.namespace", "metadata"
 LOG: Any = SimpleNamespace(info=lambda _event, **_fields: None)

@@ -25,8 +25,8 @@ from zactor.kernel.inspection import status as own_status
 from zactor.message import encode
 from zactor.replication.messages import Unavailable
 from zactor.resizing import LetGo, MayGo, Verdict, Welcome
-from zactor.setbacks import Setback, marking
 from zactor.statemachine import Entry
+from zactor.storage.setbacks import Setback, marking
 from zactor.topology.read import read
 
 SIZES = (1, 5_000, 60_000, 70_000, 300_000)

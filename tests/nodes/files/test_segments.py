@@ -25,7 +25,7 @@ from nodes.files.segments import (
     tombstone_record,
 )
 from tests.nodes.files.servers import Stage
-from zactor.journal import record
+from zactor.storage.journal import record
 
 A = "store/0"
 

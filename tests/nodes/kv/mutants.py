@@ -15,7 +15,7 @@ CORE, LEADER, ELECTION, LOG, MEMBERS, STORAGE, SNAPSHOTS, PROGRESS, ACTOR = (
 SESSIONS, CLIENT, READS, SAVING, SERVICE, MEMBER = (
     f"zactor/replication/{stem}.py" for stem in ("sessions", "client", "reads", "saving", "service", "member")
 )
-JOURNAL = "zactor/journal.py"
+JOURNAL = "zactor/storage/journal.py"
 KV_CLIENT, LOCKS, FENCED, LEASES = (f"nodes/kv/{stem}.py" for stem in ("client", "locks", "fenced", "leases"))
 
 MUTANTS = (

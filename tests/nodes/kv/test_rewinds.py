@@ -17,8 +17,8 @@ from zactor.errors import Failure
 from zactor.judges.history import History
 from zactor.message import Message, Refs
 from zactor.resizing import LetGo
-from zactor.setbacks import Setback, marking
 from zactor.sim.heap import WALL_NS
+from zactor.storage.setbacks import Setback, marking
 from zactor.testing.stage import Simulated
 
 NAMES = ["kv/0", "kv/1", "kv/2"]

@@ -7,9 +7,9 @@ from collections.abc import Awaitable, Coroutine, Generator
 from random import Random
 from typing import Any, TypeVar
 
-from zactor.door import Disk
 from zactor.sim.disk import Machine
 from zactor.sim.heap import Chance
+from zactor.storage.disk import Disk
 from zactor.world import Append, Sync, SyncFolder, Write, check_file_name
 
 A = TypeVar("A")

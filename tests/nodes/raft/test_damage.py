@@ -14,7 +14,7 @@ from nodes.raft.messages import AppendEntries, Heartbeat, HeartbeatReply, Reject
 from tests.nodes.raft.group import DEFAULTS, MS, Group, commands, entry
 from tests.nodes.raft.ledger import Ledger
 from tests.nodes.raft.peers import Peers
-from zactor.journal import scan
+from zactor.storage.journal import scan
 from zactor.testing.stage import Simulated
 
 MEMBERS = Members(("p0", "p1", "p2"))

@@ -14,7 +14,7 @@ from tests.nodes.raft.disks import Crash, StepDisk, run
 from tests.nodes.raft.group import entry
 from tests.nodes.raft.stories import MEMBERS, Peer, State, happen
 from zactor.errors import Corrupt, DiskFull
-from zactor.journal import HEADER, Journal, origin_of, record, scan
+from zactor.storage.journal import HEADER, Journal, origin_of, record, scan
 
 A, B, C, D = (entry(1, each) for each in (b"a", b"b", b"c", b"d"))
 ONE = HardState(1, "p0")

@@ -152,7 +152,7 @@ def _is_renderer(processor: Any) -> bool:
 def _caller() -> FrameType:
     """Return the innermost frame that is no part of structlog or of the way of an event through zactor."""
     frame = sys._getframe()
-    passed = ("structlog", __package__ or "", "zactor.kernel.events", "zactor.door")
+    passed = ("structlog", __package__ or "", "zactor.kernel.events", "zactor.context")
     while frame.f_back is not None and frame.f_globals.get("__name__", "").startswith(passed):
         frame = frame.f_back
     return frame

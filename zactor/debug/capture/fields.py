@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from zactor.door import with_traceback
+from zactor.context import with_traceback
 from zactor.kernel.events import STAMPS
 
 Fields = dict[str, Any]

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Literal
 
 import msgspec
 
-from zactor.statefolder import replacing
+from zactor.storage.statefolder import replacing
 from zactor.world import DiskOperation, Read, Remove, SyncFolder
 
 if TYPE_CHECKING:

@@ -23,9 +23,9 @@ from collections.abc import Awaitable
 import msgspec
 from crc32c import crc32c
 
-from zactor.door import Disk
 from zactor.errors import Corrupt, TooLarge
 from zactor.message import UNDECODABLE
+from zactor.storage.disk import Disk
 from zactor.version import VERSION
 
 HEADER = struct.Struct("<III")

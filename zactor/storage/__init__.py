@@ -1,0 +1,1 @@
+"""Storage: an actor's disk, journals, state folders, and files that survive a power failure."""
