@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from zactor.actor import Actor, on
-from zactor.effects import CancelTimer, Effect, Note, Save, Send, SetTimer
 from zactor.message import Message, Ref
-from zactor.shell import Due, Shell
+from zactor.sansio.effects import CancelTimer, Effect, Note, Save, Send, SetTimer
+from zactor.sansio.shell import Due, Shell
 from zactor.testing.stage import Simulated, Stage
 
 SECOND_NS = 10**9

@@ -34,6 +34,8 @@ MOVED = {f"zactor.{name}": f"zactor.kernel.{name}" for name in _KERNEL.split()} 
     "zactor.durable": "zactor.storage.atomic",
     "zactor.setbacks": "zactor.storage.setbacks",
     "zactor.door": "zactor.context",
+    "zactor.effects": "zactor.sansio.effects",
+    "zactor.shell": "zactor.sansio.shell",
 }
 """The old name of each module, and its name today."""
 

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from zactor.effects import Effect, Save, Send
+from zactor.sansio.effects import Effect, Save, Send
 
 from .ballots import ZERO, Ballot
 from .decree import Accept, Accepted, Preempted, Prepare, Promise, Proposal, WhatAccepted

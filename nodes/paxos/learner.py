@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from zactor.effects import Effect, Note, Send
+from zactor.sansio.effects import Effect, Note, Send
 
 from .decree import Accepted, Chosen, Proposal, WhatAccepted
 from .quorums import Quorums

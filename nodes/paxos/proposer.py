@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from zactor.effects import CancelTimer, Effect, Note, Save, Send, SetTimer
+from zactor.sansio.effects import CancelTimer, Effect, Note, Save, Send, SetTimer
 
 from .ballots import ZERO, Ballot
 from .decree import Accept, Chosen, Preempted, Prepare, Promise, Proposal

@@ -11,9 +11,9 @@ from zactor.clocks.clock import Status as Known
 from zactor.clocks.clock import Steering
 from zactor.clocks.estimator import DRIFT_PPM, Estimator
 from zactor.clocks.status import ClockStatus, SourceStatus, Status
-from zactor.effects import Effect, Send
 from zactor.message import Envelope, Refs
-from zactor.shell import Due, Shell
+from zactor.sansio.effects import Effect, Send
+from zactor.sansio.shell import Due, Shell
 
 from .announce import Defaults
 from .delay import Measured

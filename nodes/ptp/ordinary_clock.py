@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 
-from zactor.effects import CancelTimer, Effect, Note, Send, SetTimer
 from zactor.message import Message
+from zactor.sansio.effects import CancelTimer, Effect, Note, Send, SetTimer
 
 from .announce import Defaults, announcement, data_set
 from .bmca import DataSet, decide, is_better

@@ -13,7 +13,7 @@ from zactor.actor import Actor, Placed, link, on
 from zactor.context import Later
 from zactor.errors import Refused, UserError
 from zactor.message import Envelope, Ref, Refs
-from zactor.shell import Due, Shell
+from zactor.sansio.shell import Due, Shell
 from zactor.units import Duration
 
 from ..acceptor import Acceptor, Memory

@@ -16,8 +16,8 @@ from nodes.paxos.decree import Accept, Accepted, Chosen, Preempted, Prepare, Pro
 from nodes.paxos.learner import Learner
 from nodes.paxos.proposer import AGAIN, Proposer
 from nodes.paxos.quorums import Quorums, majority
-from zactor.effects import CancelTimer, Effect, Note, Save, Send, SetTimer
 from zactor.message import Message
+from zactor.sansio.effects import CancelTimer, Effect, Note, Save, Send, SetTimer
 
 ACCEPTORS = ("a0", "a1", "a2")
 PROPOSERS = ("p0", "p1")

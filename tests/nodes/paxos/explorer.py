@@ -41,8 +41,8 @@ from nodes.paxos.decree import Accept, Accepted, Preempted, Prepare, Promise, Pr
 from nodes.paxos.proposer import Proposer
 from nodes.paxos.quorums import flexible
 from tests.nodes.paxos.mutants import MUTANTS, Mutant
-from zactor.effects import Effect, Save, Send
 from zactor.message import Message
+from zactor.sansio.effects import Effect, Save, Send
 
 PROPOSERS = ("p0", "p1")
 ACCEPTORS = ("a0", "a1", "a2")

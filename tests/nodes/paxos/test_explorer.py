@@ -24,7 +24,7 @@ from tests.nodes.paxos.explorer import (
     hunt,
 )
 from tests.nodes.paxos.mutants import MUTANTS, Mutant
-from zactor.effects import Effect
+from zactor.sansio.effects import Effect
 
 STATES_MAX = 10_000
 

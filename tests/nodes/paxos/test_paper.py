@@ -13,8 +13,8 @@ from nodes.paxos.learner import Learner
 from nodes.paxos.proposer import AGAIN, DOUBLINGS_MAX, Proposer
 from nodes.paxos.quorums import majority
 from tests.nodes.paxos.council import ACCEPTORS, LEARNER, PATIENCE_NS, PROPOSERS, Council
-from zactor.effects import CancelTimer, Effect, Note, Save, Send, SetTimer
 from zactor.message import Message
+from zactor.sansio.effects import CancelTimer, Effect, Note, Save, Send, SetTimer
 
 LOW, MIDDLE, HIGH = Ballot(1, "p0"), Ballot(1, "p1"), Ballot(2, "p0")
 TEA, COFFEE = Proposal(LOW, "tea"), Proposal(MIDDLE, "coffee")

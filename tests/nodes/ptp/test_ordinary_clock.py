@@ -11,7 +11,7 @@ from nodes.ptp.delay import Measured
 from nodes.ptp.messages import Announce, DelayReq, DelayResp, FollowUp, PortIdentity, Sync
 from nodes.ptp.ordinary_clock import DELAY, RECEIPT, OrdinaryClock
 from nodes.ptp.port import TABLE, Event, State, following
-from zactor.effects import CancelTimer, Effect, Note, Send, SetTimer
+from zactor.sansio.effects import CancelTimer, Effect, Note, Send, SetTimer
 
 SECOND_NS = 1_000_000_000
 ME, BETTER, WORSE = PortIdentity(50), PortIdentity(10), PortIdentity(90)

@@ -15,7 +15,7 @@ from nodes.ptp.delay import Measured
 from nodes.ptp.messages import Announce, DelayReq, DelayResp, FollowUp, PortIdentity, PtpMessage, Sync
 from nodes.ptp.ordinary_clock import DELAY, OrdinaryClock
 from nodes.ptp.packet import PTP_TIMESCALE, UTC_OFFSET_VALID, Foreign, Malformed, decode, encode
-from zactor.effects import Effect, Send
+from zactor.sansio.effects import Effect, Send
 
 CAPTURED = [
     (int(time_ns), source, bytes.fromhex(packet))

@@ -1,4 +1,4 @@
-"""The shell around a pure core: it carries out effects (`zactor.effects`) in an actor, in their order.
+"""The shell around a pure core: it carries out effects (`zactor.sansio.effects`) in an actor, in their order.
 
 All effects of an actor are one stream. Effects behind a `Save` wait until it is durable, also those in later lists: an
 answer may depend on a state that is not saved yet. Meanwhile the core goes on, and its next saves are synced together.
@@ -15,8 +15,8 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, TypeVar
 
 from zactor.actor import Actor
-from zactor.effects import CancelTimer, Effect, Note, Save, Send, SetTimer
 from zactor.message import Message, Ref, decoder, encode
+from zactor.sansio.effects import CancelTimer, Effect, Note, Save, Send, SetTimer
 from zactor.storage.journal import Journal
 
 S = TypeVar("S")

@@ -1,7 +1,7 @@
 """Effects: the actions that a pure core asks for, as values in a list.
 
 They are carried out in order. Effects behind a `Save` wait until it is durable, also those in later lists. So "saved
-before it is promised" can be read in a core, and seen in its tests. `zactor.shell` carries effects out.
+before it is promised" can be read in a core, and seen in its tests. `zactor.sansio.shell` carries effects out.
 """
 
 from __future__ import annotations
