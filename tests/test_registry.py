@@ -10,9 +10,10 @@ from pathlib import Path
 import pytest
 
 import nodes
-from zactor import Actor, registry
+from zactor import Actor
 from zactor.actor import describe
 from zactor.errors import UserError
+from zactor.plugins import registry
 
 KIND = """
 from zactor.actor import Actor

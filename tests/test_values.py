@@ -19,7 +19,6 @@ import msgspec
 import pydantic
 import pytest
 
-from zactor import registry
 from zactor.actor import Actor, on
 from zactor.cli.values import build_message
 from zactor.debug.recorder import Recorder
@@ -28,6 +27,7 @@ from zactor.debug.replay import Replay
 from zactor.errors import UserError
 from zactor.live.logs import Lines
 from zactor.message import Message, Ref
+from zactor.plugins import registry
 from zactor.sim.virtual import Virtual
 from zactor.topology import model
 from zactor.topology.build import Node, Topology, load

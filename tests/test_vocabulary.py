@@ -8,8 +8,8 @@ import sys
 import pytest
 
 import zactor
-from zactor import registry
 from zactor.actor import describe
+from zactor.plugins import registry
 
 HEAVY = {"zmq", "asyncio", "threading", "structlog", "typer", "zactor.kernel"}
 

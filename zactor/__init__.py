@@ -8,7 +8,8 @@ an event loop. Inside zactor a name is imported from where it is defined.
 import importlib
 from typing import TYPE_CHECKING, Any
 
-from zactor import moved, shipped
+from zactor import moved
+from zactor.plugins import shipped
 
 moved.install()
 shipped.install()

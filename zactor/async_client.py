@@ -30,7 +30,7 @@ from zactor.launchers.books import BOOK, BookFile, Books
 from zactor.launchers.folders import FILE_SUFFIXES, KEY_SUFFIX, Home, NotRunning, find_running
 from zactor.live.world import Book
 from zactor.message import BUILT_IN, Message, Ref
-from zactor.registry import did_you_mean
+from zactor.plugins.registry import did_you_mean
 from zactor.subscriptions import AsyncSubscription
 from zactor.units import TimeSpan, to_ns, to_seconds
 

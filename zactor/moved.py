@@ -36,6 +36,9 @@ MOVED = {f"zactor.{name}": f"zactor.kernel.{name}" for name in _KERNEL.split()} 
     "zactor.door": "zactor.context",
     "zactor.effects": "zactor.sansio.effects",
     "zactor.shell": "zactor.sansio.shell",
+    "zactor.registry": "zactor.plugins.registry",
+    "zactor.shipped": "zactor.plugins.shipped",
+    "zactor.apart": "zactor.plugins.apart",
 }
 """The old name of each module, and its name today."""
 

@@ -11,7 +11,7 @@ from typing import ClassVar
 from zactor.actor import link, on
 from zactor.errors import Refused
 from zactor.message import Ref, Refs
-from zactor.registry import MachineName, machine
+from zactor.plugins.registry import MachineName, machine
 from zactor.replication.founding import LOOK_S
 from zactor.replication.member import ServingMember
 from zactor.replication.messages import Recover, Survived

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Annotated, Any, TypeAlias
 
-from zactor import registry
 from zactor.actor import Actor, Placed, on
 from zactor.errors import UserError
 from zactor.message import Message, Opaque, bulk_fields
+from zactor.plugins import registry
 from zactor.topics import Topic
 from zactor.units import LocalAddress, Unit
 

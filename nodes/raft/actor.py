@@ -15,7 +15,7 @@ from zactor.actor import LinkChanged, Need, Placed, link, on
 from zactor.context import Later
 from zactor.errors import Refused
 from zactor.message import Envelope, Message, Refs, decoder, encode
-from zactor.registry import MachineName, machine
+from zactor.plugins.registry import MachineName, machine
 from zactor.replication.batches import decode_batch
 from zactor.replication.forming import Here, finish_setting_aside
 from zactor.replication.lineage import Superseded

@@ -21,10 +21,10 @@ import pytest
 import zmq
 
 from tests.cli.transcript import Place, lines_until
-from zactor import registry
 from zactor.cli import doctor
 from zactor.cli.doctor import Finding
 from zactor.launchers.folders import Home
+from zactor.plugins import registry
 
 Check = Callable[[Path], Iterator[Finding]]
 

@@ -14,12 +14,13 @@ from pathlib import Path
 from typing import Any
 
 import zactor
-from zactor import AsyncClient, registry
+from zactor import AsyncClient
 from zactor.debug.runlog import Log
 from zactor.durability.copies import attributes_of, read_copy
 from zactor.durability.messages import GetCopy, GiveBack, ListAside
 from zactor.launchers.control import Nodes, ask_launcher
 from zactor.launchers.folders import Home
+from zactor.plugins import registry
 
 CONFIGS = Path(__file__).parents[2] / "configs"
 ACCOUNTS = ("account/0", "account/1")

@@ -13,10 +13,10 @@ import pytest
 import zactor
 from tests.cli.transcript import Place
 from tests.durability.kills import CONFIGS, kill_under_load
-from zactor import registry
 from zactor.debug.recording import read
 from zactor.debug.replay import Replay
 from zactor.live import host
+from zactor.plugins import registry
 
 pytestmark = pytest.mark.live
 

@@ -13,7 +13,6 @@ from typing import Any
 import msgspec
 import pytest
 
-from zactor import registry
 from zactor.async_client import AsyncClient
 from zactor.errors import ConnectionLost
 from zactor.launchers import launcher
@@ -21,6 +20,7 @@ from zactor.launchers.folders import Home
 from zactor.launchers.hosts import Survey
 from zactor.launchers.inline import Inline
 from zactor.launchers.memory import Consent
+from zactor.plugins import registry
 from zactor.topology.model import Topology
 from zactor.topology.read import read
 

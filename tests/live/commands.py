@@ -21,11 +21,11 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NoReturn
 
-from zactor import registry
 from zactor.cli import main
 from zactor.launchers.prepared import _adopt
 from zactor.live.leftovers import Pidfd
 from zactor.live.prepared import ROOM, STREAMS, _fork, _show_command_line
+from zactor.plugins import registry
 
 REQUEST_BYTES_MAX = 1 << 18
 

@@ -27,10 +27,10 @@ import msgspec
 import pytest
 
 from tests.live.commands import Commands, Started
-from zactor import registry
 from zactor.client import AsyncClient
 from zactor.launchers.folders import Home, Lock
 from zactor.live.world import Book
+from zactor.plugins import registry
 
 T = TypeVar("T")
 

@@ -18,12 +18,12 @@ from typing import Any
 import pytest
 
 import zactor
-from zactor import registry
 from zactor.cli.main import run
 from zactor.debug.recording import read
 from zactor.debug.runlog import Log
 from zactor.debug.story import Story
 from zactor.live import host
+from zactor.plugins import registry
 
 pytestmark = pytest.mark.live
 

@@ -16,8 +16,8 @@ from typing import Any
 import pytest
 
 from tests.sim.stage import Register, topology
-from zactor import registry
 from zactor.actor import Actor
+from zactor.plugins import registry
 from zactor.sim.determinism import escapes_in, escapes_of
 from zactor.topology.read import load
 

@@ -6,9 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from zactor import UserError, registry
+from zactor import UserError
 from zactor.judges.judge import judge_named
 from zactor.launchers.sources import sources_of
+from zactor.plugins import registry
 from zactor.sim.runner import invariants_of
 from zactor.topology.read import load
 

@@ -9,8 +9,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from zactor import Actor, Node, Topology, registry
+from zactor import Actor, Node, Topology
 from zactor.errors import UserError
+from zactor.plugins import registry
 from zactor.topology import build, model, read
 from zactor.topology.diagnostics import TopologyError
 from zactor.topology.placement import is_inline

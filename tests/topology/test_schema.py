@@ -7,7 +7,7 @@ import jsonschema  # type: ignore[import-untyped]
 import pytest
 from ruamel.yaml import YAML
 
-from zactor import registry
+from zactor.plugins import registry
 from zactor.topology import schema
 from zactor.topology.trials import FAULTS
 

@@ -14,7 +14,6 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 
 from zactor.actor import Actor, describe
-from zactor.apart import ForeignCode, apart, only_shipped, quietly
 from zactor.cli.client import TopologyClient
 from zactor.cli.values import not_handled, words_for
 from zactor.errors import (
@@ -32,6 +31,7 @@ from zactor.kernel.describing import Describe, Encoded, Question, Show, Write
 from zactor.kernel.descriptions import KindDescription, MessageDescription, Shown, built, shown
 from zactor.kernel.retries import is_passing, pauses_ns
 from zactor.message import Message, Opaque, decoder
+from zactor.plugins.apart import ForeignCode, apart, only_shipped, quietly
 from zactor.topology.instances import kinds_in
 from zactor.topology.model import Instance
 from zactor.units import format_duration

@@ -11,7 +11,6 @@ from typing import Annotated
 
 import typer
 
-from zactor.apart import quietly
 from zactor.cli.common import (
     DEFAULT_FILE,
     FAILED,
@@ -32,6 +31,7 @@ from zactor.cli.common import (
 from zactor.launchers.chaos import Found, Say, Trial, on_a_copy
 from zactor.launchers.folders import Home, command_name, file_of
 from zactor.launchers.processes import StartFailed
+from zactor.plugins.apart import quietly
 from zactor.sim import runner
 from zactor.topology.model import Topology
 

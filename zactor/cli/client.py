@@ -10,13 +10,13 @@ from typing import Any, NoReturn
 
 import typer
 
-from zactor import registry
 from zactor.actor import describe
-from zactor.apart import ForeignCode, only_shipped
 from zactor.async_client import AsyncClient
 from zactor.cli.common import find_running
 from zactor.launchers.folders import Home
 from zactor.message import Message, Ref
+from zactor.plugins import registry
+from zactor.plugins.apart import ForeignCode, only_shipped
 from zactor.topology.model import Instance, Topology
 
 

@@ -197,9 +197,9 @@ def _patterns(line: Line) -> list[str]:
 def _messages_of(line: Line) -> Mapping[str, Any]:
     import asyncio
 
-    from zactor.apart import ForeignCode, only_shipped
     from zactor.cli.values import messages_of
     from zactor.kernel.descriptions import described
+    from zactor.plugins.apart import ForeignCode, only_shipped
 
     node = line.get("NODE") or ""
     with contextlib.suppress(ForeignCode), only_shipped():
@@ -229,8 +229,8 @@ def _runs(line: Line) -> list[str]:
 
 
 def _kinds(_line: Line) -> list[str]:
-    from zactor import registry
-    from zactor.apart import apart
+    from zactor.plugins import registry
+    from zactor.plugins.apart import apart
 
     return apart(registry.names)
 

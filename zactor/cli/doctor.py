@@ -25,8 +25,6 @@ import msgspec
 import typer
 
 import zactor
-from zactor import registry
-from zactor.apart import apart
 from zactor.cli.common import FAILED, DirOption, JsonOption, print_json, print_table, shown
 from zactor.debug.recording import RING_BYTES
 from zactor.debug.tape import not_compiled
@@ -35,6 +33,8 @@ from zactor.launchers.folders import SOCKETS, Home, command_name, runtime_folder
 from zactor.live.library import library
 from zactor.live.openfiles import CROWDED, PER_CLIENT, PLENTY
 from zactor.live.unixpath import trouble_with_sockets
+from zactor.plugins import registry
+from zactor.plugins.apart import apart
 from zactor.units import format_size
 
 app = typer.Typer()

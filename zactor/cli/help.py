@@ -17,11 +17,11 @@ from typing import Annotated
 import typer
 
 import zactor
-from zactor import registry
-from zactor.apart import apart
 from zactor.cli.common import print_table, say
 from zactor.cli.markdown import Section, parted, plain, sections_of, slug, unlinked
 from zactor.errors import UserError
+from zactor.plugins import registry
+from zactor.plugins.apart import apart
 from zactor.text import read_text
 
 DOCS = Path(zactor.__file__).with_name("docs")

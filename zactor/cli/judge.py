@@ -8,7 +8,6 @@ from typing import Annotated
 
 import typer
 
-from zactor.apart import quietly
 from zactor.cli.common import FAILED, OK, STANDARD, USAGE, VIOLATION, JsonOption, print_json, say
 from zactor.errors import UserError
 from zactor.judges.history import Operation, Recorded, read
@@ -16,6 +15,7 @@ from zactor.judges.judge import NAMES, holds_for_prefixes, judge_named, model_na
 from zactor.judges.linearizability import STEPS_EACH, STEPS_MAX
 from zactor.judges.models import BUILT_IN
 from zactor.judges.verdict import Verdict, lines
+from zactor.plugins.apart import quietly
 
 app = typer.Typer()
 

@@ -10,7 +10,6 @@ from typing import Annotated, NamedTuple, get_args
 import msgspec
 import typer
 
-from zactor.apart import apart
 from zactor.cli.common import (
     STANDARD,
     DirOption,
@@ -31,6 +30,7 @@ from zactor.launchers.control import Admit, Revoke, ask_launcher
 from zactor.launchers.folders import KEY_SUFFIX, Home, NotRunning, command_name
 from zactor.live.keys import KeyPair, new_secret
 from zactor.live.world import Book
+from zactor.plugins.apart import apart
 from zactor.topology.model import NAME_LENGTH_MAX, Topology
 
 app = typer.Typer()

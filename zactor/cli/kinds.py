@@ -10,11 +10,11 @@ from typing import Annotated
 import msgspec
 import typer
 
-from zactor import registry
 from zactor.actor import Actor, Link, describe
-from zactor.apart import apart
 from zactor.cli.common import JsonOption, OutputOption, print_json, print_table, say, write_out
 from zactor.cli.values import describe_fields
+from zactor.plugins import registry
+from zactor.plugins.apart import apart
 from zactor.values.words import plain, to_json, type_name, written
 
 app = typer.Typer()

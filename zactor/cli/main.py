@@ -82,7 +82,7 @@ class _Lazy(TyperGroup):
     """A group whose commands are found by name and imported then."""
 
     def list_commands(self, _context: Any) -> list[str]:
-        from zactor import registry
+        from zactor.plugins import registry
 
         return [*_VERBS, *sorted(registry.commands())]
 
@@ -90,7 +90,7 @@ class _Lazy(TyperGroup):
         if name in _VERBS:
             app = _command_of(f"zactor.cli.{_VERBS[name]}", "app")
             return getattr(app, "commands", {}).get(name, app)  # an app of one verb, or of one with verbs, is that verb
-        from zactor import registry
+        from zactor.plugins import registry
 
         where = registry.commands().get(name)
         if where is None:
@@ -117,7 +117,7 @@ class _Lazy(TyperGroup):
 
     def resolve_command(self, context: Any, words: list[str]) -> Any:
         if self.get_command(context, words[0]) is None and not words[0].startswith("-"):
-            from zactor.registry import did_you_mean
+            from zactor.plugins.registry import did_you_mean
 
             known = self.list_commands(context)
             hint = did_you_mean(words[0], known) or f" The verbs are: {', '.join(known)}."

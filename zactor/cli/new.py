@@ -14,11 +14,11 @@ from typing import Annotated
 
 import typer
 
-from zactor import registry
-from zactor.apart import apart
 from zactor.cli.common import shown
 from zactor.errors import UserError
 from zactor.launchers.folders import command_name
+from zactor.plugins import registry
+from zactor.plugins.apart import apart
 
 app = typer.Typer()
 

@@ -15,13 +15,13 @@ from typing import Self
 
 import msgspec
 
-from zactor import registry
 from zactor.actor import Actor
-from zactor.apart import quietly
 from zactor.debug import capture
 from zactor.debug.capture.listeners import InTurns
 from zactor.debug.recording import Recording
 from zactor.launchers.folders import FILE_SUFFIXES
+from zactor.plugins import registry
+from zactor.plugins.apart import quietly
 from zactor.supervision import Supervision
 from zactor.topology.model import Instance, Topology
 

@@ -18,7 +18,6 @@ from typing import Annotated, Any
 
 import typer
 
-from zactor.apart import quietly
 from zactor.cli.common import (
     DEFAULT_FILE,
     FAILED,
@@ -41,6 +40,7 @@ from zactor.errors import UserError
 from zactor.launchers.folders import command_name, make_folder
 from zactor.launchers.trial_runs import run_recorded
 from zactor.live.host import die_with_parent
+from zactor.plugins.apart import quietly
 from zactor.sim import runner
 from zactor.sim.bundle import Bundle, is_bundle, read_bundle
 from zactor.sim.runner import Plan, Result

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection
 
-from zactor.apart import apart, within
 from zactor.cli.client import TopologyClient
 from zactor.cli.common import say
 from zactor.cli.ps import states
@@ -13,6 +12,7 @@ from zactor.cli.state import copy_of
 from zactor.durability.copies import read_copy
 from zactor.errors import Failure, Refused, UserError
 from zactor.launchers.folders import Home
+from zactor.plugins.apart import apart, within
 from zactor.sim.virtual import Virtual
 from zactor.topology.instances import add_instance, kinds_in
 from zactor.topology.model import Instance, Topology

@@ -8,11 +8,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeAlias
 
-from zactor import registry
 from zactor.actor import Actor, describe
 from zactor.errors import UserError
 from zactor.kernel.descriptions import FieldDescription, MessageDescription, Word, built, described, passes_on
 from zactor.message import MESSAGE_SIZE_MAX, Message, Opaque
+from zactor.plugins import registry
 from zactor.text import did_you_mean, text_of
 from zactor.topology.model import Instance
 from zactor.units import format_size

@@ -22,7 +22,7 @@ from zactor.debug.runlog import Event, Log, stamp_of, time_ns
 from zactor.errors import UserError
 from zactor.launchers.folders import Home, command_name
 from zactor.live.logs import PRINTED
-from zactor.registry import did_you_mean
+from zactor.plugins.registry import did_you_mean
 from zactor.text import harmless
 from zactor.units import format_duration
 

@@ -15,9 +15,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
-from zactor import registry
 from zactor.actor import Actor
 from zactor.errors import UserError
+from zactor.plugins import registry
 
 Actors = Mapping[str, Actor]
 """The running actors by their full names (`store/0`)."""

@@ -6,7 +6,6 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from zactor import registry
 from zactor.errors import UserError
 from zactor.judges.convergence import judge_convergence
 from zactor.judges.history import Operation
@@ -14,6 +13,7 @@ from zactor.judges.linearizability import LINEARIZABLE, SEQUENTIAL, Criterion, j
 from zactor.judges.models import BUILT_IN, Model
 from zactor.judges.sessions import GUARANTEES, judge_sessions
 from zactor.judges.verdict import Verdict
+from zactor.plugins import registry
 from zactor.units import parse_duration
 
 BOUNDED = "bounded:"

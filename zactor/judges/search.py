@@ -25,9 +25,9 @@ from functools import partial
 from itertools import pairwise
 from typing import Any, NamedTuple
 
-from zactor import registry
 from zactor.errors import UserError
 from zactor.judges.history import Call
+from zactor.plugins import registry
 
 NEVER = 1 << 62
 """A time after all others."""

@@ -15,7 +15,7 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.message import CLIENT_NUMBER
-from zactor.registry import did_you_mean
+from zactor.plugins.registry import did_you_mean
 from zactor.supervision import Supervision
 from zactor.topology.model import Instance, Process, Restart, Topology
 from zactor.topology.resizes import placed

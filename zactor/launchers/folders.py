@@ -30,7 +30,7 @@ import msgspec
 from zactor.errors import UserError, ZactorError
 from zactor.live.statenote import cluster_of
 from zactor.live.unixpath import trouble_with_sockets
-from zactor.registry import did_you_mean
+from zactor.plugins.registry import did_you_mean
 from zactor.storage.atomic import make_folders, sync, write_whole
 from zactor.topology.model import Instance, Topology
 

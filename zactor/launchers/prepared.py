@@ -17,9 +17,9 @@ import zlib
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 
-from zactor import shipped
 from zactor.live import prepared
 from zactor.live.openfiles import raise_limit
+from zactor.plugins import shipped
 from zactor.text import readable
 
 _SET_CHILD_SUBREAPER, _GET_CHILD_SUBREAPER = 36, 37  # prctl(2)

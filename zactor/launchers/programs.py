@@ -17,7 +17,7 @@ from zactor.launchers.folders import Home
 from zactor.live import addresses
 from zactor.live.sockets import BESIDE
 from zactor.live.world import Book
-from zactor.registry import did_you_mean
+from zactor.plugins.registry import did_you_mean
 from zactor.storage.atomic import write_whole
 from zactor.topology.model import Topology
 

@@ -16,10 +16,10 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from zactor import registry, shipped
 from zactor.errors import UserError
 from zactor.launchers.scan import Import, scan
-from zactor.registry import is_file, names_class
+from zactor.plugins import registry, shipped
+from zactor.plugins.registry import is_file, names_class
 from zactor.topology.model import Instance, Node, Topology
 from zactor.units import format_size
 

@@ -14,7 +14,6 @@ from typing import Any
 
 import msgspec
 
-from zactor import registry
 from zactor.debug.firstfailure import put_aside, sibling
 from zactor.debug.recorder import Recorder
 from zactor.debug.recording import RING_BYTES, Mapped
@@ -33,6 +32,7 @@ from zactor.live.stamps import Expected, Stamped, Stamps, StateMissing
 from zactor.live.statenote import check_note, inherit, prepare_folder
 from zactor.live.world import Book, LiveWorld, own_generators
 from zactor.message import MESSAGE_SIZE_MAX
+from zactor.plugins import registry
 from zactor.storage.atomic import make_folders
 from zactor.storage.statefolder import DURABLE, durable_folder
 from zactor.topology.instances import add_instance

@@ -27,11 +27,11 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NoReturn
 
-from zactor import registry
 from zactor.ending import end_after
 from zactor.live import main as live
 from zactor.live.host import die_with_parent
 from zactor.live.leftovers import MARK, end_all, is_marked, variable
+from zactor.plugins import registry
 
 REQUEST_BYTES_MAX = 4096
 """Largest request in bytes: the name of a process, its mark, and some names of packages."""

@@ -18,8 +18,8 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any
 
-from zactor import registry
 from zactor.actor import Actor
+from zactor.plugins import registry
 from zactor.sim.escapes import CHANCE, CLOCK, DISK, FORBIDDEN, MESSAGES, THREAD
 from zactor.topology.diagnostics import Diagnostic
 from zactor.topology.model import Topology

@@ -16,7 +16,6 @@ from typing import Literal
 
 import msgspec
 
-from zactor import registry
 from zactor.actor import Actor, describe
 from zactor.errors import UserError
 from zactor.judges.invariants import Invariant, broken, invariant_named
@@ -24,6 +23,7 @@ from zactor.judges.judge import is_judge, judge_named, model_named
 from zactor.judges.verdict import lines
 from zactor.kernel import Kernel
 from zactor.message import CLIENT_NUMBER
+from zactor.plugins import registry
 from zactor.sim import swarm
 from zactor.sim.escapes import guarded
 from zactor.sim.heap import SECOND_NS, Chance

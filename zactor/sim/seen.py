@@ -12,10 +12,10 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from zactor import registry
 from zactor.judges.history import History, Operation
 from zactor.judges.judge import judge_named, model_named
 from zactor.judges.verdict import Verdict
+from zactor.plugins import registry
 from zactor.workload import ANSWERED, BAD_ANSWER, FAILED, INVOKED, UNKNOWN
 
 ENOUGH_AFTER = 3

@@ -6,9 +6,9 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-from zactor import registry
 from zactor.actor import describe
 from zactor.launched import launch
+from zactor.plugins import registry
 from zactor.topology.build import Node, Topology
 
 KIND = "files.s3"

@@ -25,7 +25,7 @@ from zactor.debug.capture.listeners import InTurns
 from zactor.kernel import Kernel
 from zactor.kernel.cell import Cell
 from zactor.message import Message, Ref
-from zactor.registry import did_you_mean
+from zactor.plugins.registry import did_you_mean
 from zactor.sim import swarm
 from zactor.sim.escapes import SimulationEscape, StandIns, guarded
 from zactor.sim.heap import SECOND_NS, Heap

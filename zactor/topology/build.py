@@ -14,9 +14,9 @@ from typing import Any
 
 import msgspec
 
-from zactor import registry
 from zactor.actor import Actor, describe
 from zactor.errors import UserError
+from zactor.plugins import registry
 from zactor.topology import model
 from zactor.topology.compose import overrides_from
 from zactor.topology.read import read

@@ -8,9 +8,9 @@ from typing import Any
 
 import msgspec
 
-from zactor import registry
 from zactor.actor import Actor, Placed, describe
 from zactor.errors import UserError
+from zactor.plugins import registry
 from zactor.topology.diagnostics import Report, join
 from zactor.topology.facts import asked_of, secrets_of
 from zactor.topology.imports import Imports

@@ -20,7 +20,7 @@ from typing import Any
 import msgspec
 
 from zactor.errors import UserError
-from zactor.registry import did_you_mean, is_file, names_class
+from zactor.plugins.registry import did_you_mean, is_file, names_class
 from zactor.text import text_of
 from zactor.topology import source
 from zactor.topology.blanking import LINE_END, Written

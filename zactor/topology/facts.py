@@ -9,9 +9,9 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from zactor import registry
 from zactor.actor import HOST_ZONE, Actor, Placed, describe
 from zactor.errors import UserError
+from zactor.plugins import registry
 from zactor.topology.model import Node
 from zactor.values.secret import holds_secret
 

@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import msgspec
 
-from zactor.registry import did_you_mean
+from zactor.plugins.registry import did_you_mean
 from zactor.topology.diagnostics import Position, Report, join, word
 from zactor.topology.model import Host, Instance, Node, Process, Topology
 from zactor.topology.source import Tree

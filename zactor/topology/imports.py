@@ -14,11 +14,11 @@ from importlib.machinery import EXTENSION_SUFFIXES
 from pathlib import Path
 from types import ModuleType
 
-from zactor import registry
 from zactor.actor import Actor
-from zactor.apart import is_throwaway, within
 from zactor.errors import UserError
 from zactor.message import Message
+from zactor.plugins import registry
+from zactor.plugins.apart import is_throwaway, within
 
 
 class Imports:

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from pathlib import Path
 
-from zactor import registry
 from zactor.actor import Actor, describe
 from zactor.errors import UserError
 from zactor.kernel.life import Life
+from zactor.plugins import registry
 from zactor.topology.imports import Imports
 from zactor.topology.model import Instance, Process
 from zactor.topology.settings import typed_settings
@@ -17,7 +17,7 @@ from zactor.topology.settings import typed_settings
 def kinds_in(processes: Iterable[Process], names: Collection[str] | None = None) -> dict[str, type[Actor]]:
     """Return the classes of these instances, or of all. Each is imported with the environment of its process.
 
-    Commands call this in a throwaway process: see `zactor.apart`. Raises `UserError`.
+    Commands call this in a throwaway process: see `zactor.plugins.apart`. Raises `UserError`.
     """
     found: dict[str, type[Actor]] = {}
     imports = Imports()

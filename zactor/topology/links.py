@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.actor import Actor, Link, describe
 from zactor.message import Message, Opaque
-from zactor.registry import did_you_mean
+from zactor.plugins.registry import did_you_mean
 from zactor.topology.diagnostics import Report, join, word
 from zactor.topology.model import Node
 

@@ -1,4 +1,4 @@
-"""Loading of a topology for a command, which imports no code of users: see `zactor.apart`."""
+"""Loading of a topology for a command, which imports no code of users: see `zactor.plugins.apart`."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from typing import Any
 
 import msgspec
 
-from zactor.apart import apart, quietly
 from zactor.errors import UserError
+from zactor.plugins.apart import apart, quietly
 from zactor.text import decode_text
 from zactor.topology.compose import FILE_SIZE_MAX, Overrides, overrides_from, read_text
 from zactor.topology.diagnostics import Diagnostic, Report, TopologyError

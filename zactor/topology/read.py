@@ -14,9 +14,9 @@ from typing import Any
 
 import msgspec
 
-from zactor import registry
 from zactor.actor import Actor, describe
 from zactor.errors import UserError
+from zactor.plugins import registry
 from zactor.topology import check, placement
 from zactor.topology.compose import Composer, Overrides, as_one, overrides_from, read_text
 from zactor.topology.diagnostics import Position, Report, join, word

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from zactor.actor import Actor, describe
 from zactor.message import Opaque
-from zactor.registry import did_you_mean
+from zactor.plugins.registry import did_you_mean
 from zactor.topics import EACH_KEY, INTERESTS_MAX, KEPT_MAX, PATTERN_LENGTH_MAX, Interest, Interests, Keep
 from zactor.topology.diagnostics import Report, join, word
 from zactor.topology.links import complaint, expand

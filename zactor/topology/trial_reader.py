@@ -9,10 +9,10 @@ from typing import Any
 
 import msgspec
 
-from zactor import registry
 from zactor.actor import describe
 from zactor.errors import UserError
-from zactor.registry import did_you_mean
+from zactor.plugins import registry
+from zactor.plugins.registry import did_you_mean
 from zactor.topology.check import check_settings
 from zactor.topology.diagnostics import Position, Report, join, word
 from zactor.topology.hosts import zone_of

@@ -11,7 +11,7 @@ from decimal import Decimal
 from typing import Any, TypeVar
 
 from zactor.errors import UserError
-from zactor.registry import did_you_mean
+from zactor.plugins.registry import did_you_mean
 from zactor.topology.diagnostics import Position, Report, join, word
 from zactor.topology.model import NAME_LENGTH_MAX
 from zactor.topology.source import Tree

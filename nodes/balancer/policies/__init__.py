@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Annotated, TypeAlias
 
-from zactor import registry
 from zactor.errors import UserError
+from zactor.plugins import registry
 from zactor.units import Unit
 
 from .consistent_hashing import Maglev, Ring

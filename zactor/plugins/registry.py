@@ -29,10 +29,10 @@ from pathlib import Path
 from types import ModuleType
 from typing import Annotated, Any, TypeAlias, TypeVar
 
-from zactor import shipped
 from zactor.actor import Actor, describe
-from zactor.apart import before_import, import_failed
 from zactor.errors import UserError, other_plugin_name
+from zactor.plugins import shipped
+from zactor.plugins.apart import before_import, import_failed
 from zactor.statemachine import StateMachine
 from zactor.text import did_you_mean as did_you_mean
 from zactor.units import Unit
@@ -56,7 +56,7 @@ _loaded: dict[Path, ModuleType] = {}
 _bases: dict[Path, None] = {}
 """The folders of the topologies whose kinds were looked for here, the latest one last."""
 
-_OWN_FOLDER = str(Path(__file__).parent) + os.sep
+_OWN_FOLDER = str(Path(__file__).parents[1]) + os.sep
 _LIBRARY_FOLDER = str(Path(importlib.__file__).parent) + os.sep
 
 
