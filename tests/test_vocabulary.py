@@ -40,7 +40,7 @@ def test_the_processes_of_nodes_load_neither_typer_nor_rich() -> None:
 def test_the_vocabulary_loads_neither_sockets_nor_a_loop_until_a_client_is_asked_for() -> None:
     done = subprocess.run([sys.executable, "-P", "-c", PROGRAM], capture_output=True, text=True, check=True)
 
-    assert done.stdout.splitlines() == ["[]", "zactor.client"]
+    assert done.stdout.splitlines() == ["[]", "zactor.clients.blocking"]
 
 
 def test_every_name_of_the_vocabulary_is_there_and_no_other() -> None:

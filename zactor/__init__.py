@@ -17,7 +17,7 @@ shipped.install()
 if TYPE_CHECKING:
     from nodes.balancer.policies.policy import Policy
     from zactor.actor import Actor, Down, LinkChanged, Up, Zone, link, on
-    from zactor.client import AsyncClient, Client, ClientClosed
+    from zactor.clients.blocking import AsyncClient, Client, ClientClosed
     from zactor.context import Later
     from zactor.durability.session import Session
     from zactor.errors import (
@@ -72,7 +72,7 @@ else:
         "workload": "Workload",
         "replicated": "Replicated",
         "replication.client": "SessionClient",
-        "client": "AsyncClient Client ClientClosed",
+        "clients.blocking": "AsyncClient Client ClientClosed",
         "topology.build": "Node Topology",
         "launched": "launch",
         "launchers.folders": "AlreadyRunning NotRunning",

@@ -20,8 +20,8 @@ from collections.abc import Sequence
 from datetime import timedelta
 from pathlib import Path
 
-from zactor.async_client import AsyncClient
-from zactor.client import Client
+from zactor.clients.aio import AsyncClient
+from zactor.clients.blocking import Client
 from zactor.errors import UserError
 from zactor.launchers.folders import AlreadyRunning, Home, command_name, home_of
 from zactor.launchers.launcher import Launcher, occupied

@@ -39,6 +39,12 @@ MOVED = {f"zactor.{name}": f"zactor.kernel.{name}" for name in _KERNEL.split()} 
     "zactor.registry": "zactor.plugins.registry",
     "zactor.shipped": "zactor.plugins.shipped",
     "zactor.apart": "zactor.plugins.apart",
+    "zactor.client": "zactor.clients.blocking",
+    "zactor.async_client": "zactor.clients.aio",
+    "zactor.joined": "zactor.clients.connection",
+    "zactor.subscriptions": "zactor.clients.subscriptions",
+    "zactor.beside": "zactor.clients.sidecar",
+    "zactor.httpserver": "zactor.clients.httpserver",
 }
 """The old name of each module, and its name today."""
 

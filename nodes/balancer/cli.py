@@ -26,7 +26,7 @@ from .workers import latency_text, state_text
 
 if TYPE_CHECKING:
     from zactor.cli.client import TopologyClient
-    from zactor.client import AsyncClient
+    from zactor.clients.blocking import AsyncClient
     from zactor.message import Ref
 
 app = typer.Typer(no_args_is_help=True, add_completion=False, help="A balancer: its workers, and rolling replacement.")

@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterat
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
-from zactor.client import AsyncClient, Client
+from zactor.clients.blocking import AsyncClient, Client
 from zactor.errors import Failure, UserError
 from zactor.launchers.folders import Home, find_running
 from zactor.replication.messages import Level

@@ -6,7 +6,7 @@ import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from zactor.client import AsyncClient
+from zactor.clients.blocking import AsyncClient
 from zactor.launchers.folders import Home
 from zactor.message import Ref
 from zactor.topology.model import Instance

@@ -28,7 +28,7 @@ from .operating import Operator
 
 if TYPE_CHECKING:
     from zactor.cli.client import TopologyClient
-    from zactor.client import AsyncClient
+    from zactor.clients.blocking import AsyncClient
 
 KIND = "raft.peer"
 FILES = "files.metadata"

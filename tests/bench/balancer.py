@@ -30,7 +30,7 @@ from tests.bench.harness import Bar, Bench, Measure, Peer, Row, Scale
 from tests.bench.kernel import CASE_S, HERE, launched
 from tests.bench.queueing import Cell, Trial
 from tests.bench.worker import module
-from zactor.client import AsyncClient
+from zactor.clients.blocking import AsyncClient
 
 MEND = "apt-get install gcc libzmq3-dev"
 MISSING = shutil.which("gcc") is None or not Path("/usr/include/zmq.h").exists()

@@ -25,7 +25,7 @@ from tests.bench.kernel import CASE_S, HERE, launched
 from tests.bench.parted import WITHOUT_CLOCK
 from tests.bench.regression import Regression
 from tests.bench.watch import Errors, Readings
-from zactor.client import AsyncClient
+from zactor.clients.blocking import AsyncClient
 from zactor.clocks.estimator import Estimator
 
 WARM_S = 30.0

@@ -26,7 +26,7 @@ from tests.bench.load import CONNECTIONS, Load
 from tests.bench.parted import MEND, Parted, parted
 from tests.bench.parted import missing as parted_missing
 from tests.bench.worker import module
-from zactor.client import AsyncClient
+from zactor.clients.blocking import AsyncClient
 from zactor.errors import Failure
 from zactor.launchers import control
 from zactor.launchers.control import ask_launcher

@@ -14,7 +14,7 @@ from nodes.files.client import FilesClient
 from nodes.files.operations import Create, Denied, Operation, Outcome, Remove
 from tests.bench.content import PIECE_BYTES, SMALL, Check, Source
 from tests.bench.worker import Case, serve
-from zactor.client import AsyncClient
+from zactor.clients.blocking import AsyncClient
 
 BATCH = 64
 """Operations in one change, where they go together."""

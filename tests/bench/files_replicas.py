@@ -13,7 +13,7 @@ from nodes.raft.operating import Operator
 from tests.bench.content import Source
 from tests.bench.harness import Bar, Row
 from tests.bench.kernel import HERE, topology
-from zactor.client import AsyncClient
+from zactor.clients.blocking import AsyncClient
 
 SILENCE_S = 0.5
 KILL_AFTER_S = 0.7

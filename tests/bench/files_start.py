@@ -19,7 +19,7 @@ from tests.bench.harness import Bar, Row, figure_of
 from tests.bench.kernel import HERE, zactor
 from tests.bench.namespace import path_of
 from tests.bench.worker import module
-from zactor.client import AsyncClient
+from zactor.clients.blocking import AsyncClient
 from zactor.launchers.folders import Home
 from zactor.live.world import Book
 

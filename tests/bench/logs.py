@@ -15,7 +15,7 @@ from tests.bench.bench import RING, Chatter, Crowd, Flood, Ping
 from tests.bench.harness import Bar, Bench, Measure, Peer, Row, Scale, median_us
 from tests.bench.kernel import CASE_S, CROWD, HERE, launched
 from zactor import Message
-from zactor.client import AsyncClient
+from zactor.clients.blocking import AsyncClient
 from zactor.debug.recording import read
 from zactor.debug.replay import Replay
 from zactor.plugins import registry

@@ -21,7 +21,7 @@ from tests.bench.harness import Bar, Bench, Measure, Peer, Row, Scale
 from tests.bench.kernel import launched
 from tests.bench.load import CONNECTIONS, Load
 from tests.bench.raft import CLIENTS, CONFIG, Side, ours
-from zactor.client import AsyncClient
+from zactor.clients.blocking import AsyncClient
 from zactor.launchers import control
 from zactor.launchers.control import ask_launcher
 from zactor.launchers.folders import Home

@@ -24,7 +24,7 @@ from tests.bench import parted
 from tests.bench.harness import Bar, Bench, Measure, Peer, Row, Scale
 from tests.bench.kernel import CASE_S, HERE, launched, zactor
 from tests.bench.watch import Errors
-from zactor.client import AsyncClient
+from zactor.clients.blocking import AsyncClient
 from zactor.clocks.status import Status
 
 WARM_S = 20.0

@@ -20,7 +20,7 @@ from tests.bench.bench import BLOCK_BYTES, RING, Asker, BlockSender, BlockSink, 
 from tests.bench.harness import Bar, Bench, Measure, Peer, Row, Scale, median_us
 from tests.bench.kernel import CROWD, HERE, topology
 from zactor import Actor, Message, Ref
-from zactor.client import AsyncClient
+from zactor.clients.blocking import AsyncClient
 from zactor.live.host import calm_allocator, calm_collector
 from zactor.live.keys import KeyPair, new_secret
 from zactor.live.sockets import BESIDE

@@ -13,7 +13,7 @@ from pathlib import Path
 from nodes.hello.messages import Greet
 from tests.bench.harness import Bar, Bench, Peer, Row, Scale
 from tests.bench.kernel import launched, zactor
-from zactor.client import AsyncClient
+from zactor.clients.blocking import AsyncClient
 from zactor.errors import Failure
 from zactor.launchers.control import Nodes, ask_launcher
 from zactor.launchers.folders import Home

@@ -17,7 +17,7 @@ from typing import Any
 from tests.bench.bench import Flood, Ping
 from tests.bench.harness import Bar, Bench, Measure, Peer, Row, Scale
 from tests.bench.kernel import HERE, launched, zactor
-from zactor.client import AsyncClient
+from zactor.clients.blocking import AsyncClient
 
 MILLION = 1_000_000
 WAIT_S = 600

@@ -16,7 +16,7 @@ import msgspec
 
 from tests.conformance.stage import PATIENCE_S, Program
 from tests.live.running import eventually_in_loop, stopped
-from zactor.client import AsyncClient
+from zactor.clients.blocking import AsyncClient
 from zactor.errors import Overloaded
 from zactor.launchers.folders import Home
 from zactor.launchers.local import Engine, Handle, Local, OnExit, OnReport

@@ -12,8 +12,8 @@ from types import SimpleNamespace
 import pytest
 
 from zactor import Actor, Message, Topic, on
+from zactor.clients.subscriptions import AsyncSubscription
 from zactor.sim.virtual import Virtual
-from zactor.subscriptions import AsyncSubscription
 from zactor.topics import Interest, key_of, matches
 from zactor.topology.subscriptions import doubtful_patterns
 

@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from zactor.async_client import AsyncClient
+from zactor.clients.aio import AsyncClient
 from zactor.errors import ConnectionLost
 from zactor.launchers import launcher
 from zactor.launchers.folders import Home

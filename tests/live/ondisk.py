@@ -24,7 +24,7 @@ from pathlib import Path
 
 from nodes.kv.client import KvClient
 from tests.live.running import command, eventually, kind, zactor
-from zactor.client import AsyncClient
+from zactor.clients.blocking import AsyncClient
 from zactor.errors import ZactorError
 
 NAME = "kept"

@@ -27,7 +27,7 @@ import msgspec
 import pytest
 
 from tests.live.commands import Commands, Started
-from zactor.client import AsyncClient
+from zactor.clients.blocking import AsyncClient
 from zactor.launchers.folders import Home, Lock
 from zactor.live.world import Book
 from zactor.plugins import registry

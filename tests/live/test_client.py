@@ -18,7 +18,7 @@ import pytest
 
 from tests.live.running import PATIENCE_S, Launched, eventually_in_loop, kind, word
 from zactor.actor import Actor, Down, Up, on
-from zactor.client import NOTICES_MAX, AsyncClient, AsyncWatch
+from zactor.clients.blocking import NOTICES_MAX, AsyncClient, AsyncWatch
 from zactor.errors import ActorFailed, ActorStopped, AskTimeout, ConnectionLost, UserError
 from zactor.kernel.peers import CLIENTS_MAX
 from zactor.launchers.folders import Home, NotRunning
@@ -33,7 +33,7 @@ STUBBORN_CLIENT = """\
 import asyncio, os, signal, sys
 from pathlib import Path
 from zactor import registry
-from zactor.client import AsyncClient
+from zactor.clients.blocking import AsyncClient
 
 async def main():
     module = sys.modules[registry.find(sys.argv[2] + ":Echo", Path("/")).__module__]

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from tests.live.running import Launched, eventually_in_loop, kind, word
-from zactor.client import AsyncClient
+from zactor.clients.blocking import AsyncClient
 from zactor.message import Ref
 
 pytestmark = pytest.mark.live

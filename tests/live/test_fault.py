@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from tests.live.running import PATIENCE_S, eventually_in_loop, kind, word
-from zactor.client import AsyncClient
+from zactor.clients.blocking import AsyncClient
 from zactor.errors import ActorFailed, AskTimeout, ConnectionLost, Failure
 from zactor.launchers.control import fault_of
 from zactor.launchers.folders import Home

@@ -24,7 +24,7 @@ from tests.live.running import (
     word,
     zactor,
 )
-from zactor.client import AsyncClient
+from zactor.clients.blocking import AsyncClient
 from zactor.errors import ConnectionLost, Failure
 
 pytestmark = pytest.mark.live

@@ -17,7 +17,7 @@ from nodes.files.library import AsyncFiles, Files
 from nodes.files.messages import AlreadyExists, NotFound, OtherVersion
 from nodes.files.operations import Create
 from tests.live.running import Launched, eventually
-from zactor.client import AsyncClient, Client
+from zactor.clients.blocking import AsyncClient, Client
 from zactor.errors import UserError
 
 pytestmark = pytest.mark.live

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.live.running import Launched, eventually_in_loop, kind, resident_bytes, word
-from zactor.client import AsyncClient
+from zactor.clients.blocking import AsyncClient
 
 pytestmark = pytest.mark.live
 

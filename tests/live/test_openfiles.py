@@ -17,7 +17,7 @@ import pytest
 
 from nodes.hello.messages import Greet
 from tests.live.running import PATIENCE_S, Launched, eventually
-from zactor.client import AsyncClient
+from zactor.clients.blocking import AsyncClient
 from zactor.errors import ConnectionLost
 from zactor.live.openfiles import ENOUGH, raise_limit
 

@@ -20,7 +20,7 @@ from nodes.files.library import AsyncFiles
 from nodes.files.messages import NotFound
 from nodes.kv.client import KvClient
 from tests.live.running import Launched, eventually, eventually_in_loop, kind, tried, word, zactor
-from zactor.client import AsyncClient, Client
+from zactor.clients.blocking import AsyncClient, Client
 from zactor.launchers.control import IsThere, with_image
 from zactor.live.image import IMAGES, Image
 

@@ -11,8 +11,8 @@ from typing import Any, NoReturn
 import typer
 
 from zactor.actor import describe
-from zactor.async_client import AsyncClient
 from zactor.cli.common import find_running
+from zactor.clients.aio import AsyncClient
 from zactor.launchers.folders import Home
 from zactor.message import Message, Ref
 from zactor.plugins import registry

@@ -1,6 +1,6 @@
 """A session numbers the asks to durable actors, so that they can be repeated and still take effect at most once.
 
-`Calls` and `Call` decide, and are pure. `Session` does it for an actor; `zactor.joined.Repeated` does it for a client.
+`Calls` and `Call` decide, and are pure. `Session` does it for an actor; `zactor.clients.connection.Repeated` does it for a client.
 """
 
 from __future__ import annotations

@@ -127,7 +127,7 @@ class LiveWorld:
     ) -> None:
         self.loop = asyncio.get_running_loop()
         self.book: Book | None = None
-        self.listeners, self.folder = "", Path()  # for `zactor.beside`
+        self.listeners, self.folder = "", Path()  # for `zactor.clients.sidecar`
         self._timer: asyncio.TimerHandle | None = None
         self._calls = Calls(self._call_done)
         self._operations: set[int] = set()

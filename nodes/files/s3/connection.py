@@ -1,4 +1,4 @@
-"""The HTTP server of a door: `zactor.httpserver`, with the errors of S3 for its faults."""
+"""The HTTP server of a door: `zactor.clients.httpserver`, with the errors of S3 for its faults."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ import ssl
 from collections.abc import Callable
 from typing import Any
 
-from zactor import httpserver
-from zactor.httpserver import ACCEPTS_AT_ONCE as ACCEPTS_AT_ONCE
-from zactor.httpserver import FILES_SPARE as FILES_SPARE
-from zactor.httpserver import HEAD_BYTES_MAX as HEAD_BYTES_MAX
-from zactor.httpserver import PIPELINE_MAX as PIPELINE_MAX
-from zactor.httpserver import Connection as Connection
-from zactor.httpserver import FaultKind, HttpFault
+from zactor.clients import httpserver
+from zactor.clients.httpserver import ACCEPTS_AT_ONCE as ACCEPTS_AT_ONCE
+from zactor.clients.httpserver import FILES_SPARE as FILES_SPARE
+from zactor.clients.httpserver import HEAD_BYTES_MAX as HEAD_BYTES_MAX
+from zactor.clients.httpserver import PIPELINE_MAX as PIPELINE_MAX
+from zactor.clients.httpserver import Connection as Connection
+from zactor.clients.httpserver import FaultKind, HttpFault
 
 from .documents import XML, error_document
 from .errors import S3Error

@@ -14,8 +14,8 @@ from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any
 
+from zactor.clients.httpserver import Exchange, HttpFault
 from zactor.errors import Failure, Refused, UserError
-from zactor.httpserver import Exchange, HttpFault
 
 from ..client import FilesClient
 from . import checksums, multipart, signature

@@ -9,9 +9,9 @@ import secrets
 from collections.abc import AsyncGenerator, Mapping
 from xml.etree.ElementTree import Element
 
-from zactor.httpserver import DRAIN_S as DRAIN_S
-from zactor.httpserver import LARGE_READS, SMALL_READS, Exchange, read_at_most
-from zactor.httpserver import SILENT_S as SILENT_S
+from zactor.clients.httpserver import DRAIN_S as DRAIN_S
+from zactor.clients.httpserver import LARGE_READS, SMALL_READS, Exchange, read_at_most
+from zactor.clients.httpserver import SILENT_S as SILENT_S
 
 from ..client import FilesClient
 from .access import ANYBODY

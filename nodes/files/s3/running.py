@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from zactor import beside
+from zactor.clients import sidecar
 from zactor.errors import UserError
 
 from ..client import FilesClient
@@ -42,7 +42,7 @@ class Running:
 
     async def start(self, metadata: Sequence[str]) -> str:
         """Begin to serve, and return the URL. Raises `UserError`."""
-        self._door = new_door(self._settings, beside.folder(), lambda *event: self._events.append(event))
+        self._door = new_door(self._settings, sidecar.folder(), lambda *event: self._events.append(event))
         ready: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self._task = asyncio.create_task(self._serve(metadata, ready))
         await asyncio.wait((self._task, ready), return_when=asyncio.FIRST_COMPLETED)
@@ -52,10 +52,10 @@ class Running:
 
     async def _serve(self, metadata: Sequence[str], ready: asyncio.Future[str]) -> None:
         async with contextlib.AsyncExitStack() as stack:
-            client = await stack.enter_async_context(beside.client())
+            client = await stack.enter_async_context(sidecar.client())
             files = FilesClient(client, [client.ref(name) for name in metadata])
             stack.callback(asyncio.create_task(keep_renewing(files)).cancel)
-            await self._door.serve(files, beside.listening, ready.set_result)
+            await self._door.serve(files, sidecar.listening, ready.set_result)
 
     async def news(self) -> tuple[int, int, list[Event]]:
         """Wait for news: the counts of all and of refused requests, and events. Raises what has ended the door."""

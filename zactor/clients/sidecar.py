@@ -9,7 +9,7 @@ import socket
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 
-from zactor.async_client import AsyncClient
+from zactor.clients.aio import AsyncClient
 from zactor.live import printed
 from zactor.live.listeners import BACKLOG as BACKLOG
 from zactor.live.listeners import borrowed

@@ -6,7 +6,7 @@ given one run, when the topology is stopped and started again. What was under wa
 once, and while nothing runs so does every ask. One that is made while its process is being restarted waits for it,
 and fails when it is there again, since mail for one incarnation is never seen by the next: then ask again.
 
-`Client` is an `AsyncClient` (`async_client.py`) on a loop in a thread of its own.
+`Client` is an `AsyncClient` (`clients/aio.py`) on a loop in a thread of its own.
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ from collections.abc import Callable, Coroutine, Iterator
 from typing import Any, Generic, Self, TypeVar
 
 from zactor.actor import Down, Up
-from zactor.async_client import NOTICES_MAX as NOTICES_MAX
-from zactor.async_client import AsyncClient as AsyncClient
-from zactor.async_client import AsyncWatch as AsyncWatch
-from zactor.async_client import ClientClosed as ClientClosed
-from zactor.async_client import check_usable
-from zactor.joined import CLOSE_S
+from zactor.clients.aio import NOTICES_MAX as NOTICES_MAX
+from zactor.clients.aio import AsyncClient as AsyncClient
+from zactor.clients.aio import AsyncWatch as AsyncWatch
+from zactor.clients.aio import ClientClosed as ClientClosed
+from zactor.clients.aio import check_usable
+from zactor.clients.connection import CLOSE_S
+from zactor.clients.subscriptions import AsyncSubscription as AsyncSubscription
 from zactor.launchers.folders import Home
 from zactor.live.world import Book
 from zactor.message import Message, Ref
-from zactor.subscriptions import AsyncSubscription as AsyncSubscription
 from zactor.units import TimeSpan, to_seconds
 
 A = TypeVar("A")

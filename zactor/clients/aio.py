@@ -1,6 +1,6 @@
-"""`AsyncClient` talks to a running topology from a program with an event loop; `client.py` says what clients promise.
+"""`AsyncClient` talks to a running topology from a program with an event loop; `clients/blocking.py` says what clients promise.
 
-Each run is a kernel of its own (`joined.py`). The client looks at the topology's book, and moves from one to the next.
+Each run is a kernel of its own (`clients/connection.py`). The client looks at the topology's book, and moves from one to the next.
 """
 
 from __future__ import annotations
@@ -19,9 +19,10 @@ from pathlib import Path
 from typing import Any, Self, TypeVar
 
 from zactor.actor import Down, Up
+from zactor.clients.connection import Answer, Joined, Repeated, Shared
+from zactor.clients.subscriptions import AsyncSubscription
 from zactor.durability.session import Calls
 from zactor.errors import ActorStopped, ConnectionLost, Failure, Forbidden, UserError
-from zactor.joined import Answer, Joined, Repeated, Shared
 from zactor.kernel.cell import Wait
 from zactor.kernel.retries import check_repeatable, is_passing, pauses_ns
 from zactor.kernel.rights import Right
@@ -31,7 +32,6 @@ from zactor.launchers.folders import FILE_SUFFIXES, KEY_SUFFIX, Home, NotRunning
 from zactor.live.world import Book
 from zactor.message import BUILT_IN, Message, Ref
 from zactor.plugins.registry import did_you_mean
-from zactor.subscriptions import AsyncSubscription
 from zactor.units import TimeSpan, to_ns, to_seconds
 
 A = TypeVar("A")
