@@ -12,7 +12,7 @@ import pytest
 
 from zactor.cli.main import show_all
 from zactor.errors import UserError
-from zactor.text import harmless, lines_of, read_text, readable, text_of
+from zactor.values.text import harmless, lines_of, read_text, readable, text_of
 from zactor.values.words import lenient, plain
 
 NAME = os.fsdecode(b"caf\xe9.txt")

@@ -40,13 +40,14 @@ if TYPE_CHECKING:
         Unhandled,
         UserError,
     )
-    from zactor.launched import launch
+    from zactor.judges.workload import Workload
     from zactor.launchers.folders import AlreadyRunning, NotRunning
+    from zactor.launchers.launch import launch
     from zactor.launchers.processes import StartFailed
     from zactor.message import Bulk, Envelope, Message, Opaque, Ref, Refs, field
-    from zactor.replicated import Replicated
     from zactor.replication.client import SessionClient
-    from zactor.statemachine import Entry, StateMachine
+    from zactor.replication.replicated import Replicated
+    from zactor.replication.statemachine import Entry, StateMachine
     from zactor.storage.disk import Disk
     from zactor.supervision import Supervision
     from zactor.table import Table
@@ -54,7 +55,6 @@ if TYPE_CHECKING:
     from zactor.topology.build import Node, Topology
     from zactor.units import ByteSize, Duration
     from zactor.values.secret import Secret
-    from zactor.workload import Workload
 else:
     _NAMES = {
         "actor": "Actor Down LinkChanged Up Zone link on",
@@ -68,13 +68,13 @@ else:
         "topics": "Topic",
         "units": "ByteSize Duration",
         "values.secret": "Secret",
-        "statemachine": "Entry StateMachine",
-        "workload": "Workload",
-        "replicated": "Replicated",
+        "replication.statemachine": "Entry StateMachine",
+        "judges.workload": "Workload",
+        "replication.replicated": "Replicated",
         "replication.client": "SessionClient",
         "clients.blocking": "AsyncClient Client ClientClosed",
         "topology.build": "Node Topology",
-        "launched": "launch",
+        "launchers.launch": "launch",
         "launchers.folders": "AlreadyRunning NotRunning",
         "launchers.processes": "StartFailed",
     }

@@ -32,7 +32,6 @@ from zactor.declarations import Zone as Zone
 from zactor.declarations import has_following_link, place_of, read_handler, read_link, read_topic
 from zactor.declarations import link as link
 from zactor.declarations import on as on
-from zactor.durations import has_durations, with_durations
 from zactor.message import BUILT_IN, Message, Ref, decoder
 from zactor.storage.disk import Disk
 from zactor.supervision import Supervision
@@ -40,6 +39,7 @@ from zactor.table import Table
 from zactor.topics import Topic
 from zactor.units import TimeSpan, to_ns
 from zactor.values.copying import copied
+from zactor.values.durations import has_durations, with_durations
 
 A = TypeVar("A")
 M = TypeVar("M", bound=Message[Any])

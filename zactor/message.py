@@ -1,6 +1,6 @@
 """Messages, references and ids.
 
-A `Message` is a typed, frozen value. On the wire it is a msgpack array in the order of its fields; `layouts.py` reads
+A `Message` is a typed, frozen value. On the wire it is a msgpack array in the order of its fields; `kernel/layouts.py` reads
 those that another version of their class wrote.
 """
 
@@ -75,7 +75,7 @@ Refs = tuple[Ref[M_contra], ...]
 
 
 UNSIGNED = "$unsigned"
-"""The value of `Message.signed` until `zactor.layouts` is first asked for it: when a class is made, the types that its
+"""The value of `Message.signed` until `zactor.kernel.layouts` is first asked for it: when a class is made, the types that its
 fields name may not exist yet. No letter has this name."""
 
 
@@ -158,7 +158,7 @@ class Opaque(Message["Opaque"], wire="zactor.Opaque"):
     is_idempotent: bool = False
     load: Load | None = None
     layout: Any = None
-    """The layout that its sender gave it: a `zactor.layouts.Layout`."""
+    """The layout that its sender gave it: a `zactor.kernel.layouts.Layout`."""
 
 
 Opaque.answer = Opaque

@@ -45,6 +45,17 @@ MOVED = {f"zactor.{name}": f"zactor.kernel.{name}" for name in _KERNEL.split()} 
     "zactor.subscriptions": "zactor.clients.subscriptions",
     "zactor.beside": "zactor.clients.sidecar",
     "zactor.httpserver": "zactor.clients.httpserver",
+    "zactor.statemachine": "zactor.replication.statemachine",
+    "zactor.replicated": "zactor.replication.replicated",
+    "zactor.resizing": "zactor.replication.resizing",
+    "zactor.text": "zactor.values.text",
+    "zactor.durations": "zactor.values.durations",
+    "zactor.measures": "zactor.kernel.metrics",
+    "zactor.layouts": "zactor.kernel.layouts",
+    "zactor.ending": "zactor.live.exit",
+    "zactor.platforms": "zactor.live.platforms",
+    "zactor.workload": "zactor.judges.workload",
+    "zactor.launched": "zactor.launchers.launch",
 }
 """The old name of each module, and its name today."""
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from zactor.errors import Failure, Overloaded
+from zactor.judges.workload import Workload
 from zactor.message import Ref
-from zactor.workload import Workload
 
 from .messages import DeadlineExceeded, NoService
 from .worker import Job, Order

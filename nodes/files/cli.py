@@ -34,8 +34,8 @@ from zactor.cli.common import (
 )
 from zactor.errors import Refused, UserError, ZactorError
 from zactor.storage.atomic import is_no_file
-from zactor.text import harmless, readable
 from zactor.units import format_size
+from zactor.values.text import harmless, readable
 
 from . import archive, check, folders, report
 from .arguments import Target, path_there, plain_path, stat_itself

@@ -1,4 +1,4 @@
-"""The answers of the leading metadata server when `up` takes file servers away or adds some (`zactor.resizing`).
+"""The answers of the leading metadata server when `up` takes file servers away or adds some (`zactor.replication.resizing`).
 
 A server goes when it is marked as leaving, and neither a file nor a put has a chunk there. Each function returns its
 verdict, and the changes of the namespace that lead towards `yes`. None keeps anything: the question is repeated.
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from zactor.resizing import Verdict
+from zactor.replication.resizing import Verdict
 from zactor.units import format_size
 
 from .health import Health, State

@@ -19,8 +19,8 @@ from hashlib import blake2b
 from pathlib import Path
 from typing import IO, Generic, Protocol, TypeVar
 
-from zactor.text import harmless, readable
 from zactor.units import format_size
+from zactor.values.text import harmless, readable
 
 T = TypeVar("T")
 

@@ -27,7 +27,7 @@ from zactor.context import Later
 from zactor.errors import Failure, UserError
 from zactor.message import UNDECODABLE, Message, Ref, Refs, encode
 from zactor.replication.messages import Query, Unavailable
-from zactor.resizing import LetGo, MayGo, Verdict, Welcome
+from zactor.replication.resizing import LetGo, MayGo, Verdict, Welcome
 from zactor.units import ByteSize, Duration, format_duration, format_size
 
 from .actions import Settings

@@ -1,6 +1,6 @@
 """The namespace: which files there are, of which chunks each is made, and which servers have them.
 
-A replicated state machine (`zactor.statemachine`): it changes by the entries of its log alone, each operation whole or
+A replicated state machine (`zactor.replication.statemachine`): it changes by the entries of its log alone, each operation whole or
 not at all, so whatever it says has been decided and is durable. The parts are pure and know nothing of each other's
 purpose: names (`tree`) on packed tables (`tables`), puts and pins (`writes`), servers and their room (`servers`).
 
@@ -19,7 +19,7 @@ import msgspec
 
 from zactor.errors import Corrupt, Refused
 from zactor.message import UNDECODABLE, encode
-from zactor.statemachine import Entry
+from zactor.replication.statemachine import Entry
 
 from . import operations as op
 from .chunks import file_checksum

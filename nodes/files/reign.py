@@ -15,7 +15,7 @@ import msgspec
 from zactor.errors import ActorStopped, ConnectionLost, Failure
 from zactor.message import Message, Ref, encode
 from zactor.replication.messages import NotLeader
-from zactor.resizing import Verdict
+from zactor.replication.resizing import Verdict
 
 from . import draining
 from .actions import Action, Copy, Drop, ListHeld, Note, Propose, PutAside, Settings

@@ -14,10 +14,10 @@ from itertools import repeat
 
 from zactor.actor import on
 from zactor.errors import Corrupt, Failure, Overloaded, Refused
+from zactor.judges.workload import Workload
 from zactor.message import Message, Refs
 from zactor.replication.client import OutcomeUnknown
 from zactor.replication.messages import WINDOW, EndSession, OpenSession, Query, Renew, Submit
-from zactor.workload import Workload
 
 from .client import FilesClient
 from .messages import (

@@ -1,6 +1,6 @@
 """The key-value store as a replicated state machine, with revisions, leases and watches. Keys and values are bytes.
 
-It changes only by the entries of its log (`zactor.statemachine`), and each entry is applied whole or not at all. The
+It changes only by the entries of its log (`zactor.replication.statemachine`), and each entry is applied whole or not at all. The
 revision of a change is the index of its entry. Leases end by the time of the entries, with the first one that is late
 enough. Its parts know nothing of each other: keys (`items`), `leases`, the last changes (`backlog`), and clients that
 wait for changes (`watches`).
@@ -16,7 +16,7 @@ from typing import Any
 
 from zactor.errors import Refused
 from zactor.message import UNDECODABLE, encode
-from zactor.statemachine import Entry, Told
+from zactor.replication.statemachine import Entry, Told
 
 from . import operations as op
 from .backlog import Backlog

@@ -13,7 +13,7 @@ from typing import TypeAlias
 
 from zactor.message import encode
 from zactor.replication.sessions import SKIPPED
-from zactor.statemachine import Told
+from zactor.replication.statemachine import Told
 
 from .backlog import CHANGES_MAX, Backlog
 from .operations import Changes, Compacted, Item, TooMuch, WatchFrom

@@ -12,10 +12,10 @@ from typing import Any
 
 from zactor.actor import on
 from zactor.errors import Failure, Refused
+from zactor.judges.workload import Workload
 from zactor.message import Message, Ref, Refs
 from zactor.replication.client import OutcomeUnknown
 from zactor.replication.messages import EndSession, Level, OpenSession, Query, Renew, Submit, Watch
-from zactor.workload import Workload
 
 from . import operations as op
 from .client import HeldLease, KvClient, LeaseLost

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from zactor.errors import Refused
-from zactor.statemachine import Entry
+from zactor.replication.statemachine import Entry
 
 
 class EmptyMachine:

@@ -13,7 +13,7 @@ from zactor.errors import Failure, UserError
 from zactor.message import Ref
 from zactor.replication.client import Door, SessionClient
 from zactor.replication.messages import RECOVER_S, Recover, Survived
-from zactor.text import did_you_mean
+from zactor.values.text import did_you_mean
 
 from .messages import PeerStatus, Reconfigure, Resign, Status
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from zactor.cli.story import StoryPrinter
-from zactor.workload import ANSWERED, FAILED, INVOKED
+from zactor.judges.workload import ANSWERED, FAILED, INVOKED
 
 
 def story(*events: tuple[int, str, str, dict[str, Any]]) -> list[str]:

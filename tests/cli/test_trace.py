@@ -11,7 +11,7 @@ from zactor.cli.trace import _text
 from zactor.debug.contents import Contents
 from zactor.debug.scan import About
 from zactor.debug.trace import Hop
-from zactor.layouts import layout_of
+from zactor.kernel.layouts import layout_of
 from zactor.message import Message, Ref, encode
 
 

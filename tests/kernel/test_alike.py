@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 from tests.kernel.raw import WELCOME, RawClient
 from zactor.actor import Actor, on
 from zactor.kernel.lane import Batch, frame
+from zactor.kernel.layouts import signed
 from zactor.kernel.link import Link, Us
 from zactor.kernel.wire import FRAME_LETTERS, MAIL, Letter, decode_frame, unfolded
-from zactor.layouts import signed
 from zactor.message import Message, encode
 from zactor.sim.virtual import Virtual
 

@@ -7,6 +7,7 @@ import pytest
 from tests.kernel.raw import WELCOME
 from zactor.errors import TooLarge
 from zactor.kernel.lane import LETTERS_FIRST, OUTBOX_BYTES, OUTBOX_MESSAGES, OWED_MAX, WINDOW_BYTES
+from zactor.kernel.layouts import signed
 from zactor.kernel.link import GAP, REPEATED, Link, Lost, Us
 from zactor.kernel.window import WINDOW_FRAMES
 from zactor.kernel.wire import (
@@ -22,7 +23,6 @@ from zactor.kernel.wire import (
     decode_frame,
     unfolded,
 )
-from zactor.layouts import signed
 from zactor.message import MESSAGE_SIZE_MAX, Message
 
 

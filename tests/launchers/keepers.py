@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import ClassVar
 
 from zactor import Actor, Message, Ref, link, on
-from zactor.resizing import LetGo, MayGo, Verdict, Welcome
+from zactor.replication.resizing import LetGo, MayGo, Verdict, Welcome
 from zactor.storage.setbacks import clear_setback, read_setback
 
 

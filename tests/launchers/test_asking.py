@@ -8,7 +8,7 @@ from tests.launchers.keeping import Operator, kinds, story
 from zactor.cli.save import restore, save
 from zactor.errors import UserError
 from zactor.launchers.memory import read_memory
-from zactor.resizing import Verdict, decide
+from zactor.replication.resizing import Verdict, decide
 
 
 def shards(count: int) -> dict:

@@ -6,8 +6,8 @@ from typing import ClassVar
 
 from zactor.actor import Actor, on
 from zactor.errors import Failure
+from zactor.judges.workload import Workload
 from zactor.message import Message, Ref
-from zactor.workload import Workload
 
 
 class Write(Message[None]):

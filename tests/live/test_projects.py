@@ -45,7 +45,7 @@ class Worker(Actor):
 
 WORKLOAD = """
 from zactor import Failure, Ref
-from zactor.workload import Workload
+from zactor.judges.workload import Workload
 from .bills.worker import Name
 
 class Load(Workload):

@@ -14,8 +14,8 @@ from zactor.kernel.inspection import early_warnings
 from zactor.replication.forming import renamed
 from zactor.replication.lineage import FLOOR_MAX, floor_above, next_lineage
 from zactor.replication.messages import Recover
+from zactor.replication.resizing import LetGo, MayGo, Verdict, Welcome, decide
 from zactor.replication.sessions import SKIPPED
-from zactor.resizing import LetGo, MayGo, Verdict, Welcome, decide
 from zactor.sim.disk import Files
 from zactor.sim.heap import WALL_NS
 from zactor.storage.setbacks import Setback, marking

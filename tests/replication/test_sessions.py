@@ -23,7 +23,7 @@ from zactor.replication.sessions import (
     encode_open,
     encode_own,
 )
-from zactor.statemachine import Entry
+from zactor.replication.statemachine import Entry
 
 
 class Recorder:

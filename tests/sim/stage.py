@@ -12,13 +12,13 @@ from typing import ClassVar
 
 from zactor.actor import Actor, on
 from zactor.errors import Failure
+from zactor.judges.workload import Workload
 from zactor.message import Message, Ref, Refs
 from zactor.sim import runner
 from zactor.sim.runner import Plan, Result
 from zactor.sim.world import Log
 from zactor.topology.model import Topology
 from zactor.topology.read import read
-from zactor.workload import Workload
 
 
 class Write(Message[None]):

@@ -21,6 +21,7 @@ import msgspec
 from tests.kernel.test_versions import Coins, Money, drawn, is_read_right, written
 from zactor.actor import Actor, on
 from zactor.errors import Failure
+from zactor.judges.workload import Workload
 from zactor.kernel import Kernel
 from zactor.message import Message, Ref, Refs
 from zactor.sim import runner
@@ -28,7 +29,6 @@ from zactor.sim.world import ProcessWorld, Simulation
 from zactor.topology.instances import add_instance
 from zactor.topology.model import Process
 from zactor.topology.read import read
-from zactor.workload import Workload
 
 TOPOLOGY = """\
 name: versions

@@ -22,10 +22,10 @@ from zactor.launchers.control import Apply, Fault, Heal, Nodes, Plan, ask_launch
 from zactor.launchers.folders import Home, Lock, Unreachable, command_name
 from zactor.launchers.member import Outcome
 from zactor.launchers.memory import NO_CONSENT, Consent
-from zactor.text import harmless
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
 from zactor.topology.resizes import predecessors, resizes
+from zactor.values.text import harmless
 
 
 def change_running(

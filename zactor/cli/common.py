@@ -17,9 +17,9 @@ from zactor.cli import screen
 from zactor.errors import UserError
 from zactor.launchers import folders
 from zactor.launchers.folders import AlreadyRunning, Home, Lock, command_name, home_of
-from zactor.text import harmless
 from zactor.topology.model import RECORDS, Topology
 from zactor.units import format_duration, format_size, parse_duration
+from zactor.values.text import harmless
 from zactor.values.words import to_json as to_json
 
 if TYPE_CHECKING:

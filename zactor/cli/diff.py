@@ -9,7 +9,7 @@ import typer
 
 from zactor.cli.common import DIFFERS, OK, DirOption, JsonOption, TopologyOption, print_json
 from zactor.cli.wholeruns import need_numpy, place_of, read_run
-from zactor.text import harmless
+from zactor.values.text import harmless
 
 app = typer.Typer()
 

@@ -22,7 +22,7 @@ from zactor.cli.markdown import Section, parted, plain, sections_of, slug, unlin
 from zactor.errors import UserError
 from zactor.plugins import registry
 from zactor.plugins.apart import apart
-from zactor.text import read_text
+from zactor.values.text import read_text
 
 DOCS = Path(zactor.__file__).with_name("docs")
 

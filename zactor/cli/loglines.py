@@ -13,7 +13,7 @@ from zactor.cli.screen import BOLD, CYAN, DIM, GREEN, RED, RESET, YELLOW, has_co
 from zactor.debug.runlog import Event, time_ns
 from zactor.kernel.events import STAMPS
 from zactor.live.logs import PRINTED
-from zactor.text import harmless
+from zactor.values.text import harmless
 
 HIDDEN = STAMPS | {"process", "true_ns"}
 """Fields that only `--json` shows."""

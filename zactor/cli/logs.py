@@ -36,8 +36,8 @@ from zactor.errors import UserError
 from zactor.kernel.events import LEVELS
 from zactor.launchers.folders import command_name
 from zactor.message import parse_id
-from zactor.text import did_you_mean
 from zactor.units import parse_duration
+from zactor.values.text import did_you_mean
 
 app = typer.Typer()
 

@@ -17,9 +17,9 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 from typer.exceptions import TyperException
 
-from zactor.ending import end_after
 from zactor.errors import AskTimeout, Refused, UserError, ZactorError
-from zactor.platforms import require_linux
+from zactor.live.exit import end_after
+from zactor.live.platforms import require_linux
 from zactor.version import VERSION
 
 _VERBS = {
@@ -274,7 +274,7 @@ def _refuse(problem: TyperException) -> int:
 
 
 def _say(text: str, code: int) -> int:
-    from zactor.text import harmless
+    from zactor.values.text import harmless
 
     sys.stderr.write(f"zactor: {harmless(text)}\n")
     return code

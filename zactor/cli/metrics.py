@@ -17,9 +17,9 @@ from typing import Any, NamedTuple
 from zactor.cli.client import TopologyClient
 from zactor.cli.ps import states
 from zactor.errors import UserError, ZactorError
+from zactor.kernel.metrics import BOUNDS
 from zactor.launchers.folders import Home
 from zactor.live import status
-from zactor.measures import BOUNDS
 
 LOOPBACK = "127.0.0.1"
 PATH = status.METRICS

@@ -18,7 +18,7 @@ from zactor.cli.nodenames import is_like
 from zactor.errors import AskTimeout, Failure, UserError
 from zactor.kernel.mailroom import TAKEN_BACK
 from zactor.launchers.folders import command_name
-from zactor.text import harmless
+from zactor.values.text import harmless
 
 app = typer.Typer()
 

@@ -37,7 +37,7 @@ from zactor.kernel.events import LEVELS
 from zactor.kernel.tap import digest_of
 from zactor.launchers.folders import Home
 from zactor.message import format_id, parse_id
-from zactor.text import did_you_mean, harmless
+from zactor.values.text import did_you_mean, harmless
 
 app = typer.Typer()
 

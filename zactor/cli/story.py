@@ -10,9 +10,9 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from zactor.cli.common import with_units
+from zactor.judges.workload import ANSWERED, FAILED, INVOKED, UNKNOWN
 from zactor.kernel.events import STAMPS
 from zactor.sim.world import Log
-from zactor.workload import ANSWERED, FAILED, INVOKED, UNKNOWN
 
 LEFT_OUT = STAMPS | {"traceback"}
 

@@ -37,8 +37,8 @@ from zactor.cli.nodenames import is_like
 from zactor.cli.ps import states
 from zactor.errors import UserError
 from zactor.kernel.mailroom import TAKEN_BACK
-from zactor.measures import quantile
-from zactor.text import harmless
+from zactor.kernel.metrics import quantile
+from zactor.values.text import harmless
 
 app = typer.Typer()
 

@@ -29,7 +29,7 @@ from zactor.debug.values import Lost
 from zactor.debug.where import Condition
 from zactor.errors import UserError
 from zactor.message import format_id, parse_id
-from zactor.text import did_you_mean, harmless
+from zactor.values.text import did_you_mean, harmless
 
 app = typer.Typer()
 

@@ -31,9 +31,9 @@ from zactor.launchers.systemd import notify
 from zactor.live import printed
 from zactor.live.host import calm_allocator
 from zactor.live.loop import NodeLoop
-from zactor.text import harmless
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
+from zactor.values.text import harmless
 
 
 class Apart:

@@ -13,9 +13,9 @@ from zactor.errors import UserError
 from zactor.kernel.descriptions import FieldDescription, MessageDescription, Word, built, described, passes_on
 from zactor.message import MESSAGE_SIZE_MAX, Message, Opaque
 from zactor.plugins import registry
-from zactor.text import did_you_mean, text_of
 from zactor.topology.model import Instance
 from zactor.units import format_size
+from zactor.values.text import did_you_mean, text_of
 from zactor.values.words import plain as plain
 from zactor.values.words import type_name as type_name
 from zactor.values.words import written as written

@@ -23,8 +23,8 @@ from zactor.errors import UserError
 from zactor.launchers.folders import Home, command_name
 from zactor.live.logs import PRINTED
 from zactor.plugins.registry import did_you_mean
-from zactor.text import harmless
 from zactor.units import format_duration
+from zactor.values.text import harmless
 
 app = typer.Typer()
 

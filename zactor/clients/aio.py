@@ -264,7 +264,7 @@ class AsyncClient:
         return self._ask_kernel(process, Taken(), timeout_s)
 
     def layouts(self, process: str, timeout_s: TimeSpan = 5.0) -> Awaitable[dict[str, bytes]]:
-        """Ask for the layouts of the messages of a process's nodes, by wire name; see `zactor.layouts`."""
+        """Ask for the layouts of the messages of a process's nodes, by wire name; see `zactor.kernel.layouts`."""
         return self._ask_kernel(process, Layouts(), timeout_s)
 
     def _ask_kernel(self, process: str, message: Message[A], timeout_s: TimeSpan) -> Awaitable[A]:

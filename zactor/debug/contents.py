@@ -14,7 +14,7 @@ import msgspec
 from zactor.debug.code import Handling
 from zactor.debug.scan import About
 from zactor.debug.values import UNKEPT, VALUE, Lost
-from zactor.layouts import MARK
+from zactor.kernel.layouts import MARK
 from zactor.message import BUILT_IN, UNDECODABLE, Opaque
 from zactor.values import codec, stored
 from zactor.values.secret import BLANK, hidden

@@ -29,7 +29,7 @@ from zactor.debug.trace import events_with
 from zactor.errors import UserError
 from zactor.message import format_id, parse_id
 from zactor.storage.atomic import write_output
-from zactor.text import harmless, readable
+from zactor.values.text import harmless, readable
 from zactor.values.words import to_json
 from zactor.version import VERSION
 

@@ -11,8 +11,8 @@ from zactor.clocks.hlc import WALL_MASK
 from zactor.debug.recording import CHECKPOINT, INPUT, MAIL, RECEIVED, SENT
 from zactor.debug.story import TIMER_FIELDS, each_row
 from zactor.debug.values import Lost, unkept
+from zactor.kernel.layouts import MARK
 from zactor.kernel.wire import TOLD, Frame, Letter, decode_frame, targets_of, unfolded
-from zactor.layouts import MARK
 from zactor.message import BUILT_IN, UNDECODABLE, Opaque
 from zactor.values.codec import encoded, exactly
 

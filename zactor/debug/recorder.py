@@ -40,9 +40,9 @@ from zactor.debug.values import FUNCTIONS, PIECE_BYTES, Unfrozen, freeze, keep, 
 from zactor.errors import DiskFull
 from zactor.kernel import Kernel
 from zactor.kernel.cell import Cell, Mail, Wait, chain_of, sender_name
+from zactor.kernel.layouts import layout_of
 from zactor.kernel.versions import read_message
 from zactor.kernel.wire import split, split_answer
-from zactor.layouts import layout_of
 from zactor.message import Opaque, encode, is_idempotent
 from zactor.values.codec import encoded, packed, packer, widened
 from zactor.version import VERSION

@@ -37,10 +37,10 @@ from zactor.errors import ActorFailed, Failure, UserError
 from zactor.kernel import Kernel, events
 from zactor.kernel.asks import unsendable_answer
 from zactor.kernel.cell import NOTHING, Cell, Mail, RemoteAsk, Wait
+from zactor.kernel.layouts import MARK, Layout, layout_of
 from zactor.kernel.tap import digest_of
 from zactor.kernel.versions import read_answer
 from zactor.kernel.wire import split, split_answer, unsplit, unwrap
-from zactor.layouts import MARK, Layout, layout_of
 from zactor.message import BUILT_IN, MESSAGE_SIZE_MAX, Load, Opaque, Ref, format_id
 from zactor.supervision import Supervision
 from zactor.values.codec import encoded, exactly, read

@@ -23,7 +23,7 @@ from zactor.debug.spans import Line, Spans
 from zactor.debug.trialnote import TRUE_NS, Placed, TrialNote
 from zactor.errors import UserError
 from zactor.message import parse_id
-from zactor.text import did_you_mean
+from zactor.values.text import did_you_mean
 
 PROGRAMS = "@programs"
 """The lane of all senders that are no nodes: commands and programs, which have a new name each time."""

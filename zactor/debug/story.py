@@ -28,8 +28,8 @@ from zactor.debug.recording import (
 )
 from zactor.debug.values import Lost, thaw
 from zactor.errors import ActorFailed, Refused
+from zactor.kernel.layouts import MARK
 from zactor.kernel.wire import FRAME_LETTERS, Frame, Letter, decode_frame, targets_of, unfolded
-from zactor.layouts import MARK
 from zactor.message import Opaque
 from zactor.values.codec import encoded, exactly
 

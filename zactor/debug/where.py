@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 
 from zactor.errors import UserError
-from zactor.text import did_you_mean, word
+from zactor.values.text import did_you_mean, word
 
 FIELDS_SHOWN = 20
 """Most names of fields that an error lists."""

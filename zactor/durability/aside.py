@@ -14,7 +14,7 @@ import msgspec
 from zactor.clocks.hlc import WALL_MASK
 from zactor.durability.entries import ASIDE, Entries, Kept, name_of
 from zactor.kernel.cell import Cell
-from zactor.text import readable
+from zactor.values.text import readable
 
 SLATE = struct.Struct("<IIQB")
 """The checksums of the names of actor and source, the number of the message, and its strikes if the process dies now.

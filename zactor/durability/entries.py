@@ -11,7 +11,7 @@ from typing import Any, TypeAlias
 from msgspec import Raw
 
 from zactor.errors import TooLarge
-from zactor.layouts import MARK, Layout, answer_layout, layout_of
+from zactor.kernel.layouts import MARK, Layout, answer_layout, layout_of
 from zactor.message import MESSAGE_SIZE_MAX, Message, Opaque, bulk_fields
 from zactor.values.changes import Shapes, decode_shapes, enums_in, shapes_of
 from zactor.values.codec import PLAIN, check_readable, encoded, packed

@@ -49,9 +49,9 @@ from zactor.kernel.tap import digest_of
 from zactor.kernel.versions import read_message
 from zactor.kernel.wire import AGAIN, FIRST, TOLD, Chain
 from zactor.message import Envelope, Message, Opaque, Ref, detached, encode
-from zactor.text import readable
 from zactor.topics import Topic
 from zactor.values.codec import PLAIN, decode_any
+from zactor.values.text import readable
 
 RECORDS_MAX = 64
 """Records of an actor that wait for the disk. With so many it takes no more mail."""

@@ -20,7 +20,7 @@ from typing import Any, Literal
 import msgspec
 
 from zactor.errors import UserError
-from zactor.text import lines_of
+from zactor.values.text import lines_of
 
 FORMAT = 1
 """The version of the file format. A reader refuses a higher one."""

@@ -16,9 +16,9 @@ from zactor.actor import Actor
 from zactor.context import Later
 from zactor.errors import ActorFailed, Failure, NeverAnswered, Overloaded, TooLarge, Unhandled
 from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait, chain_of
+from zactor.kernel.layouts import answer_layout
 from zactor.kernel.versions import read_answer
 from zactor.kernel.wire import CHAIN_LENGTH_MAX, Asking, split_answer
-from zactor.layouts import answer_layout
 from zactor.message import Message, Opaque, Ref, answer_copier, format_id, is_idempotent
 from zactor.values.codec import SCALARS, encoded
 from zactor.values.copying import copied

@@ -15,8 +15,8 @@ from typing import Any, ClassVar, TypeAlias
 import msgspec
 
 from zactor.actor import Actor, Handler
+from zactor.kernel.metrics import Measures
 from zactor.kernel.wire import Chain
-from zactor.measures import Measures
 from zactor.message import Load, Message, Ref
 from zactor.supervision import Restarts, Supervision
 

@@ -17,10 +17,10 @@ from zactor.actor import Actor, describe
 from zactor.errors import ActorStopped, Failure, Forbidden, Refused, UserError
 from zactor.kernel.cell import RemoteAsk
 from zactor.kernel.descriptions import KindDescription, Shown, Word, built, description_of, shown
+from zactor.kernel.layouts import Layout, layout_of
 from zactor.kernel.link import Link
 from zactor.kernel.versions import read_answer
 from zactor.kernel.wire import Letter, split
-from zactor.layouts import Layout, layout_of
 from zactor.message import Message, Opaque, decoder
 from zactor.values.codec import encoded
 

@@ -13,13 +13,13 @@ import msgspec
 
 from zactor.actor import Actor, describe
 from zactor.errors import Failure, Refused, UserError
-from zactor.layouts import Layout, layout_of
+from zactor.kernel.layouts import Layout, layout_of
 from zactor.message import Message, Opaque
-from zactor.text import did_you_mean, join
 from zactor.values import words
 from zactor.values.codec import encoded
 from zactor.values.secret import BLANK, Secret, holds_secret, is_secret
 from zactor.values.shapes import arms_of, bare
+from zactor.values.text import did_you_mean, join
 
 Takes: TypeAlias = Literal["bytes", "secret", "text", "word"]
 """How a field takes the content of a file: as it is, as a text without its line end, as a text, or as one word."""

@@ -8,7 +8,7 @@ from zactor.actor import Actor
 from zactor.kernel.cell import NOTHING, Cell, Mail, Wait
 from zactor.kernel.rights import Rights
 from zactor.message import BUILT_IN, format_id
-from zactor.text import readable
+from zactor.values.text import readable
 from zactor.version import VERSION
 from zactor.world import Call, Hear, InThread, Listen
 

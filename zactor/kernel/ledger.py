@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING
 
 from zactor.kernel.cell import RemoteAsk, Wait, chain_of
 from zactor.kernel.lane import Lane
+from zactor.kernel.layouts import MARK
 from zactor.kernel.mailroom import TAKEN_BACK
 from zactor.kernel.wire import AGAIN, FIRST, TOLD, Chain, IsDurable, Letter, lane_of, targets_of
-from zactor.layouts import MARK
 from zactor.message import format_id
 
 if TYPE_CHECKING:

@@ -24,9 +24,9 @@ from zactor.kernel.stopping import KILLED, UNFINISHED
 from zactor.kernel.tasks import begin
 from zactor.message import NAME_LENGTH_MAX, Ref
 from zactor.supervision import Restarts, Supervision
-from zactor.text import readable
 from zactor.topics import Interests, Keep
 from zactor.values.copying import copied
+from zactor.values.text import readable
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel

@@ -22,6 +22,7 @@ import msgspec
 
 from zactor.errors import TooLarge
 from zactor.kernel.lane import EMPTY, LETTERS_FIRST, OWED_FRAME, OWED_MAX, Lane, frame, greeting
+from zactor.kernel.layouts import LAYOUT_BYTES_MAX, MARK, Layout, signed_and_packer
 from zactor.kernel.rights import Rights
 from zactor.kernel.wire import (
     BULK,
@@ -37,7 +38,6 @@ from zactor.kernel.wire import (
     Hello,
     Welcome,
 )
-from zactor.layouts import LAYOUT_BYTES_MAX, MARK, Layout, signed_and_packer
 from zactor.message import MESSAGE_SIZE_MAX, UNSIGNED, Load, Message, encode
 from zactor.values.packing import without_objects
 

@@ -29,6 +29,7 @@ from zactor.kernel import describing
 from zactor.kernel.asks import asking, unsendable_answer
 from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait
 from zactor.kernel.lane import OUTBOX_BYTES
+from zactor.kernel.layouts import MARK, answer_layout, layout_of, signed
 from zactor.kernel.link import Link
 from zactor.kernel.numbered import answered_here, unless_durable
 from zactor.kernel.rights import Rights
@@ -50,7 +51,6 @@ from zactor.kernel.wire import (
     unsplit,
     unwrap,
 )
-from zactor.layouts import MARK, answer_layout, layout_of, signed
 from zactor.message import (
     BUILT_IN,
     NAME_LENGTH_MAX,
@@ -61,9 +61,9 @@ from zactor.message import (
     detached,
     format_id,
 )
-from zactor.text import readable
 from zactor.values.classes import without_imports
 from zactor.values.codec import SCALARS, read
+from zactor.values.text import readable
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel

@@ -17,9 +17,9 @@ from zactor.errors import TooLarge
 from zactor.kernel.audience import Audience
 from zactor.kernel.cell import Cell, Mail, Published
 from zactor.kernel.lane import OUTBOX_BYTES, OUTBOX_MESSAGES, Lane
+from zactor.kernel.layouts import layout_of, signed
 from zactor.kernel.link import ENVELOPE_BYTES, Link
 from zactor.kernel.wire import AND, FRAME_BYTES, Letter, audiences, lane_of, split, targets_of
-from zactor.layouts import layout_of, signed
 from zactor.message import (
     MESSAGE_SIZE_MAX,
     NAME_LENGTH_MAX,

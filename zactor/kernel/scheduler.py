@@ -31,10 +31,12 @@ from zactor.kernel.cell import FAILURES, NOTHING, Cell, Mail, RemoteAsk, Task, W
 from zactor.kernel.cycles import Cycles
 from zactor.kernel.following import Following
 from zactor.kernel.inspection import SLOW_NS, Slow, inspect, inspect_for
+from zactor.kernel.layouts import layout_of
 from zactor.kernel.ledger import Ledger, reason_of
 from zactor.kernel.life import Life
 from zactor.kernel.link import Us
 from zactor.kernel.mailroom import PROCESS_BYTES, TAKEN_BACK, Mailroom
+from zactor.kernel.metrics import Measures
 from zactor.kernel.peers import Peers
 from zactor.kernel.publishing import Publishing
 from zactor.kernel.rights import Rights
@@ -46,8 +48,6 @@ from zactor.kernel.versions import read_message
 from zactor.kernel.waits import Waits
 from zactor.kernel.watching import Watching
 from zactor.kernel.wire import split
-from zactor.layouts import layout_of
-from zactor.measures import Measures
 from zactor.message import BUILT_IN, Message, Opaque, Ref, first_id, format_id
 from zactor.values.codec import encoded
 from zactor.world import World

@@ -14,12 +14,12 @@ import msgspec
 
 from zactor.actor import Handler
 from zactor.kernel.cell import Cell, Mail, Published
+from zactor.kernel.layouts import MARK, Layout
 from zactor.kernel.link import Link
 from zactor.kernel.mailroom import MAILBOX_BYTES
 from zactor.kernel.publishing import REPORT_NS
 from zactor.kernel.versions import arranged, decoder_of_several, find_handler
 from zactor.kernel.wire import Letter, targets_of, unfolded, unsplit
-from zactor.layouts import MARK, Layout
 from zactor.message import Opaque, decoder, may_change
 from zactor.topics import Interests
 from zactor.values.codec import read

@@ -21,7 +21,6 @@ from pathlib import Path
 
 import msgspec
 
-from zactor.ending import end_after
 from zactor.errors import UserError
 from zactor.kubernetes.inside import Card, Inside, Speaks, inside
 from zactor.kubernetes.layout import HANDS_PORT, STATUS_PORT
@@ -31,6 +30,7 @@ from zactor.launchers.hand import FILES, STATE_MODE, Hand
 from zactor.launchers.local import HOST_LOST
 from zactor.launchers.prepared import Prepared
 from zactor.live import addresses, status
+from zactor.live.exit import end_after
 from zactor.live.host import Assignment
 from zactor.live.logs import OLDER
 from zactor.live.tunnel import Caller

@@ -1,4 +1,4 @@
-"""The launcher asks the kinds of a run about actors that come and go, as a client of that run (`zactor.resizing`)."""
+"""The launcher asks the kinds of a run about actors that come and go, as a client of that run (`zactor.replication.resizing`)."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from zactor.launchers.folders import command_name
 from zactor.launchers.member import Outcome
 from zactor.live.world import Book, LiveWorld
 from zactor.message import CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS, Message, Ref
-from zactor.resizing import ROUND_S, LetGo, MayGo, Verdict, Welcome, decide
+from zactor.replication.resizing import ROUND_S, LetGo, MayGo, Verdict, Welcome, decide
 from zactor.topology.resizes import Resize
 
 ANSWER_NS = 2_000_000_000

@@ -1,7 +1,7 @@
 """One change of a running topology, from the questions to the last step.
 
 Without actors that a kind has to let go, it is one step. With them, new actors start and join first, so that they can
-take over. Then the kinds let go, and only then comes the step that stops anything (`zactor.resizing`).
+take over. Then the kinds let go, and only then comes the step that stops anything (`zactor.replication.resizing`).
 """
 
 from __future__ import annotations

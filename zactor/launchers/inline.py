@@ -21,8 +21,8 @@ from zactor.live.image import ImageStep
 from zactor.live.main import EXIT_ENDED, EXIT_USAGE
 from zactor.live.stamps import Expected
 from zactor.live.world import Book
-from zactor.text import readable
 from zactor.topology.model import Instance
+from zactor.values.text import readable
 
 
 class Inline(Engine):

@@ -20,7 +20,7 @@ from contextlib import suppress
 from zactor.live import prepared
 from zactor.live.openfiles import raise_limit
 from zactor.plugins import shipped
-from zactor.text import readable
+from zactor.values.text import readable
 
 _SET_CHILD_SUBREAPER, _GET_CHILD_SUBREAPER = 36, 37  # prctl(2)
 

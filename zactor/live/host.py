@@ -18,11 +18,11 @@ from zactor.debug.firstfailure import put_aside, sibling
 from zactor.debug.recorder import Recorder
 from zactor.debug.recording import RING_BYTES, Mapped
 from zactor.errors import UserError
+from zactor.kernel.layouts import Layout
 from zactor.kernel.mailroom import TAKEN_BACK
 from zactor.kernel.rights import Rights
 from zactor.kernel.stopping import UNFINISHED
 from zactor.kernel.versions import layouts_of
-from zactor.layouts import Layout
 from zactor.live import addresses, masking
 from zactor.live.collector import COLLECT_AFTER
 from zactor.live.faults import ProcessFault

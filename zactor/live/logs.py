@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 
 from zactor.live.masking import masked_line, masked_text
-from zactor.text import readable
+from zactor.values.text import readable
 from zactor.values.words import lenient, plain_or
 
 _strict = msgspec.json.Encoder(enc_hook=plain_or(repr)).encode

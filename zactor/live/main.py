@@ -20,10 +20,10 @@ from typing import NoReturn, TypeAlias
 
 import msgspec
 
-from zactor.ending import NodeEnding
 from zactor.errors import UserError
 from zactor.live import printed
 from zactor.live.collector import Collector
+from zactor.live.exit import NodeEnding
 from zactor.live.host import Assignment, Command, NodeProcess, Report, calm_allocator, die_with_parent
 from zactor.live.leftovers import MARK, end_leftovers
 from zactor.live.loop import NodeLoop

@@ -27,8 +27,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NoReturn
 
-from zactor.ending import end_after
 from zactor.live import main as live
+from zactor.live.exit import end_after
 from zactor.live.host import die_with_parent
 from zactor.live.leftovers import MARK, end_all, is_marked, variable
 from zactor.plugins import registry

@@ -24,7 +24,7 @@ from typing import Any, NoReturn, TypeVar, get_type_hints
 import msgspec
 
 from zactor.errors import Refused, UserError, ZactorError
-from zactor.text import readable
+from zactor.values.text import readable
 from zactor.values.words import encode
 
 T = TypeVar("T")

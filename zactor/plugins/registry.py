@@ -33,9 +33,9 @@ from zactor.actor import Actor, describe
 from zactor.errors import UserError, other_plugin_name
 from zactor.plugins import shipped
 from zactor.plugins.apart import before_import, import_failed
-from zactor.statemachine import StateMachine
-from zactor.text import did_you_mean as did_you_mean
+from zactor.replication.statemachine import StateMachine
 from zactor.units import Unit
+from zactor.values.text import did_you_mean as did_you_mean
 
 T = TypeVar("T")
 

@@ -20,8 +20,8 @@ from zactor.actor import Actor, Down, Placed, Up, on
 from zactor.context import Later
 from zactor.errors import DiskFull, Refused, UserError
 from zactor.message import Envelope, Message, Ref
-from zactor.resizing import LetGo, MayGo, Verdict, Welcome
-from zactor.statemachine import StateMachine
+from zactor.replication.resizing import LetGo, MayGo, Verdict, Welcome
+from zactor.replication.statemachine import StateMachine
 from zactor.units import ByteSize, Duration
 
 from .doubts import Doubt

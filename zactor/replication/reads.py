@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 from zactor.context import Later
 from zactor.errors import Failure, Overloaded, Refused
 from zactor.message import Message
-from zactor.statemachine import StateMachine, Told, Watched
+from zactor.replication.statemachine import StateMachine, Told, Watched
 
 from .messages import Query, Unavailable, Watch
 

@@ -4,7 +4,7 @@ Each member remembers the nodes that its group has `followed`. A leader adds the
 and removes those of them that are no longer linked. So a node that an operator has removed stays out, and a change of
 the topology is carried out by whoever leads, also after a restart.
 
-`up` asks before it stops a node (`zactor.resizing`). A subclass says how Raft or Paxos changes its members.
+`up` asks before it stops a node (`zactor.replication.resizing`). A subclass says how Raft or Paxos changes its members.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from zactor.resizing import Verdict
+from zactor.replication.resizing import Verdict
 
 if TYPE_CHECKING:
     from .member import Member

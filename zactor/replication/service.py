@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from zactor.errors import Failure
-from zactor.statemachine import StateMachine, Timed
+from zactor.replication.statemachine import StateMachine, Timed
 
 from .batches import Proposed, decode_batch, encode_batch
 from .lineage import floor_above

@@ -19,7 +19,7 @@ import msgspec
 
 from zactor.errors import Corrupt, Refused
 from zactor.message import UNDECODABLE, decoder, encode
-from zactor.statemachine import Entry, Rewindable, StateMachine
+from zactor.replication.statemachine import Entry, Rewindable, StateMachine
 
 from .messages import WINDOW, OutOfWindow, SessionExpired, Submit
 

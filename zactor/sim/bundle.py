@@ -11,9 +11,9 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.sim.runner import Plan, Result
-from zactor.text import read_text
 from zactor.topology.model import Topology
 from zactor.topology.read import read
+from zactor.values.text import read_text
 
 FORMAT = 1
 

@@ -19,8 +19,8 @@ from collections.abc import Sequence
 from heapq import heappush
 from typing import TYPE_CHECKING, Any
 
+from zactor.kernel.layouts import MARK
 from zactor.kernel.wire import CONTROL, LANES, Route, decode_frame
-from zactor.layouts import MARK
 from zactor.sim.heap import Chance
 
 if TYPE_CHECKING:

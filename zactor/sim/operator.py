@@ -16,7 +16,7 @@ from zactor.kernel.cell import Cell, Wait
 from zactor.kernel.inspection import early_warnings
 from zactor.message import CLIENT_NUMBER, Message, Ref
 from zactor.replication.member import Member
-from zactor.resizing import ROUND_S, Verdict, decide
+from zactor.replication.resizing import ROUND_S, Verdict, decide
 from zactor.sim.heap import MILLISECOND_NS, SECOND_NS, Chance
 from zactor.sim.launcher import Launcher
 from zactor.sim.nemesis import Nemesis
@@ -178,7 +178,7 @@ class Operator:
         return {name: wait.error or wait.value for name, wait in waits.items()}
 
     def agree(self, names: Sequence[str], message: Message[Verdict], within_ns: int = 0) -> Steps[Verdict]:
-        """Repeat a message of `zactor.resizing` as `up` does, until the answer is yes or no, or `within_ns` is over."""
+        """Repeat a message of `zactor.replication.resizing` as `up` does, until the answer is yes or no, or `within_ns` is over."""
         begun_ns = self.sim.now_ns
         while True:
             answers: dict[str, Any] = yield from self.ask(names, message, 0.5)

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from zactor.replication.member import Member
 from zactor.replication.messages import Recover
-from zactor.resizing import LetGo, MayGo, Welcome
+from zactor.replication.resizing import LetGo, MayGo, Welcome
 from zactor.sim.disk import Files, Machine
 from zactor.sim.heap import SECOND_NS, WALL_NS
 from zactor.sim.operator import OPERATOR, Operator, Steps

@@ -21,6 +21,7 @@ from zactor.errors import UserError
 from zactor.judges.invariants import Invariant, broken, invariant_named
 from zactor.judges.judge import is_judge, judge_named, model_named
 from zactor.judges.verdict import lines
+from zactor.judges.workload import Workload
 from zactor.kernel import Kernel
 from zactor.message import CLIENT_NUMBER
 from zactor.plugins import registry
@@ -38,7 +39,6 @@ from zactor.topology.hosts import zone_of
 from zactor.topology.model import Instance, Process, Topology
 from zactor.topology.placement import with_replicas
 from zactor.topology.trials import FAULTS, OPERATIONS, Fault, Trial
-from zactor.workload import Workload
 
 Word = Literal["ok", "violation", "unknown", "stuck", "idle"]
 
@@ -458,7 +458,9 @@ def workload_kind(topology: Topology) -> type[Workload]:
     name = trial_of(topology).workload
     kind = registry.find(name, Path(topology.folder))
     if not issubclass(kind, Workload):
-        raise UserError(f"sim.workload: {name} is a kind of nodes; expected one that is a zactor.workload.Workload")
+        raise UserError(
+            f"sim.workload: {name} is a kind of nodes; expected one that is a zactor.judges.workload.Workload"
+        )
     return kind
 
 

@@ -15,8 +15,8 @@ from typing import Any
 from zactor.judges.history import History, Operation
 from zactor.judges.judge import judge_named, model_named
 from zactor.judges.verdict import Verdict
+from zactor.judges.workload import ANSWERED, BAD_ANSWER, FAILED, INVOKED, UNKNOWN
 from zactor.plugins import registry
-from zactor.workload import ANSWERED, BAD_ANSWER, FAILED, INVOKED, UNKNOWN
 
 ENOUGH_AFTER = 3
 """The number of operations of each client that must succeed after the healing."""

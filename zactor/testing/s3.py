@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from zactor.actor import describe
-from zactor.launched import launch
+from zactor.launchers.launch import launch
 from zactor.plugins import registry
 from zactor.topology.build import Node, Topology
 

@@ -21,13 +21,13 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.plugins.registry import did_you_mean, is_file, names_class
-from zactor.text import text_of
 from zactor.topology import source
 from zactor.topology.blanking import LINE_END, Written
 from zactor.topology.diagnostics import Position, Report, join, word
 from zactor.topology.source import Tree
 from zactor.units import format_size
 from zactor.values.secret import BLANK
+from zactor.values.text import text_of
 
 FILE_SIZE_MAX = 1 << 20
 """Largest file of a topology, in bytes. The largest that people wrote by hand are a hundredth of it."""

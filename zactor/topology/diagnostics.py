@@ -13,10 +13,10 @@ from typing import NamedTuple
 import msgspec
 
 from zactor.errors import UserError
-from zactor.text import WORD_LENGTH_MAX as WORD_LENGTH_MAX
-from zactor.text import join as join
-from zactor.text import word as word
 from zactor.topology.blanking import Blanking, Span, Written, blank
+from zactor.values.text import WORD_LENGTH_MAX as WORD_LENGTH_MAX
+from zactor.values.text import join as join
+from zactor.values.text import word as word
 
 SHOWN_LENGTH_MAX = 100
 """Most characters of a source line that are shown. Of a longer line, those around the place are shown."""

@@ -15,11 +15,11 @@ from pathlib import Path
 import msgspec
 
 from zactor.errors import UserError
-from zactor.text import join, read_text, readable, word
 from zactor.topology.diagnostics import Report
 from zactor.topology.model import Env, Node, Process, path_in
 from zactor.topology.source import Tree, scalar
 from zactor.topology.values import Values
+from zactor.values.text import join, read_text, readable, word
 
 FILE_SIZE_MAX = 1 << 20
 """Largest `env_file`, in bytes."""

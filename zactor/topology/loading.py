@@ -13,7 +13,6 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.plugins.apart import apart, quietly
-from zactor.text import decode_text
 from zactor.topology.compose import FILE_SIZE_MAX, Overrides, overrides_from, read_text
 from zactor.topology.diagnostics import Diagnostic, Report, TopologyError
 from zactor.topology.model import Topology
@@ -21,6 +20,7 @@ from zactor.topology.read import composed, read
 from zactor.topology.secrets import SIZE_MAX, wants_piped
 from zactor.topology.values import is_name
 from zactor.units import format_size
+from zactor.values.text import decode_text
 
 PIPED = "<stdin>"
 """The name of the file of a topology that comes by standard input. Its paths are relative to the current folder."""

@@ -1,4 +1,4 @@
-"""The actors that come and go between two topologies, for the kinds that are asked about them (`zactor.resizing`).
+"""The actors that come and go between two topologies, for the kinds that are asked about them (`zactor.replication.resizing`).
 
 Pure. The *circle* of a node is its replicas and the targets of their links.
 """

@@ -14,7 +14,6 @@ from typing import Any
 
 from zactor.actor import Actor, describe
 from zactor.errors import UserError
-from zactor.text import join, read_text
 from zactor.topology.compose import Overrides
 from zactor.topology.diagnostics import Position, Report
 from zactor.topology.environment import Environments
@@ -22,6 +21,7 @@ from zactor.topology.model import SecretSource
 from zactor.topology.source import Tree
 from zactor.values.secret import holds_secret, is_secret
 from zactor.values.shapes import arms_of, bare, hints_of, is_model, is_struct
+from zactor.values.text import join, read_text
 
 SIZE_MAX = 1 << 20
 """Largest file of a secret, in bytes."""

@@ -8,7 +8,7 @@ import msgspec
 
 from zactor.actor import Actor, describe
 from zactor.errors import UserError
-from zactor.text import did_you_mean, join, word
+from zactor.values.text import did_you_mean, join, word
 from zactor.values.words import WrongValueError, form_of, typed
 
 

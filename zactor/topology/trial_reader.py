@@ -11,6 +11,7 @@ import msgspec
 
 from zactor.actor import describe
 from zactor.errors import UserError
+from zactor.judges.workload import Workload
 from zactor.plugins import registry
 from zactor.plugins.registry import did_you_mean
 from zactor.topology.check import check_settings
@@ -22,7 +23,6 @@ from zactor.topology.source import Tree
 from zactor.topology.trials import FAULTS, OPERATIONS, PLACES, Fault, Kind, Trial
 from zactor.units import parse_duration
 from zactor.values.words import floats
-from zactor.workload import Workload
 
 CLIENTS_MAX = 64
 FAULTS_MAX = 10_000
@@ -90,7 +90,7 @@ class TrialReader:
             self._report.add(tree.place("workload"), "sim.workload", str(error))
             return
         if not issubclass(kind, Workload):
-            text = f"{trial.workload} is a kind of nodes; expected a subclass of zactor.workload.Workload"
+            text = f"{trial.workload} is a kind of nodes; expected a subclass of zactor.judges.workload.Workload"
             self._report.add(tree.place("workload"), "sim.workload", text)
             return
         roles = describe(kind).links

@@ -23,7 +23,6 @@ from typing import Any, TypeAlias
 import msgspec
 
 from zactor.errors import UserError
-from zactor.text import did_you_mean, readable, word
 from zactor.units import Duration, Nanoseconds, parse_duration, parse_size
 from zactor.values import models, stored
 from zactor.values.classes import class_named, field_names
@@ -32,6 +31,7 @@ from zactor.values.comparing import fits, same
 from zactor.values.reading import reader_of
 from zactor.values.secret import BLANK, hidden, holds_secret
 from zactor.values.shapes import Ref, arms_of, bare, fields_of, is_model, is_struct, names_of, unit_of
+from zactor.values.text import did_you_mean, readable, word
 from zactor.values.times import has_text
 
 _MISMATCH = re.compile(r"Expected `(.+?)`, got `.+?`")

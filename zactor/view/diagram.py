@@ -16,7 +16,7 @@ from zactor.debug.run import PROGRAMS, Run
 from zactor.debug.scan import LOST, TIMER
 from zactor.debug.trace import CAUSES_MAX
 from zactor.message import format_id
-from zactor.text import harmless
+from zactor.values.text import harmless
 
 MESSAGES_MAX = 200
 """Messages in a diagram. Nobody reads more, and Mermaid refuses long texts."""

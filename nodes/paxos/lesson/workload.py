@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from zactor.errors import Failure
+from zactor.judges.workload import Workload
 from zactor.message import Message, Ref, Refs
-from zactor.workload import Workload
 
 from .messages import Propose, WhatChosen
 

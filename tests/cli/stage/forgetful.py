@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from zactor import Actor, Message, Ref, on
 from zactor.errors import Failure
-from zactor.workload import Workload
+from zactor.judges.workload import Workload
 
 
 class Write(Message[None]):

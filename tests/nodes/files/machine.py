@@ -9,7 +9,7 @@ from nodes.files import operations as op
 from nodes.files.namespace import Namespace
 from zactor.errors import Failure
 from zactor.message import encode
-from zactor.statemachine import Entry
+from zactor.replication.statemachine import Entry
 
 MIB = 1 << 20
 CLIENT = 1

@@ -17,7 +17,7 @@ from nodes.files import operations as op
 from tests.nodes.files.machine import CLIENT, Machine, expected
 from tests.nodes.files.test_snapshots import Busy
 from zactor.message import encode
-from zactor.statemachine import Entry
+from zactor.replication.statemachine import Entry
 
 STEPS = 400
 

@@ -27,7 +27,7 @@ from nodes.files.placement import UNEQUAL, Sites
 from tests.mistakes import mistaken
 from zactor.errors import AskTimeout, Corrupt, Failure
 from zactor.message import encode
-from zactor.statemachine import Entry
+from zactor.replication.statemachine import Entry
 
 SECOND = 10**9
 SETTINGS = Settings(repair_after_ns=30 * SECOND, repairs=4, survey_every_ns=2 * SECOND)

@@ -21,7 +21,7 @@ from nodes.files.messages import (
 from tests.nodes.files.machine import Machine
 from zactor.errors import Refused
 from zactor.message import encode
-from zactor.statemachine import Entry
+from zactor.replication.statemachine import Entry
 
 
 @pytest.fixture

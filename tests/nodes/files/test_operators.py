@@ -24,8 +24,8 @@ from zactor.kernel.inspection import early_warnings
 from zactor.kernel.inspection import status as own_status
 from zactor.message import encode
 from zactor.replication.messages import Unavailable
-from zactor.resizing import LetGo, MayGo, Verdict, Welcome
-from zactor.statemachine import Entry
+from zactor.replication.resizing import LetGo, MayGo, Verdict, Welcome
+from zactor.replication.statemachine import Entry
 from zactor.storage.setbacks import Setback, marking
 from zactor.topology.read import read
 

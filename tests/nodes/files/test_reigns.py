@@ -22,7 +22,7 @@ from tests.mistakes import mistaken
 from tests.nodes.files.test_keeper import Store
 from zactor.errors import AskTimeout
 from zactor.message import encode
-from zactor.statemachine import Entry
+from zactor.replication.statemachine import Entry
 
 SECOND = 10**9
 SETTINGS = Settings(repair_after_ns=3 * SECOND, repairs=4, survey_every_ns=SECOND)

@@ -8,7 +8,7 @@ from nodes.kv import operations as op
 from nodes.kv.store import Store
 from zactor.errors import Failure
 from zactor.message import encode
-from zactor.statemachine import Entry
+from zactor.replication.statemachine import Entry
 
 S = 10**9
 

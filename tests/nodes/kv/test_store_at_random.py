@@ -11,7 +11,7 @@ from nodes.kv.questions import is_in
 from nodes.kv.store import Store
 from tests.nodes.kv.machine import Machine, S, restored
 from zactor.message import encode
-from zactor.statemachine import Entry
+from zactor.replication.statemachine import Entry
 
 KEYS = some.sampled_from([b"a", b"a\0", b"ab", b"b", b"c", b"\xff", b"\xff\xff"])
 ENDS = some.one_of(some.none(), some.just(b""), KEYS)

@@ -8,7 +8,7 @@ from typing import Any
 
 from zactor.errors import Refused
 from zactor.message import decoder, encode
-from zactor.statemachine import Entry, Told
+from zactor.replication.statemachine import Entry, Told
 
 _decode = decoder(tuple[bytes, ...])
 

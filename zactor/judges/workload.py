@@ -12,6 +12,8 @@ from typing import Any, ClassVar
 from zactor.actor import Actor, on
 from zactor.message import Message
 
+__wire__ = "zactor"
+
 INVOKED, ANSWERED, FAILED, UNKNOWN = "operation_invoked", "operation_answered", "operation_failed", "operation_unknown"
 """The log events of a history."""
 

@@ -21,6 +21,8 @@ import msgspec
 
 from zactor.message import Message
 
+__wire__ = "zactor"
+
 ROUND_S = 0.1
 """Seconds between two rounds of one message."""
 

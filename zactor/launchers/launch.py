@@ -27,7 +27,7 @@ from zactor.launchers.folders import AlreadyRunning, Home, command_name, home_of
 from zactor.launchers.launcher import Launcher, occupied
 from zactor.launchers.processes import STARTUP_S, StartFailed
 from zactor.live.loop import NodeLoop
-from zactor.platforms import require_linux
+from zactor.live.platforms import require_linux
 from zactor.topology import build, model, read
 from zactor.units import to_seconds
 
