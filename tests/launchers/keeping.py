@@ -17,9 +17,9 @@ from zactor.clients.aio import AsyncClient
 from zactor.errors import ConnectionLost
 from zactor.launchers import launcher
 from zactor.launchers.folders import Home
-from zactor.launchers.hosts import Survey
 from zactor.launchers.inline import Inline
-from zactor.launchers.memory import Consent
+from zactor.launchers.remote.engine import Survey
+from zactor.launchers.state.memory import Consent
 from zactor.plugins import registry
 from zactor.topology.model import Topology
 from zactor.topology.read import read

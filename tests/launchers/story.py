@@ -12,7 +12,7 @@ import msgspec
 from zactor.launchers import local
 from zactor.launchers.folders import Home
 from zactor.launchers.local import Handle, Last, OnExit, OnReport
-from zactor.launchers.member import Outcome
+from zactor.launchers.process_state import Outcome
 from zactor.launchers.run import Run
 from zactor.live.faults import ProcessFault
 from zactor.live.host import Assignment, Report

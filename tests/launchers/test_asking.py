@@ -7,7 +7,7 @@ import pytest
 from tests.launchers.keeping import Operator, kinds, story
 from zactor.cli.save import restore, save
 from zactor.errors import UserError
-from zactor.launchers.memory import read_memory
+from zactor.launchers.state.memory import read_memory
 from zactor.replication.resizing import Verdict, decide
 
 

@@ -11,7 +11,7 @@ from tests.launchers.story import instance, topology
 from zactor.cli.change import _apply
 from zactor.errors import UserError
 from zactor.launchers.changes import VALUE_LENGTH_MAX, check_moves, differences, renumbered
-from zactor.launchers.memory import Consent
+from zactor.launchers.state.memory import Consent
 from zactor.live.host import encode_line
 from zactor.message import CLIENT_NUMBER
 from zactor.topology.model import Host, Instance, Node, Process, Restart, Topology

@@ -18,7 +18,7 @@ from zactor.launchers import control
 from zactor.launchers.changes import Change
 from zactor.launchers.control import Apply, Control, Down, Nodes, Plan, Request, ask_launcher, chosen
 from zactor.launchers.folders import Late, Unreachable
-from zactor.launchers.member import Outcome
+from zactor.launchers.process_state import Outcome
 from zactor.launchers.processes import LOG
 
 KNOWN = ["greeter", "store/0", "store/1", "stork"]

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from zactor.launchers.desk import NEW_S, PROTOCOL, Desk, Greet, Met, Word
+from zactor.launchers.remote.protocol import NEW_S, PROTOCOL, Desk, Greet, Met, Word
 from zactor.live.host import Report
 
 

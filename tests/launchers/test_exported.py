@@ -8,7 +8,7 @@ import pytest
 
 from tests.launchers.keeping import Operator
 from zactor.errors import UserError
-from zactor.launchers.exported import check_export, remember_export
+from zactor.launchers.state.exports import check_export, remember_export
 from zactor.topology.read import read
 
 TARGET = "kubernetes-default"

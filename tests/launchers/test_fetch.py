@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from zactor.errors import UserError
-from zactor.launchers.fetch import BLOCK_BYTES, Part, Request, _fetch_from, _here, _keep, answer
+from zactor.launchers.remote.fetch import BLOCK_BYTES, Part, Request, _fetch_from, _here, _keep, answer
 
 RUN = "20261223-060000-0001"
 

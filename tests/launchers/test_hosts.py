@@ -12,13 +12,13 @@ import pytest
 
 from tests.launchers.story import PATIENCE_S, instance, topology
 from zactor.errors import UserError
-from zactor.launchers import hosts, way
-from zactor.launchers.desk import PROTOCOL, Greet, Met, Order, Word
 from zactor.launchers.folders import HandHome
-from zactor.launchers.hand import Hand
-from zactor.launchers.hosts import Guest, Hosts
 from zactor.launchers.local import HOST_LOST
-from zactor.launchers.way import Way
+from zactor.launchers.remote import connection, engine
+from zactor.launchers.remote.agent import Hand
+from zactor.launchers.remote.connection import Way
+from zactor.launchers.remote.engine import Guest, Hosts
+from zactor.launchers.remote.protocol import PROTOCOL, Greet, Met, Order, Word
 from zactor.live.host import Assignment
 from zactor.topology.model import Host, Instance
 from zactor.values.words import encode
@@ -55,7 +55,7 @@ class Launched:
     """A topology of one process on such a computer, with a kind in a file."""
 
     def __init__(self, folder: Path, patch: pytest.MonkeyPatch) -> None:
-        patch.setattr(hosts, "Way", Remote)
+        patch.setattr(engine, "Way", Remote)
         self._own = folder
         self._instance = msgspec.structs.replace(instance("a"), kind="./mine.py:Mine", folder=str(folder))
         whole = topology(self._instance, hosts={"x": Host("127.0.0.2")})
@@ -168,11 +168,11 @@ def test_a_hand_that_is_new_has_none_of_the_sources_that_were_sent(monkeypatch: 
         return Short("112"[len(known)])
 
     async def main() -> None:
-        found = Way("x", [way.SSH], GREET, lambda _way, _word: None, changed)
+        found = Way("x", [connection.SSH], GREET, lambda _way, _word: None, changed)
         await asyncio.wait((found._keeper,))
 
-    monkeypatch.setattr(way.Stream, "open", connect)
-    monkeypatch.setattr(way, "AGAIN_S", 0.0)
+    monkeypatch.setattr(connection.Stream, "open", connect)
+    monkeypatch.setattr(connection, "AGAIN_S", 0.0)
     asyncio.run(main())
 
     assert known == [{"old"}, {"old", "sent"}, {"old"}]

@@ -66,7 +66,7 @@ def test_a_restart_is_no_end_for_good_and_has_the_next_incarnation(tmp_path: Pat
 def test_what_does_not_stop_in_time_is_killed_and_counts_as_stopped(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("zactor.launchers.member.LaunchedProcess.patience_s", lambda _member: 0.01)
+    monkeypatch.setattr("zactor.launchers.process_state.LaunchedProcess.patience_s", lambda _member: 0.01)
 
     async def main() -> None:
         story = Story(tmp_path)
@@ -84,7 +84,7 @@ def test_what_does_not_stop_in_time_is_killed_and_counts_as_stopped(
 def test_who_does_not_wait_for_a_stop_hears_so_and_a_restart_ends_there(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("zactor.launchers.member.LaunchedProcess.patience_s", lambda _member: 0.02)
+    monkeypatch.setattr("zactor.launchers.process_state.LaunchedProcess.patience_s", lambda _member: 0.02)
 
     async def main() -> None:
         story = Story(tmp_path)

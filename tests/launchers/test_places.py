@@ -9,9 +9,9 @@ import pytest
 
 from tests.launchers.test_saves import NEW, OLD, home_with, kept
 from zactor.errors import UserError
+from zactor.launchers.backup.transfer import Task, There, places_of
 from zactor.launchers.folders import HandHome, Home
-from zactor.launchers.hand import STATE_MODE
-from zactor.launchers.places import Task, There, places_of
+from zactor.launchers.remote.agent import STATE_MODE
 from zactor.live.image import IMAGES
 from zactor.topology.model import Host, Instance, Process, Topology
 

@@ -15,8 +15,8 @@ import pytest
 
 from tests.launchers.test_local import Heard, assignment, book
 from tests.live.running import eventually, eventually_in_loop
+from zactor.launchers.forkserver import Prepared
 from zactor.launchers.local import EXIT_UNKNOWN, Child, Local
-from zactor.launchers.prepared import Prepared
 
 pytestmark = pytest.mark.live
 
@@ -105,7 +105,7 @@ def test_a_prepared_process_that_is_killed_takes_nothing_with_it_and_another_one
 def test_a_start_that_is_cancelled_leaves_no_process(
     tmp_path: Path, turns: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("zactor.launchers.prepared.LATE_ANSWER_S", 60.0)
+    monkeypatch.setattr("zactor.launchers.forkserver.LATE_ANSWER_S", 60.0)
 
     def children() -> set[str]:
         return set(subprocess.run(["pgrep", "-P", str(os.getpid())], capture_output=True, text=True).stdout.split())
@@ -196,7 +196,7 @@ def test_a_prepared_process_ends_when_nobody_refers_to_it() -> None:
 
 def test_a_changed_file_of_a_shipped_kind_outdates_the_prepared_process(monkeypatch: pytest.MonkeyPatch) -> None:
     import nodes.hello
-    from zactor.launchers import prepared as module
+    from zactor.launchers import forkserver as module
 
     async def main() -> None:
         prepared = Prepared.spawned()

@@ -156,7 +156,7 @@ def test_a_start_that_takes_too_long_names_what_is_waited_for(tmp_path: Path) ->
 
 
 def test_what_does_not_stop_in_time_is_killed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("zactor.launchers.member.LaunchedProcess.patience_s", lambda _self: 0.01)
+    monkeypatch.setattr("zactor.launchers.process_state.LaunchedProcess.patience_s", lambda _self: 0.01)
 
     async def main() -> None:
         story = Story(tmp_path)

@@ -15,9 +15,8 @@ import pytest
 
 from tests.launchers.story import instance, topology
 from zactor.errors import UserError
-from zactor.launchers import saves
-from zactor.launchers.folders import AlreadyRunning, Home
-from zactor.launchers.saves import (
+from zactor.launchers.backup import archive
+from zactor.launchers.backup.archive import (
     ABOUT,
     FORMAT,
     STATE,
@@ -29,6 +28,7 @@ from zactor.launchers.saves import (
     new_save,
     read_save,
 )
+from zactor.launchers.folders import AlreadyRunning, Home
 from zactor.live.image import Image
 
 CRASHED = 9
@@ -75,7 +75,7 @@ def crashed(work: Callable[[], object], effect: int) -> bool:
     child = os.fork()
     if child == 0:
         left = effect
-        write = saves._write
+        write = archive._write
 
         def count(event: str, *_values: object) -> None:
             nonlocal left
@@ -88,7 +88,7 @@ def crashed(work: Callable[[], object], effect: int) -> bool:
             count("write")
             write(file, content)
 
-        saves._write = counted_write
+        archive._write = counted_write
         sys.addaudithook(count)
         work()
         os._exit(0)

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zactor.launchers.session import Garbled, Session
+from zactor.launchers.remote.stream import Garbled, Session
 
 
 def test_a_line_is_kept_until_it_was_heard() -> None:

@@ -16,12 +16,12 @@ from tests.kubernetes.exported import Project
 from tests.launchers.story import instance
 from tests.launchers.test_hosts import Launched, assigned
 from zactor.errors import UserError
-from zactor.launchers.desk import Order
 from zactor.launchers.folders import HandHome
-from zactor.launchers.hand import Hand
-from zactor.launchers.scan import scan
-from zactor.launchers.shipping import check_hosts, for_host
-from zactor.launchers.sources import Shipment, checksum
+from zactor.launchers.remote.agent import Hand
+from zactor.launchers.remote.protocol import Order
+from zactor.launchers.remote.scan import scan
+from zactor.launchers.remote.shipping import check_hosts, for_host
+from zactor.launchers.remote.sources import Shipment, checksum
 from zactor.live.host import Assignment
 from zactor.topology.loading import GivenTopology
 

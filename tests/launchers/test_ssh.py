@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from zactor.errors import UserError
-from zactor.launchers import ssh, way
-from zactor.launchers.desk import PROTOCOL, Greet
-from zactor.launchers.ssh import NoAnswer, Tries
+from zactor.launchers.remote import connection, ssh
+from zactor.launchers.remote.protocol import PROTOCOL, Greet
+from zactor.launchers.remote.ssh import NoAnswer, Tries
 from zactor.topology.model import Host
 
 ODD = 'it\'s "a" $HOME `b` \\n 100% !x é\n;*'
@@ -45,7 +45,7 @@ def calls() -> list[str]:
 
 
 def look() -> None:
-    asyncio.run(way.look("b", [ssh.SSH], Greet(PROTOCOL, "t")))
+    asyncio.run(connection.look("b", [ssh.SSH], Greet(PROTOCOL, "t")))
 
 
 def connect() -> None:
@@ -120,12 +120,12 @@ def test_a_dead_master_is_left_with_the_pipes_that_it_holds(
     master = os.open("master", os.O_RDWR)  # the process that reads it ends with this test
     server(f'[ "$2" = ControlPath=none ] || {{ setsid cat master & exec cat master; }}; {HAND}')
     monkeypatch.setattr(ssh, "CONNECT_S", 0.2)
-    monkeypatch.setattr(way, "CONNECT_S", 0.2)
+    monkeypatch.setattr(connection, "CONNECT_S", 0.2)
     failed = Tries.failed
 
     def patient(tries: Tries, problem: NoAnswer) -> float | None:
         monkeypatch.setattr(ssh, "CONNECT_S", 60.0)
-        monkeypatch.setattr(way, "CONNECT_S", 60.0)
+        monkeypatch.setattr(connection, "CONNECT_S", 60.0)
         return failed(tries, problem)
 
     monkeypatch.setattr(Tries, "failed", patient)
@@ -165,24 +165,26 @@ def test_few_logins_are_under_way_at_a_time(monkeypatch: pytest.MonkeyPatch) -> 
         raise UserError("off")
 
     async def main() -> None:
-        await asyncio.gather(*(way.look("b", [ssh.SSH], Greet(1, "t")) for _ in range(30)), return_exceptions=True)
+        await asyncio.gather(
+            *(connection.look("b", [ssh.SSH], Greet(1, "t")) for _ in range(30)), return_exceptions=True
+        )
 
-    monkeypatch.setattr(way.Stream, "open", login)
+    monkeypatch.setattr(connection.Stream, "open", login)
     asyncio.run(main())
 
     assert (max(counts), len(counts)) == (ssh.LOGINS_MAX, 61)
 
 
 def test_a_host_with_the_key_ssh_is_never_this_computer(tmp_path: Path) -> None:
-    assert way.words_for(Host("127.0.0.2"), "t", tmp_path)[0] == sys.executable
-    assert way.words_for(Host("127.0.0.2", ssh="guest"), "t", tmp_path)[0] == ssh.SSH
+    assert connection.words_for(Host("127.0.0.2"), "t", tmp_path)[0] == sys.executable
+    assert connection.words_for(Host("127.0.0.2", ssh="guest"), "t", tmp_path)[0] == ssh.SSH
 
 
 NETWORK = """
 set -e; ip link set lo up; ip link add e0 type veth peer name e1; ip link set e0 up; ip link set e1 up
 ip address add 10.0.0.1/24 dev e0; ip address add 10.0.0.2/24 dev e0; ip address add fd00::1/64 dev e0 nodad
 sysctl -q net.ipv4.ip_nonlocal_bind=1 net.ipv6.ip_nonlocal_bind=1
-exec "$0" -c 'import sys; from zactor.launchers.way import is_here; print(*filter(is_here, sys.argv[1:]))' "$@"
+exec "$0" -c 'import sys; from zactor.launchers.remote.connection import is_here; print(*filter(is_here, sys.argv[1:]))' "$@"
 """
 
 

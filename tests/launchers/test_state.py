@@ -11,9 +11,9 @@ import typer
 from tests.launchers.keeping import PATIENCE_S, Operator, kinds, story
 from zactor.cli.save import restore, save
 from zactor.errors import UserError
-from zactor.launchers import keeper
-from zactor.launchers.memory import MEMORY, forget, read_memory
-from zactor.launchers.statefiles import StateFiles
+from zactor.launchers.state import custodian
+from zactor.launchers.state.files import StateFiles
+from zactor.launchers.state.memory import MEMORY, forget, read_memory
 
 BOTH = {"shop": "Counter", "docs": "Filer"}
 HOSTS = {"a": "a", "b": "b"}
@@ -238,7 +238,7 @@ async def test_the_state_on_hosts_is_erased_while_the_topology_is_down(operator:
     await counts(operator)
     await operator.down()
 
-    keeper.erase_on_hosts(operator.home)
+    custodian.erase_on_hosts(operator.home)
     forget(operator.home)
 
     await operator.up(on("b"), hosts=HOSTS)
@@ -266,7 +266,7 @@ async def test_a_change_that_is_interrupted_after_any_step_is_finished_by_the_ne
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(StateFiles, "do", failing(StateFiles.do))
-        patch.setattr(keeper, "write_memory", failing(keeper.write_memory))
+        patch.setattr(custodian, "write_memory", failing(custodian.write_memory))
         try:
             await operator.up(wanted, hosts=HOSTS)
         except UserError as problem:

@@ -11,8 +11,8 @@ import pytest
 
 from tests.launchers.keeping import Operator, story
 from zactor.errors import UserError
-from zactor.launchers.keeper import Keeper
-from zactor.launchers.stateplan import StateRefused
+from zactor.launchers.state.custodian import Keeper
+from zactor.launchers.state.plan import StateRefused
 
 STEPS = 12
 QUICK_SEEDS, SEEDS = 1, 60

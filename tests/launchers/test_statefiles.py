@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from zactor.errors import UserError
+from zactor.launchers.backup.transfer import Remote
 from zactor.launchers.folders import Home
-from zactor.launchers.hand import STATE_MODE
-from zactor.launchers.places import Remote
-from zactor.launchers.statefiles import ASIDE, Job, StateFiles, note_for
+from zactor.launchers.remote.agent import STATE_MODE
+from zactor.launchers.state.files import ASIDE, Job, StateFiles, note_for
 from zactor.live.statenote import prepare_folder
 
 CLUSTER = "0123456789abcdef"

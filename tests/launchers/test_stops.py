@@ -10,14 +10,14 @@ import pytest
 
 from tests.launchers.story import PATIENCE_S, Story, instance, life, topology
 from zactor.cli.common import with_stops
-from zactor.launchers.member import STOPPED_FILE, Outcome
+from zactor.launchers.process_state import STOPPED_FILE, Outcome
 from zactor.topology.model import Instance
 from zactor.topology.stopping import ENDING_S, stop_seconds, waves_of
 
 
 @pytest.fixture(autouse=True)
 def no_time_for_endings(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("zactor.launchers.member.ENDING_S", 0)
+    monkeypatch.setattr("zactor.launchers.process_state.ENDING_S", 0)
 
 
 def within(timeout_s: float, of: Instance) -> Instance:

@@ -20,8 +20,8 @@ from zactor.errors import UserError
 from zactor.launchers.changes import Change, chosen, listing, new
 from zactor.launchers.control import Apply, Fault, Heal, Nodes, Plan, ask_launcher
 from zactor.launchers.folders import Home, Lock, Unreachable, command_name
-from zactor.launchers.member import Outcome
-from zactor.launchers.memory import NO_CONSENT, Consent
+from zactor.launchers.process_state import Outcome
+from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
 from zactor.topology.resizes import predecessors, resizes
@@ -61,7 +61,7 @@ def show_changes(
 ) -> int:
     """Show what `up` would do, and do nothing."""
     if lock is None:
-        from zactor.launchers.keeper import Keeper  # slow to import
+        from zactor.launchers.state.custodian import Keeper  # slow to import
 
         started = (new(process, each.name) for process in topology.processes for each in process.instances)
         plan = Plan(tuple(started), notes=tuple(Keeper(home).plan_launch(topology, consent, {}).state.notes))

@@ -41,9 +41,9 @@ from zactor.kubernetes.inside import KEYS, Keys
 from zactor.kubernetes.kubectl import Declined, Kubectl
 from zactor.kubernetes.manifests import SECRET_FILE, Manifests, Object, Options, as_yaml
 from zactor.launchers import systemd as units
-from zactor.launchers.exported import SYSTEMD, check_export, remember_export
 from zactor.launchers.folders import make_folder, run_id_after
-from zactor.launchers.shipping import check_hosts
+from zactor.launchers.remote.shipping import check_hosts
+from zactor.launchers.state.exports import SYSTEMD, check_export, remember_export
 from zactor.live.keys import new_secret
 from zactor.version import VERSION
 

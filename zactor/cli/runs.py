@@ -181,7 +181,7 @@ def fetch_hosts(home: Home, run: Path, *, only_logs: bool) -> None:
     except FileNotFoundError:
         return
     if topology.hosts:
-        from zactor.launchers.fetch import fetch
+        from zactor.launchers.remote.fetch import fetch
 
         for host, because in fetch(topology, home.folder.parent, run, only_logs=only_logs).items():
             say(f"host {host} is missing: {because}")

@@ -17,14 +17,7 @@ from zactor.cli.common import DEFAULT_FILE, FAILED, DirOption, TopologyOption, f
 from zactor.cli.take import end_all
 from zactor.cli.topology import confirm_removal, stopped_topology
 from zactor.errors import UserError
-from zactor.launchers.changes import listing
-from zactor.launchers.control import IsThere, with_image
-from zactor.launchers.folders import CLUSTER, AlreadyRunning, Home, NotRunning, make_folder
-from zactor.launchers.hosts import check_free, survey
-from zactor.launchers.memory import Memory, forget, read_memory, write_memory
-from zactor.launchers.places import places_of, sources, targets
-from zactor.launchers.restoring import check_kinds, memory_of
-from zactor.launchers.saves import (
+from zactor.launchers.backup.archive import (
     STATE,
     SaveHead,
     Writer,
@@ -35,7 +28,14 @@ from zactor.launchers.saves import (
     new_save,
     read_save,
 )
-from zactor.launchers.statefiles import states_in
+from zactor.launchers.backup.restoring import check_kinds, memory_of
+from zactor.launchers.backup.transfer import places_of, sources, targets
+from zactor.launchers.changes import listing
+from zactor.launchers.control import IsThere, with_image
+from zactor.launchers.folders import CLUSTER, AlreadyRunning, Home, NotRunning, make_folder
+from zactor.launchers.remote.engine import check_free, survey
+from zactor.launchers.state.files import states_in
+from zactor.launchers.state.memory import Memory, forget, read_memory, write_memory
 from zactor.storage.atomic import write_whole
 from zactor.storage.setbacks import SETBACK, Setback
 from zactor.storage.statefolder import DURABLE, STATE_NOTE

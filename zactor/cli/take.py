@@ -11,7 +11,7 @@ from zactor.cli.common import say
 from zactor.errors import UserError
 from zactor.launchers.changes import Change, differences
 from zactor.launchers.folders import Home, command_name
-from zactor.launchers.hosts import Hosts, survey
+from zactor.launchers.remote.engine import Hosts, survey
 from zactor.topology.model import Topology
 
 

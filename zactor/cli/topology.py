@@ -109,8 +109,8 @@ def up(
     with _uncollected():
         from zactor.cli.metrics import bound
         from zactor.cli.up import part, run_up
-        from zactor.launchers.memory import Consent
-        from zactor.launchers.prepared import Prepared
+        from zactor.launchers.forkserver import Prepared
+        from zactor.launchers.state.memory import Consent
 
     startup_s = seconds(timeout or DEFAULT_TIMEOUT)
     consent = Consent(tuple(discard_state or ()), tuple(adopt_state or ()))
@@ -213,7 +213,7 @@ def _patience_s(topology: Topology | None) -> float:
 
 def _say_cut_short(home: Home, lock: Lock) -> bool:
     """Name the nodes of a run that did not stop in time. Return whether one had to be killed."""
-    from zactor.launchers.member import STOPPED_FILE, Outcome
+    from zactor.launchers.process_state import STOPPED_FILE, Outcome
 
     try:
         outcome = msgspec.json.decode((home.run_folder(lock.run) / STOPPED_FILE).read_bytes(), type=Outcome)
@@ -247,7 +247,7 @@ def _with_hosts(home: Home, lock: Lock) -> Topology | None:
 def _end_on_hosts(topology: Topology, home: Home, delete_state: bool) -> None:
     """End a topology on all its hosts, also without its launcher. One that lives hears that it was replaced."""
     from zactor.cli.take import end_all
-    from zactor.launchers.memory import forget
+    from zactor.launchers.state.memory import forget
 
     away = end_all(topology, home, forget=delete_state)
     _is_free(home, time.monotonic() + _patience_s(topology))
@@ -321,8 +321,8 @@ def confirm_removal(home: Home, *, yes: bool) -> None:
 
 
 def _delete_state(home: Home) -> None:
-    from zactor.launchers.keeper import erase_on_hosts
-    from zactor.launchers.memory import forget
+    from zactor.launchers.state.custodian import erase_on_hosts
+    from zactor.launchers.state.memory import forget
 
     erase_on_hosts(home)
     if not (home.state.exists() or home.restored.exists()):
@@ -397,7 +397,7 @@ def graph(
 def _check_hosts(topology: Topology) -> None:
     """Raise `UserError` with each file that another host would lack, and warn of what is not sure."""
     if topology.hosts:
-        from zactor.launchers.shipping import check_hosts
+        from zactor.launchers.remote.shipping import check_hosts
 
         for warning in check_hosts(topology):
             say(warning)

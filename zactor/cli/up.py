@@ -22,11 +22,11 @@ from zactor.cli.take import Left
 from zactor.errors import UserError
 from zactor.launchers.changes import Change
 from zactor.launchers.folders import Home, command_name
-from zactor.launchers.hosts import ALONE_S
+from zactor.launchers.forkserver import Prepared
 from zactor.launchers.launcher import Launcher, occupied
-from zactor.launchers.memory import NO_CONSENT, Consent
-from zactor.launchers.prepared import Prepared
 from zactor.launchers.processes import StartFailed
+from zactor.launchers.remote.engine import ALONE_S
+from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.launchers.systemd import notify
 from zactor.live import printed
 from zactor.live.host import calm_allocator

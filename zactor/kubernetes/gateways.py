@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from zactor.kubernetes.layout import BULK_PORT, MAIL_PORT, STATUS_PORT, PodSet
-from zactor.launchers.shipping import Gap, nodes_of
+from zactor.launchers.remote.shipping import Gap, nodes_of
 from zactor.topology.model import Topology
 
 _ADDRESS = re.compile(r"(?:(\w+)://)?\[?([\w.:*-]*?)\]?:0*([1-9][0-9]{0,4})/?")

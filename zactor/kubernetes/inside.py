@@ -12,7 +12,7 @@ import msgspec
 from zactor.errors import UserError
 from zactor.kernel.wire import PROTOCOLS
 from zactor.kubernetes.layout import in_pods
-from zactor.launchers.desk import PROTOCOL
+from zactor.launchers.remote.protocol import PROTOCOL
 from zactor.storage.atomic import write_whole
 from zactor.topology.loading import GivenTopology
 from zactor.topology.model import Topology

@@ -16,8 +16,8 @@ from zactor.launchers import programs
 from zactor.launchers.changes import renumbered
 from zactor.launchers.control import Control
 from zactor.launchers.folders import Home
-from zactor.launchers.hosts import TAKE_BITS, Hosts
 from zactor.launchers.processes import LAUNCHER, Tell
+from zactor.launchers.remote.engine import TAKE_BITS, Hosts
 from zactor.launchers.run import Run
 from zactor.live.world import Book
 

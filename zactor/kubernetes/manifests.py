@@ -17,9 +17,9 @@ from zactor.kubernetes.inside import CODE, FILE, KEYS, SECRETS, Keys, Speaks
 from zactor.kubernetes.layout import LAUNCHER, PodSet, Quorum, name_of
 from zactor.kubernetes.mounts import Mounts
 from zactor.kubernetes.yamltext import as_yaml as as_yaml
-from zactor.launchers.hand import seconds_to_stop
-from zactor.launchers.shipping import Gap, nodes_of, warnings_of
-from zactor.launchers.sources import may_read_data, sources_of
+from zactor.launchers.remote.agent import seconds_to_stop
+from zactor.launchers.remote.shipping import Gap, nodes_of, warnings_of
+from zactor.launchers.remote.sources import may_read_data, sources_of
 from zactor.live.status import HEALTH, READY
 from zactor.topology.model import Resources, Topology
 from zactor.topology.resources import resources_of

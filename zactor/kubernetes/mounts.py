@@ -14,9 +14,9 @@ from typing import Any
 
 from zactor.errors import UserError
 from zactor.kubernetes.inside import FOLDER, NAME
-from zactor.launchers import shipping
-from zactor.launchers.shipping import Gap, named_files, texts_in
-from zactor.launchers.sources import Shipment, gathered_in, origin_of
+from zactor.launchers.remote import shipping
+from zactor.launchers.remote.shipping import Gap, named_files, texts_in
+from zactor.launchers.remote.sources import Shipment, gathered_in, origin_of
 from zactor.topology import source
 from zactor.topology.compose import as_text, escaped
 from zactor.topology.diagnostics import Report

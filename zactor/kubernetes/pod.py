@@ -24,11 +24,11 @@ import msgspec
 from zactor.errors import UserError
 from zactor.kubernetes.inside import Card, Inside, Speaks, inside
 from zactor.kubernetes.layout import HANDS_PORT, STATUS_PORT
-from zactor.launchers.desk import Kept
 from zactor.launchers.folders import HandHome
-from zactor.launchers.hand import FILES, STATE_MODE, Hand
+from zactor.launchers.forkserver import Prepared
 from zactor.launchers.local import HOST_LOST
-from zactor.launchers.prepared import Prepared
+from zactor.launchers.remote.agent import FILES, STATE_MODE, Hand
+from zactor.launchers.remote.protocol import Kept
 from zactor.live import addresses, status
 from zactor.live.exit import end_after
 from zactor.live.host import Assignment

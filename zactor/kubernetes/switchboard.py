@@ -15,8 +15,8 @@ import msgspec
 
 from zactor.kubernetes.inside import Card, Inside, Speaks
 from zactor.kubernetes.layout import HANDS_PORT
-from zactor.launchers.hand import FILES, STATE_MODE
-from zactor.launchers.way import PODS, socket_of
+from zactor.launchers.remote.agent import FILES, STATE_MODE
+from zactor.launchers.remote.connection import PODS, socket_of
 from zactor.live import addresses
 from zactor.live.tunnel import Exchange, Tunnel
 from zactor.live.unixpath import reachable

@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, NamedTuple, Self
 
-from zactor.launchers.asking import STOPPED, Asking
 from zactor.launchers.changes import Change
 from zactor.launchers.folders import command_name
-from zactor.launchers.member import Outcome
-from zactor.launchers.memory import Consent
-from zactor.launchers.stateplan import StatePlan, Wish
+from zactor.launchers.process_state import Outcome
+from zactor.launchers.resizer import STOPPED, Asking
+from zactor.launchers.state.memory import Consent
+from zactor.launchers.state.plan import StatePlan, Wish
 from zactor.topology.model import Topology
 from zactor.topology.resizes import Resize, placed, predecessors, resizes, widened
 

@@ -22,13 +22,13 @@ import msgspec
 from zactor.errors import UserError
 from zactor.kernel.rights import Rights
 from zactor.launchers import programs
+from zactor.launchers.backup.coordinator import TAKE_S
 from zactor.launchers.changes import Change
 from zactor.launchers.changes import chosen as chosen
 from zactor.launchers.faults import between
 from zactor.launchers.folders import Busy, Home, Late, Unreachable, command_name, file_of
-from zactor.launchers.images import TAKE_S
-from zactor.launchers.member import Outcome
-from zactor.launchers.memory import NO_CONSENT, Consent
+from zactor.launchers.process_state import Outcome
+from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.live.faults import Kind, ProcessFault
 from zactor.live.host import encode_line
 from zactor.live.leftovers import Pidfd

@@ -13,7 +13,7 @@ from typing import Protocol
 import msgspec
 
 from zactor.errors import UserError
-from zactor.launchers.member import LaunchedProcess, Outcome
+from zactor.launchers.process_state import LaunchedProcess, Outcome
 from zactor.live.faults import ProcessFault
 from zactor.units import format_duration
 

@@ -1,11 +1,8 @@
-"""The hand of a topology on one host: it runs the processes there, and outlives the connection to their launcher.
+"""The main of an agent. Launchers of all versions start it by this module's name, so the module stays here.
 
     python -m zactor.launchers.hand NAME [FOLDER]
 
-connects standard input and output with the hand of that topology, which it starts if there is none. So a launcher needs
-only one ssh for each host: no port, no service, no secret in an argument. `desk.py` has the hand's record of its
-processes and its launcher. A hand starts processes as a launcher does on its own computer (`local.py`), and they end
-with it.
+connects standard input and output with the agent of that topology (`remote/agent.py`), and starts it if there is none.
 """
 
 from __future__ import annotations
@@ -13,338 +10,23 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import secrets
-import shutil
 import socket
 import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable, Coroutine, Mapping
-from functools import partial
 from pathlib import Path
-from typing import Any
 
-import msgspec
-
+from zactor import moved
 from zactor.errors import UserError
-from zactor.launchers.desk import NEW_S, Desk, Greet, Order, Word
-from zactor.launchers.folders import AlreadyRunning, HandHome, file_of
-from zactor.launchers.local import HOST_LOST, Child, Local
-from zactor.launchers.prepared import Prepared
-from zactor.launchers.reach import unreachable
-from zactor.launchers.runfiles import RunFiles
-from zactor.launchers.session import Garbled
-from zactor.launchers.sources import checksum
-from zactor.live.host import Assignment, Report
+from zactor.launchers.backup import transfer
+from zactor.launchers.folders import AlreadyRunning, HandHome
+from zactor.launchers.remote import fetch
+from zactor.launchers.remote.agent import FILES, PLACES, SERVE, SOCKET, START_S, STATE_MODE, Hand, _now_s
 from zactor.live.unixpath import reachable
-from zactor.live.world import Book
 from zactor.storage.atomic import make_folders, write_whole
-from zactor.topology.model import Instance, Process, Topology
-from zactor.topology.stopping import stop_seconds
-from zactor.values.words import encode
-from zactor.version import VERSION
-
-LINE_BYTES_MAX = 64 << 20
-"""Largest line in bytes: a book of a thousand processes has a few hundred KiB, the sources of a topology some MiB."""
-
-LOOK_S = 0.2
-
-KILLED_S = 2.0
-"""Seconds for a killed process to end. One that waits for a dead disk never does."""
-
-START_S = 10.0
-"""Seconds for a new hand to listen."""
-
-SOCKET = "hand"
-SERVE, STATE_MODE, FILES = "--serve", "--state", "--files"
-"""The last argument of the command, for other tasks than connecting to the hand."""
-
-PLACES = "places"
-"""The folder in `~/.zactor` that has, for each topology with a folder elsewhere, a file with its path."""
-
-TAKE = "hand.take"
-"""The file with the number of the last take, which must survive a restart of the host."""
-
-_greet = msgspec.json.Decoder(Greet).decode
-_order = msgspec.json.Decoder(Order).decode
 
 
-class Hand:
-    """The processes of one topology on this host.
-
-    `adapt` may change each assignment. `first_s`: how long it waits for its first launcher; None for ever.
-    """
-
-    def __init__(
-        self,
-        home: HandHome,
-        prepared: Prepared | None = None,
-        adapt: Callable[[Assignment], Assignment] = lambda assignment: assignment,
-        first_s: float | None = NEW_S,
-    ) -> None:
-        self._adapt = adapt
-        self._leaving = ""
-        self._home = home
-        take = home.folder / TAKE
-        taken = int(take.read_text()) if take.exists() else 0
-        self._desk = Desk(secrets.token_hex(8), VERSION, home.name, home.known_cluster(), taken, _now_s(), first_s)
-        self.processes = self._desk.processes
-        self._local = Local(prepared)
-        self._children: dict[str, Child] = {}
-        self._starting: dict[str, asyncio.Task[None]] = {}
-        self._stop_s: dict[str, float] = {}  # how long each process may take to stop
-        self._replaced: dict[str, asyncio.Event] = {}  # processes of an earlier run, until they have ended
-        self._ended = asyncio.Event()
-        self._is_forgotten = False
-        self._tasks: set[asyncio.Task[None]] = set()
-        self._launcher: asyncio.StreamWriter | None = None
-        self._files: RunFiles | None = None
-        self._file = ""
-
-    async def serve(self) -> None:
-        """Serve until the topology is stopped here, or no launcher has come back in time."""
-        path = reachable(self._home.sockets / SOCKET)
-        server = await asyncio.start_unix_server(self._on_connection, path, limit=LINE_BYTES_MAX)
-        try:
-            while self._desk.is_wanted and not self._leaving and not self._desk.is_alone(_now_s()):
-                await self._news(LOOK_S)
-            await self._stop()
-            if self._is_forgotten and not self._children:
-                await asyncio.to_thread(shutil.rmtree, self._home.state)
-            server.close()
-            if not self._desk.is_wanted:
-                self._say(Word(ended=True))
-        finally:
-            server.close()
-            for task in self._tasks:
-                task.cancel()
-            await asyncio.gather(*self._tasks, return_exceptions=True)
-
-    def leave(self, because: str) -> None:
-        """Stop the processes in order, since this host goes away. To the launcher that is no failure of theirs."""
-        self._leaving = because
-        self._ended.set()
-
-    async def _news(self, within_s: float) -> None:
-        """Wait until a process has ended, or the hand is told to end, for `within_s` at most."""
-        self._ended.clear()
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(within_s):
-                await self._ended.wait()
-
-    async def _stop(self) -> None:
-        """Stop the remaining processes. Those that do not stop in time are killed."""
-        because = "no launcher came back to its host" if self._desk.is_wanted else "the topology goes down"
-        for child in self._children.values():
-            child.stop(self._leaving or because)
-        await self._gone(max((self._stop_s[name] for name in self._children), default=0.0))
-        for child in self._children.values():
-            child.kill()
-        await self._gone(KILLED_S)
-
-    async def _gone(self, within_s: float) -> None:
-        deadline_s = _now_s() + within_s
-        while self._children and (left_s := deadline_s - _now_s()) > 0:
-            await self._news(left_s)
-
-    # --- launchers
-    def attach(self, connection: socket.socket) -> None:
-        """Serve a launcher that has come by another way than the hand's socket file."""
-
-        async def attached() -> None:
-            await self._attached(*await asyncio.open_unix_connection(sock=connection, limit=LINE_BYTES_MAX))
-
-        self._spawn(attached())
-
-    def _on_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._spawn(self._attached(reader, writer))
-
-    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.get_running_loop().create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-
-    async def _attached(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        try:
-            async for line in reader:
-                if writer is self._launcher:
-                    body = self._desk.session.hear(line)
-                    writer.write(self._desk.session.confirm())
-                    if body is not None:
-                        self._carry_out(_order(body))
-                else:
-                    self._meet(_greet(line), writer)
-        except ConnectionError:
-            pass
-        except (Garbled, msgspec.MsgspecError, ValueError, OSError) as problem:
-            sys.stderr.write(f"{time.strftime('%H:%M:%S')} a connection was ended: {problem}\n")
-        if writer is self._launcher:
-            self._launcher = None
-            self._desk.left(_now_s())
-        writer.close()
-
-    def _meet(self, greet: Greet, writer: asyncio.StreamWriter) -> None:
-        before, session = self._desk.take, self._desk.session
-        met = self._desk.greet(greet, time.time_ns())
-        if not met.refused and met.take != before:
-            write_whole(self._home.folder / TAKE, str(met.take).encode())
-        writer.write(encode(met) + b"\n")
-        if greet.take and not met.refused:
-            if self._launcher is not None:
-                if session is not self._desk.session:  # else the same launcher has renewed its connection
-                    self._launcher.write(session.say(encode(Word(refused=self._desk.taken_over()))))
-                self._launcher.close()
-            self._launcher = writer
-            writer.writelines(self._desk.session.repeat(greet.heard))
-
-    def _say(self, word: Word) -> None:
-        line = self._desk.say(word)
-        if self._launcher is not None:
-            self._launcher.write(line)
-
-    # --- orders
-    def _carry_out(self, order: Order) -> None:
-        child = self._children.get(order.process)
-        if order.topology:
-            self._desk.topology = order.topology
-            self._file = file_of(msgspec.json.decode(order.topology, type=Topology))
-        if order.start is not None and not self._leaving:  # else the next hand gets the order
-            self._begin(order, order.start)
-        if order.book is not None:
-            self._use_book(order.book, order.readers)
-        if child is not None and order.command is not None:
-            child.tell(order.command)
-        if child is not None and order.signal:
-            child.signal(order.signal)
-        if order.reach:
-            self._spawn(self._reach(order.reach))
-        if order.end:
-            self._desk.is_wanted = False
-            self._is_forgotten = order.forget
-            self._ended.set()
-
-    def _begin(self, order: Order, assignment: Assignment) -> None:
-        """Start a process, in the place of its last incarnation."""
-        name = assignment.process
-        self._desk.began(name, assignment.run, assignment.incarnation)
-        task = self._starting[name] = asyncio.create_task(self._start(assignment, order))
-        task.add_done_callback(lambda _task: self._starting.pop(name))
-
-    async def _start(self, assignment: Assignment, order: Order) -> None:
-        name = assignment.process
-        try:
-            await self._replace(name)
-            if order.files:
-                self._keep_code(order)
-            _check_fixed(order.fixed)
-            placed = self._adapt(self._placed(assignment, order))
-            self._stop_s[name] = seconds_to_stop(placed.instances)
-            log = Path(placed.log)
-            self._home.make_run(assignment.run)
-            child = await self._local.start(
-                placed,
-                log.parent / order.output,
-                partial(self._on_report, name),
-                partial(self._on_exit, name),
-            )
-        except (OSError, UserError) as problem:
-            self._say(Word(name, failed=str(problem)))
-            return
-        self._children[name] = child
-        self._say(Word(name, pid=child.pid))
-
-    async def _replace(self, name: str) -> None:
-        """End a process of an earlier run: this host was away when its launcher began a new one."""
-        child = self._children.get(name)
-        if child is None:
-            return
-        ended = self._replaced[name] = asyncio.Event()
-        child.stop("a new run has begun while its host was away")
-        overdue = asyncio.get_running_loop().call_later(self._stop_s[name], child.kill)
-        await ended.wait()
-        overdue.cancel()
-
-    def _on_report(self, name: str, report: Report) -> None:
-        # Of a host that goes away, a book would call the nodes stopped, and the next launcher would leave them so.
-        if not self._leaving and name not in self._replaced:
-            self._say(Word(name, report=report))
-
-    def _on_exit(self, name: str, code: int) -> None:
-        del self._children[name]
-        self._ended.set()
-        if name in self._replaced:
-            self._replaced.pop(name).set()
-        else:
-            self._say(Word(name, code=HOST_LOST if self._leaving else code))
-
-    def _placed(self, assignment: Assignment, order: Order) -> Assignment:
-        """Return the assignment with the folders of this host: the launcher's paths are relative to its own folder."""
-        paths = {each: str(self._home.folder / getattr(assignment, each)) for each in ("state", "log", "recording")}
-        instances = assignment.instances
-        if order.code:
-            folder = self._code(order.code) / order.within
-            make_folders(folder)
-            instances = tuple(msgspec.structs.replace(each, folder=str(folder)) for each in instances)
-            paths["directory"] = assignment.directory and str(folder)
-        return msgspec.structs.replace(assignment, instances=instances, **paths)
-
-    # --- files for others
-    def _use_book(self, book: Book, readers: tuple[str, ...]) -> None:
-        self._desk.book = book
-        for name in readers:
-            if name in self._children:
-                self._children[name].push(book)
-        self._home.note(book.run, self._file, self._desk.who)
-        if self._home.has_launcher():
-            return  # the launcher writes them in the same folder
-        folder = self._home.run_folder(book.run)
-        self._home.make_run(book.run)
-        if self._files is None or self._files.folder != folder:
-            self._files = RunFiles(folder, lambda _trouble: None)
-        self._files.write("run.json", msgspec.Raw(self._desk.topology.encode()))
-        self._files.write("book.json", book)
-
-    def _code(self, code: str) -> Path:
-        return self._home.folder / "code" / code
-
-    def _keep_code(self, order: Order) -> None:
-        folder = self._code(order.code)
-        for name, content in order.files.items():
-            path = (folder / name).resolve()
-            if not path.is_relative_to(folder.resolve()):
-                raise UserError(f"{name} leads out of the folder of the sources")
-            make_folders(path.parent)
-            write_whole(path, content, durable=False, mode=0o700 if name in order.programs else 0o600)
-        self._desk.code = (*self._desk.code, order.code)
-
-    async def _reach(self, addresses: tuple[str, ...]) -> None:
-        curve = "" if self._desk.book is None else self._desk.book.curve
-        answers = await asyncio.gather(*(asyncio.to_thread(unreachable, address, curve) for address in addresses))
-        wrong = {address: because for address, because in zip(addresses, answers, strict=True) if because}
-        self._say(Word(reached=wrong))
-
-
-def seconds_to_stop(instances: tuple[Instance, ...]) -> float:
-    """Return how long a process with these nodes may take to stop, before it is killed."""
-    return stop_seconds([Process("", 0, "tcp", instances)])
-
-
-def _check_fixed(fixed: Mapping[str, str]) -> None:
-    """Raise `UserError` unless this host has these files with these checksums."""
-    for name, wanted in fixed.items():
-        if not os.path.isfile(name) or checksum(Path(name).read_bytes()) != wanted:
-            found = "another" if os.path.isfile(name) else "no"
-            raise UserError(
-                f"its host has {found} {name}; name it by a path relative to the topology, to have it shipped"
-            )
-
-
-def _now_s() -> float:
-    return time.monotonic()
-
-
-# --- the other end of a launcher's connection
 def _home_of(name: str, folder: str) -> HandHome:
     """Return the folder of a topology here: the named one, or the last one of its hand, or one in `~/.zactor`."""
     usual = Path("~/.zactor").expanduser()
@@ -424,18 +106,16 @@ def main() -> None:
         if serve == [SERVE]:
             _serve(home)
         elif serve == [STATE_MODE]:
-            from zactor.launchers import places
-
-            places.serve(home, sys.stdin.buffer, sys.stdout.buffer)
+            transfer.serve(home, sys.stdin.buffer, sys.stdout.buffer)
         elif serve == [FILES]:
-            from zactor.launchers import fetch
-
             fetch.main(home.folder)
         else:
             _join(_connected(home))
     except (UserError, OSError) as problem:
         sys.exit(f"zactor: {problem}")
 
+
+moved.keep_former_names(__name__)
 
 if __name__ == "__main__":
     main()

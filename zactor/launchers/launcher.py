@@ -17,14 +17,14 @@ from zactor.errors import UserError
 from zactor.launchers import programs
 from zactor.launchers.control import Control
 from zactor.launchers.folders import AlreadyRunning, Home, file_of
-from zactor.launchers.hosts import ALONE_S, TAKE_BITS, Hosts
+from zactor.launchers.forkserver import Prepared
 from zactor.launchers.inline import Inline
-from zactor.launchers.keeper import Keeper, StateUnreadable
 from zactor.launchers.local import Engine, Local
-from zactor.launchers.memory import NO_CONSENT, Consent, Place
-from zactor.launchers.prepared import Prepared
 from zactor.launchers.processes import StartFailed, Tell
+from zactor.launchers.remote.engine import ALONE_S, TAKE_BITS, Hosts
 from zactor.launchers.run import Run
+from zactor.launchers.state.custodian import Keeper, StateUnreadable
+from zactor.launchers.state.memory import NO_CONSENT, Consent, Place
 from zactor.live.world import Book
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline

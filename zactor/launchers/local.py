@@ -16,8 +16,8 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
+from zactor.launchers.forkserver import Gone, Prepared, Variables, end_child, read_at_start, spawn
 from zactor.launchers.output import Output
-from zactor.launchers.prepared import Gone, Prepared, Variables, end_child, read_at_start, spawn
 from zactor.live.faults import ProcessFault
 from zactor.live.host import Assignment, Command, Report, encode_line
 from zactor.live.image import ImageStep

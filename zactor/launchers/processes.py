@@ -22,15 +22,15 @@ import msgspec
 
 from zactor.clocks import hlc
 from zactor.errors import UserError, ZactorError
+from zactor.launchers.backup.coordinator import Images
+from zactor.launchers.crash_reports import Reporter
 from zactor.launchers.faults import Faults
 from zactor.launchers.folders import Home
-from zactor.launchers.images import Images
+from zactor.launchers.forkserver import MARKS_FILE, marks_of_environment
 from zactor.launchers.local import HOST_LOST, Engine
-from zactor.launchers.member import STOP_S as STOP_S
-from zactor.launchers.member import STOPPED_FILE, LaunchedProcess, NodeState, Outcome, how
-from zactor.launchers.prepared import MARKS_FILE, marks_of_environment
+from zactor.launchers.process_state import STOP_S as STOP_S
+from zactor.launchers.process_state import STOPPED_FILE, LaunchedProcess, NodeState, Outcome, how
 from zactor.launchers.programs import Programs, kinds_of
-from zactor.launchers.reporter import Reporter
 from zactor.launchers.runfiles import RunFiles
 from zactor.launchers.stops import Stops
 from zactor.live.host import Assignment, Report
@@ -571,7 +571,7 @@ class Processes:
         there = {name: host for name, host in topology.hosts.items() if name not in away}
 
         def fetch_files() -> None:
-            from zactor.launchers.fetch import fetch  # most launchers never need it
+            from zactor.launchers.remote.fetch import fetch  # most launchers never need it
 
             fetch(msgspec.structs.replace(topology, hosts=there), home.folder.parent, home.run_folder(self.id))
 

@@ -18,10 +18,8 @@ from zactor.launchers.changes import Change, check_hosts, check_moves, differenc
 from zactor.launchers.changing import Changing, Step
 from zactor.launchers.folders import Busy as Busy
 from zactor.launchers.folders import Home, command_name
-from zactor.launchers.keeper import Keeper
 from zactor.launchers.local import Engine
-from zactor.launchers.member import LaunchedProcess, Outcome
-from zactor.launchers.memory import NO_CONSENT, Consent, Place
+from zactor.launchers.process_state import LaunchedProcess, Outcome
 from zactor.launchers.processes import LAUNCHER as LAUNCHER
 from zactor.launchers.processes import LOG as LOG
 from zactor.launchers.processes import STARTUP_S as STARTUP_S
@@ -30,6 +28,8 @@ from zactor.launchers.processes import Processes
 from zactor.launchers.processes import StartFailed as StartFailed
 from zactor.launchers.processes import Tell as Tell
 from zactor.launchers.processes import file_stem as file_stem
+from zactor.launchers.state.custodian import Keeper
+from zactor.launchers.state.memory import NO_CONSENT, Consent, Place
 from zactor.live.faults import ProcessFault
 from zactor.live.host import Assignment, Report
 from zactor.live.world import Book

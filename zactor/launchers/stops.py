@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 from zactor.launchers.local import Handle
-from zactor.launchers.member import LaunchedProcess
+from zactor.launchers.process_state import LaunchedProcess
 from zactor.topology.stopping import waves_of
 
 Until = Callable[[Callable[[], object]], Awaitable[None]]

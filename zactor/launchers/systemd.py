@@ -14,10 +14,10 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from zactor.errors import UserError
-from zactor.launchers import way
 from zactor.launchers.folders import file_of
-from zactor.launchers.shipping import inherited
-from zactor.launchers.sources import gathered_in
+from zactor.launchers.remote import connection
+from zactor.launchers.remote.shipping import inherited
+from zactor.launchers.remote.sources import gathered_in
 from zactor.topology.compose import VARIABLE, Overrides, as_text, escaped
 from zactor.topology.model import Topology
 from zactor.topology.resources import resources_of
@@ -84,7 +84,7 @@ class Service:
 
     def __init__(self, topology: Topology, folder: Path, user: str, overrides: Overrides, piped: str = "") -> None:
         self._topology, self._folder, self._user = topology, folder.absolute(), user
-        self._here = [name for name, host in topology.hosts.items() if way.is_this_computer(host)]
+        self._here = [name for name, host in topology.hosts.items() if connection.is_this_computer(host)]
         self._overrides = [self._anywhere(line, piped) for lines in overrides.values() for line in lines]
         is_secret = any(name in node.settings for node in topology.nodes.values() for name in node.secrets)
         is_secret |= any(process.environment for process in topology.processes)

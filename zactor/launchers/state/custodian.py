@@ -20,13 +20,13 @@ import msgspec
 from msgspec.structs import replace
 
 from zactor.errors import Corrupt, UserError
+from zactor.launchers.backup.transfer import files_at
 from zactor.launchers.books import BOOK
 from zactor.launchers.changes import listing
 from zactor.launchers.folders import Home, command_name, file_of
-from zactor.launchers.memory import MEMORY, Consent, Memory, Place, Record, place_of, read_memory, write_memory
-from zactor.launchers.places import files_at
-from zactor.launchers.statefiles import Job, Result, Survey, note_for
-from zactor.launchers.stateplan import Look, StatePlan, Wish, group_of, named, plan_state
+from zactor.launchers.state.files import Job, Result, Survey, note_for
+from zactor.launchers.state.memory import MEMORY, Consent, Memory, Place, Record, place_of, read_memory, write_memory
+from zactor.launchers.state.plan import Look, StatePlan, Wish, group_of, named, plan_state
 from zactor.live.stamps import Expected, Stamped
 from zactor.storage.setbacks import Setback
 from zactor.storage.statefolder import durable_folder

@@ -6,9 +6,9 @@ from pathlib import Path
 
 from zactor.durability.entries import CLASS
 from zactor.errors import Corrupt, UserError
-from zactor.launchers.memory import Memory, Place, Record, place_of
-from zactor.launchers.saves import SaveHead
-from zactor.launchers.statefiles import Survey
+from zactor.launchers.backup.archive import SaveHead
+from zactor.launchers.state.files import Survey
+from zactor.launchers.state.memory import Memory, Place, Record, place_of
 from zactor.live import homefiles
 from zactor.topology.model import Instance, Topology
 from zactor.topology.placement import with_replicas

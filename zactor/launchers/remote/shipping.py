@@ -1,4 +1,4 @@
-"""Checks that processes on other hosts and in pods get all files that they use here. `sources.py` collects those."""
+"""Checks that processes on other hosts and in pods get all files that they use here. `remote/sources.py` collects those."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from zactor.errors import UserError
-from zactor.launchers import way
-from zactor.launchers.scan import scan
-from zactor.launchers.sources import Shipment, Sources, gathered
+from zactor.launchers.remote import connection
+from zactor.launchers.remote.scan import scan
+from zactor.launchers.remote.sources import Shipment, Sources, gathered
 from zactor.topology.model import Instance, Node, Process, Topology
 
 _OF_A_COMPUTER = re.compile(
@@ -53,7 +53,7 @@ def check_hosts(topology: Topology) -> list[str]:
             own += unset(shipment, processes, is_certain=False)  # a host may set the variable itself
         except UserError as problem:
             own = [Gap(str(problem))]
-        if set(own) - found.keys() and not way.is_this_computer(host):
+        if set(own) - found.keys() and not connection.is_this_computer(host):
             found |= dict.fromkeys(own)
     return warnings_of(found)
 

@@ -21,9 +21,9 @@ from typing import IO
 import msgspec
 
 from zactor.errors import UserError
-from zactor.launchers import ssh
-from zactor.launchers.hand import FILES
-from zactor.launchers.way import words_for
+from zactor.launchers.remote import ssh
+from zactor.launchers.remote.agent import FILES
+from zactor.launchers.remote.connection import words_for
 from zactor.topology.model import Host, Topology
 
 BLOCK_BYTES = 1 << 20

@@ -12,7 +12,7 @@ from zactor.errors import Refused, Unhandled, UserError
 from zactor.kernel.cell import Wait
 from zactor.launchers.changes import listing
 from zactor.launchers.folders import command_name
-from zactor.launchers.member import Outcome
+from zactor.launchers.process_state import Outcome
 from zactor.live.world import Book, LiveWorld
 from zactor.message import CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS, Message, Ref
 from zactor.replication.resizing import ROUND_S, LetGo, MayGo, Verdict, Welcome, decide

@@ -20,14 +20,14 @@ from typing import IO, Protocol, Self
 import msgspec
 
 from zactor.errors import Corrupt, UserError
-from zactor.launchers import ssh
+from zactor.launchers.backup.archive import Replacement
 from zactor.launchers.folders import Home
-from zactor.launchers.hand import STATE_MODE
-from zactor.launchers.memory import Place
-from zactor.launchers.saves import Replacement
-from zactor.launchers.statefiles import Files as Files
-from zactor.launchers.statefiles import Job, Result, StateFiles
-from zactor.launchers.way import is_this_computer, words_for
+from zactor.launchers.remote import ssh
+from zactor.launchers.remote.agent import STATE_MODE
+from zactor.launchers.remote.connection import is_this_computer, words_for
+from zactor.launchers.state.files import Files as Files
+from zactor.launchers.state.files import Job, Result, StateFiles
+from zactor.launchers.state.memory import Place
 from zactor.live.image import Image, forget_all_images
 from zactor.live.stamps import STAMP
 from zactor.storage.setbacks import SETBACK

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from zactor.errors import UserError
 from zactor.launchers.folders import Late
-from zactor.launchers.member import LaunchedProcess
+from zactor.launchers.process_state import LaunchedProcess
 from zactor.live.host import Report
 from zactor.live.image import ImageStep, forget_all_images
 

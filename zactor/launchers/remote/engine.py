@@ -1,5 +1,5 @@
-"""Processes on several computers. Each host has a hand (`hand.py`), and the launcher has a connection to each
-(`way.py`).
+"""Processes on several computers. Each host has a hand (`remote/agent.py`), and the launcher has a connection to each
+(`remote/connection.py`).
 
 A launcher first asks which processes run where (`survey`), and then takes over. The first launcher finds none. The next
 one, on any computer that reaches the hosts, goes on with those that run. Each take has a higher number than all before
@@ -19,12 +19,12 @@ from pathlib import Path
 import msgspec
 
 from zactor.errors import UserError
-from zactor.launchers.desk import PROTOCOL, Greet, Kept, Met, Order, Word
 from zactor.launchers.folders import command_name
 from zactor.launchers.local import HOST_LOST, Engine, Handle, Last, OnExit, OnReport, Told
-from zactor.launchers.shipping import check_hosts, for_host
-from zactor.launchers.sources import NOTHING
-from zactor.launchers.way import Way, look, route_to
+from zactor.launchers.remote.connection import Way, look, route_to
+from zactor.launchers.remote.protocol import PROTOCOL, Greet, Kept, Met, Order, Word
+from zactor.launchers.remote.shipping import check_hosts, for_host
+from zactor.launchers.remote.sources import NOTHING
 from zactor.live.addresses import SCHEME, split
 from zactor.live.host import Assignment, Command
 from zactor.live.sockets import BESIDE

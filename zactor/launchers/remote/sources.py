@@ -2,7 +2,7 @@
 
 Code is all `*.py` beside the topology and beside each kind's file, and what those kinds import from the rest of the
 project or by `PYTHONPATH`. Files keep their places relative to each other, so modules have the same names everywhere.
-`shipping.py` names what is missing.
+`remote/shipping.py` names what is missing.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from zactor.errors import UserError
-from zactor.launchers.scan import Import, scan
+from zactor.launchers.remote.scan import Import, scan
 from zactor.plugins import registry, shipped
 from zactor.plugins.registry import is_file, names_class
 from zactor.topology.model import Instance, Node, Topology

@@ -14,8 +14,8 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.launchers.changes import NAMES_MAX, chosen, listing
-from zactor.launchers.memory import Consent, Memory, Place, Record, place_of
-from zactor.launchers.statefiles import Found, Survey
+from zactor.launchers.state.files import Found, Survey
+from zactor.launchers.state.memory import Consent, Memory, Place, Record, place_of
 from zactor.live.stamps import mend_text, trouble_text
 from zactor.storage.statefolder import durable_folder
 from zactor.topology.model import Node, Topology

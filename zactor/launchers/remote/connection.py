@@ -21,13 +21,13 @@ from pathlib import Path
 import msgspec
 
 from zactor.errors import UserError
-from zactor.launchers import relay, ssh
-from zactor.launchers.desk import Greet, Met, Order, Word
-from zactor.launchers.hand import LINE_BYTES_MAX
-from zactor.launchers.session import Garbled, Session
-from zactor.launchers.ssh import CONNECT_S, NoAnswer, Tries
-from zactor.launchers.ssh import FIRST as FIRST
-from zactor.launchers.ssh import SSH as SSH
+from zactor.launchers.remote import relay, ssh
+from zactor.launchers.remote.agent import LINE_BYTES_MAX
+from zactor.launchers.remote.protocol import Greet, Met, Order, Word
+from zactor.launchers.remote.ssh import CONNECT_S, NoAnswer, Tries
+from zactor.launchers.remote.ssh import FIRST as FIRST
+from zactor.launchers.remote.ssh import SSH as SSH
+from zactor.launchers.remote.stream import Garbled, Session
 from zactor.live.unixpath import reachable
 from zactor.topology.model import Host
 from zactor.values.words import encode

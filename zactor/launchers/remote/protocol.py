@@ -11,7 +11,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from zactor.launchers.session import Session
+from zactor.launchers.remote.stream import Session
 from zactor.live.host import Assignment, Command, Report
 from zactor.live.world import Book
 from zactor.values.words import encode
