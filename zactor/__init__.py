@@ -40,8 +40,8 @@ if TYPE_CHECKING:
         Unhandled,
         UserError,
     )
+    from zactor.home.folders import AlreadyRunning, NotRunning
     from zactor.judges.workload import Workload
-    from zactor.launchers.folders import AlreadyRunning, NotRunning
     from zactor.launchers.launch import launch
     from zactor.launchers.processes import StartFailed
     from zactor.message import Bulk, Envelope, Message, Opaque, Ref, Refs, field
@@ -75,7 +75,7 @@ else:
         "clients.blocking": "AsyncClient Client ClientClosed",
         "topology.build": "Node Topology",
         "launchers.launch": "launch",
-        "launchers.folders": "AlreadyRunning NotRunning",
+        "home.folders": "AlreadyRunning NotRunning",
         "launchers.processes": "StartFailed",
     }
     _HOMES = {name: f"zactor.{home}" for home, names in _NAMES.items() for name in names.split()}

@@ -80,6 +80,11 @@ MOVED = {f"zactor.{name}": f"zactor.kernel.{name}" for name in _KERNEL.split()} 
     "zactor.launchers.statefiles": "zactor.launchers.state.files",
     "zactor.launchers.exported": "zactor.launchers.state.exports",
     "zactor.launchers.asking": "zactor.launchers.resizer",
+    "zactor.launchers.folders": "zactor.home.folders",
+    "zactor.launchers.books": "zactor.home.address_books",
+    "zactor.launchers.keyhome": "zactor.home.keyfile",
+    "zactor.launchers.programs": "zactor.home.client_keys",
+    "zactor.launchers.runfiles": "zactor.home.runfiles",
 }
 """The old name of each module, and its name today."""
 

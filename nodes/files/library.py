@@ -16,7 +16,7 @@ from typing import Any, Self, TypeVar
 
 from zactor.clients.blocking import AsyncClient, Client
 from zactor.errors import Failure, UserError
-from zactor.launchers.folders import Home, find_running
+from zactor.home.folders import Home, find_running
 from zactor.replication.messages import Level
 
 from . import folders

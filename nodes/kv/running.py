@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from zactor.clients.blocking import AsyncClient
-from zactor.launchers.folders import Home
+from zactor.home.folders import Home
 from zactor.message import Ref
 from zactor.topology.model import Instance
 from zactor.units import TimeSpan
@@ -46,7 +46,7 @@ async def connect(
 
     Raises `NotRunning`, and `UserError` when it is not clear which store is meant.
     """
-    from zactor.launchers.folders import find_running
+    from zactor.home.folders import find_running
 
     home, _ = find_running(None if topology is None else os.fspath(topology), None, "its name or file")
     async with KvDoor(home) as door:

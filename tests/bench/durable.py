@@ -19,8 +19,8 @@ from tests.bench.costs import cpu_s, temporary_disk
 from tests.bench.harness import Bar, Bench, Figure, Peer, Row, Scale, figure_of, median_us
 from tests.bench.tally import Add
 from zactor import AsyncClient, launch
+from zactor.home.folders import Home
 from zactor.launchers.control import Nodes, ask_launcher
-from zactor.launchers.folders import Home
 
 KIND = f"{Path(__file__).with_name('tally.py')}:Tally"
 POSTGRES = max(Path("/usr/lib/postgresql").glob("*/bin/postgres"), default=shutil.which("postgres"))

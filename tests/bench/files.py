@@ -24,7 +24,7 @@ from tests.bench.harness import Bar, Bench, Measure, Peer, Row, Scale, Unit
 from tests.bench.kernel import HERE, launched
 from tests.bench.peers_files import NAMESPACES, SYSTEMS, missing
 from tests.bench.worker import Worker, module, worker
-from zactor.launchers.folders import Home
+from zactor.home.folders import Home
 from zactor.live.world import Book
 
 NAME = "bench-files"

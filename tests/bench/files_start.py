@@ -20,7 +20,7 @@ from tests.bench.kernel import HERE, zactor
 from tests.bench.namespace import path_of
 from tests.bench.worker import module
 from zactor.clients.blocking import AsyncClient
-from zactor.launchers.folders import Home
+from zactor.home.folders import Home
 from zactor.live.world import Book
 
 NAME = "bench-namespace"

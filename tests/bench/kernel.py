@@ -24,7 +24,7 @@ from tests.bench.bench import BLOCK_BYTES, RING, Breed, Crowd, Flood, Ping
 from tests.bench.harness import Bar, Bench, Measure, Peer, Row, Scale, Unit, figure_of, median_us, p99_us
 from zactor import Message
 from zactor.clients.blocking import AsyncClient
-from zactor.launchers.folders import Home
+from zactor.home.folders import Home
 
 HERE = Path(__file__).parent
 ZACTOR = HERE.parent.parent / "bin" / "zactor"

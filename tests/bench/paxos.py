@@ -22,9 +22,9 @@ from tests.bench.kernel import launched
 from tests.bench.load import CONNECTIONS, Load
 from tests.bench.raft import CLIENTS, CONFIG, Side, ours
 from zactor.clients.blocking import AsyncClient
+from zactor.home.folders import Home
 from zactor.launchers import control
 from zactor.launchers.control import ask_launcher
-from zactor.launchers.folders import Home
 
 NAME = "paxos-kv"
 PAXOS = CONFIG.with_name("paxos-kv.yaml")

@@ -24,7 +24,7 @@ from tests.bench.harness import Bar, Bench, Measure, Peer, Row, Scale
 from tests.bench.kernel import HERE, launched
 from tests.bench.load import CONNECTIONS, Load, Measured, measured
 from tests.bench.worker import module
-from zactor.launchers.folders import Home
+from zactor.home.folders import Home
 from zactor.live.world import Book
 
 NAME = "raft-kv"

@@ -15,8 +15,8 @@ from tests.bench.harness import Bar, Bench, Peer, Row, Scale
 from tests.bench.kernel import launched, zactor
 from zactor.clients.blocking import AsyncClient
 from zactor.errors import Failure
+from zactor.home.folders import Home
 from zactor.launchers.control import Nodes, ask_launcher
-from zactor.launchers.folders import Home
 
 QUICKSTART = Path(__file__).parents[2] / "configs" / "quickstart.yaml"
 

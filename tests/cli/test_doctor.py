@@ -23,7 +23,7 @@ import zmq
 from tests.cli.transcript import Place, lines_until
 from zactor.cli import doctor
 from zactor.cli.doctor import Finding
-from zactor.launchers.folders import Home
+from zactor.home.folders import Home
 from zactor.plugins import registry
 
 Check = Callable[[Path], Iterator[Finding]]

@@ -14,7 +14,7 @@ from zactor.cli.environment import check_launcher
 from zactor.cli.main import run
 from zactor.cli.values import build_message
 from zactor.errors import UserError
-from zactor.launchers.folders import Home, Lock
+from zactor.home.folders import Home, Lock
 from zactor.topology.read import read
 
 TOPOLOGY = "name: piped\r\nnodes: {a: {kind: hello.greeter}}\r\n"

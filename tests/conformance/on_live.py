@@ -18,7 +18,7 @@ from tests.conformance.stage import PATIENCE_S, Program
 from tests.live.running import eventually_in_loop, stopped
 from zactor.clients.blocking import AsyncClient
 from zactor.errors import Overloaded
-from zactor.launchers.folders import Home
+from zactor.home.folders import Home
 from zactor.launchers.local import Engine, Handle, Local, OnExit, OnReport
 from zactor.launchers.run import Run, file_stem
 from zactor.live.host import Assignment

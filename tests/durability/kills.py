@@ -18,8 +18,8 @@ from zactor import AsyncClient
 from zactor.debug.runlog import Log
 from zactor.durability.copies import attributes_of, read_copy
 from zactor.durability.messages import GetCopy, GiveBack, ListAside
+from zactor.home.folders import Home
 from zactor.launchers.control import Nodes, ask_launcher
-from zactor.launchers.folders import Home
 from zactor.plugins import registry
 
 CONFIGS = Path(__file__).parents[2] / "configs"

@@ -15,8 +15,8 @@ import pytest
 
 from zactor.clients.aio import AsyncClient
 from zactor.errors import ConnectionLost
+from zactor.home.folders import Home
 from zactor.launchers import launcher
-from zactor.launchers.folders import Home
 from zactor.launchers.inline import Inline
 from zactor.launchers.remote.engine import Survey
 from zactor.launchers.state.memory import Consent

@@ -9,8 +9,8 @@ from typing import Any
 
 import msgspec
 
+from zactor.home.folders import Home
 from zactor.launchers import local
-from zactor.launchers.folders import Home
 from zactor.launchers.local import Handle, Last, OnExit, OnReport
 from zactor.launchers.process_state import Outcome
 from zactor.launchers.run import Run

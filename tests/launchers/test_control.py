@@ -14,10 +14,10 @@ import pytest
 
 from tests.launchers.story import Story, instance, topology
 from zactor.errors import UserError
+from zactor.home.folders import Late, Unreachable
 from zactor.launchers import control
 from zactor.launchers.changes import Change
 from zactor.launchers.control import Apply, Control, Down, Nodes, Plan, Request, ask_launcher, chosen
-from zactor.launchers.folders import Late, Unreachable
 from zactor.launchers.process_state import Outcome
 from zactor.launchers.processes import LOG
 

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from zactor.errors import UserError
-from zactor.launchers import folders
-from zactor.launchers.folders import RUNS_KEPT, AlreadyRunning, Home, home_of, running, runtime_folder
+from zactor.home import folders
+from zactor.home.folders import RUNS_KEPT, AlreadyRunning, Home, home_of, running, runtime_folder
 from zactor.live.statenote import prepare_folder
 from zactor.storage.atomic import write_whole
 from zactor.topology.model import Topology

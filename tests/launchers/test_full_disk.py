@@ -10,8 +10,9 @@ from typing import Any
 import pytest
 
 from tests.launchers.story import Story
-from zactor.launchers import processes, runfiles
-from zactor.launchers.folders import Home
+from zactor.home import runfiles
+from zactor.home.folders import Home
+from zactor.launchers import processes
 from zactor.storage import atomic
 
 

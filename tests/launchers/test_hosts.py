@@ -12,7 +12,7 @@ import pytest
 
 from tests.launchers.story import PATIENCE_S, instance, topology
 from zactor.errors import UserError
-from zactor.launchers.folders import HandHome
+from zactor.home.folders import HandHome
 from zactor.launchers.local import HOST_LOST
 from zactor.launchers.remote import connection, engine
 from zactor.launchers.remote.agent import Hand

@@ -11,8 +11,8 @@ import pytest
 
 from tests.launchers.story import SLOW, Story, instance, topology
 from zactor.errors import UserError
+from zactor.home.folders import Late
 from zactor.launchers.backup import coordinator as images
-from zactor.launchers.folders import Late
 from zactor.live.host import Report
 from zactor.live.image import IMAGES, ImageStep
 

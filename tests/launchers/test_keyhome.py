@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from zactor.errors import UserError
-from zactor.launchers.keyhome import KeyHome, ReceivedBooks
+from zactor.home.keyfile import KeyHome, ReceivedBooks
 from zactor.live.keys import KeyPair, new_secret
 from zactor.live.world import Book, BookEntry
 

@@ -9,8 +9,8 @@ import pytest
 
 from tests.launchers.test_saves import NEW, OLD, home_with, kept
 from zactor.errors import UserError
+from zactor.home.folders import HandHome, Home
 from zactor.launchers.backup.transfer import Task, There, places_of
-from zactor.launchers.folders import HandHome, Home
 from zactor.launchers.remote.agent import STATE_MODE
 from zactor.live.image import IMAGES
 from zactor.topology.model import Host, Instance, Process, Topology

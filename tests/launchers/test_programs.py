@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from zactor.errors import UserError
+from zactor.home import client_keys
+from zactor.home.client_keys import ADDRESSES_MAX, REVOKED_MAX, addresses_of, admitted, revoked
+from zactor.home.folders import Home
 from zactor.kernel.rights import Rights
-from zactor.launchers import programs
-from zactor.launchers.folders import Home
-from zactor.launchers.programs import ADDRESSES_MAX, REVOKED_MAX, addresses_of, admitted, revoked
 from zactor.live.world import Book, BookEntry
 from zactor.topology.model import Host, Topology
 
@@ -26,7 +26,7 @@ def test_a_name_is_free_again_when_its_key_was_revoked() -> None:
 
 
 def test_the_last_revoked_keys_are_known_by_name() -> None:
-    known: programs.Programs = {"kept": Rights("kept")}
+    known: client_keys.Programs = {"kept": Rights("kept")}
     for number in range(REVOKED_MAX + 2):
         known = revoked(admitted(known, f"key {number}", Rights(f"{number}")), f"{number}")
 
@@ -36,14 +36,14 @@ def test_the_last_revoked_keys_are_known_by_name() -> None:
 
 def test_what_is_kept_is_read_and_what_is_damaged_is_named(tmp_path: Path) -> None:
     home = Home(tmp_path, "t")
-    assert programs.read(home) == {}
+    assert client_keys.read(home) == {}
 
-    programs.write(home, {"a": Rights("report", ("ask",), ("kv*",))})
-    assert programs.read(home) == {"a": Rights("report", ("ask",), ("kv*",))}
+    client_keys.write(home, {"a": Rights("report", ("ask",), ("kv*",))})
+    assert client_keys.read(home) == {"a": Rights("report", ("ask",), ("kv*",))}
 
-    (tmp_path / programs.FILE).write_text("{")
+    (tmp_path / client_keys.FILE).write_text("{")
     with pytest.raises(UserError, match=r"programs\.json: "):
-        programs.read(home)
+        client_keys.read(home)
 
 
 def test_the_hosts_take_turns_in_the_addresses_of_a_key_file() -> None:

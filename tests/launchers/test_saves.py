@@ -15,6 +15,7 @@ import pytest
 
 from tests.launchers.story import instance, topology
 from zactor.errors import UserError
+from zactor.home.folders import AlreadyRunning, Home
 from zactor.launchers.backup import archive
 from zactor.launchers.backup.archive import (
     ABOUT,
@@ -28,7 +29,6 @@ from zactor.launchers.backup.archive import (
     new_save,
     read_save,
 )
-from zactor.launchers.folders import AlreadyRunning, Home
 from zactor.live.image import Image
 
 CRASHED = 9

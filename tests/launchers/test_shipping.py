@@ -16,7 +16,7 @@ from tests.kubernetes.exported import Project
 from tests.launchers.story import instance
 from tests.launchers.test_hosts import Launched, assigned
 from zactor.errors import UserError
-from zactor.launchers.folders import HandHome
+from zactor.home.folders import HandHome
 from zactor.launchers.remote.agent import Hand
 from zactor.launchers.remote.protocol import Order
 from zactor.launchers.remote.scan import scan

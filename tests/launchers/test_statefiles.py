@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from zactor.errors import UserError
+from zactor.home.folders import Home
 from zactor.launchers.backup.transfer import Remote
-from zactor.launchers.folders import Home
 from zactor.launchers.remote.agent import STATE_MODE
 from zactor.launchers.state.files import ASIDE, Job, StateFiles, note_for
 from zactor.live.statenote import prepare_folder

@@ -28,7 +28,7 @@ import pytest
 
 from tests.live.commands import Commands, Started
 from zactor.clients.blocking import AsyncClient
-from zactor.launchers.folders import Home, Lock
+from zactor.home.folders import Home, Lock
 from zactor.live.world import Book
 from zactor.plugins import registry
 

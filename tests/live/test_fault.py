@@ -15,8 +15,8 @@ import pytest
 from tests.live.running import PATIENCE_S, eventually_in_loop, kind, word
 from zactor.clients.blocking import AsyncClient
 from zactor.errors import ActorFailed, AskTimeout, ConnectionLost, Failure
+from zactor.home.folders import Home
 from zactor.launchers.control import fault_of
-from zactor.launchers.folders import Home
 from zactor.launchers.local import Local
 from zactor.launchers.run import Run
 from zactor.live.faults import ProcessFault

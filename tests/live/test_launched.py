@@ -29,8 +29,8 @@ from tests.live.running import zactor as command
 from zactor import Actor, ConnectionLost, Message, Node, Topology, on
 from zactor.cli import topology as verbs
 from zactor.errors import UserError
+from zactor.home.folders import AlreadyRunning, Home, NotRunning, Unreachable
 from zactor.launchers import control
-from zactor.launchers.folders import AlreadyRunning, Home, NotRunning, Unreachable
 from zactor.launchers.run import StartFailed
 from zactor.plugins import registry
 

@@ -12,7 +12,7 @@ import pytest
 
 from tests.live.running import PATIENCE_S, alive, eventually_in_loop, kind, stopped, word
 from zactor.clients.blocking import AsyncClient
-from zactor.launchers.folders import Home
+from zactor.home.folders import Home
 from zactor.launchers.local import Engine, Handle, Local, OnExit, OnReport
 from zactor.launchers.run import Run
 from zactor.live.host import Assignment

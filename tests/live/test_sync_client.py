@@ -16,7 +16,7 @@ import pytest
 from tests.live.running import ACTORS, PATIENCE_S, Launched, eventually, kind, lines_of, word
 from zactor import AskTimeout, Client, ConnectionLost, Down, Up
 from zactor.errors import ActorStopped, UserError
-from zactor.launchers.folders import NotRunning
+from zactor.home.folders import NotRunning
 
 pytestmark = pytest.mark.live
 

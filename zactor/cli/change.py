@@ -17,9 +17,9 @@ import msgspec
 from zactor.cli.common import DEADLINE, FAILED, OK, say
 from zactor.cli.versions import check_states, warn
 from zactor.errors import UserError
+from zactor.home.folders import Home, Lock, Unreachable, command_name
 from zactor.launchers.changes import Change, chosen, listing, new
 from zactor.launchers.control import Apply, Fault, Heal, Nodes, Plan, ask_launcher
-from zactor.launchers.folders import Home, Lock, Unreachable, command_name
 from zactor.launchers.process_state import Outcome
 from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.topology.model import Topology

@@ -28,8 +28,8 @@ from zactor.cli.common import (
     say,
     shown,
 )
+from zactor.home.folders import Home, command_name, file_of
 from zactor.launchers.chaos import Found, Say, Trial, on_a_copy
-from zactor.launchers.folders import Home, command_name, file_of
 from zactor.launchers.processes import StartFailed
 from zactor.plugins.apart import quietly
 from zactor.sim import runner

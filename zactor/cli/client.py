@@ -13,7 +13,7 @@ import typer
 from zactor.actor import describe
 from zactor.cli.common import find_running
 from zactor.clients.aio import AsyncClient
-from zactor.launchers.folders import Home
+from zactor.home.folders import Home
 from zactor.message import Message, Ref
 from zactor.plugins import registry
 from zactor.plugins.apart import ForeignCode, only_shipped

@@ -15,8 +15,8 @@ import typer
 
 from zactor.cli import screen
 from zactor.errors import UserError
-from zactor.launchers import folders
-from zactor.launchers.folders import AlreadyRunning, Home, Lock, command_name, home_of
+from zactor.home import folders
+from zactor.home.folders import AlreadyRunning, Home, Lock, command_name, home_of
 from zactor.topology.model import RECORDS, Topology
 from zactor.units import format_duration, format_size, parse_duration
 from zactor.values.text import harmless

@@ -29,7 +29,7 @@ from zactor.cli.common import FAILED, DirOption, JsonOption, print_json, print_t
 from zactor.debug.recording import RING_BYTES
 from zactor.debug.tape import not_compiled
 from zactor.errors import UserError
-from zactor.launchers.folders import SOCKETS, Home, command_name, runtime_folder
+from zactor.home.folders import SOCKETS, Home, command_name, runtime_folder
 from zactor.live.library import library
 from zactor.live.openfiles import CROWDED, PER_CLIENT, PLENTY
 from zactor.live.unixpath import trouble_with_sockets

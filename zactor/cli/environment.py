@@ -11,7 +11,7 @@ import msgspec
 
 from zactor.cli.common import say
 from zactor.errors import UserError
-from zactor.launchers.folders import Home, Lock, command_name
+from zactor.home.folders import Home, Lock, command_name
 from zactor.launchers.forkserver import MARKS_FILE, marks_of_environment
 from zactor.topology.model import STOP_TIMEOUT_NS, Instance, Process, Topology
 

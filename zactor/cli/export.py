@@ -35,13 +35,13 @@ from zactor.cli.exportfiles import ManifestFiles, write_all
 from zactor.cli.topology import FileArgument
 from zactor.cli.wholeruns import need_numpy, place_of, read_run, times_of, write_pieces
 from zactor.errors import UserError
+from zactor.home.folders import make_folder, run_id_after
 from zactor.kubernetes import leftovers
 from zactor.kubernetes.checks import of_quorums, problems
 from zactor.kubernetes.inside import KEYS, Keys
 from zactor.kubernetes.kubectl import Declined, Kubectl
 from zactor.kubernetes.manifests import SECRET_FILE, Manifests, Object, Options, as_yaml
 from zactor.launchers import systemd as units
-from zactor.launchers.folders import make_folder, run_id_after
 from zactor.launchers.remote.shipping import check_hosts
 from zactor.launchers.state.exports import SYSTEMD, check_export, remember_export
 from zactor.live.keys import new_secret

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import msgspec
 
+from zactor.home.folders import make_folder
 from zactor.kubernetes import leftovers
 from zactor.kubernetes.manifests import SECRET_FILE, SECRET_FILES
-from zactor.launchers.folders import make_folder
 from zactor.storage.atomic import put_in_place
 
 IGNORE = ".gitignore"

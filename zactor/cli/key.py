@@ -23,11 +23,11 @@ from zactor.cli.common import (
 )
 from zactor.cli.topology import stopped_topology
 from zactor.errors import UserError
+from zactor.home import client_keys
+from zactor.home.address_books import BOOK
+from zactor.home.folders import KEY_SUFFIX, Home, NotRunning, command_name
 from zactor.kernel.rights import RIGHTS, Right, Rights
-from zactor.launchers import programs
-from zactor.launchers.books import BOOK
 from zactor.launchers.control import Admit, Revoke, ask_launcher
-from zactor.launchers.folders import KEY_SUFFIX, Home, NotRunning, command_name
 from zactor.live.keys import KeyPair, new_secret
 from zactor.live.world import Book
 from zactor.plugins.apart import apart
@@ -66,20 +66,20 @@ def new(
     It takes the place of the topology's name: `zactor ask -t report.key`, or `Client("report.key")`. Whoever has it has
     its rights, until it is revoked.
     """
-    from zactor.launchers.keyhome import KeyFile
+    from zactor.home.keyfile import KeyFile
 
     file = output or Path(f"{name}{KEY_SUFFIX}")
     if file != STANDARD and file.suffix != KEY_SUFFIX:
         raise UserError(f"{file}: the name of a key file ends in {KEY_SUFFIX}, by which it is known")
     place = _find(topology, folder)
     rights = Rights(_checked_name(name), _rights(may), _nodes(place.topology, node or ["*"]))
-    at = programs.addresses_of(place.topology, place.book)
+    at = client_keys.addresses_of(place.topology, place.book)
     if not at:
         raise UserError(
             f"{place.home.name} does not run, and no host says where it listens: "
             "start it first, or give its hosts ports, such as ports: 5000..5099"
         )
-    programs.admitted(place.programs(), "", rights)  # before anything is written
+    client_keys.admitted(place.programs(), "", rights)  # before anything is written
     pair = KeyPair.of(new_secret())
     server = KeyPair.of(place.curve()).public.decode()
     content = KeyFile(place.home.name, name, pair.secret.decode(), server, at, apart(_behind, place.topology, rights))
@@ -132,8 +132,8 @@ class _Place(NamedTuple):
     topology: Topology
     book: Book | None
 
-    def programs(self) -> programs.Programs:
-        return programs.read(self.home) if self.book is None else self.book.programs
+    def programs(self) -> client_keys.Programs:
+        return client_keys.read(self.home) if self.book is None else self.book.programs
 
     def curve(self) -> str:
         """The secret key of the topology."""
@@ -146,7 +146,7 @@ class _Place(NamedTuple):
         """Have its launcher change the keys, or do it here if there is none."""
         if self.book is None:
             self.home.make()
-            programs.write(self.home, request.applied(programs.read(self.home)))
+            client_keys.write(self.home, request.applied(client_keys.read(self.home)))
         else:
             ask_launcher(self.home, request)
 

@@ -33,8 +33,8 @@ from zactor.cli.screen import has_colours
 from zactor.debug.runlog import Event, Log, time_ns
 from zactor.debug.where import Condition, check_fields, paths_in
 from zactor.errors import UserError
+from zactor.home.folders import command_name
 from zactor.kernel.events import LEVELS
-from zactor.launchers.folders import command_name
 from zactor.message import parse_id
 from zactor.units import parse_duration
 from zactor.values.text import did_you_mean

@@ -41,7 +41,7 @@ from zactor.debug.runlog import Event, Log
 from zactor.durability.aside import SetAside
 from zactor.durability.messages import GiveBack, ListAside
 from zactor.errors import ActorFailed, ConnectionLost, Failure, Overloaded, Refused, Unhandled, UserError
-from zactor.launchers.folders import Home, NotRunning, command_name
+from zactor.home.folders import Home, NotRunning, command_name
 from zactor.units import format_duration
 
 app = typer.Typer()

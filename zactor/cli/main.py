@@ -211,7 +211,7 @@ def run(arguments: list[str]) -> int:
         except UserError as problem:
             return _say(str(problem), 1)
     from zactor.cli.common import DEADLINE, FAILED, INTERRUPTED, NOT_RUNNING, OK, USAGE, what_to_do
-    from zactor.launchers.folders import AlreadyRunning, Late, NotRunning, Unreachable, command_name
+    from zactor.home.folders import AlreadyRunning, Late, NotRunning, Unreachable, command_name
     from zactor.topology.diagnostics import TopologyError
 
     try:

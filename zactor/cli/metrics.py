@@ -17,8 +17,8 @@ from typing import Any, NamedTuple
 from zactor.cli.client import TopologyClient
 from zactor.cli.ps import states
 from zactor.errors import UserError, ZactorError
+from zactor.home.folders import Home
 from zactor.kernel.metrics import BOUNDS
-from zactor.launchers.folders import Home
 from zactor.live import status
 
 LOOPBACK = "127.0.0.1"

@@ -16,7 +16,7 @@ import typer
 
 from zactor.cli.common import shown
 from zactor.errors import UserError
-from zactor.launchers.folders import command_name
+from zactor.home.folders import command_name
 from zactor.plugins import registry
 from zactor.plugins.apart import apart
 

@@ -25,8 +25,8 @@ from zactor.cli.common import (
 from zactor.cli.environment import renewed, warn_of_launcher, warn_of_shared
 from zactor.cli.versions import check_states, warn
 from zactor.errors import UserError
+from zactor.home.folders import Home, Lock
 from zactor.launchers.control import Nodes, Verb, chosen
-from zactor.launchers.folders import Home, Lock
 from zactor.topology.model import Process, Topology
 
 app = typer.Typer()

@@ -12,8 +12,8 @@ from typing import NoReturn
 
 from zactor.cli.common import catch_signals, say
 from zactor.errors import UserError
+from zactor.home.folders import Home, NotRunning
 from zactor.kubernetes.kubectl import KUBECTL, Kubectl, is_ready
-from zactor.launchers.folders import Home, NotRunning
 
 _TARGET = re.compile(r"(?:([a-z0-9][a-z0-9-]*)/)?([a-z0-9][a-z0-9_-]*)")
 

@@ -16,8 +16,8 @@ from zactor.cli.client import TopologyClient, connect
 from zactor.cli.common import DirOption, JsonOption, NodeOption, TopologyOption, lost_line, print_json, print_table
 from zactor.cli.nodenames import is_like
 from zactor.errors import AskTimeout, Failure, UserError
+from zactor.home.folders import command_name
 from zactor.kernel.mailroom import TAKEN_BACK
-from zactor.launchers.folders import command_name
 from zactor.values.text import harmless
 
 app = typer.Typer()

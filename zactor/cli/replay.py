@@ -33,9 +33,9 @@ from zactor.debug.replay import OnLog, Outcome, Replay
 from zactor.debug.runlog import Log
 from zactor.debug.whatif import WhatIf
 from zactor.errors import UserError
+from zactor.home.folders import Home
 from zactor.kernel.events import LEVELS
 from zactor.kernel.tap import digest_of
-from zactor.launchers.folders import Home
 from zactor.message import format_id, parse_id
 from zactor.values.text import did_you_mean, harmless
 

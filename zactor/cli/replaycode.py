@@ -19,7 +19,7 @@ from zactor.actor import Actor
 from zactor.debug import capture
 from zactor.debug.capture.listeners import InTurns
 from zactor.debug.recording import Recording
-from zactor.launchers.folders import FILE_SUFFIXES
+from zactor.home.folders import FILE_SUFFIXES
 from zactor.plugins import registry
 from zactor.plugins.apart import quietly
 from zactor.supervision import Supervision

@@ -27,7 +27,7 @@ from zactor.cli.common import (
 )
 from zactor.debug.recording import read
 from zactor.errors import UserError
-from zactor.launchers.folders import Home, NotRunning, command_name
+from zactor.home.folders import Home, NotRunning, command_name
 from zactor.topology.model import Topology
 from zactor.units import format_duration, format_size
 

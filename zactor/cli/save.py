@@ -17,6 +17,7 @@ from zactor.cli.common import DEFAULT_FILE, FAILED, DirOption, TopologyOption, f
 from zactor.cli.take import end_all
 from zactor.cli.topology import confirm_removal, stopped_topology
 from zactor.errors import UserError
+from zactor.home.folders import CLUSTER, AlreadyRunning, Home, NotRunning, make_folder
 from zactor.launchers.backup.archive import (
     STATE,
     SaveHead,
@@ -32,7 +33,6 @@ from zactor.launchers.backup.restoring import check_kinds, memory_of
 from zactor.launchers.backup.transfer import places_of, sources, targets
 from zactor.launchers.changes import listing
 from zactor.launchers.control import IsThere, with_image
-from zactor.launchers.folders import CLUSTER, AlreadyRunning, Home, NotRunning, make_folder
 from zactor.launchers.remote.engine import check_free, survey
 from zactor.launchers.state.files import states_in
 from zactor.launchers.state.memory import Memory, forget, read_memory, write_memory

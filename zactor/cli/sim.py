@@ -37,7 +37,7 @@ from zactor.cli.story import StoryPrinter
 from zactor.debug import capture
 from zactor.debug.capture.listeners import InTurns
 from zactor.errors import UserError
-from zactor.launchers.folders import command_name, make_folder
+from zactor.home.folders import command_name, make_folder
 from zactor.launchers.trial_runs import run_recorded
 from zactor.live.host import die_with_parent
 from zactor.plugins.apart import quietly

@@ -9,8 +9,8 @@ import msgspec
 
 from zactor.cli.common import say
 from zactor.errors import UserError
+from zactor.home.folders import Home, command_name
 from zactor.launchers.changes import Change, differences
-from zactor.launchers.folders import Home, command_name
 from zactor.launchers.remote.engine import Hosts, survey
 from zactor.topology.model import Topology
 

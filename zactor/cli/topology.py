@@ -42,7 +42,7 @@ from zactor.cli.common import (
     write_out,
 )
 from zactor.errors import UserError
-from zactor.launchers.folders import Home, Lock, NotRunning, Unreachable, command_name, running
+from zactor.home.folders import Home, Lock, NotRunning, Unreachable, command_name, running
 from zactor.topology.diagnostics import Diagnostic
 from zactor.topology.graph import FORMATS
 from zactor.topology.model import Topology

@@ -20,8 +20,8 @@ from zactor.cli.common import FAILED, INTERRUPTED, OK, catch_signals, shown
 from zactor.cli.metrics import LOOPBACK, PATH, while_serving
 from zactor.cli.take import Left
 from zactor.errors import UserError
+from zactor.home.folders import Home, command_name
 from zactor.launchers.changes import Change
-from zactor.launchers.folders import Home, command_name
 from zactor.launchers.forkserver import Prepared
 from zactor.launchers.launcher import Launcher, occupied
 from zactor.launchers.processes import StartFailed

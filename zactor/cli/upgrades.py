@@ -11,7 +11,7 @@ from zactor.cli.ps import states
 from zactor.cli.state import copy_of
 from zactor.durability.copies import read_copy
 from zactor.errors import Failure, Refused, UserError
-from zactor.launchers.folders import Home
+from zactor.home.folders import Home
 from zactor.plugins.apart import apart, within
 from zactor.sim.virtual import Virtual
 from zactor.topology.instances import add_instance, kinds_in

@@ -8,9 +8,9 @@ from collections.abc import Collection
 from zactor.cli.client import TopologyClient
 from zactor.cli.common import say
 from zactor.errors import Failure, UserError
+from zactor.home.folders import Home, command_name
 from zactor.kernel.layouts import Layout, misfit
 from zactor.kernel.versions import layouts_of
-from zactor.launchers.folders import Home, command_name
 from zactor.plugins.apart import apart
 from zactor.topology.instances import kinds_in
 from zactor.topology.model import Topology

@@ -17,7 +17,7 @@ from zactor.cli.common import INTERRUPTED, OK, DirOption, SinceOption, TopologyO
 from zactor.cli.runs import fetch_hosts
 from zactor.cli.wholeruns import need_numpy, place_of, times_of, write_pieces
 from zactor.errors import UserError, ZactorError
-from zactor.launchers.folders import Home, command_name
+from zactor.home.folders import Home, command_name
 
 if TYPE_CHECKING:
     from zactor.cli.top import Look

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from zactor.cli.common import STANDARD, given_file, say, shown
 from zactor.cli.runs import home_and_run
 from zactor.errors import UserError
-from zactor.launchers.folders import Home
+from zactor.home.folders import Home
 from zactor.plugins.apart import quietly
 from zactor.storage.atomic import write_output
 from zactor.units import parse_duration

@@ -20,7 +20,7 @@ from zactor.cli.runs import fetch_hosts, home_and_run, nodes_of
 from zactor.debug.crashes import Reports
 from zactor.debug.runlog import Event, Log, stamp_of, time_ns
 from zactor.errors import UserError
-from zactor.launchers.folders import Home, command_name
+from zactor.home.folders import Home, command_name
 from zactor.live.logs import PRINTED
 from zactor.plugins.registry import did_you_mean
 from zactor.units import format_duration

@@ -23,12 +23,12 @@ from zactor.clients.connection import Answer, Joined, Repeated, Shared
 from zactor.clients.subscriptions import AsyncSubscription
 from zactor.durability.session import Calls
 from zactor.errors import ActorStopped, ConnectionLost, Failure, Forbidden, UserError
+from zactor.home.address_books import BOOK, BookFile, Books
+from zactor.home.folders import FILE_SUFFIXES, KEY_SUFFIX, Home, NotRunning, find_running
 from zactor.kernel.cell import Wait
 from zactor.kernel.retries import check_repeatable, is_passing, pauses_ns
 from zactor.kernel.rights import Right
 from zactor.kernel.wire import Inspect, Layouts, Taken
-from zactor.launchers.books import BOOK, BookFile, Books
-from zactor.launchers.folders import FILE_SUFFIXES, KEY_SUFFIX, Home, NotRunning, find_running
 from zactor.live.world import Book
 from zactor.message import BUILT_IN, Message, Ref
 from zactor.plugins.registry import did_you_mean

@@ -27,7 +27,7 @@ from zactor.clients.aio import ClientClosed as ClientClosed
 from zactor.clients.aio import check_usable
 from zactor.clients.connection import CLOSE_S
 from zactor.clients.subscriptions import AsyncSubscription as AsyncSubscription
-from zactor.launchers.folders import Home
+from zactor.home.folders import Home
 from zactor.live.world import Book
 from zactor.message import Message, Ref
 from zactor.units import TimeSpan, to_seconds

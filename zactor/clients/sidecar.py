@@ -40,7 +40,7 @@ def _caller() -> tuple[LiveWorld, str]:
 
 
 class _OwnBooks:
-    """The books that the actor's process gets: see `zactor.launchers.books.Books`."""
+    """The books that the actor's process gets: see `zactor.home.address_books.Books`."""
 
     def __init__(self, world: LiveWorld, node: str) -> None:
         self.name = node

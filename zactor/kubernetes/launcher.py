@@ -10,12 +10,12 @@ import asyncio
 import contextlib
 
 from zactor.errors import UserError
+from zactor.home import client_keys
+from zactor.home.folders import Home
 from zactor.kubernetes.inside import Inside
 from zactor.kubernetes.switchboard import Switchboard
-from zactor.launchers import programs
 from zactor.launchers.changes import renumbered
 from zactor.launchers.control import Control
-from zactor.launchers.folders import Home
 from zactor.launchers.processes import LAUNCHER, Tell
 from zactor.launchers.remote.engine import TAKE_BITS, Hosts
 from zactor.launchers.run import Run
@@ -62,8 +62,8 @@ async def _take(given: Inside, home: Home, tell: Tell, asked: asyncio.Event) -> 
     hosts.use(topology)
     run = Run(topology, home, given.keys.run, hosts, tell)
     run.first_version, run.curve = found.take << TAKE_BITS, home.curve(given.keys.key)
-    run.programs = book.programs or programs.read(home)
-    programs.write(home, run.programs)
+    run.programs = book.programs or client_keys.read(home)
+    client_keys.write(home, run.programs)
     control = Control(run, home, asked.set)
     await control.open()
     try:

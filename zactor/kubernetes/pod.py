@@ -22,9 +22,9 @@ from pathlib import Path
 import msgspec
 
 from zactor.errors import UserError
+from zactor.home.folders import HandHome
 from zactor.kubernetes.inside import Card, Inside, Speaks, inside
 from zactor.kubernetes.layout import HANDS_PORT, STATUS_PORT
-from zactor.launchers.folders import HandHome
 from zactor.launchers.forkserver import Prepared
 from zactor.launchers.local import HOST_LOST
 from zactor.launchers.remote.agent import FILES, STATE_MODE, Hand

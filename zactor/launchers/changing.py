@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, NamedTuple, Self
 
+from zactor.home.folders import command_name
 from zactor.launchers.changes import Change
-from zactor.launchers.folders import command_name
 from zactor.launchers.process_state import Outcome
 from zactor.launchers.resizer import STOPPED, Asking
 from zactor.launchers.state.memory import Consent

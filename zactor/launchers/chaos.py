@@ -22,9 +22,9 @@ import msgspec
 from zactor.debug.recorder import Recorder
 from zactor.debug.recording import RING_BYTES, Mapped
 from zactor.errors import UserError
+from zactor.home.folders import Home
 from zactor.judges.verdict import lines
 from zactor.launchers.control import chosen, fault_of
-from zactor.launchers.folders import Home
 from zactor.launchers.local import Local
 from zactor.launchers.processes import STARTUP_S
 from zactor.launchers.run import Run

@@ -20,13 +20,13 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 import msgspec
 
 from zactor.errors import UserError
+from zactor.home import client_keys
+from zactor.home.folders import Busy, Home, Late, Unreachable, command_name, file_of
 from zactor.kernel.rights import Rights
-from zactor.launchers import programs
 from zactor.launchers.backup.coordinator import TAKE_S
 from zactor.launchers.changes import Change
 from zactor.launchers.changes import chosen as chosen
 from zactor.launchers.faults import between
-from zactor.launchers.folders import Busy, Home, Late, Unreachable, command_name, file_of
 from zactor.launchers.process_state import Outcome
 from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.live.faults import Kind, ProcessFault
@@ -113,9 +113,9 @@ class Admit(msgspec.Struct, frozen=True, tag="admit", forbid_unknown_fields=True
     public: Annotated[str, msgspec.Meta(min_length=40, max_length=40)]
     rights: Rights
 
-    def applied(self, known: programs.Programs) -> programs.Programs:
+    def applied(self, known: client_keys.Programs) -> client_keys.Programs:
         """Return the programs after this change."""
-        return programs.admitted(known, self.public, self.rights)
+        return client_keys.admitted(known, self.public, self.rights)
 
 
 class Revoke(msgspec.Struct, frozen=True, tag="revoke", forbid_unknown_fields=True, omit_defaults=True):
@@ -123,9 +123,9 @@ class Revoke(msgspec.Struct, frozen=True, tag="revoke", forbid_unknown_fields=Tr
 
     name: str
 
-    def applied(self, known: programs.Programs) -> programs.Programs:
+    def applied(self, known: client_keys.Programs) -> client_keys.Programs:
         """Return the programs after this change."""
-        return programs.revoked(known, self.name)
+        return client_keys.revoked(known, self.name)
 
 
 class Down(msgspec.Struct, frozen=True, tag="down", forbid_unknown_fields=True, omit_defaults=True):
@@ -293,7 +293,7 @@ class Control:
         if not self._run.curve:
             raise UserError(f"{self._home.name} runs on this computer alone, where nobody needs a key")
         known = request.applied(self._run.programs)
-        programs.write(self._home, known)
+        client_keys.write(self._home, known)
         await self._run.use_programs(known)
         return Done(Outcome())
 

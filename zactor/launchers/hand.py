@@ -19,8 +19,8 @@ from pathlib import Path
 
 from zactor import moved
 from zactor.errors import UserError
+from zactor.home.folders import AlreadyRunning, HandHome
 from zactor.launchers.backup import transfer
-from zactor.launchers.folders import AlreadyRunning, HandHome
 from zactor.launchers.remote import fetch
 from zactor.launchers.remote.agent import FILES, PLACES, SERVE, SOCKET, START_S, STATE_MODE, Hand, _now_s
 from zactor.live.unixpath import reachable

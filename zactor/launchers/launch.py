@@ -23,7 +23,7 @@ from pathlib import Path
 from zactor.clients.aio import AsyncClient
 from zactor.clients.blocking import Client
 from zactor.errors import UserError
-from zactor.launchers.folders import AlreadyRunning, Home, command_name, home_of
+from zactor.home.folders import AlreadyRunning, Home, command_name, home_of
 from zactor.launchers.launcher import Launcher, occupied
 from zactor.launchers.processes import STARTUP_S, StartFailed
 from zactor.live.loop import NodeLoop

@@ -14,9 +14,9 @@ from collections.abc import Coroutine, Iterator, Mapping
 from typing import Any
 
 from zactor.errors import UserError
-from zactor.launchers import programs
+from zactor.home import client_keys
+from zactor.home.folders import AlreadyRunning, Home, file_of
 from zactor.launchers.control import Control
-from zactor.launchers.folders import AlreadyRunning, Home, file_of
 from zactor.launchers.forkserver import Prepared
 from zactor.launchers.inline import Inline
 from zactor.launchers.local import Engine, Local
@@ -110,12 +110,12 @@ class Launcher:
         self.run.first_version = found.take << TAKE_BITS
         newest = found.newest
         if newest is None or newest.book is None:
-            self.run.curve, self.run.programs = self._home.curve(), programs.read(self._home)
+            self.run.curve, self.run.programs = self._home.curve(), client_keys.read(self._home)
             hosts_of = self.run.topology.hosts
             await self._launch(startup_s, {Place(name, hosts_of[name]).key: why for name, why in found.away.items()})
         else:
             self.run.curve, self.run.programs = self._home.curve(newest.book.curve), newest.book.programs
-            programs.write(self._home, newest.book.programs)
+            client_keys.write(self._home, newest.book.programs)
             self._keeper.use(self.run.topology)
             self.run.prepared.set()
             await self.run.resume(newest.book, startup_s)

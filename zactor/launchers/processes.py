@@ -22,16 +22,16 @@ import msgspec
 
 from zactor.clocks import hlc
 from zactor.errors import UserError, ZactorError
+from zactor.home.client_keys import Programs, kinds_of
+from zactor.home.folders import Home
+from zactor.home.runfiles import RunFiles
 from zactor.launchers.backup.coordinator import Images
 from zactor.launchers.crash_reports import Reporter
 from zactor.launchers.faults import Faults
-from zactor.launchers.folders import Home
 from zactor.launchers.forkserver import MARKS_FILE, marks_of_environment
 from zactor.launchers.local import HOST_LOST, Engine
 from zactor.launchers.process_state import STOP_S as STOP_S
 from zactor.launchers.process_state import STOPPED_FILE, LaunchedProcess, NodeState, Outcome, how
-from zactor.launchers.programs import Programs, kinds_of
-from zactor.launchers.runfiles import RunFiles
 from zactor.launchers.stops import Stops
 from zactor.live.host import Assignment, Report
 from zactor.live.logs import Lines

@@ -9,9 +9,9 @@ from typing import Any
 
 from zactor.actor import Actor
 from zactor.errors import Refused, Unhandled, UserError
+from zactor.home.folders import command_name
 from zactor.kernel.cell import Wait
 from zactor.launchers.changes import listing
-from zactor.launchers.folders import command_name
 from zactor.launchers.process_state import Outcome
 from zactor.live.world import Book, LiveWorld
 from zactor.message import CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS, Message, Ref

@@ -14,10 +14,10 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mappi
 import msgspec
 
 from zactor.errors import UserError
+from zactor.home.folders import Busy as Busy
+from zactor.home.folders import Home, command_name
 from zactor.launchers.changes import Change, check_hosts, check_moves, differences, renumbered
 from zactor.launchers.changing import Changing, Step
-from zactor.launchers.folders import Busy as Busy
-from zactor.launchers.folders import Home, command_name
 from zactor.launchers.local import Engine
 from zactor.launchers.process_state import LaunchedProcess, Outcome
 from zactor.launchers.processes import LAUNCHER as LAUNCHER

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from zactor.errors import UserError
-from zactor.launchers.folders import file_of
+from zactor.home.folders import file_of
 from zactor.launchers.remote import connection
 from zactor.launchers.remote.shipping import inherited
 from zactor.launchers.remote.sources import gathered_in

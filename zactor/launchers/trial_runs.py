@@ -19,8 +19,8 @@ from zactor.debug.crashes import Reports
 from zactor.debug.recorder import Recorder
 from zactor.debug.recording import Memory
 from zactor.debug.trialnote import FILE, TRUE_NS, Hit, Placed, TrialNote
+from zactor.home.folders import command_name, make_folder
 from zactor.kernel import Kernel
-from zactor.launchers.folders import command_name, make_folder
 from zactor.launchers.processes import file_stem
 from zactor.live.logs import Lines
 from zactor.sim import runner

@@ -21,7 +21,7 @@ import msgspec
 from crc32c import crc32c
 
 from zactor.errors import UserError
-from zactor.launchers.folders import UNFINISHED, Home, make_folder
+from zactor.home.folders import UNFINISHED, Home, make_folder
 from zactor.live.image import PIECE_SIZE
 from zactor.storage.atomic import sync, sync_all
 from zactor.topology.model import Topology

@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable
 from pathlib import Path
 
 from zactor.errors import UserError
-from zactor.launchers.folders import Late
+from zactor.home.folders import Late
 from zactor.launchers.process_state import LaunchedProcess
 from zactor.live.host import Report
 from zactor.live.image import ImageStep, forget_all_images

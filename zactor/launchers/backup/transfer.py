@@ -20,8 +20,8 @@ from typing import IO, Protocol, Self
 import msgspec
 
 from zactor.errors import Corrupt, UserError
+from zactor.home.folders import Home
 from zactor.launchers.backup.archive import Replacement
-from zactor.launchers.folders import Home
 from zactor.launchers.remote import ssh
 from zactor.launchers.remote.agent import STATE_MODE
 from zactor.launchers.remote.connection import is_this_computer, words_for

@@ -26,14 +26,14 @@ from typing import Any
 import msgspec
 
 from zactor.errors import UserError
-from zactor.launchers.folders import HandHome, file_of
+from zactor.home.folders import HandHome, file_of
+from zactor.home.runfiles import RunFiles
 from zactor.launchers.forkserver import Prepared
 from zactor.launchers.local import HOST_LOST, Child, Local
 from zactor.launchers.remote.protocol import NEW_S, Desk, Greet, Order, Word
 from zactor.launchers.remote.reachability import unreachable
 from zactor.launchers.remote.sources import checksum
 from zactor.launchers.remote.stream import Garbled
-from zactor.launchers.runfiles import RunFiles
 from zactor.live.host import Assignment, Report
 from zactor.live.unixpath import reachable
 from zactor.live.world import Book

@@ -19,7 +19,7 @@ from pathlib import Path
 import msgspec
 
 from zactor.errors import UserError
-from zactor.launchers.folders import command_name
+from zactor.home.folders import command_name
 from zactor.launchers.local import HOST_LOST, Engine, Handle, Last, OnExit, OnReport, Told
 from zactor.launchers.remote.connection import Way, look, route_to
 from zactor.launchers.remote.protocol import PROTOCOL, Greet, Kept, Met, Order, Word

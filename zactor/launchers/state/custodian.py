@@ -20,10 +20,10 @@ import msgspec
 from msgspec.structs import replace
 
 from zactor.errors import Corrupt, UserError
+from zactor.home.address_books import BOOK
+from zactor.home.folders import Home, command_name, file_of
 from zactor.launchers.backup.transfer import files_at
-from zactor.launchers.books import BOOK
 from zactor.launchers.changes import listing
-from zactor.launchers.folders import Home, command_name, file_of
 from zactor.launchers.state.files import Job, Result, Survey, note_for
 from zactor.launchers.state.memory import MEMORY, Consent, Memory, Place, Record, place_of, read_memory, write_memory
 from zactor.launchers.state.plan import Look, StatePlan, Wish, group_of, named, plan_state

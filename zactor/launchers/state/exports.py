@@ -10,8 +10,8 @@ import re
 from collections.abc import Collection
 
 from zactor.errors import UserError
+from zactor.home.folders import Home, command_name, make_folder
 from zactor.launchers.changes import chosen, listing
-from zactor.launchers.folders import Home, command_name, make_folder
 from zactor.launchers.state.custodian import Keeper
 from zactor.launchers.state.memory import NO_CONSENT, Memory, Place, Record, read_memory, write_memory
 from zactor.topology.model import Node, Topology

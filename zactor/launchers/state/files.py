@@ -19,7 +19,7 @@ import msgspec
 
 from zactor.durability.batches import States
 from zactor.errors import UserError
-from zactor.launchers.folders import HandHome, Home
+from zactor.home.folders import HandHome, Home
 from zactor.live import homefiles
 from zactor.live.image import IMAGES, PIECE_SIZE
 from zactor.live.stamps import STAMP, entries_of, has_content, read_stamp

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from zactor.errors import UserError
-from zactor.launchers.folders import Home
+from zactor.home.folders import Home
 from zactor.storage.atomic import sync, write_whole
 from zactor.storage.statefolder import DURABLE
 from zactor.topology.model import Host, Process, Topology

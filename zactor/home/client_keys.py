@@ -12,8 +12,8 @@ from itertools import chain, zip_longest
 import msgspec
 
 from zactor.errors import UserError
+from zactor.home.folders import Home
 from zactor.kernel.rights import Rights
-from zactor.launchers.folders import Home
 from zactor.live import addresses
 from zactor.live.sockets import BESIDE
 from zactor.live.world import Book

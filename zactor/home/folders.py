@@ -35,7 +35,7 @@ from zactor.storage.atomic import make_folders, sync, write_whole
 from zactor.topology.model import Instance, Topology
 
 if TYPE_CHECKING:
-    from zactor.launchers.books import Books
+    from zactor.home.address_books import Books
 
 RUNS_KEPT = 10
 
@@ -171,7 +171,7 @@ class Home:
 
     def books(self) -> Books:
         """Return the books of the current runs, for a client."""
-        from zactor.launchers.books import BookFile  # slow to import
+        from zactor.home.address_books import BookFile  # slow to import
 
         return BookFile(self)
 
@@ -392,7 +392,7 @@ def find_running(topology: str | None, folder: Path | None, mend: str) -> tuple[
     `mend` says in that error how to choose one. `topology` may also be the key file of a program.
     """
     if topology is not None and topology.endswith(KEY_SUFFIX):
-        from zactor.launchers.keyhome import KeyHome  # slow to import, and most verbs do not need it
+        from zactor.home.keyfile import KeyHome  # slow to import, and most verbs do not need it
 
         program = KeyHome(Path(topology))
         return program, program.running()

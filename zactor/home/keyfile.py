@@ -14,7 +14,7 @@ from typing import Annotated, Any
 import msgspec
 
 from zactor.errors import UserError
-from zactor.launchers.folders import Home, Lock, NotRunning
+from zactor.home.folders import Home, Lock, NotRunning
 from zactor.live.inquiry import Inquiry
 from zactor.live.keys import KeyPair
 from zactor.live.sockets import BESIDE
@@ -111,7 +111,7 @@ class KeyHome(Home):
 
 
 class ReceivedBooks:
-    """The books of a topology that its processes send to a program: see `zactor.launchers.books.Books`."""
+    """The books of a topology that its processes send to a program: see `zactor.home.address_books.Books`."""
 
     def __init__(self, path: Path, key: KeyFile, keep: Callable[[Book], None]) -> None:
         self.name = key.topology

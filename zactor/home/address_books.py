@@ -8,7 +8,7 @@ from typing import Protocol
 import msgspec
 
 from zactor.errors import UserError
-from zactor.launchers.folders import Home
+from zactor.home.folders import Home
 from zactor.live.world import Book
 
 BOOK = "book.json"
