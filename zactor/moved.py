@@ -85,6 +85,8 @@ MOVED = {f"zactor.{name}": f"zactor.kernel.{name}" for name in _KERNEL.split()} 
     "zactor.launchers.keyhome": "zactor.home.keyfile",
     "zactor.launchers.programs": "zactor.home.client_keys",
     "zactor.launchers.runfiles": "zactor.home.runfiles",
+    "zactor.launchers.chaos": "zactor.trials.chaos",
+    "zactor.launchers.trial_runs": "zactor.trials.recorded_sim",
 }
 """The old name of each module, and its name today."""
 

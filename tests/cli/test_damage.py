@@ -10,7 +10,7 @@ import pytest
 from tests.sim import stage
 from zactor.cli.main import run
 from zactor.debug import recording
-from zactor.launchers.trial_runs import run_recorded
+from zactor.trials.recorded_sim import run_recorded
 
 NAME = "register.1.rec"
 

@@ -10,9 +10,9 @@ import pytest
 
 from tests.sim import stage
 from zactor.cli.main import run
-from zactor.launchers.trial_runs import run_recorded
 from zactor.topology.model import Topology
 from zactor.topology.read import read
+from zactor.trials.recorded_sim import run_recorded
 
 FILES = Path(__file__).parents[2] / "configs" / "files-trial.yaml"
 

@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from tests.sim import stage
-from zactor.launchers.chaos import schedule_of
 from zactor.sim import runner
 from zactor.sim.world import Knobs, Simulation
 from zactor.topology.hosts import off_hosts
 from zactor.topology.model import Topology
 from zactor.topology.read import read
+from zactor.trials.chaos import schedule_of
 
 HOSTS = """\
 hosts:

@@ -29,11 +29,11 @@ from zactor.cli.common import (
     shown,
 )
 from zactor.home.folders import Home, command_name, file_of
-from zactor.launchers.chaos import Found, Say, Trial, on_a_copy
 from zactor.launchers.processes import StartFailed
 from zactor.plugins.apart import quietly
 from zactor.sim import runner
 from zactor.topology.model import Topology
+from zactor.trials.chaos import Found, Say, Trial, on_a_copy
 
 app = typer.Typer()
 

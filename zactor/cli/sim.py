@@ -38,7 +38,6 @@ from zactor.debug import capture
 from zactor.debug.capture.listeners import InTurns
 from zactor.errors import UserError
 from zactor.home.folders import command_name, make_folder
-from zactor.launchers.trial_runs import run_recorded
 from zactor.live.host import die_with_parent
 from zactor.plugins.apart import quietly
 from zactor.sim import runner
@@ -49,6 +48,7 @@ from zactor.sim.world import Log
 from zactor.topology.environment import shared
 from zactor.topology.loading import GivenTopology
 from zactor.topology.model import Topology
+from zactor.trials.recorded_sim import run_recorded
 from zactor.version import VERSION
 
 app = typer.Typer()

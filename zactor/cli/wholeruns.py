@@ -52,9 +52,9 @@ def _of_bundle(path: Path, folder: Path | None, text: str | None = None) -> Path
     """Return the recordings that were made with a bundle. Without them, it is simulated again."""
     from zactor.cli.sim import bundles_of
     from zactor.debug.trialnote import FILE
-    from zactor.launchers.trial_runs import run_recorded
     from zactor.sim import runner
     from zactor.sim.bundle import read_bundle
+    from zactor.trials.recorded_sim import run_recorded
 
     bundle = read_bundle(path, text)
     with contextlib.suppress(OSError):
