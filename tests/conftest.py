@@ -19,7 +19,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-from zactor.live.host import calm_collector
+from zactor.live.process import calm_collector
 
 UNTIMED = settings(settings(), deadline=None, suppress_health_check=[HealthCheck.too_slow])
 

@@ -16,7 +16,7 @@ from zactor.cli import top
 from zactor.cli.metrics import exposition
 from zactor.kernel.inspection import early_warnings
 from zactor.kernel.metrics import BEYOND, NAMES_MAX, Measures
-from zactor.live.lookout import LOOKS_MIN, Lookout
+from zactor.live.health import LOOKS_MIN, Lookout
 from zactor.testing import Simulated, Stage
 
 ROW: dict[str, Any] = dict(node="meter", process="meter", state="ready", mailbox=0, restarts=0, process_restarts=0)  # noqa: C408

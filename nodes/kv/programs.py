@@ -18,7 +18,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 from zactor.errors import UserError
-from zactor.live.leftovers import Pidfd, end_all, is_marked
+from zactor.live.orphans import Pidfd, end_all, is_marked
 
 LOOK_S = 0.02
 LOOK_S_MAX = 0.25

@@ -12,7 +12,7 @@ import time
 from queue import SimpleQueue
 from threading import Thread
 
-from zactor.live import addresses
+from zactor.live.net import addresses
 
 CHUNK_BYTES = 1 << 20
 

@@ -21,9 +21,9 @@ from tests.bench.harness import Bar, Bench, Measure, Peer, Row, Scale, median_us
 from tests.bench.kernel import CROWD, HERE, topology
 from zactor import Actor, Message, Ref
 from zactor.clients.blocking import AsyncClient
-from zactor.live.host import calm_allocator, calm_collector
-from zactor.live.keys import KeyPair, new_secret
-from zactor.live.sockets import BESIDE
+from zactor.live.net.curve import KeyPair, new_secret
+from zactor.live.net.sockets import BESIDE
+from zactor.live.process import calm_allocator, calm_collector
 from zactor.live.world import Book, BookEntry, LiveWorld
 
 TRIP_MS = 40

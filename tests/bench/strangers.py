@@ -12,7 +12,7 @@ import sys
 
 import zmq
 
-from zactor.live import addresses
+from zactor.live.net import addresses
 
 GREETING = b"\xff" + bytes(8) + b"\x7f\x03\x01" + b"CURVE".ljust(20, b"\0") + b"\1" + bytes(31)
 """What a server that encrypts says first (ZMTP 3.1)."""

@@ -21,7 +21,7 @@ from zactor.errors import Overloaded
 from zactor.home.folders import Home
 from zactor.launchers.local import Engine, Handle, Local, OnExit, OnReport
 from zactor.launchers.run import Run, file_stem
-from zactor.live.host import Assignment
+from zactor.live.process import Assignment
 from zactor.live.world import BookEntry
 from zactor.message import Message
 from zactor.topology.model import Topology, Transport

@@ -15,7 +15,7 @@ import pytest
 
 from tests.conformance import on_live, on_sim, on_virtual
 from tests.conformance.stage import Program
-from zactor.live.keys import new_secret
+from zactor.live.net.curve import new_secret
 from zactor.topology.model import TRANSPORTS, Transport
 
 PROGRAMS = (

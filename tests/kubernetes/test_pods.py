@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.docs.pages import ROOT
-from zactor.live.keys import new_secret
+from zactor.live.net.curve import new_secret
 
 STORY = """
 set -eu; ip link set lo up

@@ -14,9 +14,9 @@ from zactor.launchers import local
 from zactor.launchers.local import Handle, Last, OnExit, OnReport
 from zactor.launchers.process_state import Outcome
 from zactor.launchers.run import Run
+from zactor.live.cow_snapshot import ImageStep
 from zactor.live.faults import ProcessFault
-from zactor.live.host import Assignment, Report
-from zactor.live.image import ImageStep
+from zactor.live.process import Assignment, Report
 from zactor.live.world import Book
 from zactor.topology.model import Instance, Process, Restart, Topology
 

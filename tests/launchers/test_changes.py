@@ -12,7 +12,7 @@ from zactor.cli.change import _apply
 from zactor.errors import UserError
 from zactor.launchers.changes import VALUE_LENGTH_MAX, check_moves, differences, renumbered
 from zactor.launchers.state.memory import Consent
-from zactor.live.host import encode_line
+from zactor.live.process import encode_line
 from zactor.message import CLIENT_NUMBER
 from zactor.topology.model import Host, Instance, Node, Process, Restart, Topology
 

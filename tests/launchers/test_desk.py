@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from zactor.launchers.remote.protocol import NEW_S, PROTOCOL, Desk, Greet, Met, Word
-from zactor.live.host import Report
+from zactor.live.process import Report
 
 
 def desk(take: int = 0) -> Desk:

@@ -13,7 +13,7 @@ from zactor.errors import UserError
 from zactor.launchers.control import fault_of
 from zactor.launchers.faults import TIME_IS_UP
 from zactor.live.faults import ProcessFault
-from zactor.live.host import Report
+from zactor.live.process import Report
 
 FULL_S = 20.0
 SOON_S = 0.001

@@ -19,7 +19,7 @@ from zactor.launchers.remote.agent import Hand
 from zactor.launchers.remote.connection import Way
 from zactor.launchers.remote.engine import Guest, Hosts
 from zactor.launchers.remote.protocol import PROTOCOL, Greet, Met, Order, Word
-from zactor.live.host import Assignment
+from zactor.live.process import Assignment
 from zactor.topology.model import Host, Instance
 from zactor.values.words import encode
 

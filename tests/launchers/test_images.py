@@ -13,8 +13,8 @@ from tests.launchers.story import SLOW, Story, instance, topology
 from zactor.errors import UserError
 from zactor.home.folders import Late
 from zactor.launchers.backup import coordinator as images
-from zactor.live.host import Report
-from zactor.live.image import IMAGES, ImageStep
+from zactor.live.cow_snapshot import IMAGES, ImageStep
+from zactor.live.process import Report
 
 FULL_S = 20.0
 

@@ -10,7 +10,7 @@ import pytest
 
 from zactor.errors import UserError
 from zactor.home.keyfile import KeyHome, ReceivedBooks
-from zactor.live.keys import KeyPair, new_secret
+from zactor.live.net.curve import KeyPair, new_secret
 from zactor.live.world import Book, BookEntry
 
 

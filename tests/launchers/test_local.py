@@ -10,7 +10,7 @@ import pytest
 
 from tests.live.running import PATIENCE_S, alive, eventually_in_loop
 from zactor.launchers.local import Local
-from zactor.live.host import Assignment, Report
+from zactor.live.process import Assignment, Report
 from zactor.live.world import Book, BookEntry
 from zactor.topology.model import PEER_TIMEOUT_NS, Instance
 

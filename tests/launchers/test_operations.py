@@ -13,7 +13,7 @@ from zactor.errors import UserError
 from zactor.launchers.changes import Change
 from zactor.launchers.local import HOST_LOST
 from zactor.launchers.run import Busy
-from zactor.live.host import Report
+from zactor.live.process import Report
 from zactor.topology.model import Host, Restart, Topology
 
 FULL_S = 20.0

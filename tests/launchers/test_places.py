@@ -12,7 +12,7 @@ from zactor.errors import UserError
 from zactor.home.folders import HandHome, Home
 from zactor.launchers.backup.transfer import Task, There, places_of
 from zactor.launchers.remote.agent import STATE_MODE
-from zactor.live.image import IMAGES
+from zactor.live.cow_snapshot import IMAGES
 from zactor.topology.model import Host, Instance, Process, Topology
 
 

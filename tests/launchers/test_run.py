@@ -13,7 +13,7 @@ import pytest
 from tests.launchers.story import SLOW, Story, instance, life, pair, topology
 from zactor.errors import UserError
 from zactor.launchers.processes import LOG, StartFailed
-from zactor.live.host import Report
+from zactor.live.process import Report
 from zactor.live.world import Book
 from zactor.topology.model import Restart
 

@@ -29,7 +29,7 @@ from zactor.launchers.backup.archive import (
     new_save,
     read_save,
 )
-from zactor.live.image import Image
+from zactor.live.cow_snapshot import Image
 
 CRASHED = 9
 

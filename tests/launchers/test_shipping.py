@@ -22,7 +22,7 @@ from zactor.launchers.remote.protocol import Order
 from zactor.launchers.remote.scan import scan
 from zactor.launchers.remote.shipping import check_hosts, for_host
 from zactor.launchers.remote.sources import Shipment, checksum
-from zactor.live.host import Assignment
+from zactor.live.process import Assignment
 from zactor.topology.loading import GivenTopology
 
 FAR = "name: t\nhosts: {b: {address: 127.0.0.1, ssh: b}}\n"

@@ -23,7 +23,7 @@ from typing import NoReturn
 
 from zactor.cli import main
 from zactor.launchers.forkserver import _adopt
-from zactor.live.leftovers import Pidfd
+from zactor.live.orphans import Pidfd
 from zactor.live.prepared import ROOM, STREAMS, _fork, _show_command_line
 from zactor.plugins import registry
 

@@ -15,11 +15,11 @@ from tests.live.test_host import assignment
 from tests.live.test_sockets import Bare
 from tests.live.test_strangers import is_shut, shake_hands
 from zactor.errors import UserError
-from zactor.live import addresses, transport
-from zactor.live.addresses import to_listen
-from zactor.live.host import NodeProcess
-from zactor.live.keys import KeyPair, new_secret
-from zactor.live.sockets import BESIDE
+from zactor.live.net import addresses, transport
+from zactor.live.net.addresses import to_listen
+from zactor.live.net.curve import KeyPair, new_secret
+from zactor.live.net.sockets import BESIDE
+from zactor.live.process import NodeProcess
 from zactor.live.world import LiveWorld
 
 NAMES = {"store.example": "10.0.0.2", "this-computer": "127.0.1.1", "six.example": "fd00::2"}

@@ -17,7 +17,7 @@ from tests.live.running import PATIENCE_S, Launched, eventually_in_loop, kind, p
 from zactor.debug import recording
 from zactor.errors import ActorFailed, UserError
 from zactor.live import disk
-from zactor.live.host import BECAUSE_LENGTH_MAX, Assignment, NodeProcess, Report
+from zactor.live.process import BECAUSE_LENGTH_MAX, Assignment, NodeProcess, Report
 from zactor.live.world import Book, BookEntry
 from zactor.storage.statefolder import STATE_FORMAT, StateNote
 from zactor.topology.model import PEER_TIMEOUT_NS, Instance
@@ -349,7 +349,7 @@ def test_what_is_sent_while_a_host_stops_leaves_before_it_ends(tmp_path: Path, r
 def test_the_memory_of_large_messages_is_used_again() -> None:
     program = """if True:
         import resource
-        from zactor.live.host import calm_allocator
+        from zactor.live.process import calm_allocator
 
         def churn():
             messages = [bytes(256 << 10) for _ in range(4)]

@@ -14,8 +14,8 @@ import pytest
 from tests.live.running import eventually_in_loop
 from tests.live.test_disk import Rig, arbitrary, run
 from zactor.live import disk
+from zactor.live.cow_snapshot import IMAGES, Image, forget_all_images
 from zactor.live.disk import INLINE_BYTES
-from zactor.live.image import IMAGES, Image, forget_all_images
 from zactor.world import Append, Remove
 
 pytestmark = pytest.mark.live

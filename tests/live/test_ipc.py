@@ -15,8 +15,8 @@ import zmq
 from tests.live.running import eventually_in_loop
 from tests.live.test_sockets import Bare
 from zactor.kernel.wire import CONTROL, MAIL
-from zactor.live import zmtp
-from zactor.live.transport import HIGH_WATER_FRAMES, PARTS_MAX
+from zactor.live.net import zmtp
+from zactor.live.net.transport import HIGH_WATER_FRAMES, PARTS_MAX
 
 pytestmark = pytest.mark.live
 

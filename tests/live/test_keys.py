@@ -18,8 +18,8 @@ from zactor.actor import Actor, on
 from zactor.errors import ConnectionLost
 from zactor.kernel.rights import Rights
 from zactor.kernel.wire import CONTROL, MAIL
-from zactor.live import addresses, keys, sockets
-from zactor.live.keys import KeyPair, new_secret
+from zactor.live.net import addresses, curve, sockets
+from zactor.live.net.curve import KeyPair, new_secret
 from zactor.live.world import Book, BookEntry, LiveWorld
 from zactor.message import Message, Ref
 
@@ -122,7 +122,7 @@ def half_a_handshake() -> bytes:
     with socket.create_server(("127.0.0.1", 0)) as server, zmq.Context() as context:
         dealer = context.socket(zmq.DEALER)
         dealer.linger = 0
-        keys.secure(dealer, KeyPair.of(OURS), is_bound=False)
+        curve.secure(dealer, KeyPair.of(OURS), is_bound=False)
         dealer.connect(f"tcp://127.0.0.1:{server.getsockname()[1]}")
         connection, _ = server.accept()
         with connection:

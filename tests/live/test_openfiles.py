@@ -19,7 +19,7 @@ from nodes.hello.messages import Greet
 from tests.live.running import PATIENCE_S, Launched, eventually
 from zactor.clients.blocking import AsyncClient
 from zactor.errors import ConnectionLost
-from zactor.live.openfiles import ENOUGH, raise_limit
+from zactor.live.net.openfiles import ENOUGH, raise_limit
 
 pytestmark = pytest.mark.live
 

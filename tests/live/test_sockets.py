@@ -19,9 +19,9 @@ from tests.live.running import eventually_in_loop
 from tests.live.test_strangers import connect
 from zactor.actor import Actor, on
 from zactor.kernel.wire import CONTROL, MAIL
-from zactor.live import addresses, doorkeeper, sockets, tcp, zmtp
-from zactor.live.keys import new_secret
-from zactor.live.sockets import Sockets
+from zactor.live.net import addresses, sockets, tcp, tcp_monitor, zmtp
+from zactor.live.net.curve import new_secret
+from zactor.live.net.sockets import Sockets
 from zactor.live.world import Book, BookEntry, LiveWorld
 from zactor.message import Message, Ref
 
@@ -227,7 +227,7 @@ def test_whoever_came_and_went_while_nobody_looked_does_not_keep_the_sockets_ope
 def test_those_who_came_at_once_are_heard_before_anybody_is_shut_out_for_his_silence(
     runtime: Path, way: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("zactor.live.transport.STRANGERS_MAX", 10)
+    monkeypatch.setattr("zactor.live.net.transport.STRANGERS_MAX", 10)
     count = 100
 
     async def main() -> None:
@@ -270,7 +270,7 @@ def test_a_connection_that_nobody_answers_is_begun_anew(monkeypatch: pytest.Monk
             a, again = Bare("a"), []
             a.connect("b", 1, f"{where}|{where}")
             a.send("b", MAIL, b"mail", [])
-            monitor = doorkeeper.Monitor(
+            monitor = tcp_monitor.Monitor(
                 dealer_of(a, MAIL), zmq.EVENT_CONNECT_RETRIED, lambda *event: again.append(event)
             )
             await eventually_in_loop(lambda: len(again) >= 3)

@@ -24,10 +24,10 @@ from hypothesis import strategies as st
 from tests.live.running import PATIENCE_S, Launched, eventually, kind, resident_bytes, word
 from zactor.kernel.lane import Batch, frame
 from zactor.kernel.wire import FRAME_SIZE_MAX, PROTOCOL_VERSION, PROTOCOLS, SOCKET_SIZE_MAX, decode_frame
-from zactor.live import addresses
-from zactor.live.sockets import BESIDE
-from zactor.live.transport import PARTS_MAX, REFUSED_MAX
-from zactor.live.unixpath import reachable
+from zactor.live.net import addresses
+from zactor.live.net.sockets import BESIDE
+from zactor.live.net.transport import PARTS_MAX, REFUSED_MAX
+from zactor.live.net.unixpath import reachable
 from zactor.message import encode
 
 pytestmark = pytest.mark.live

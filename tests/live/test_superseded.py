@@ -15,7 +15,7 @@ from zactor.clients.blocking import AsyncClient
 from zactor.home.folders import Home
 from zactor.launchers.local import Engine, Handle, Local, OnExit, OnReport
 from zactor.launchers.run import Run
-from zactor.live.host import Assignment
+from zactor.live.process import Assignment
 from zactor.topology import read
 from zactor.topology.model import TRANSPORTS, Transport
 

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from tests.live.running import eventually_in_loop
-from zactor.live.keys import new_secret
-from zactor.live.tunnel import PIECE_BYTES, PIECES_MAX, Caller, Exchange, Tunnel
+from zactor.live.net.curve import new_secret
+from zactor.live.net.tunnel import PIECE_BYTES, PIECES_MAX, Caller, Exchange, Tunnel
 
 pytestmark = pytest.mark.live
 

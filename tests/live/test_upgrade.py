@@ -42,7 +42,12 @@ CHANGES = {
 }
 """How a later version differs: by its number, and the protocol that it speaks with its like."""
 
-LONGER = {"kernel/wire.py": "Hello", "journal.py": "Writer", "live/host.py": "Report", "launchers/control.py": "Nodes"}
+LONGER = {
+    "kernel/wire.py": "Hello",
+    "journal.py": "Writer",
+    "live/process.py": "Report",
+    "launchers/control.py": "Nodes",
+}
 """Structs that have a field more there: a greeting, the head of a journal, a report to the launcher, and a request."""
 
 CLIENTS = 4

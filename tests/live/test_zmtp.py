@@ -8,8 +8,8 @@ from random import Random
 
 import pytest
 
-from zactor.live import zmtp
-from zactor.live.zmtp import COMMAND, DEALER, GREETING, ROUTER, Broken, Decoder, command, header
+from zactor.live.net import zmtp
+from zactor.live.net.zmtp import COMMAND, DEALER, GREETING, ROUTER, Broken, Decoder, command, header
 
 OPENING = zmtp.opening(DEALER, b"me")
 

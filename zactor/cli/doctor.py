@@ -30,9 +30,9 @@ from zactor.debug.recording import RING_BYTES
 from zactor.debug.tape import not_compiled
 from zactor.errors import UserError
 from zactor.home.folders import SOCKETS, Home, command_name, runtime_folder
-from zactor.live.library import library
-from zactor.live.openfiles import CROWDED, PER_CLIENT, PLENTY
-from zactor.live.unixpath import trouble_with_sockets
+from zactor.live.net.openfiles import CROWDED, PER_CLIENT, PLENTY
+from zactor.live.net.unixpath import trouble_with_sockets
+from zactor.live.net.zmq_info import library
 from zactor.plugins import registry
 from zactor.plugins.apart import apart
 from zactor.units import format_size

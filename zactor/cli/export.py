@@ -44,7 +44,7 @@ from zactor.kubernetes.manifests import SECRET_FILE, Manifests, Object, Options,
 from zactor.launchers import systemd as units
 from zactor.launchers.remote.shipping import check_hosts
 from zactor.launchers.state.exports import SYSTEMD, check_export, remember_export
-from zactor.live.keys import new_secret
+from zactor.live.net.curve import new_secret
 from zactor.version import VERSION
 
 app = typer.Typer(no_args_is_help=True)

@@ -28,7 +28,7 @@ from zactor.home.address_books import BOOK
 from zactor.home.folders import KEY_SUFFIX, Home, NotRunning, command_name
 from zactor.kernel.rights import RIGHTS, Right, Rights
 from zactor.launchers.control import Admit, Revoke, ask_launcher
-from zactor.live.keys import KeyPair, new_secret
+from zactor.live.net.curve import KeyPair, new_secret
 from zactor.live.world import Book
 from zactor.plugins.apart import apart
 from zactor.topology.model import NAME_LENGTH_MAX, Topology

@@ -19,7 +19,7 @@ from zactor.cli.ps import states
 from zactor.errors import UserError, ZactorError
 from zactor.home.folders import Home
 from zactor.kernel.metrics import BOUNDS
-from zactor.live import status
+from zactor.live import http as status
 
 LOOPBACK = "127.0.0.1"
 PATH = status.METRICS

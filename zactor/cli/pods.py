@@ -65,7 +65,7 @@ def run_launcher(file: Path) -> None:
     from zactor.kubernetes.launcher import launch
     from zactor.kubernetes.layout import STATUS_PORT
     from zactor.launchers.launcher import occupied
-    from zactor.live.status import listening, serving
+    from zactor.live.http import listening, serving
 
     given = inside(file)
     home = Home(given.folder, given.topology.name)

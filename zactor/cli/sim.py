@@ -38,7 +38,7 @@ from zactor.debug import capture
 from zactor.debug.capture.listeners import InTurns
 from zactor.errors import UserError
 from zactor.home.folders import command_name, make_folder
-from zactor.live.host import die_with_parent
+from zactor.live.process import die_with_parent
 from zactor.plugins.apart import quietly
 from zactor.sim import runner
 from zactor.sim.bundle import Bundle, is_bundle, read_bundle

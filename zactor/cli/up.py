@@ -28,9 +28,9 @@ from zactor.launchers.processes import StartFailed
 from zactor.launchers.remote.engine import ALONE_S
 from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.launchers.systemd import notify
-from zactor.live import printed
-from zactor.live.host import calm_allocator
+from zactor.live import stdout
 from zactor.live.loop import NodeLoop
+from zactor.live.process import calm_allocator
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
 from zactor.values.text import harmless
@@ -47,7 +47,7 @@ class Apart:
         with open(log, "ab", opener=partial(os.open, mode=0o600)) as file:
             for stream in (1, 2):
                 os.dup2(file.fileno(), stream)
-        printed.nobody_reads()
+        stdout.nobody_reads()
         os.write(self._waiting, b"!")
         os.close(self._waiting)
 

@@ -10,7 +10,7 @@ from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 
 from zactor.clients.aio import AsyncClient
-from zactor.live import printed
+from zactor.live import stdout
 from zactor.live.listeners import BACKLOG as BACKLOG
 from zactor.live.listeners import borrowed
 from zactor.live.world import Book, LiveWorld
@@ -33,7 +33,7 @@ def folder() -> Path:
 
 
 def _caller() -> tuple[LiveWorld, str]:
-    found = printed.speaker()
+    found = stdout.speaker()
     if found is None:
         raise RuntimeError("this is for a coroutine that an actor runs by self.call")
     return found

@@ -14,8 +14,8 @@ import msgspec
 from zactor.errors import UserError
 from zactor.home.folders import Home
 from zactor.kernel.rights import Rights
-from zactor.live import addresses
-from zactor.live.sockets import BESIDE
+from zactor.live.net import addresses
+from zactor.live.net.sockets import BESIDE
 from zactor.live.world import Book
 from zactor.plugins.registry import did_you_mean
 from zactor.storage.atomic import write_whole

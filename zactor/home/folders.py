@@ -28,8 +28,8 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from zactor.errors import UserError, ZactorError
+from zactor.live.net.unixpath import trouble_with_sockets
 from zactor.live.statenote import cluster_of
-from zactor.live.unixpath import trouble_with_sockets
 from zactor.plugins.registry import did_you_mean
 from zactor.storage.atomic import make_folders, sync, write_whole
 from zactor.topology.model import Instance, Topology
@@ -291,7 +291,7 @@ class Home:
         """Return the secret key that encrypts connections between hosts: the given one, or one that is created once."""
         path = self.folder / "key"
         if not path.exists() or given:
-            from zactor.live.keys import new_secret
+            from zactor.live.net.curve import new_secret
 
             write_whole(path, (given or new_secret()).encode(), mode=0o600)
         return path.read_text()

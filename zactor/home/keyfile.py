@@ -15,9 +15,9 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.home.folders import Home, Lock, NotRunning
-from zactor.live.inquiry import Inquiry
-from zactor.live.keys import KeyPair
-from zactor.live.sockets import BESIDE
+from zactor.live.net.book_client import Inquiry
+from zactor.live.net.curve import KeyPair
+from zactor.live.net.sockets import BESIDE
 from zactor.live.world import Book
 from zactor.topology.model import Instance, Process, Topology
 

@@ -20,7 +20,7 @@ from zactor.kubernetes.yamltext import as_yaml as as_yaml
 from zactor.launchers.remote.agent import seconds_to_stop
 from zactor.launchers.remote.shipping import Gap, nodes_of, warnings_of
 from zactor.launchers.remote.sources import may_read_data, sources_of
-from zactor.live.status import HEALTH, READY
+from zactor.live.http import HEALTH, READY
 from zactor.topology.model import Resources, Topology
 from zactor.topology.resources import resources_of
 from zactor.units import format_size

@@ -29,11 +29,12 @@ from zactor.launchers.forkserver import Prepared
 from zactor.launchers.local import HOST_LOST
 from zactor.launchers.remote.agent import FILES, STATE_MODE, Hand
 from zactor.launchers.remote.protocol import Kept
-from zactor.live import addresses, status
+from zactor.live import http as status
 from zactor.live.exit import end_after
-from zactor.live.host import Assignment
 from zactor.live.logs import OLDER
-from zactor.live.tunnel import Caller
+from zactor.live.net import addresses
+from zactor.live.net.tunnel import Caller
+from zactor.live.process import Assignment
 from zactor.storage.atomic import write_whole
 
 INCARNATION = "incarnation"

@@ -17,9 +17,9 @@ from zactor.kubernetes.inside import Card, Inside, Speaks
 from zactor.kubernetes.layout import HANDS_PORT
 from zactor.launchers.remote.agent import FILES, STATE_MODE
 from zactor.launchers.remote.connection import PODS, socket_of
-from zactor.live import addresses
-from zactor.live.tunnel import Exchange, Tunnel
-from zactor.live.unixpath import reachable
+from zactor.live.net import addresses
+from zactor.live.net.tunnel import Exchange, Tunnel
+from zactor.live.net.unixpath import reachable
 
 PURPOSES = ("", FILES, STATE_MODE)
 

@@ -30,9 +30,9 @@ from zactor.launchers.faults import between
 from zactor.launchers.process_state import Outcome
 from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.live.faults import Kind, ProcessFault
-from zactor.live.host import encode_line
-from zactor.live.leftovers import Pidfd
-from zactor.live.unixpath import reachable
+from zactor.live.net.unixpath import reachable
+from zactor.live.orphans import Pidfd
+from zactor.live.process import encode_line
 from zactor.topology.model import Process, Topology
 from zactor.units import format_size
 
@@ -149,7 +149,7 @@ class Plan(msgspec.Struct, frozen=True, tag="plan"):
 
 
 class Taken(msgspec.Struct, frozen=True, tag="taken"):
-    """The number of an image, which can be read from now on (`zactor.live.image`)."""
+    """The number of an image, which can be read from now on (`zactor.live.cow_snapshot`)."""
 
     number: int
 

@@ -18,7 +18,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 
 from zactor.live import prepared
-from zactor.live.openfiles import raise_limit
+from zactor.live.net.openfiles import raise_limit
 from zactor.plugins import shipped
 from zactor.values.text import readable
 

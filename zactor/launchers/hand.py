@@ -23,7 +23,7 @@ from zactor.home.folders import AlreadyRunning, HandHome
 from zactor.launchers.backup import transfer
 from zactor.launchers.remote import fetch
 from zactor.launchers.remote.agent import FILES, PLACES, SERVE, SOCKET, START_S, STATE_MODE, Hand, _now_s
-from zactor.live.unixpath import reachable
+from zactor.live.net.unixpath import reachable
 from zactor.storage.atomic import make_folders, write_whole
 
 

@@ -15,10 +15,10 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.launchers.local import Engine, Handle, OnExit, OnReport
+from zactor.live.cow_snapshot import ImageStep
 from zactor.live.faults import ProcessFault
-from zactor.live.host import Assignment, NodeProcess, Report
-from zactor.live.image import ImageStep
 from zactor.live.main import EXIT_ENDED, EXIT_USAGE
+from zactor.live.process import Assignment, NodeProcess, Report
 from zactor.live.stamps import Expected
 from zactor.live.world import Book
 from zactor.topology.model import Instance

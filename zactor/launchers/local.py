@@ -18,12 +18,12 @@ import msgspec
 
 from zactor.launchers.forkserver import Gone, Prepared, Variables, end_child, read_at_start, spawn
 from zactor.launchers.output import Output
+from zactor.live.cow_snapshot import ImageStep
 from zactor.live.faults import ProcessFault
-from zactor.live.host import Assignment, Command, Report, encode_line
-from zactor.live.image import ImageStep
-from zactor.live.leftovers import MARK, Pidfd, end_leftovers
 from zactor.live.listeners import Listeners
-from zactor.live.openfiles import first_limit
+from zactor.live.net.openfiles import first_limit
+from zactor.live.orphans import MARK, Pidfd, end_leftovers
+from zactor.live.process import Assignment, Command, Report, encode_line
 from zactor.live.stamps import Expected
 from zactor.live.world import Book
 from zactor.topology.model import Instance, Topology

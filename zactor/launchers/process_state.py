@@ -14,7 +14,7 @@ import msgspec
 from zactor.kernel.stopping import KILLED, UNFINISHED
 from zactor.launchers.local import Handle
 from zactor.live.faults import ProcessFault
-from zactor.live.host import Report
+from zactor.live.process import Report
 from zactor.live.world import BookEntry
 from zactor.supervision import Restarts, Supervision
 from zactor.topology.model import Instance, Process

@@ -31,7 +31,7 @@ from zactor.launchers.processes import file_stem as file_stem
 from zactor.launchers.state.custodian import Keeper
 from zactor.launchers.state.memory import NO_CONSENT, Consent, Place
 from zactor.live.faults import ProcessFault
-from zactor.live.host import Assignment, Report
+from zactor.live.process import Assignment, Report
 from zactor.live.world import Book
 from zactor.supervision import Restarts
 from zactor.topology.model import Process, Topology

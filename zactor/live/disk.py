@@ -26,7 +26,7 @@ from time import monotonic
 from typing import Any
 
 from zactor.errors import DiskFailed, DiskFull
-from zactor.live.image import Keeper, forget_images
+from zactor.live.cow_snapshot import Keeper, forget_images
 from zactor.storage.atomic import make_folders, sync
 from zactor.world import (
     Append,

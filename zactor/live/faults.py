@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Literal
 import msgspec
 
 from zactor.kernel.wire import Route
-from zactor.live.sockets import RETRY_S
+from zactor.live.net.sockets import RETRY_S
 from zactor.units import format_duration
 
 if TYPE_CHECKING:

@@ -21,13 +21,13 @@ from typing import NoReturn, TypeAlias
 import msgspec
 
 from zactor.errors import UserError
-from zactor.live import printed
+from zactor.live import stdout
 from zactor.live.collector import Collector
 from zactor.live.exit import NodeEnding
-from zactor.live.host import Assignment, Command, NodeProcess, Report, calm_allocator, die_with_parent
-from zactor.live.leftovers import MARK, end_leftovers
 from zactor.live.loop import NodeLoop
-from zactor.live.openfiles import first_limit
+from zactor.live.net.openfiles import first_limit
+from zactor.live.orphans import MARK, end_leftovers
+from zactor.live.process import Assignment, Command, NodeProcess, Report, calm_allocator, die_with_parent
 from zactor.live.subprocesses import ScriptLimit, ignore_interrupts
 
 EXIT_FAILED = 1
@@ -57,7 +57,7 @@ class Pipes:
             os.dup2(nothing.fileno(), 0)
         self._reports = os.dup(1)
         os.dup2(2, 1)
-        printed.take_over()
+        stdout.take_over()
         faulthandler.enable(2)  # a crash outside of Python at least prints its place
         self._rest = b""
         self._stopped = asyncio.Event()

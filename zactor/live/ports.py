@@ -21,9 +21,9 @@ import zmq
 
 from zactor.errors import Refused, UserError
 from zactor.live.datagrams import UdpPort
-from zactor.live.doorkeeper import EVENTS, POLLIN, Bare, Monitor
-from zactor.live.openfiles import PLENTY, Door, is_full, listen, raise_limit
-from zactor.live.tcp import BORROWED_BYTES, MORE, NOBLOCK, SNDMORE, Socket
+from zactor.live.net.openfiles import PLENTY, Door, is_full, listen, raise_limit
+from zactor.live.net.tcp import BORROWED_BYTES, MORE, NOBLOCK, SNDMORE, Socket
+from zactor.live.net.tcp_monitor import EVENTS, POLLIN, Bare, Monitor
 from zactor.message import MESSAGE_SIZE_MAX
 from zactor.units import parse_address
 from zactor.world import Hear, Listen, ListenAs, PortOperation, Say

@@ -29,8 +29,8 @@ from typing import NoReturn
 
 from zactor.live import main as live
 from zactor.live.exit import end_after
-from zactor.live.host import die_with_parent
-from zactor.live.leftovers import MARK, end_all, is_marked, variable
+from zactor.live.orphans import MARK, end_all, is_marked, variable
+from zactor.live.process import die_with_parent
 from zactor.plugins import registry
 
 REQUEST_BYTES_MAX = 4096

@@ -17,7 +17,7 @@ import threading
 from collections.abc import Callable
 from typing import Any
 
-from zactor.live import openfiles
+from zactor.live.net import openfiles
 
 _STARTS = ((subprocess, "_fork_exec"), (_posixsubprocess, "fork_exec"), (os, "posix_spawn"), (os, "posix_spawnp"))
 

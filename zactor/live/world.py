@@ -19,16 +19,16 @@ from zactor.clocks import hlc
 from zactor.kernel import Kernel
 from zactor.kernel.peers import Entry
 from zactor.kernel.rights import Rights
-from zactor.live import printed
+from zactor.live import stdout
+from zactor.live.book_server import Reception
 from zactor.live.calls import CallCancelled as CallCancelled
 from zactor.live.calls import Calls
 from zactor.live.disk import Disk
 from zactor.live.faults import Faults, ProcessFault
 from zactor.live.logs import Lines
+from zactor.live.net.sockets import Sockets
 from zactor.live.ports import Ports
 from zactor.live.rawclock import clocks, raw_ns
-from zactor.live.reception import Reception
-from zactor.live.sockets import Sockets
 from zactor.world import Call, InThread, Operation, PortOperation, Write
 
 PEER_TIMEOUT_NS = 5_000_000_000
@@ -172,7 +172,7 @@ class LiveWorld:
         self.send: Callable[[str, int, bytes, list[bytes]], bool] = self.sockets.send
         self._faults: Faults | None = None
         if log is not None:
-            printed.listen(self)
+            stdout.listen(self)
 
     @property
     def lines(self) -> Lines | None:
@@ -224,7 +224,7 @@ class LiveWorld:
         """Let the last frames be sent, and free everything."""
         self.kernel.peers.flush()
         self._closed = True
-        printed.leave(self)
+        stdout.leave(self)
         if self._faults is not None:
             self._faults.close()
         if self._timer is not None:
@@ -286,7 +286,7 @@ class LiveWorld:
 
     def begin(self, token: int, operation: Operation) -> None:
         if isinstance(operation, Call | InThread):
-            self._calls.begin(token, operation, printed.context_of(self))
+            self._calls.begin(token, operation, stdout.context_of(self))
         elif isinstance(operation, PortOperation):
             self._ports.begin(token, operation)
         else:

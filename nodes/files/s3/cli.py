@@ -29,9 +29,9 @@ def s3(
     folder: DirOption = None,
 ) -> None:
     """Serve the files by S3 until Ctrl-C."""
-    from zactor.live.host import calm_allocator
     from zactor.live.listeners import borrowed
-    from zactor.live.openfiles import raise_limit
+    from zactor.live.net.openfiles import raise_limit
+    from zactor.live.process import calm_allocator
 
     from ..library import AsyncFiles
     from .running import new_door

@@ -22,7 +22,7 @@ from crc32c import crc32c
 
 from zactor.errors import UserError
 from zactor.home.folders import UNFINISHED, Home, make_folder
-from zactor.live.image import PIECE_SIZE
+from zactor.live.cow_snapshot import PIECE_SIZE
 from zactor.storage.atomic import sync, sync_all
 from zactor.topology.model import Topology
 from zactor.version import VERSION

@@ -17,8 +17,8 @@ from pathlib import Path
 from zactor.errors import UserError
 from zactor.home.folders import Late
 from zactor.launchers.process_state import LaunchedProcess
-from zactor.live.host import Report
-from zactor.live.image import ImageStep, forget_all_images
+from zactor.live.cow_snapshot import ImageStep, forget_all_images
+from zactor.live.process import Report
 
 PATIENCE_S = (0.05, 0.1, 0.2, 0.4, 0.8)
 """Seconds for all disks to stand still, for each attempt. When a process is busy for longer, the others go on, and the

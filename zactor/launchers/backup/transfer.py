@@ -28,7 +28,7 @@ from zactor.launchers.remote.connection import is_this_computer, words_for
 from zactor.launchers.state.files import Files as Files
 from zactor.launchers.state.files import Job, Result, StateFiles
 from zactor.launchers.state.memory import Place
-from zactor.live.image import Image, forget_all_images
+from zactor.live.cow_snapshot import Image, forget_all_images
 from zactor.live.stamps import STAMP
 from zactor.storage.setbacks import SETBACK
 from zactor.storage.statefolder import DURABLE, durable_folder

@@ -34,8 +34,8 @@ from zactor.launchers.remote.protocol import NEW_S, Desk, Greet, Order, Word
 from zactor.launchers.remote.reachability import unreachable
 from zactor.launchers.remote.sources import checksum
 from zactor.launchers.remote.stream import Garbled
-from zactor.live.host import Assignment, Report
-from zactor.live.unixpath import reachable
+from zactor.live.net.unixpath import reachable
+from zactor.live.process import Assignment, Report
 from zactor.live.world import Book
 from zactor.storage.atomic import make_folders, write_whole
 from zactor.topology.model import Instance, Process, Topology

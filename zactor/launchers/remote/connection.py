@@ -28,7 +28,7 @@ from zactor.launchers.remote.ssh import CONNECT_S, NoAnswer, Tries
 from zactor.launchers.remote.ssh import FIRST as FIRST
 from zactor.launchers.remote.ssh import SSH as SSH
 from zactor.launchers.remote.stream import Garbled, Session
-from zactor.live.unixpath import reachable
+from zactor.live.net.unixpath import reachable
 from zactor.topology.model import Host
 from zactor.values.words import encode
 

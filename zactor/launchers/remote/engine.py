@@ -25,9 +25,9 @@ from zactor.launchers.remote.connection import Way, look, route_to
 from zactor.launchers.remote.protocol import PROTOCOL, Greet, Kept, Met, Order, Word
 from zactor.launchers.remote.shipping import check_hosts, for_host
 from zactor.launchers.remote.sources import NOTHING
-from zactor.live.addresses import SCHEME, split
-from zactor.live.host import Assignment, Command
-from zactor.live.sockets import BESIDE
+from zactor.live.net.addresses import SCHEME, split
+from zactor.live.net.sockets import BESIDE
+from zactor.live.process import Assignment, Command
 from zactor.live.world import Book
 from zactor.topology.model import Host, Topology
 from zactor.values.words import encode

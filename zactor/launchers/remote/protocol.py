@@ -12,7 +12,7 @@ from collections.abc import Mapping
 import msgspec
 
 from zactor.launchers.remote.stream import Session
-from zactor.live.host import Assignment, Command, Report
+from zactor.live.process import Assignment, Command, Report
 from zactor.live.world import Book
 from zactor.values.words import encode
 

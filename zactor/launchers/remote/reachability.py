@@ -6,8 +6,8 @@ import socket
 
 import zmq
 
-from zactor.live.addresses import is_ipv6, split
-from zactor.live.keys import KeyPair, secure
+from zactor.live.net.addresses import is_ipv6, split
+from zactor.live.net.curve import KeyPair, secure
 
 REACH_S = 0.8
 

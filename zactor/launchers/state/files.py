@@ -21,7 +21,7 @@ from zactor.durability.batches import States
 from zactor.errors import UserError
 from zactor.home.folders import HandHome, Home
 from zactor.live import homefiles
-from zactor.live.image import IMAGES, PIECE_SIZE
+from zactor.live.cow_snapshot import IMAGES, PIECE_SIZE
 from zactor.live.stamps import STAMP, entries_of, has_content, read_stamp
 from zactor.live.statenote import leave_setback, read_note
 from zactor.message import encode

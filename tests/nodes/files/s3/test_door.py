@@ -26,7 +26,7 @@ from botocore.exceptions import ClientError
 
 from nodes.files.library import Files
 from tests.live.running import Launched, command, eventually, private_runtime, zactor
-from zactor.live.openfiles import raise_limit
+from zactor.live.net.openfiles import raise_limit
 
 pytestmark = pytest.mark.live
 

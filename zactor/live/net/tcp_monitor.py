@@ -19,9 +19,9 @@ from typing import Any
 import zmq
 from zmq.backend import Socket as _Bare
 
-from zactor.live import addresses, transport
-from zactor.live.handshakes import FAILED, explain
-from zactor.live.transport import LOOK_S, REFUSED_MAX, UNKNOWN_BYTES_MAX
+from zactor.live.net import addresses, transport
+from zactor.live.net.handshakes import FAILED, explain
+from zactor.live.net.transport import LOOK_S, REFUSED_MAX, UNKNOWN_BYTES_MAX
 
 BEHIND_S = 30.0
 """Replaces `INTRODUCED_S` while the inbox has unread messages: one of them may introduce the connection."""

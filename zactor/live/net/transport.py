@@ -1,4 +1,4 @@
-"""The interface between `sockets.py` and its two transports, `ipc.py` and `tcp.py`, and the limits that both keep."""
+"""The interface between `net/sockets.py` and its two transports, `net/ipc.py` and `net/tcp.py`, and the limits that both keep."""
 
 from __future__ import annotations
 

@@ -21,10 +21,10 @@ from functools import partial
 from pathlib import Path
 
 from zactor.kernel.wire import CONTROL, SOCKET_SIZE_MAX, Route
-from zactor.live import addresses, transport, zmtp
-from zactor.live.openfiles import AT_ONCE, CLOSED_S, PLENTY, is_full, raise_limit
-from zactor.live.transport import HIGH_WATER_FRAMES, LINGER_MS, PARTS_MAX, Owner
-from zactor.live.unixpath import reachable
+from zactor.live.net import addresses, transport, zmtp
+from zactor.live.net.openfiles import AT_ONCE, CLOSED_S, PLENTY, is_full, raise_limit
+from zactor.live.net.transport import HIGH_WATER_FRAMES, LINGER_MS, PARTS_MAX, Owner
+from zactor.live.net.unixpath import reachable
 
 SCHEME = "ipc://"
 

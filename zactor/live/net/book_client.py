@@ -1,6 +1,6 @@
 """Inquiries of a program that has its own key: it asks a running topology for its book.
 
-Any process answers (`reception.py`). So several are asked at a time, and one that is lost is replaced by another. There
+Any process answers (`book_server.py`). So several are asked at a time, and one that is lost is replaced by another. There
 is no thread and no event loop: `look` reads the answers, sends the questions that are due, and never waits.
 """
 
@@ -18,9 +18,9 @@ import zmq
 
 from zactor.kernel.lane import greeting
 from zactor.kernel.wire import BOOK, CONTROL, Route
-from zactor.live.addresses import is_ipv6
-from zactor.live.handshakes import FAILED, explain, is_silence
-from zactor.live.keys import KeyPair, secure
+from zactor.live.net.addresses import is_ipv6
+from zactor.live.net.curve import KeyPair, secure
+from zactor.live.net.handshakes import FAILED, explain, is_silence
 
 LINES = 3
 """The number of processes that are asked at a time: two may be lost without a gap."""

@@ -23,11 +23,12 @@ from zactor.kernel.mailroom import TAKEN_BACK
 from zactor.kernel.rights import Rights
 from zactor.kernel.stopping import UNFINISHED
 from zactor.kernel.versions import layouts_of
-from zactor.live import addresses, masking
+from zactor.live import masking
 from zactor.live.collector import COLLECT_AFTER
+from zactor.live.cow_snapshot import ImageStep
 from zactor.live.faults import ProcessFault
-from zactor.live.image import ImageStep
-from zactor.live.lookout import LOOK_S, Lookout
+from zactor.live.health import LOOK_S, Lookout
+from zactor.live.net import addresses
 from zactor.live.stamps import Expected, Stamped, Stamps, StateMissing
 from zactor.live.statenote import check_note, inherit, prepare_folder
 from zactor.live.world import Book, LiveWorld, own_generators
@@ -370,7 +371,7 @@ class NodeProcess:
         self._report(Report("faults", number=number))
 
     def use_image(self, step: ImageStep) -> None:
-        """Do a step of an image of the state: see `zactor.live.image`."""
+        """Do a step of an image of the state: see `zactor.live.cow_snapshot`."""
         disk, number = self.world.disk, step.number
         assert disk is not None, "a process has one"
         if step.do == "end":

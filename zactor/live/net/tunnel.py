@@ -18,8 +18,8 @@ from typing import Any
 
 import zmq
 
-from zactor.live.addresses import is_ipv6
-from zactor.live.keys import Admission, KeyPair, secure
+from zactor.live.net.addresses import is_ipv6
+from zactor.live.net.curve import Admission, KeyPair, secure
 
 BEAT, OPEN, BYTES, TAKEN, RESET, BYE = b"beat", b"open", b"bytes", b"taken", b"reset", b"bye"
 

@@ -1,7 +1,7 @@
 """The sockets of one process: an inbox to which all others connect, and a connection for each lane to each process.
 
-This module knows which connection leads to whom. Two transports carry the frames, chosen by the address: `ipc.py` and
-`tcp.py`. To others both are ZeroMQ: the inbox is a ROUTER, and each lane a DEALER.
+This module knows which connection leads to whom. Two transports carry the frames, chosen by the address: `net/ipc.py` and
+`net/tcp.py`. To others both are ZeroMQ: the inbox is a ROUTER, and each lane a DEALER.
 """
 
 from __future__ import annotations
@@ -12,12 +12,12 @@ from collections.abc import Callable, Mapping, Sequence
 
 from zactor.kernel.rights import Rights
 from zactor.kernel.wire import BULK, Route
-from zactor.live import addresses
-from zactor.live.ipc import Ipc
-from zactor.live.keys import KeyPair
-from zactor.live.openfiles import CROWDED, PER_CLIENT, PLENTY, count, raise_limit
-from zactor.live.tcp import Tcp
-from zactor.live.transport import LINGER_MS, PARTS_MAX, Outlet, OwnOutlet, Receive, Transport
+from zactor.live.net import addresses
+from zactor.live.net.curve import KeyPair
+from zactor.live.net.ipc import Ipc
+from zactor.live.net.openfiles import CROWDED, PER_CLIENT, PLENTY, count, raise_limit
+from zactor.live.net.tcp import Tcp
+from zactor.live.net.transport import LINGER_MS, PARTS_MAX, Outlet, OwnOutlet, Receive, Transport
 
 BESIDE = "|"
 """The separator between the two addresses of an endpoint."""

@@ -20,11 +20,11 @@ import zmq
 
 from zactor.kernel.rights import Rights
 from zactor.kernel.wire import BULK, CONTROL, SOCKET_SIZE_MAX, Route
-from zactor.live import addresses
-from zactor.live.doorkeeper import EVENTS, POLLIN, Bare, Doorkeeper, Monitor
-from zactor.live.handshakes import FAILED, Refusals
-from zactor.live.keys import RUN, Admission, KeyPair, secure
-from zactor.live.transport import (
+from zactor.live.net import addresses
+from zactor.live.net.curve import RUN, Admission, KeyPair, secure
+from zactor.live.net.handshakes import FAILED, Refusals
+from zactor.live.net.tcp_monitor import EVENTS, POLLIN, Bare, Doorkeeper, Monitor
+from zactor.live.net.transport import (
     BACKLOG,
     HIGH_WATER_FRAMES,
     LINGER_MS,
