@@ -21,7 +21,7 @@ class Compile(BuildHookInterface):  # type: ignore[type-arg]
             for example in (Path(self.root) / "configs").iterdir():
                 if example.suffix in (".yaml", ".py", ".md"):
                     build_data["force_include"][str(example)] = f"zactor/configs/{example.name}"
-        compile_ = runpy.run_path(str(Path(self.root) / "zactor/debug/compile.py"))
+        compile_ = runpy.run_path(str(Path(self.root) / "zactor/recording/compile.py"))
         try:
             if version == "editable":
                 for name in compile_["NAMES"]:
@@ -33,7 +33,7 @@ class Compile(BuildHookInterface):  # type: ignore[type-arg]
             self.app.display_info(f"zactor does without a compiler: {problem}")
             return
         for path in paths:
-            build_data["force_include"][str(path)] = f"zactor/debug/{path.name}"
+            build_data["force_include"][str(path)] = f"zactor/recording/{path.name}"
         build_data["pure_python"], build_data["infer_tag"] = False, True
 
     def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:  # noqa: ARG002

@@ -21,13 +21,13 @@ import pytest
 
 from zactor.actor import Actor, on
 from zactor.cli.values import build_message
-from zactor.debug.recorder import Recorder
-from zactor.debug.recording import Mapped, read
 from zactor.debug.replay import Replay
 from zactor.errors import UserError
 from zactor.live.logs import Lines
 from zactor.message import Message, Ref
 from zactor.plugins import registry
+from zactor.recording.file import Mapped, read
+from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 from zactor.topology import model
 from zactor.topology.build import Node, Topology, load

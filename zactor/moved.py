@@ -108,6 +108,20 @@ MOVED = {f"zactor.{name}": f"zactor.kernel.{name}" for name in _KERNEL.split()} 
     "zactor.live.printed": "zactor.live.stdout",
     "zactor.live.status": "zactor.live.http",
     "zactor.live.image": "zactor.live.cow_snapshot",
+    "zactor.debug.recorder": "zactor.recording.recorder",
+    "zactor.debug.tape": "zactor.recording.tape",
+    "zactor.debug.compile": "zactor.recording.compile",
+    "zactor.debug.scan": "zactor.recording.scan",
+    "zactor.debug.values": "zactor.recording.values",
+    "zactor.debug.objects": "zactor.recording.objects",
+    "zactor.debug.firstfailure": "zactor.recording.firstfailure",
+    "zactor.debug.recording": "zactor.recording.file",
+    "zactor.debug.code": "zactor.recording.handlers",
+    "zactor.debug.story": "zactor.recording.extract",
+    "zactor.debug.trialnote": "zactor.debug.sim_info",
+    "zactor.debug.contents": "zactor.debug.formatting",
+    "zactor.debug.losses": "zactor.debug.dead_letters",
+    "zactor.debug.boundlogs": "zactor.recording.boundlogs",
 }
 """The old name of each module, and its name today."""
 

@@ -16,9 +16,9 @@ from tests.bench.harness import Bar, Bench, Measure, Peer, Row, Scale, median_us
 from tests.bench.kernel import CASE_S, CROWD, HERE, launched
 from zactor import Message
 from zactor.clients.blocking import AsyncClient
-from zactor.debug.recording import read
 from zactor.debug.replay import Replay
 from zactor.plugins import registry
+from zactor.recording.file import read
 
 UNRECORDED = "the same, record: off"
 

@@ -9,7 +9,7 @@ import pytest
 
 from tests.sim import stage
 from zactor.cli.main import run
-from zactor.debug import recording
+from zactor.recording import file as recording
 from zactor.trials.recorded_sim import run_recorded
 
 NAME = "register.1.rec"

@@ -8,11 +8,11 @@ from typing import Any
 import msgspec
 
 from zactor.cli.trace import _text
-from zactor.debug.contents import Contents
-from zactor.debug.scan import About
+from zactor.debug.formatting import Contents
 from zactor.debug.trace import Hop
 from zactor.kernel.layouts import layout_of
 from zactor.message import Message, Ref, encode
+from zactor.recording.scan import About
 
 
 class Join(Message[None]):

@@ -19,9 +19,9 @@ import pytest
 from tests.debug.test_replay import Add, Heard, Recorded, replay
 from zactor import Actor, Ref, on
 from zactor.debug.replay import Replay
-from zactor.debug.values import VALUE, Unfrozen, decode_entries, thaw
 from zactor.debug.whatif import WhatIf
 from zactor.message import encode
+from zactor.recording.values import VALUE, Unfrozen, decode_entries, thaw
 
 T = TypeVar("T")
 NOON = dt.datetime(2026, 1, 2, 12, tzinfo=dt.timezone(dt.timedelta(hours=2)))

@@ -11,8 +11,6 @@ import pytest
 
 from zactor import Actor, Message, Ref, on
 from zactor.cli.replaycode import Project
-from zactor.debug.recorder import Recorder
-from zactor.debug.recording import FORMAT, HEAD, Mapped, Recording, read
 from zactor.debug.replay import Replay
 from zactor.debug.requests import Request
 from zactor.debug.run import Run
@@ -21,6 +19,8 @@ from zactor.debug.whatif import WhatIf
 from zactor.debug.where import Condition
 from zactor.errors import UserError
 from zactor.message import Opaque, format_id
+from zactor.recording.file import FORMAT, HEAD, Mapped, Recording, read
+from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 from zactor.topology.model import Instance
 

@@ -10,9 +10,9 @@ from zactor import Actor, Message, on
 from zactor.cli.trace import _line_to
 from zactor.debug import trace
 from zactor.debug.folding import CAUSES_SHOWN, rows_of
-from zactor.debug.recorder import Recorder
-from zactor.debug.recording import Mapped
 from zactor.debug.trace import Hop, Traces
+from zactor.recording.file import Mapped
+from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 
 

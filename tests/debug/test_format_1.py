@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from zactor.debug.recording import read
 from zactor.debug.replay import Replay
-from zactor.debug.story import Story
+from zactor.recording.extract import Story
+from zactor.recording.file import read
 
 RUN = Path(__file__).parent / "format-1"
 

@@ -15,11 +15,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from zactor.actor import Down
-from zactor.debug import recording
-from zactor.debug.recording import DROPPED, FORMAT, HEAD, Mapped, read
-from zactor.debug.values import Unfrozen, Unkept, checksum_of, extension, freeze, thaw
 from zactor.errors import DiskFull, Overloaded, UserError
 from zactor.message import Ref, encode
+from zactor.recording import file as recording
+from zactor.recording.file import DROPPED, FORMAT, HEAD, Mapped, read
+from zactor.recording.values import Unfrozen, Unkept, checksum_of, extension, freeze, thaw
 
 SEGMENT = 1 << 12
 

@@ -11,13 +11,13 @@ from typing import Any, ClassVar
 import pytest
 
 from zactor.actor import Actor, on
-from zactor.debug.recorder import Recorder
-from zactor.debug.recording import Mapped, Recording, read
 from zactor.debug.replay import Outcome, Replay
-from zactor.debug.story import Story
-from zactor.debug.values import PIECE_BYTES
 from zactor.errors import DiskFailed, DiskFull, UserError
 from zactor.message import Bulk, Message, Ref, encode
+from zactor.recording.extract import Story
+from zactor.recording.file import Mapped, Recording, read
+from zactor.recording.recorder import Recorder
+from zactor.recording.values import PIECE_BYTES
 from zactor.sim.virtual import Outside, Virtual
 
 SEGMENT = 1 << 14

@@ -12,8 +12,9 @@ import pytest
 
 from tests.cli.transcript import Place
 from zactor import Message, Secret
-from zactor.debug import recording, tape
 from zactor.debug.run import Run
+from zactor.recording import file as recording
+from zactor.recording import tape
 from zactor.values.codec import decoder, encode, packed
 from zactor.values.secret import blanked
 from zactor.values.words import WrongValueError, to_json, typed

@@ -15,11 +15,11 @@ import crc32c
 import pytest
 from msgspec import Raw
 
-from zactor.debug import tape
-from zactor.debug.compile import build, compiled_path
-from zactor.debug.recording import Mapped, read
-from zactor.debug.tape import END, PythonTape, Tape
 from zactor.message import Message, Ref, encode
+from zactor.recording import tape
+from zactor.recording.compile import build, compiled_path
+from zactor.recording.file import Mapped, read
+from zactor.recording.tape import END, PythonTape, Tape
 
 PLACE_BYTES = 1 << 17
 SIZE_MAX = 1 << 16
@@ -206,8 +206,8 @@ def test_without_a_compiler_or_headers_nothing_is_left_behind(
 RECORD = """
 import sys
 from pathlib import Path
-from zactor.debug.recording import Mapped
-from zactor.debug.tape import not_compiled
+from zactor.recording.file import Mapped
+from zactor.recording.tape import not_compiled
 from zactor.message import encode
 sink = Mapped(Path(sys.argv[1]), 0)
 for number in range(1000):

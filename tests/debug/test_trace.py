@@ -10,10 +10,10 @@ import msgspec
 import pytest
 
 from zactor.actor import Actor, on
-from zactor.debug.recorder import Recorder
-from zactor.debug.recording import Mapped
 from zactor.debug.trace import Hop, Traces
 from zactor.message import Message, Opaque, Ref, Refs
+from zactor.recording.file import Mapped
+from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 
 

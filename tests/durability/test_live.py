@@ -13,10 +13,10 @@ import pytest
 import zactor
 from tests.cli.transcript import Place
 from tests.durability.kills import CONFIGS, kill_under_load
-from zactor.debug.recording import read
 from zactor.debug.replay import Replay
 from zactor.live import process
 from zactor.plugins import registry
+from zactor.recording.file import read
 
 pytestmark = pytest.mark.live
 

@@ -8,9 +8,9 @@ import pytest
 
 from tests.durability.ground import Ground
 from zactor import Actor, Message, Ref, Topic, on
-from zactor.debug.recorder import Recorder
-from zactor.debug.recording import Mapped, read
 from zactor.debug.replay import Replay
+from zactor.recording.file import Mapped, read
+from zactor.recording.recorder import Recorder
 from zactor.topics import Interest
 
 

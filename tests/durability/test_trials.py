@@ -10,10 +10,10 @@ import pytest
 from tests.durability.mutants import APART, MUTANTS, TRIAL
 from tests.nodes.files.hunt import SEEDS, checkout, hunt_in, patched
 from tests.nodes.files.mutants import Mutant
-from zactor.debug.recorder import Recorder
-from zactor.debug.recording import Memory, read
 from zactor.debug.replay import Replay
 from zactor.kernel import Kernel
+from zactor.recording.file import Memory, read
+from zactor.recording.recorder import Recorder
 from zactor.sim.runner import plan_of, run
 from zactor.topology.model import Instance
 from zactor.topology.read import load

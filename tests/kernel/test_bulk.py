@@ -11,15 +11,15 @@ from hypothesis import strategies as st
 
 from tests.kernel.balance import assert_all_balanced, assert_balanced
 from zactor.actor import Actor, on
-from zactor.debug.recorder import Recorder
-from zactor.debug.recording import Memory
 from zactor.debug.replay import Replay
-from zactor.debug.story import Story
 from zactor.errors import ActorFailed, TooLarge, Unhandled
 from zactor.kernel import Kernel
 from zactor.kernel.lane import Batch, frame
 from zactor.kernel.wire import BULK, CONTROL, LETTER_BYTES, split
 from zactor.message import MESSAGE_SIZE_MAX, Bulk, Message, Ref, encode
+from zactor.recording.extract import Story
+from zactor.recording.file import Memory
+from zactor.recording.recorder import Recorder
 from zactor.sim import virtual as virtual_world
 from zactor.sim.virtual import LATENCY_NS, Virtual
 

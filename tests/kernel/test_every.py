@@ -11,9 +11,9 @@ import pytest
 
 from zactor import Actor, AskTimeout, Duration, Message, Ref, Supervision, on
 from zactor.actor import assemble
-from zactor.debug.recorder import Recorder
-from zactor.debug.recording import Mapped, read
 from zactor.debug.replay import Replay
+from zactor.recording.file import Mapped, read
+from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 from zactor.units import Nanoseconds, to_ns
 

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from zactor import Actor, LinkChanged, Message, Ref, Refs, link, on
-from zactor.debug.recorder import Recorder
-from zactor.debug.recording import Mapped, read
 from zactor.debug.replay import Replay
 from zactor.errors import ActorFailed
+from zactor.recording.file import Mapped, read
+from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 
 

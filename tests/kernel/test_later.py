@@ -10,12 +10,12 @@ import pytest
 from tests.kernel.balance import assert_all_balanced
 from zactor.actor import Actor, on
 from zactor.context import Later
-from zactor.debug.recorder import Recorder
-from zactor.debug.recording import Memory
 from zactor.debug.replay import Replay
 from zactor.errors import ActorFailed, Failure, Refused
 from zactor.kernel import Kernel
 from zactor.message import Envelope, Message, Opaque, Ref
+from zactor.recording.file import Memory
+from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 
 

@@ -10,13 +10,13 @@ import pytest
 from tests.kernel.balance import assert_all_balanced
 from zactor.actor import Actor, on
 from zactor.context import Later
-from zactor.debug.recorder import Recorder
-from zactor.debug.recording import Memory
 from zactor.debug.replay import Replay
 from zactor.errors import ActorStopped, Failure, Refused, Unhandled
 from zactor.kernel import Kernel
 from zactor.kernel.wire import BULK, lane_of
 from zactor.message import Bulk, Message, Opaque, Ref, encode
+from zactor.recording.file import Memory
+from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from zactor import Actor, ActorFailed, AskTimeout, Failure, Message, Ref, Refused, on
-from zactor.debug.recorder import Recorder
-from zactor.debug.recording import Memory
 from zactor.debug.replay import Replay
+from zactor.recording.file import Memory
+from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 from zactor.testing import Simulated, Stage
 

@@ -8,10 +8,10 @@ from typing import Any, ClassVar
 import pytest
 
 from zactor import Actor, ActorStopped, Message, Ref, Refs, on
-from zactor.debug.recorder import Recorder
-from zactor.debug.recording import Mapped, read
 from zactor.debug.replay import Replay
 from zactor.kernel.stopping import waves
+from zactor.recording.file import Mapped, read
+from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 
 SECOND = 10**9

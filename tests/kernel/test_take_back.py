@@ -9,11 +9,11 @@ import pytest
 
 from tests.kernel.balance import assert_all_balanced
 from zactor.actor import Actor, on
-from zactor.debug.recorder import Recorder
-from zactor.debug.recording import Memory
 from zactor.debug.replay import Replay
 from zactor.errors import Failure
 from zactor.message import Message, Ref
+from zactor.recording.file import Memory
+from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 
 

@@ -11,13 +11,13 @@ from hypothesis import strategies as st
 
 from zactor.actor import Actor, Down, Up, on
 from zactor.context import Later
-from zactor.debug.recorder import Recorder
-from zactor.debug.recording import Mapped, Memory, Recording, read
 from zactor.debug.replay import Outcome, Replay
-from zactor.debug.story import Story
 from zactor.errors import AskCycle, Cancelled, Failure, Overloaded, Refused
 from zactor.kernel import Kernel
 from zactor.message import Envelope, Message, Ref
+from zactor.recording.extract import Story
+from zactor.recording.file import Mapped, Memory, Recording, read
+from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 from zactor.supervision import Supervision
 

@@ -12,13 +12,13 @@ from tests.kernel.balance import assert_all_balanced, assert_balanced
 from tests.kernel.raw import RawClient
 from zactor import Actor, ActorFailed, Bulk, Message, Ref, Topic, UserError, on
 from zactor.actor import describe
-from zactor.debug.recorder import Recorder
-from zactor.debug.recording import Memory
 from zactor.debug.replay import Replay
 from zactor.kernel import Kernel, publishing
 from zactor.kernel.rights import Rights
 from zactor.launchers.changes import differences
 from zactor.message import CLIENT_NUMBER, first_id
+from zactor.recording.file import Memory
+from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 from zactor.testing import Simulated, Stage
 from zactor.topics import KEPT_BYTES, KEPT_MAX, Interest, Keep, Kept

@@ -8,13 +8,13 @@ import pytest
 
 from tests.kernel.balance import assert_all_balanced
 from zactor.actor import Actor, on
-from zactor.debug.recorder import Recorder
-from zactor.debug.recording import Memory
 from zactor.errors import ActorFailed
 from zactor.kernel import Kernel
 from zactor.kernel.cell import Cell
 from zactor.kernel.scheduler import TURN_NS
 from zactor.message import Envelope, Message, Ref
+from zactor.recording.file import Memory
+from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 
 

@@ -14,11 +14,11 @@ import msgspec
 import pytest
 
 from tests.live.running import PATIENCE_S, Launched, eventually_in_loop, kind, processes_here, word
-from zactor.debug import recording
 from zactor.errors import ActorFailed, UserError
 from zactor.live import disk
 from zactor.live.process import BECAUSE_LENGTH_MAX, Assignment, NodeProcess, Report
 from zactor.live.world import Book, BookEntry
+from zactor.recording import file as recording
 from zactor.storage.statefolder import STATE_FORMAT, StateNote
 from zactor.topology.model import PEER_TIMEOUT_NS, Instance
 from zactor.version import VERSION

@@ -19,11 +19,11 @@ import pytest
 
 import zactor
 from zactor.cli.main import run
-from zactor.debug.recording import read
 from zactor.debug.runlog import Log
-from zactor.debug.story import Story
 from zactor.live import process
 from zactor.plugins import registry
+from zactor.recording.extract import Story
+from zactor.recording.file import read
 
 pytestmark = pytest.mark.live
 

@@ -19,9 +19,9 @@ import msgspec
 import pytest
 
 from tests.live.running import Launched, alive, command, eventually, zactor
-from zactor.debug.recording import read
-from zactor.debug.story import Story
 from zactor.message import format_id
+from zactor.recording.extract import Story
+from zactor.recording.file import read
 
 pytestmark = pytest.mark.live
 

@@ -13,12 +13,12 @@ import pytest
 from tests.durability.ground import Ground
 from tests.values.samples import Row, changeable, module, picture, table
 from zactor import ActorFailed, Ref
-from zactor.debug.recorder import Recorder
-from zactor.debug.recording import Mapped, read
 from zactor.debug.replay import Replay
-from zactor.debug.values import decode_entries, freeze, thaw
 from zactor.durability.copies import read_copy, write_copy
 from zactor.message import detached
+from zactor.recording.file import Mapped, read
+from zactor.recording.recorder import Recorder
+from zactor.recording.values import decode_entries, freeze, thaw
 from zactor.sim.virtual import Virtual
 from zactor.values import codec, stored
 from zactor.values.copying import copied

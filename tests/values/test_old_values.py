@@ -20,9 +20,9 @@ from tests.durability.ground import Ground
 from tests.live.running import private_runtime, unpack, zactor
 from tests.values.samples import module
 from zactor import Refused
-from zactor.debug.recording import read
 from zactor.debug.replay import Replay
 from zactor.durability.copies import attributes_of, read_copy, write_copy
+from zactor.recording.file import read
 from zactor.sim.virtual import Virtual
 from zactor.values import codec, words
 

@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import Any
 
 from zactor import Actor, Message, Ref, Refused, on
-from zactor.debug.recorder import Recorder
-from zactor.debug.recording import Mapped
 from zactor.live.logs import Lines
+from zactor.recording.file import Mapped
+from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 from zactor.topology.model import Instance
 

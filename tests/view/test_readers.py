@@ -16,17 +16,18 @@ import pytest
 from perfetto.protos.perfetto.trace.perfetto_trace_pb2 import Trace
 
 from tests.view.runs import NASTY, Go, record
-from zactor.debug import crashes, scan
+from zactor.debug import crashes
 from zactor.debug.diff import first_difference
-from zactor.debug.recording import read, segments_of
 from zactor.debug.run import Run
-from zactor.debug.scan import ANSWER, MESSAGE, Scan
+from zactor.debug.sim_info import TrialNote
 from zactor.debug.spans import Line, Spans
-from zactor.debug.story import Story
-from zactor.debug.tape import HEADER, not_compiled
 from zactor.debug.trace import Traces
-from zactor.debug.trialnote import TrialNote
 from zactor.message import format_id
+from zactor.recording import scan
+from zactor.recording.extract import Story
+from zactor.recording.file import read, segments_of
+from zactor.recording.scan import ANSWER, MESSAGE, Scan
+from zactor.recording.tape import HEADER, not_compiled
 from zactor.view import diagram, parts, perfetto
 from zactor.view.document import document
 
@@ -46,7 +47,7 @@ def rows_of(found: Scan) -> list[Any]:
 @pytest.mark.parametrize("budget_bytes", [0, 1 << 16])
 def test_c_and_python_find_the_same(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, budget_bytes: int) -> None:
     record(tmp_path, *[Go(count=300)] * 40, Go(count=30, text=NASTY), budget_bytes=budget_bytes)
-    assert scan.compiled(), "compile it: python -m zactor.debug.compile"
+    assert scan.compiled(), "compile it: python -m zactor.recording.compile"
     found = {path: rows_of(Scan(path)) for path in tmp_path.glob("*.rec")}
 
     monkeypatch.setattr(scan, "compiled", lambda: None)

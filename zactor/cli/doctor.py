@@ -26,8 +26,6 @@ import typer
 
 import zactor
 from zactor.cli.common import FAILED, DirOption, JsonOption, print_json, print_table, shown
-from zactor.debug.recording import RING_BYTES
-from zactor.debug.tape import not_compiled
 from zactor.errors import UserError
 from zactor.home.folders import SOCKETS, Home, command_name, runtime_folder
 from zactor.live.net.openfiles import CROWDED, PER_CLIENT, PLENTY
@@ -35,6 +33,8 @@ from zactor.live.net.unixpath import trouble_with_sockets
 from zactor.live.net.zmq_info import library
 from zactor.plugins import registry
 from zactor.plugins.apart import apart
+from zactor.recording.file import RING_BYTES
+from zactor.recording.tape import not_compiled
 from zactor.units import format_size
 
 app = typer.Typer()

@@ -36,7 +36,7 @@ from zactor.cli.nodenames import is_like
 from zactor.cli.ps import ANSWER_S, states
 from zactor.cli.runs import home_and_run
 from zactor.cli.state import check_durable
-from zactor.debug.losses import Loss, Losses
+from zactor.debug.dead_letters import Loss, Losses
 from zactor.debug.runlog import Event, Log
 from zactor.durability.aside import SetAside
 from zactor.durability.messages import GiveBack, ListAside

@@ -27,8 +27,6 @@ from zactor.cli.loglines import show_event
 from zactor.cli.replaycode import Project, instances_of
 from zactor.cli.runs import recordings_of, run_folder
 from zactor.cli.values import with_fields
-from zactor.debug.firstfailure import is_first, mark_seen
-from zactor.debug.recording import NothingRecorded, Recording, read
 from zactor.debug.replay import OnLog, Outcome, Replay
 from zactor.debug.runlog import Log
 from zactor.debug.whatif import WhatIf
@@ -37,6 +35,8 @@ from zactor.home.folders import Home
 from zactor.kernel.events import LEVELS
 from zactor.kernel.tap import digest_of
 from zactor.message import format_id, parse_id
+from zactor.recording.file import NothingRecorded, Recording, read
+from zactor.recording.firstfailure import is_first, mark_seen
 from zactor.values.text import did_you_mean, harmless
 
 app = typer.Typer()

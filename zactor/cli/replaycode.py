@@ -18,10 +18,10 @@ import msgspec
 from zactor.actor import Actor
 from zactor.debug import capture
 from zactor.debug.capture.listeners import InTurns
-from zactor.debug.recording import Recording
 from zactor.home.folders import FILE_SUFFIXES
 from zactor.plugins import registry
 from zactor.plugins.apart import quietly
+from zactor.recording.file import Recording
 from zactor.supervision import Supervision
 from zactor.topology.model import Instance, Topology
 

@@ -25,9 +25,9 @@ from zactor.cli.common import (
     print_table,
     say,
 )
-from zactor.debug.recording import read
 from zactor.errors import UserError
 from zactor.home.folders import Home, NotRunning, command_name
+from zactor.recording.file import read
 from zactor.topology.model import Topology
 from zactor.units import format_duration, format_size
 

@@ -22,13 +22,13 @@ from zactor.cli.common import (
 )
 from zactor.cli.logs import WhereOption
 from zactor.cli.runs import nodes_of, recordings_of, run_folder
-from zactor.debug.contents import Contents, short_name
 from zactor.debug.folding import rows_of
+from zactor.debug.formatting import Contents, short_name
 from zactor.debug.trace import MESSAGES_MAX, Hop, Traces
-from zactor.debug.values import Lost
 from zactor.debug.where import Condition
 from zactor.errors import UserError
 from zactor.message import format_id, parse_id
+from zactor.recording.values import Lost
 from zactor.values.text import did_you_mean, harmless
 
 app = typer.Typer()

@@ -51,7 +51,7 @@ def place_of(word: str, topology: str | None, folder: Path | None) -> tuple[Home
 def _of_bundle(path: Path, folder: Path | None, text: str | None = None) -> Path:
     """Return the recordings that were made with a bundle. Without them, it is simulated again."""
     from zactor.cli.sim import bundles_of
-    from zactor.debug.trialnote import FILE
+    from zactor.debug.sim_info import FILE
     from zactor.sim import runner
     from zactor.sim.bundle import read_bundle
     from zactor.trials.recorded_sim import run_recorded

@@ -13,10 +13,10 @@ from typing import Any
 
 from zactor.debug.outcome import Differs
 from zactor.debug.shown import code_of
-from zactor.debug.values import Unkept, checksum_of
 from zactor.kernel import Kernel
 from zactor.kernel.cell import Cell, Wait
 from zactor.message import format_id
+from zactor.recording.values import Unkept, checksum_of
 from zactor.world import Operation, Read
 
 OnLog = Callable[[str, str, str, dict[str, Any]], None]

@@ -11,8 +11,8 @@ from typing import Any, TypeAlias
 import numpy as np
 
 from zactor.clocks.hlc import WALL_MASK
-from zactor.debug.scan import Scan
-from zactor.debug.trialnote import TrialNote
+from zactor.debug.sim_info import TrialNote
+from zactor.recording.scan import Scan
 
 Column: TypeAlias = np.ndarray[Any, Any]
 

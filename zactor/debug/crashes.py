@@ -21,13 +21,13 @@ from pathlib import Path
 
 import msgspec
 
-from zactor.debug.contents import Contents
-from zactor.debug.recording import RING_BYTES, read
+from zactor.debug.formatting import Contents
 from zactor.debug.runlog import Event, stamp_of, time_ns
-from zactor.debug.scan import MESSAGE, TIMER, TURN, Head, Recorded, Row, Scan
 from zactor.debug.trace import events_with
 from zactor.errors import UserError
 from zactor.message import format_id, parse_id
+from zactor.recording.file import RING_BYTES, read
+from zactor.recording.scan import MESSAGE, TIMER, TURN, Head, Recorded, Row, Scan
 from zactor.storage.atomic import write_output
 from zactor.values.text import harmless, readable
 from zactor.values.words import to_json

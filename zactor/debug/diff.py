@@ -16,12 +16,12 @@ from typing import Any
 import msgspec
 import numpy as np
 
-from zactor.debug.contents import Fields, call_of, short_name
+from zactor.debug.formatting import Fields, call_of, short_name
 from zactor.debug.run import PROGRAMS, Run
-from zactor.debug.scan import TIMER
 from zactor.debug.spans import Line
 from zactor.errors import UserError
 from zactor.message import format_id, parse_id
+from zactor.recording.scan import TIMER
 from zactor.values.words import to_json
 
 _CHANCE = re.compile(r"@[0-9a-f]{12}\b|\b1023\.\d+\.\d+\b")

@@ -8,12 +8,12 @@ from typing import Any
 import msgspec
 
 from zactor.clocks.hlc import WALL_MASK
-from zactor.debug.recording import CHECKPOINT, INPUT, MAIL, RECEIVED, SENT
-from zactor.debug.story import TIMER_FIELDS, each_row
-from zactor.debug.values import Lost, unkept
 from zactor.kernel.layouts import MARK
 from zactor.kernel.wire import TOLD, Frame, Letter, decode_frame, targets_of, unfolded
 from zactor.message import BUILT_IN, UNDECODABLE, Opaque
+from zactor.recording.extract import TIMER_FIELDS, each_row
+from zactor.recording.file import CHECKPOINT, INPUT, MAIL, RECEIVED, SENT
+from zactor.recording.values import Lost, unkept
 from zactor.values.codec import encoded, exactly
 
 DUE = f"{BUILT_IN}Due"
@@ -53,7 +53,7 @@ class Hop(msgspec.Struct):
     """Whether a durable actor has told it to another one: if this attempt fails, a further one follows."""
 
     def encoded_body(self) -> bytes:
-        """Return the body as `zactor.debug.contents` reads it."""
+        """Return the body as `zactor.debug.formatting` reads it."""
         if isinstance(self.body, Lost):
             return encoded(unkept(ValueError(self.body.because)))
         return bytes(self.body) if isinstance(self.body, msgspec.Raw) else encoded(exactly(self.body))

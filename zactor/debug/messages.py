@@ -13,9 +13,9 @@ import numpy as np
 
 from zactor.clocks.hlc import WALL_MASK
 from zactor.debug.clocks import Clock, Column
-from zactor.debug.contents import Contents, Fields, call_of, short_name
-from zactor.debug.scan import ASK, FAILED, FAR, LEFT, TIMER, Scan
+from zactor.debug.formatting import Contents, Fields, call_of, short_name
 from zactor.message import SEQUENCE_BITS
+from zactor.recording.scan import ASK, FAILED, FAR, LEFT, TIMER, Scan
 
 ROWS = np.dtype(
     [("id", "u8"), ("cause", "u8"), ("stamp", "i8"), ("came", "i8"), ("handled", "i8"), ("body", "u8")]

@@ -22,17 +22,12 @@ from zactor.actor import Actor, Handler
 from zactor.clocks.clock import Interval
 from zactor.debug.alone import OnLog as OnLog
 from zactor.debug.alone import RecordedInputs, ReplayWorld, break_at, place_below, read_again
-from zactor.debug.boundlogs import with_cell
-from zactor.debug.objects import Absent, Needed
 from zactor.debug.outcome import Difference as Difference
 from zactor.debug.outcome import Differs as Differs
 from zactor.debug.outcome import Failures
 from zactor.debug.outcome import Outcome as Outcome
-from zactor.debug.recording import NothingRecorded, Recording
 from zactor.debug.shown import code_of, output_after, own_message, place_of, recorded_text, same_value
 from zactor.debug.shown import text_of as text_of
-from zactor.debug.story import ANSWERS, TIMER_FIELDS, Doubt, Fed, Known, Story, Turn, body_of
-from zactor.debug.values import FUNCTIONS, Lost, Unfrozen, Unkept, checksum_of, find_class, operation_digest, thaw
 from zactor.errors import ActorFailed, Failure, UserError
 from zactor.kernel import Kernel, events
 from zactor.kernel.asks import unsendable_answer
@@ -42,6 +37,11 @@ from zactor.kernel.tap import digest_of
 from zactor.kernel.versions import read_answer
 from zactor.kernel.wire import split, split_answer, unsplit, unwrap
 from zactor.message import BUILT_IN, MESSAGE_SIZE_MAX, Load, Opaque, Ref, format_id
+from zactor.recording.boundlogs import with_cell
+from zactor.recording.extract import ANSWERS, TIMER_FIELDS, Doubt, Fed, Known, Story, Turn, body_of
+from zactor.recording.file import NothingRecorded, Recording
+from zactor.recording.objects import Absent, Needed
+from zactor.recording.values import FUNCTIONS, Lost, Unfrozen, Unkept, checksum_of, find_class, operation_digest, thaw
 from zactor.supervision import Supervision
 from zactor.values.codec import encoded, exactly, read
 from zactor.values.secret import Secret, blanked, has_blank

@@ -11,18 +11,18 @@ from pathlib import Path
 import msgspec
 import numpy as np
 
-from zactor.debug import trialnote
+from zactor.debug import sim_info
 from zactor.debug.clocks import Clock
-from zactor.debug.contents import short_name, wire_of
-from zactor.debug.firstfailure import is_first
+from zactor.debug.formatting import short_name, wire_of
 from zactor.debug.messages import Messages
-from zactor.debug.recording import NothingRecorded
 from zactor.debug.runlog import Log, stamp_of, time_ns
-from zactor.debug.scan import ASK, FAILED, LOST, Scan
+from zactor.debug.sim_info import TRUE_NS, Placed, TrialNote
 from zactor.debug.spans import Line, Spans
-from zactor.debug.trialnote import TRUE_NS, Placed, TrialNote
 from zactor.errors import UserError
 from zactor.message import parse_id
+from zactor.recording.file import NothingRecorded
+from zactor.recording.firstfailure import is_first
+from zactor.recording.scan import ASK, FAILED, LOST, Scan
 from zactor.values.text import did_you_mean
 
 PROGRAMS = "@programs"
@@ -126,7 +126,7 @@ class Run:
         return messages.find(messages.id[np.isin(messages.kind, wanted)].item(-1))
 
     def _note(self) -> TrialNote:
-        for name in (trialnote.FILE, "run.json"):
+        for name in (sim_info.FILE, "run.json"):
             try:
                 return msgspec.json.decode((self.folder / name).read_bytes(), type=TrialNote)
             except FileNotFoundError:

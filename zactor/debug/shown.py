@@ -14,13 +14,13 @@ from pathlib import Path
 from types import CodeType
 from typing import Any
 
-from zactor.debug.story import Known, Story, Turn
-from zactor.debug.values import Lost
 from zactor.kernel.cell import Cell
 from zactor.kernel.layouts import layout_of
 from zactor.kernel.versions import read_message
 from zactor.kernel.wire import unsplit
 from zactor.message import UNDECODABLE, Message, Opaque, decoder, format_id
+from zactor.recording.extract import Known, Story, Turn
+from zactor.recording.values import Lost
 from zactor.values.codec import decode_any, read
 from zactor.values.secret import hidden
 

@@ -8,7 +8,7 @@ from typing import Any, Literal
 
 import msgspec
 
-from zactor.debug.trialnote import TrialNote
+from zactor.debug.sim_info import TrialNote
 
 Sort = Literal["lead", "role", "down", "cut", "slow", "fault"]
 

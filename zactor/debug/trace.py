@@ -17,15 +17,15 @@ from typing import Any
 import msgspec
 
 from zactor.clocks.hlc import WALL_MASK
-from zactor.debug.contents import Contents, short_name
+from zactor.debug.formatting import Contents, short_name
 from zactor.debug.hops import Hop as Hop
 from zactor.debug.hops import gather, hop_of, letters_of, turn_time
-from zactor.debug.recording import DROPPED, HEAD, INPUT, MAIL, RECEIVED, SETTLED, NothingRecorded, Search, read
-from zactor.debug.scan import About
 from zactor.debug.where import Condition, check_fields, paths_in
 from zactor.errors import UserError
 from zactor.kernel.wire import targets_of
 from zactor.message import SEQUENCE_BITS, encode, format_id, parse_id
+from zactor.recording.file import DROPPED, HEAD, INPUT, MAIL, RECEIVED, SETTLED, NothingRecorded, Search, read
+from zactor.recording.scan import About
 
 MESSAGES_MAX = 10_000
 """Messages of a tree that are shown; nobody reads more."""

@@ -14,13 +14,13 @@ import msgspec
 
 from zactor.debug.replay import Differs, Outcome, Replay, Stopped, text_of
 from zactor.debug.shown import own_message
-from zactor.debug.story import Fed, Known, Turn
-from zactor.debug.values import FUNCTIONS, operation_digest
 from zactor.errors import UserError
 from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait
 from zactor.kernel.events import STAMPS
 from zactor.kernel.wire import IsDurable
 from zactor.message import Opaque, Ref, format_id
+from zactor.recording.extract import Fed, Known, Turn
+from zactor.recording.values import FUNCTIONS, operation_digest
 from zactor.world import Operation
 
 

@@ -14,9 +14,6 @@ from typing import Any
 
 import msgspec
 
-from zactor.debug.firstfailure import put_aside, sibling
-from zactor.debug.recorder import Recorder
-from zactor.debug.recording import RING_BYTES, Mapped
 from zactor.errors import UserError
 from zactor.kernel.layouts import Layout
 from zactor.kernel.mailroom import TAKEN_BACK
@@ -34,6 +31,9 @@ from zactor.live.statenote import check_note, inherit, prepare_folder
 from zactor.live.world import Book, LiveWorld, own_generators
 from zactor.message import MESSAGE_SIZE_MAX
 from zactor.plugins import registry
+from zactor.recording.file import RING_BYTES, Mapped
+from zactor.recording.firstfailure import put_aside, sibling
+from zactor.recording.recorder import Recorder
 from zactor.storage.atomic import make_folders
 from zactor.storage.statefolder import DURABLE, durable_folder
 from zactor.topology.instances import add_instance

@@ -19,8 +19,6 @@ from typing import Any
 
 import msgspec
 
-from zactor.debug.recorder import Recorder
-from zactor.debug.recording import RING_BYTES, Mapped
 from zactor.errors import UserError
 from zactor.home.folders import Home
 from zactor.judges.verdict import lines
@@ -31,6 +29,8 @@ from zactor.launchers.run import Run
 from zactor.live.faults import Kind, ProcessFault
 from zactor.live.world import Book, LiveWorld, own_generators
 from zactor.message import CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS
+from zactor.recording.file import RING_BYTES, Mapped
+from zactor.recording.recorder import Recorder
 from zactor.sim import runner, swarm
 from zactor.sim.heap import Heap
 from zactor.sim.runner import Word

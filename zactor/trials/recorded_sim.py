@@ -16,13 +16,13 @@ import msgspec
 
 from zactor.clocks.hlc import from_wall
 from zactor.debug.crashes import Reports
-from zactor.debug.recorder import Recorder
-from zactor.debug.recording import Memory
-from zactor.debug.trialnote import FILE, TRUE_NS, Hit, Placed, TrialNote
+from zactor.debug.sim_info import FILE, TRUE_NS, Hit, Placed, TrialNote
 from zactor.home.folders import command_name, make_folder
 from zactor.kernel import Kernel
 from zactor.launchers.processes import file_stem
 from zactor.live.logs import Lines
+from zactor.recording.file import Memory
+from zactor.recording.recorder import Recorder
 from zactor.sim import runner
 from zactor.sim.heap import WALL_NS
 from zactor.sim.runner import Plan, Result

@@ -13,9 +13,9 @@ import numpy as np
 
 from zactor.debug.messages import REFUSED
 from zactor.debug.run import PROGRAMS, Run
-from zactor.debug.scan import LOST, TIMER
 from zactor.debug.trace import CAUSES_MAX
 from zactor.message import format_id
+from zactor.recording.scan import LOST, TIMER
 from zactor.values.text import harmless
 
 MESSAGES_MAX = 200

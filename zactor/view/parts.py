@@ -14,10 +14,10 @@ from typing import Any
 
 import numpy as np
 
-from zactor.debug.code import Handling
-from zactor.debug.contents import LENGTH_MAX
+from zactor.debug.formatting import LENGTH_MAX
 from zactor.debug.run import PROGRAMS, Node, Run
 from zactor.debug.spans import Line, Span
+from zactor.recording.handlers import Handling
 from zactor.values.words import encode, to_json
 
 MESSAGES_MAX = 2_000_000

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from zactor.debug.contents import short_name
+from zactor.debug.formatting import short_name
 from zactor.debug.run import Run
-from zactor.debug.scan import TIMER
 from zactor.message import format_id
+from zactor.recording.scan import TIMER
 from zactor.values.words import to_json
 
 PACKET = 1  # of Trace

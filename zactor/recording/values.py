@@ -18,12 +18,12 @@ from typing import Any
 import crc32c
 import msgspec
 
-from zactor.debug.objects import Absent, attributes_of, error_of, with_attributes
-from zactor.debug.objects import Unfrozen as Unfrozen
-from zactor.debug.objects import find_class as find_class
 from zactor.errors import Failure
 from zactor.kernel.tap import digest_of
 from zactor.message import Ref, encode
+from zactor.recording.objects import Absent, attributes_of, error_of, with_attributes
+from zactor.recording.objects import Unfrozen as Unfrozen
+from zactor.recording.objects import find_class as find_class
 from zactor.values import classes, codec, models, stored
 from zactor.values.shapes import is_model, is_struct, names_of
 from zactor.values.times import has_text

@@ -20,9 +20,15 @@ from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Any
 
-from zactor.debug.boundlogs import without_cell
-from zactor.debug.code import Code, handlers_of, without_secrets
-from zactor.debug.recording import (
+from zactor.errors import DiskFull
+from zactor.kernel import Kernel
+from zactor.kernel.cell import Cell, Mail, Wait, chain_of, sender_name
+from zactor.kernel.layouts import layout_of
+from zactor.kernel.versions import read_message
+from zactor.kernel.wire import split, split_answer
+from zactor.message import Opaque, encode, is_idempotent
+from zactor.recording.boundlogs import without_cell
+from zactor.recording.file import (
     CHECKPOINT,
     DROPPED,
     FORMAT,
@@ -36,14 +42,8 @@ from zactor.debug.recording import (
     TAKEN,
     Sink,
 )
-from zactor.debug.values import FUNCTIONS, PIECE_BYTES, Unfrozen, freeze, keep, operation_digest, unkept
-from zactor.errors import DiskFull
-from zactor.kernel import Kernel
-from zactor.kernel.cell import Cell, Mail, Wait, chain_of, sender_name
-from zactor.kernel.layouts import layout_of
-from zactor.kernel.versions import read_message
-from zactor.kernel.wire import split, split_answer
-from zactor.message import Opaque, encode, is_idempotent
+from zactor.recording.handlers import Code, handlers_of, without_secrets
+from zactor.recording.values import FUNCTIONS, PIECE_BYTES, Unfrozen, freeze, keep, operation_digest, unkept
 from zactor.values.codec import encoded, packed, packer, widened
 from zactor.version import VERSION
 from zactor.world import Operation

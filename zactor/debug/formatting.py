@@ -11,11 +11,11 @@ from typing import Any
 
 import msgspec
 
-from zactor.debug.code import Handling
-from zactor.debug.scan import About
-from zactor.debug.values import UNKEPT, VALUE, Lost
 from zactor.kernel.layouts import MARK
 from zactor.message import BUILT_IN, UNDECODABLE, Opaque
+from zactor.recording.handlers import Handling
+from zactor.recording.scan import About
+from zactor.recording.values import UNKEPT, VALUE, Lost
 from zactor.values import codec, stored
 from zactor.values.secret import BLANK, hidden
 

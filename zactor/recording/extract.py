@@ -13,7 +13,11 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from zactor.debug.recording import (
+from zactor.errors import ActorFailed, Refused
+from zactor.kernel.layouts import MARK
+from zactor.kernel.wire import FRAME_LETTERS, Frame, Letter, decode_frame, targets_of, unfolded
+from zactor.message import Opaque
+from zactor.recording.file import (
     CHECKPOINT,
     DROPPED,
     HEAD,
@@ -26,11 +30,7 @@ from zactor.debug.recording import (
     TAKEN,
     Recording,
 )
-from zactor.debug.values import Lost, thaw
-from zactor.errors import ActorFailed, Refused
-from zactor.kernel.layouts import MARK
-from zactor.kernel.wire import FRAME_LETTERS, Frame, Letter, decode_frame, targets_of, unfolded
-from zactor.message import Opaque
+from zactor.recording.values import Lost, thaw
 from zactor.values.codec import encoded, exactly
 
 ANSWERS = ("full", "unsent", "timer_cancelled", "spawned", "chance", "clock")

@@ -1,7 +1,7 @@
 """Compiles `_tape.c` and `_scan.c` for the Python that runs this. Where that cannot be done, Python does the work.
 
 The compiled file's name has a checksum of the source, and the version and machine that it is for: so an older file, or
-one for another machine, is never loaded. Installing zactor compiles it; `python -m zactor.debug.compile` does so by
+one for another machine, is never loaded. Installing zactor compiles it; `python -m zactor.recording.compile` does so by
 hand. This module imports nothing of zactor, since it also runs before zactor can be imported.
 """
 

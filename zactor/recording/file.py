@@ -6,7 +6,7 @@ msgpack array of entries, each an array that begins with one of the numbers belo
 ordinal and its size (8 bytes each) and the CRC32C of these, then a `HEAD`, twice; behind its last record are 8 zeros. A
 **ring** overwrites its oldest segment when its budget is spent; a file without a budget grows.
 
-Who writes what is in `zactor.debug.recorder`; `read` gives back all that is readable, and says where the damage is.
+Who writes what is in `zactor.recording.recorder`; `read` gives back all that is readable, and says where the damage is.
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ from typing import Any, NamedTuple, Protocol
 import crc32c
 import msgspec
 
-from zactor.debug.tape import END, HEADER, new_tape
-from zactor.debug.values import Payload, decode_entries
 from zactor.errors import DiskFull, UserError
 from zactor.message import encode
+from zactor.recording.tape import END, HEADER, new_tape
+from zactor.recording.values import Payload, decode_entries
 from zactor.values.secret import blanked, has_secret
 
 FORMAT = 2

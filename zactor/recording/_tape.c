@@ -1,4 +1,4 @@
-/* Writes records into the mapped file of a recording: `Tape` of zactor/debug/tape.py in C, byte for byte the same.
+/* Writes records into the mapped file of a recording: `Tape` of zactor/recording/tape.py in C, byte for byte the same.
 
    A record is encoded on the stack first, since that may call Python, which may write another record meanwhile. From
    then on nothing but this code runs until the record is in the file: its bytes, the zeros behind them, and its header
@@ -267,7 +267,7 @@ static PyType_Slot slots[] = {
     {Py_tp_new, tape_new}, {Py_tp_dealloc, tape_dealloc}, {Py_tp_methods, methods}, {Py_tp_members, members}, {0, NULL},
 };
 
-static PyType_Spec spec = {"zactor.debug._tape.Tape", sizeof(Tape), 0, Py_TPFLAGS_DEFAULT, slots};
+static PyType_Spec spec = {"zactor.recording._tape.Tape", sizeof(Tape), 0, Py_TPFLAGS_DEFAULT, slots};
 
 /* The checksum of some bytes, for tests: by this processor's own instructions, or as any other does it. */
 static PyObject *checksum_of(PyObject *Py_UNUSED(module), PyObject *arguments)

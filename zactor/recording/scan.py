@@ -21,14 +21,14 @@ from typing import Any
 import crc32c
 import msgspec
 
-from zactor.debug.code import Code
-from zactor.debug.compile import compiled_path
-from zactor.debug.recording import CHECKPOINT, DROPPED, HEAD, INPUT, MAIL, RECEIVED, SENT, SETTLED, TAKEN, segments_of
-from zactor.debug.story import each_row
-from zactor.debug.tape import HEADER, load
 from zactor.errors import UserError
 from zactor.kernel.wire import decode_frame, targets_of, unfolded
 from zactor.message import UNDECODABLE, Opaque
+from zactor.recording.compile import compiled_path
+from zactor.recording.extract import each_row
+from zactor.recording.file import CHECKPOINT, DROPPED, HEAD, INPUT, MAIL, RECEIVED, SENT, SETTLED, TAKEN, segments_of
+from zactor.recording.handlers import Code
+from zactor.recording.tape import HEADER, load
 
 ASK, TIMER, FAR, LOST, FAILED, LEFT = 1, 2, 4, 8, 16, 32
 """Flags of a row. `FAR`: it was in a frame. `LEFT`: an answer that left this process, and did not come to it."""

@@ -1,4 +1,4 @@
-/* Lists the messages of a recording: `Scanner` of zactor/debug/scan.py in C. That file describes the rows.
+/* Lists the messages of a recording: `Scanner` of zactor/recording/scan.py in C. That file describes the rows.
 
    A file may hold anything. All reading goes through `take`, which never leaves the record: beyond its end, and at a
    value of another type, the reader turns bad and gives zeros. */

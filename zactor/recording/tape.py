@@ -16,7 +16,7 @@ from typing import Any, Protocol
 
 import crc32c
 
-from zactor.debug.compile import compiled_path
+from zactor.recording.compile import compiled_path
 from zactor.values.secret import has_secret
 
 HEADER = struct.Struct("@II")  # as the machine has it, so that each of the two is written at once
@@ -92,7 +92,7 @@ class PythonTape:
 
 def load(path: Path) -> Any:
     """The compiled module in that file. Raises ImportError."""
-    spec = importlib.util.spec_from_file_location(f"zactor.debug.{path.name.partition('-')[0]}", path)
+    spec = importlib.util.spec_from_file_location(f"zactor.recording.{path.name.partition('-')[0]}", path)
     if spec is None or spec.loader is None or not path.exists():
         raise ImportError(f"there is no {path.name}")
     module = importlib.util.module_from_spec(spec)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from zactor.debug.scan import Recorded
+from zactor.recording.scan import Recorded
 
 FILE = "trial.json"
 
