@@ -12,8 +12,8 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from zactor import Actor, Message, on
-from zactor.cli import top
-from zactor.cli.metrics import exposition
+from zactor.cli.commands import top
+from zactor.cli.prometheus import exposition
 from zactor.kernel.inspection import early_warnings
 from zactor.kernel.metrics import BEYOND, NAMES_MAX, Measures
 from zactor.live.health import LOOKS_MIN, Lookout

@@ -20,7 +20,7 @@ import pydantic
 import pytest
 
 from zactor.actor import Actor, on
-from zactor.cli.values import build_message
+from zactor.cli.message_args import build_message
 from zactor.debug.replay import Replay
 from zactor.errors import UserError
 from zactor.live.logs import Lines

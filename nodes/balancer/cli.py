@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import msgspec
 import typer
 
-from zactor.cli import screen
+from zactor.cli import terminal
 from zactor.cli.common import (
     DirOption,
     JsonOption,
@@ -54,7 +54,7 @@ def status(
             print_json(msgspec.structs.asdict(report))
             return
         head = ("WORKER", "STATE", "SERVICE", "HELD", "RATE", "TAKES", "P50", "P99", "ERRORS", "LATENCY")
-        workers = sorted(report.workers, key=lambda worker: screen.urgency(worker.state))
+        workers = sorted(report.workers, key=lambda worker: terminal.urgency(worker.state))
         print_table(head, [_row(worker) for worker in workers])
         typer.echo(
             f"{report.policy}: {report.waiting} wait, {report.answered} were answered, {report.refused} refused"

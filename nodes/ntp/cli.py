@@ -151,7 +151,7 @@ def plot(
     run: RunOption = "latest", output: OutputOption = None, topology: TopologyOption = None, folder: DirOption = None
 ) -> None:
     """Draw what the clocks of a run did, as SVG."""
-    from zactor.cli.runs import run_folder
+    from zactor.cli.commands.runs import run_folder
     from zactor.debug.runlog import Log
 
     where = run_folder(topology, folder, run)

@@ -283,7 +283,7 @@ def _up() -> list[Row]:
 
 async def _say_import_times() -> None:
     """What of `up` is imports, for where nobody is to compare with."""
-    for module in ("zactor.cli.up", "zactor.live.main"):
+    for module in ("zactor.cli.launch", "zactor.live.main"):
         code = f"import time; started = time.perf_counter(); import {module}; print(time.perf_counter() - started)"
         sys.stderr.write(f"bench: import {module}: {await figure_of(sys.executable, '-c', code):.3f} s\n")
 

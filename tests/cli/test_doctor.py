@@ -21,8 +21,8 @@ import pytest
 import zmq
 
 from tests.cli.transcript import Place, lines_until
-from zactor.cli import doctor
-from zactor.cli.doctor import Finding
+from zactor.cli.commands import doctor
+from zactor.cli.commands.doctor import Finding
 from zactor.home.folders import Home
 from zactor.plugins import registry
 

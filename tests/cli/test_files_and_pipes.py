@@ -12,7 +12,7 @@ import pytest
 from zactor import Actor, Message, Secret, on
 from zactor.cli.environment import check_launcher
 from zactor.cli.main import run
-from zactor.cli.values import build_message
+from zactor.cli.message_args import build_message
 from zactor.errors import UserError
 from zactor.home.folders import Home, Lock
 from zactor.topology.read import read

@@ -12,7 +12,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.cli.transcript import Place
-from zactor.cli.metrics import CONNECTIONS_MAX, LOOPBACK, exposition
+from zactor.cli.prometheus import CONNECTIONS_MAX, LOOPBACK, exposition
 
 ODD = 'a "b"\\\n'
 """A reason with all that has to be escaped."""

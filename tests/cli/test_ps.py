@@ -10,8 +10,8 @@ from typing import Any, cast
 import msgspec
 import pytest
 
-from zactor.cli import ps
 from zactor.cli.client import TopologyClient
+from zactor.cli.commands import ps
 from zactor.errors import AskTimeout, Failure
 from zactor.live.world import Book, BookEntry
 

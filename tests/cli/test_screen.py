@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from nodes.balancer.workers import latency_text
-from zactor.cli import screen
+from zactor.cli import terminal
+from zactor.cli.commands.trace import _stacked
 from zactor.cli.common import table, with_units
-from zactor.cli.trace import _stacked
 from zactor.launchers.changes import _difference
 
 HEAD = ("NODE", "STATE", "LAST ERROR")
@@ -15,12 +15,12 @@ ROWS = [("store/0", "gone", "the disk is full, and five restarts in a minute did
 
 
 def test_a_table_that_fits_looks_as_in_a_pipe() -> None:
-    assert list(screen.fitted(HEAD, ROWS, 80)) == table(HEAD, ROWS)
+    assert list(terminal.fitted(HEAD, ROWS, 80)) == table(HEAD, ROWS)
 
 
 @pytest.mark.parametrize("columns", [12, 20, 45, 46, 75])
 def test_a_narrow_table_has_every_word(columns: int) -> None:
-    lines = list(screen.fitted(HEAD, ROWS, columns))
+    lines = list(terminal.fitted(HEAD, ROWS, columns))
 
     assert max(map(len, lines)) <= columns
     assert set(" ".join(ROWS[0]).split()) <= set(" ".join(lines).split())

@@ -10,7 +10,7 @@ import pytest
 
 from tests.cli.terminal import Terminal
 from tests.cli.transcript import TIMEOUT_S
-from zactor.cli.top import Look, Row, between
+from zactor.cli.commands.top import Look, Row, between
 from zactor.errors import UserError
 
 S = 1_000_000_000

@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from zactor.cli.trace import _text
+from zactor.cli.commands.trace import _text
 from zactor.debug.formatting import Contents
 from zactor.debug.trace import Hop
 from zactor.kernel.layouts import layout_of

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from zactor import Actor, Message, on
-from zactor.cli.trace import _line_to
+from zactor.cli.commands.trace import _line_to
 from zactor.debug import trace
 from zactor.debug.folding import CAUSES_SHOWN, rows_of
 from zactor.debug.trace import Hop, Traces

@@ -16,7 +16,7 @@ from ruamel.yaml import YAML
 
 import zactor
 from tests.docs.pages import DOCS
-from zactor.cli.metrics import exposition
+from zactor.cli.prometheus import exposition
 from zactor.errors import Failure, Refused
 from zactor.kernel.mailroom import TAKEN_BACK
 from zactor.supervision import SECOND_NS, Supervision

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.launchers.keeping import Operator, kinds, story
-from zactor.cli.save import restore, save
+from zactor.cli.commands.save import restore, save
 from zactor.errors import UserError
 from zactor.launchers.state.memory import read_memory
 from zactor.replication.resizing import Verdict, decide

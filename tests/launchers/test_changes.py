@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from tests.launchers.story import instance, topology
-from zactor.cli.change import _apply
+from zactor.cli.apply import _apply
 from zactor.errors import UserError
 from zactor.launchers.changes import VALUE_LENGTH_MAX, check_moves, differences, renumbered
 from zactor.launchers.state.memory import Consent

@@ -9,7 +9,7 @@ import pytest
 import typer
 
 from tests.launchers.keeping import PATIENCE_S, Operator, kinds, story
-from zactor.cli.save import restore, save
+from zactor.cli.commands.save import restore, save
 from zactor.errors import UserError
 from zactor.launchers.state import custodian
 from zactor.launchers.state.files import StateFiles

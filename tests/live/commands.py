@@ -30,8 +30,8 @@ from zactor.plugins import registry
 REQUEST_BYTES_MAX = 1 << 18
 
 LOADED = (
-    "zactor.cli.client zactor.cli.logs zactor.cli.nodes zactor.cli.operate zactor.cli.ps zactor.cli.replay"
-    " zactor.cli.save zactor.cli.topology zactor.cli.trace zactor.cli.up zactor.durability.kinds"
+    "zactor.cli.client zactor.cli.commands.logs zactor.cli.commands.ask zactor.cli.commands.lifecycle zactor.cli.commands.ps zactor.cli.commands.replay"
+    " zactor.cli.commands.save zactor.cli.commands.topology zactor.cli.commands.trace zactor.cli.launch zactor.durability.kinds"
     " nodes.balancer.cli nodes.files.cli nodes.files.namespace nodes.kv.cli nodes.kv.store"
     " nodes.paxos.cli nodes.raft.cli"
 )

@@ -27,7 +27,7 @@ from tests.live.running import (
 )
 from tests.live.running import zactor as command
 from zactor import Actor, ConnectionLost, Message, Node, Topology, on
-from zactor.cli import topology as verbs
+from zactor.cli.commands import topology as verbs
 from zactor.errors import UserError
 from zactor.home.folders import AlreadyRunning, Home, NotRunning, Unreachable
 from zactor.launchers import control

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.sim import stage
-from zactor.cli.sim import MANY_SEEDS, Campaign, never_seen, summary
+from zactor.cli.commands.sim import MANY_SEEDS, Campaign, never_seen, summary
 from zactor.sim.runner import Result
 
 

@@ -15,7 +15,7 @@ import msgspec
 
 from zactor.actor import Actor, describe
 from zactor.cli.client import TopologyClient
-from zactor.cli.values import not_handled, words_for
+from zactor.cli.message_args import not_handled, words_for
 from zactor.errors import (
     ActorStopped,
     AskTimeout,

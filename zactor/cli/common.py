@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from zactor.cli import screen
+from zactor.cli import terminal
 from zactor.errors import UserError
 from zactor.home import folders
 from zactor.home.folders import AlreadyRunning, Home, Lock, command_name, home_of
@@ -188,9 +188,9 @@ def table(head: Sequence[str], rows: Iterable[Sequence[object]]) -> list[str]:
 
 def print_table(head: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
     """Write a table to standard output. On a terminal it has colours, and fits the width."""
-    columns = screen.width()
+    columns = terminal.width()
     cells = [[harmless(str(cell)) for cell in row] for row in rows]
-    lines = table(head, cells) if columns is None else screen.fitted(head, cells, columns)
+    lines = table(head, cells) if columns is None else terminal.fitted(head, cells, columns)
     sys.stdout.writelines(f"{line}\n" for line in lines)
 
 

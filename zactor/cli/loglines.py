@@ -9,7 +9,7 @@ from json.encoder import encode_basestring
 from typing import Any
 
 from zactor.cli.common import clock_of, print_json, to_json, with_units
-from zactor.cli.screen import BOLD, CYAN, DIM, GREEN, RED, RESET, YELLOW, has_colours
+from zactor.cli.terminal import BOLD, CYAN, DIM, GREEN, RED, RESET, YELLOW, has_colours
 from zactor.debug.runlog import Event, time_ns
 from zactor.kernel.events import STAMPS
 from zactor.live.logs import PRINTED

@@ -33,12 +33,12 @@ _VERBS = {
     "export": "export",
     "ps": "ps",
     "top": "top",
-    "start": "operate",
-    "stop": "operate",
-    "restart": "operate",
-    "kill": "operate",
-    "ask": "nodes",
-    "send": "nodes",
+    "start": "lifecycle",
+    "stop": "lifecycle",
+    "restart": "lifecycle",
+    "kill": "lifecycle",
+    "ask": "ask",
+    "send": "ask",
     "state": "state",
     "help": "help",
     "kinds": "kinds",
@@ -75,7 +75,7 @@ _STARTING = ("up", "chaos")
 """Verbs that start processes, and so need Linux."""
 
 COMPLETE = "ZACTOR_COMPLETE"
-"""In the environment when a shell's completion calls; see `zactor.cli.completion`."""
+"""In the environment when a shell's completion calls; see `zactor.cli.commands.completion`."""
 
 
 class _Lazy(TyperGroup):
@@ -88,7 +88,7 @@ class _Lazy(TyperGroup):
 
     def get_command(self, _context: Any, name: str) -> Any:
         if name in _VERBS:
-            app = _command_of(f"zactor.cli.{_VERBS[name]}", "app")
+            app = _command_of(f"zactor.cli.commands.{_VERBS[name]}", "app")
             return getattr(app, "commands", {}).get(name, app)  # an app of one verb, or of one with verbs, is that verb
         from zactor.plugins import registry
 
@@ -127,7 +127,7 @@ class _Lazy(TyperGroup):
 
 def _stand_in(name: str) -> TyperCommand | None:
     """A command with a verb's help, which is the text of its function, as its file has it; None: it is not found so."""
-    file = Path(__file__).with_name(f"{_VERBS.get(name)}.py")
+    file = Path(__file__).with_name("commands") / f"{_VERBS.get(name)}.py"
     if not file.is_file():
         return None
     found = re.search(rf'^def {name}\(.*?^    """(.*?)"""', file.read_text(), re.DOTALL | re.MULTILINE)
@@ -197,7 +197,7 @@ def main() -> None:
 
 def complete(words: list[str]) -> int:
     """Answer a shell that asks what the last of the words may become."""
-    from zactor.cli.completion import print_candidates
+    from zactor.cli.commands.completion import print_candidates
 
     print_candidates(typer.main.get_command(app), words)
     return 0

@@ -60,7 +60,7 @@ def _reads_input(words: list[str]) -> bool:
 
 def run_launcher(file: Path) -> None:
     """Be the launcher of a topology's pods until SIGTERM."""
-    from zactor.cli.metrics import LOOPBACK, answering
+    from zactor.cli.prometheus import LOOPBACK, answering
     from zactor.kubernetes.inside import inside
     from zactor.kubernetes.launcher import launch
     from zactor.kubernetes.layout import STATUS_PORT

@@ -11,7 +11,7 @@ from nodes.paxos.lesson.judging import judge_answers
 from nodes.paxos.lesson.messages import Propose, WhatChosen
 from tests.live.running import PATIENCE_S, private_runtime
 from tests.nodes.paxos.mutants import MUTANTS
-from zactor.cli.story import StoryPrinter
+from zactor.cli.sim_log import StoryPrinter
 from zactor.judges.history import History
 from zactor.sim import runner
 from zactor.testing.stage import Simulated

@@ -107,8 +107,8 @@ def up(
         run_launcher(file)
         return
     with _uncollected():
-        from zactor.cli.metrics import bound
-        from zactor.cli.up import part, run_up
+        from zactor.cli.launch import part, run_up
+        from zactor.cli.prometheus import bound
         from zactor.launchers.forkserver import Prepared
         from zactor.launchers.state.memory import Consent
 
@@ -128,12 +128,12 @@ def up(
     home = home_for(topology, folder)
     lock = home.running()
     if take:
-        from zactor.cli.take import find_left
+        from zactor.cli.takeover import find_left
 
         left = find_left(topology, home, may_start=yes)
         raise typer.Exit(run_up(topology, home, prepared, apart, startup_s, left, yes=yes, consent=consent))
     if lock is not None or dry_run:
-        from zactor.cli.change import change_running, show_changes
+        from zactor.cli.apply import change_running, show_changes
         from zactor.cli.environment import check_launcher, warn_of_launcher
     if lock is not None:
         check_launcher(home, lock, topology)
@@ -246,7 +246,7 @@ def _with_hosts(home: Home, lock: Lock) -> Topology | None:
 
 def _end_on_hosts(topology: Topology, home: Home, delete_state: bool) -> None:
     """End a topology on all its hosts, also without its launcher. One that lives hears that it was replaced."""
-    from zactor.cli.take import end_all
+    from zactor.cli.takeover import end_all
     from zactor.launchers.state.memory import forget
 
     away = end_all(topology, home, forget=delete_state)

@@ -12,7 +12,7 @@ import typer
 
 from zactor.actor import Actor, Link, describe
 from zactor.cli.common import JsonOption, OutputOption, print_json, print_table, say, write_out
-from zactor.cli.values import describe_fields
+from zactor.cli.message_args import describe_fields
 from zactor.plugins import registry
 from zactor.plugins.apart import apart
 from zactor.values.words import plain, to_json, type_name, written

@@ -17,8 +17,8 @@ from functools import partial
 from pathlib import Path
 
 from zactor.cli.common import FAILED, INTERRUPTED, OK, catch_signals, shown
-from zactor.cli.metrics import LOOPBACK, PATH, while_serving
-from zactor.cli.take import Left
+from zactor.cli.prometheus import LOOPBACK, PATH, while_serving
+from zactor.cli.takeover import Left
 from zactor.errors import UserError
 from zactor.home.folders import Home, command_name
 from zactor.launchers.changes import Change

@@ -16,6 +16,10 @@ import typer
 
 from zactor.cli import client
 from zactor.cli.client import TopologyClient
+from zactor.cli.commands.logs import span_of
+from zactor.cli.commands.ps import ANSWER_S, states
+from zactor.cli.commands.runs import home_and_run
+from zactor.cli.commands.state import check_durable
 from zactor.cli.common import (
     DirOption,
     JsonOption,
@@ -31,11 +35,7 @@ from zactor.cli.common import (
     print_table,
     seconds,
 )
-from zactor.cli.logs import span_of
 from zactor.cli.nodenames import is_like
-from zactor.cli.ps import ANSWER_S, states
-from zactor.cli.runs import home_and_run
-from zactor.cli.state import check_durable
 from zactor.debug.dead_letters import Loss, Losses
 from zactor.debug.runlog import Event, Log
 from zactor.durability.aside import SetAside

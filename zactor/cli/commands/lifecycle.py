@@ -10,7 +10,8 @@ from typing import Annotated
 import typer
 from msgspec.structs import replace
 
-from zactor.cli.change import ask_launcher_of, exit_code
+from zactor.cli.apply import ask_launcher_of, exit_code
+from zactor.cli.check_messages import check_states, warn
 from zactor.cli.common import (
     DEFAULT_TIMEOUT,
     DirOption,
@@ -23,7 +24,6 @@ from zactor.cli.common import (
     with_stops,
 )
 from zactor.cli.environment import renewed, warn_of_launcher, warn_of_shared
-from zactor.cli.versions import check_states, warn
 from zactor.errors import UserError
 from zactor.home.folders import Home, Lock
 from zactor.launchers.control import Nodes, Verb, chosen

@@ -15,6 +15,7 @@ from typing import Annotated
 import msgspec
 import typer
 
+from zactor.cli.commands.runs import fetch_hosts, home_and_run
 from zactor.cli.common import (
     DirOption,
     JsonOption,
@@ -28,8 +29,7 @@ from zactor.cli.common import (
 from zactor.cli.loglines import HIDDEN, node_of, text_of
 from zactor.cli.loglines import show_event as show_event
 from zactor.cli.nodenames import is_like
-from zactor.cli.runs import fetch_hosts, home_and_run
-from zactor.cli.screen import has_colours
+from zactor.cli.terminal import has_colours
 from zactor.debug.runlog import Event, Log, time_ns
 from zactor.debug.where import Condition, check_fields, paths_in
 from zactor.errors import UserError

@@ -22,8 +22,9 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from zactor.cli import screen
+from zactor.cli import terminal
 from zactor.cli.client import TopologyClient, connect
+from zactor.cli.commands.ps import states
 from zactor.cli.common import (
     DirOption,
     JsonOption,
@@ -34,7 +35,6 @@ from zactor.cli.common import (
     seconds,
 )
 from zactor.cli.nodenames import is_like
-from zactor.cli.ps import states
 from zactor.errors import UserError
 from zactor.kernel.mailroom import TAKEN_BACK
 from zactor.kernel.metrics import quantile
@@ -89,7 +89,7 @@ def top(
                     print_json(msgspec.structs.asdict(row) | {"restarts_in_all": row.restarts})
             else:
                 print_table(COLUMNS, _cells(picture.rows))
-                sys.stdout.writelines(f"{line}\n" for line in screen.wrapped(picture.sums, screen.width()))
+                sys.stdout.writelines(f"{line}\n" for line in terminal.wrapped(picture.sums, terminal.width()))
 
     asyncio.run(main())
 
@@ -221,7 +221,7 @@ def _sums(before: Look, after: Look) -> str:
 
 def _cells(rows: Iterable[Row]) -> Iterator[tuple[str, ...]]:
     """A line for each; what else a node says of itself stands below it."""
-    for row in sorted(rows, key=lambda row: screen.urgency(row.state)):
+    for row in sorted(rows, key=lambda row: terminal.urgency(row.state)):
         first, *others = [*_lines(row)] or ["-"]
         yield _first(row, first)
         for line in others:
@@ -320,8 +320,8 @@ def _draw(title: str, before: Look, now: Look, pattern: str | None) -> None:
         picture = Picture([], f"no node is like {pattern!r} any more")
     columns = size.columns - 1
     head = f"{title}  {time.strftime('%H:%M:%S')}  q ends it"
-    above = [*screen.wrapped(head, columns), *screen.wrapped(picture.sums, columns)]
-    lines = list(screen.fitted(COLUMNS, [[*map(harmless, row)] for row in _cells(picture.rows)], columns))
+    above = [*terminal.wrapped(head, columns), *terminal.wrapped(picture.sums, columns)]
+    lines = list(terminal.fitted(COLUMNS, [[*map(harmless, row)] for row in _cells(picture.rows)], columns))
     room = max(size.lines - len(above) - 1, 2)
     if len(lines) > room:
         lines[room - 1 :] = [f"... {len(lines) - room + 1} more; choose some with -n PATTERN"[:columns]]

@@ -11,7 +11,7 @@ from typing import Any
 
 import typer
 
-from zactor.cli import screen
+from zactor.cli import terminal
 from zactor.cli.client import TopologyClient, connect
 from zactor.cli.common import DirOption, JsonOption, NodeOption, TopologyOption, lost_line, print_json, print_table
 from zactor.cli.nodenames import is_like
@@ -70,7 +70,7 @@ async def _ps(client: TopologyClient, pattern: str | None, as_json: bool) -> Non
         return
     for row in rows:
         for_people(row)
-    rows.sort(key=lambda row: screen.urgency(row["state"]))
+    rows.sort(key=lambda row: terminal.urgency(row["state"]))
     columns = ["node", "state", "pid", "mailbox", "handled", "restarts", "waits_for", "last_error"]
     if any(row["host"] for row in rows):
         columns.insert(2, "host")

@@ -33,7 +33,7 @@ from zactor.cli.common import (
     seconds,
     shown,
 )
-from zactor.cli.story import StoryPrinter
+from zactor.cli.sim_log import StoryPrinter
 from zactor.debug import capture
 from zactor.debug.capture.listeners import InTurns
 from zactor.errors import UserError

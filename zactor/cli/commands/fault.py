@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from zactor.cli.change import ask_launcher_of, exit_code
+from zactor.cli.apply import ask_launcher_of, exit_code
 from zactor.cli.common import DirOption, TimeoutOption, TopologyOption, find_running, say, seconds
 from zactor.errors import UserError
 from zactor.launchers.control import Fault, Heal

@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING, Annotated, Any
 import msgspec
 import typer
 
+from zactor.cli.commands.runs import fetch_hosts
 from zactor.cli.common import INTERRUPTED, OK, DirOption, SinceOption, TopologyOption, UntilOption, catch_signals, say
-from zactor.cli.runs import fetch_hosts
-from zactor.cli.wholeruns import need_numpy, place_of, times_of, write_pieces
+from zactor.cli.run_args import need_numpy, place_of, times_of, write_pieces
 from zactor.errors import UserError, ZactorError
 from zactor.home.folders import Home, command_name
 
 if TYPE_CHECKING:
-    from zactor.cli.top import Look
+    from zactor.cli.commands.top import Look
     from zactor.view.parts import Parts
 
 app = typer.Typer()
@@ -128,8 +128,8 @@ class _Shown:
     async def look(self) -> list[dict[str, Any]] | None:
         """Return the rows of `ps` and `top` together, or None when the run has ended."""
         from zactor.cli.client import TopologyClient
-        from zactor.cli.ps import for_people
-        from zactor.cli.top import between, look
+        from zactor.cli.commands.ps import for_people
+        from zactor.cli.commands.top import between, look
 
         async with self._turn:
             if self._home is None or not self.is_live():

@@ -16,6 +16,7 @@ import typer
 from ruamel.yaml import YAML
 from ruamel.yaml.error import YAMLError
 
+from zactor.cli.commands.topology import FileArgument
 from zactor.cli.common import (
     DEFAULT_FILE,
     STANDARD,
@@ -32,8 +33,7 @@ from zactor.cli.common import (
     shown,
 )
 from zactor.cli.exportfiles import ManifestFiles, write_all
-from zactor.cli.topology import FileArgument
-from zactor.cli.wholeruns import need_numpy, place_of, read_run, times_of, write_pieces
+from zactor.cli.run_args import need_numpy, place_of, read_run, times_of, write_pieces
 from zactor.errors import UserError
 from zactor.home.folders import make_folder, run_id_after
 from zactor.kubernetes import leftovers

@@ -12,6 +12,7 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
+from zactor.cli.commands.runs import recordings_of, run_folder
 from zactor.cli.common import (
     DIFFERS,
     FAILED,
@@ -24,9 +25,8 @@ from zactor.cli.common import (
     say,
 )
 from zactor.cli.loglines import show_event
+from zactor.cli.message_args import with_fields
 from zactor.cli.replaycode import Project, instances_of
-from zactor.cli.runs import recordings_of, run_folder
-from zactor.cli.values import with_fields
 from zactor.debug.replay import OnLog, Outcome, Replay
 from zactor.debug.runlog import Log
 from zactor.debug.whatif import WhatIf

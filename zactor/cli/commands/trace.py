@@ -8,7 +8,9 @@ from typing import Annotated, Any
 
 import typer
 
-from zactor.cli import screen
+from zactor.cli import terminal
+from zactor.cli.commands.logs import WhereOption
+from zactor.cli.commands.runs import nodes_of, recordings_of, run_folder
 from zactor.cli.common import (
     DirOption,
     JsonOption,
@@ -20,8 +22,6 @@ from zactor.cli.common import (
     say,
     table,
 )
-from zactor.cli.logs import WhereOption
-from zactor.cli.runs import nodes_of, recordings_of, run_folder
 from zactor.debug.folding import rows_of
 from zactor.debug.formatting import Contents, short_name
 from zactor.debug.trace import MESSAGES_MAX, Hop, Traces
@@ -165,7 +165,7 @@ def _show(top: Hop, number: int, contents: Contents) -> None:
         )
     if began_ns is not None:
         sys.stdout.write(f"{clock_of(began_ns)}\n")
-    columns = screen.width()
+    columns = terminal.width()
     if columns is not None and max(map(len, table(COLUMNS, rows))) > columns:
         sys.stdout.writelines(f"{line}\n" for row in rows for line in _stacked(row, columns))
     else:
@@ -181,11 +181,11 @@ def _stacked(row: tuple[str, ...], columns: int) -> Iterator[str]:
     indent = " " * min(len(head) - len(head.lstrip()), columns // 3)
     below = f"{indent}| "
     times = [f"{name} {span}" for name, span in (("at", at), ("waited", waited), ("answered", answered)) if span != "-"]
-    for line in screen.wrapped(f"{indent}{head.lstrip()}  {number}", columns, below):
-        yield screen.painted(line, screen.BOLD)
-    for text, colour in ((ending, screen.RED), (", ".join(filter(None, (way, *times))), None)):
+    for line in terminal.wrapped(f"{indent}{head.lstrip()}  {number}", columns, below):
+        yield terminal.painted(line, terminal.BOLD)
+    for text, colour in ((ending, terminal.RED), (", ".join(filter(None, (way, *times))), None)):
         if text:
-            yield from (screen.painted(line, colour) for line in screen.wrapped(below + text, columns, below))
+            yield from (terminal.painted(line, colour) for line in terminal.wrapped(below + text, columns, below))
 
 
 def _ending(hop: Hop) -> str:

@@ -15,7 +15,7 @@ from http import HTTPStatus
 from typing import Any, NamedTuple
 
 from zactor.cli.client import TopologyClient
-from zactor.cli.ps import states
+from zactor.cli.commands.ps import states
 from zactor.errors import UserError, ZactorError
 from zactor.home.folders import Home
 from zactor.kernel.metrics import BOUNDS
@@ -36,7 +36,7 @@ class Metric(NamedTuple):
 
 
 def exposition(topology: str, rows: Iterable[Mapping[str, Any]], answers: Iterable[Mapping[str, Any]]) -> str:
-    """All metrics, from what `zactor.cli.ps.states` found."""
+    """All metrics, from what `zactor.cli.commands.ps.states` found."""
     lines, answers = [], list(answers)
     for metric in (*_metrics(list(rows), answers), *_own(answers)):
         if metric.type:  # else these are further series of the histogram before

@@ -197,7 +197,7 @@ def _patterns(line: Line) -> list[str]:
 def _messages_of(line: Line) -> Mapping[str, Any]:
     import asyncio
 
-    from zactor.cli.values import messages_of
+    from zactor.cli.message_args import messages_of
     from zactor.kernel.descriptions import described
     from zactor.plugins.apart import ForeignCode, only_shipped
 
@@ -236,7 +236,7 @@ def _kinds(_line: Line) -> list[str]:
 
 
 def _topics(_line: Line) -> list[str]:
-    from zactor.cli.help import pages
+    from zactor.cli.commands.help import pages
 
     return list(pages())
 

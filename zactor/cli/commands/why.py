@@ -13,10 +13,10 @@ import msgspec
 import typer
 
 from zactor.cli.client import TopologyClient
+from zactor.cli.commands.ps import states
+from zactor.cli.commands.runs import fetch_hosts, home_and_run, nodes_of
 from zactor.cli.common import DirOption, JsonOption, RunOption, TopologyOption, clock_of, print_json, say, shown
 from zactor.cli.loglines import show_event
-from zactor.cli.ps import states
-from zactor.cli.runs import fetch_hosts, home_and_run, nodes_of
 from zactor.debug.crashes import Reports
 from zactor.debug.runlog import Event, Log, stamp_of, time_ns
 from zactor.errors import UserError

@@ -10,8 +10,8 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from zactor.cli.commands.runs import home_and_run
 from zactor.cli.common import STANDARD, given_file, say, shown
-from zactor.cli.runs import home_and_run
 from zactor.errors import UserError
 from zactor.home.folders import Home
 from zactor.plugins.apart import quietly
@@ -50,7 +50,7 @@ def place_of(word: str, topology: str | None, folder: Path | None) -> tuple[Home
 
 def _of_bundle(path: Path, folder: Path | None, text: str | None = None) -> Path:
     """Return the recordings that were made with a bundle. Without them, it is simulated again."""
-    from zactor.cli.sim import bundles_of
+    from zactor.cli.commands.sim import bundles_of
     from zactor.debug.sim_info import FILE
     from zactor.sim import runner
     from zactor.sim.bundle import read_bundle
@@ -84,7 +84,7 @@ def times_of(run: Run, since: str | None, until: str | None) -> tuple[int, int]:
     """Return the first and the last moment of `--since` and `--until`. In a simulation `5s` counts from its start."""
     if since is None and until is None:
         return 0, sys.maxsize
-    from zactor.cli.logs import moment_ns
+    from zactor.cli.commands.logs import moment_ns
 
     def moment(written: str) -> int:
         at_ns = moment_ns(written, 1_000) if run.note.seed is None else run.note.wall_ns + parse_duration(written)

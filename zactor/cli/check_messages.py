@@ -32,7 +32,7 @@ def check_states(home: Home, topology: Topology, nodes: Collection[str], timeout
     """Raise `Refused` if the source of a durable one of these nodes cannot take its state."""
     found = {each.name for process in topology.processes for each in process.instances if each.durable} & set(nodes)
     if found:
-        from zactor.cli.upgrades import try_upgrades  # it brings the simulator along
+        from zactor.cli.check_state import try_upgrades  # it brings the simulator along
 
         try_upgrades(home, topology, found, timeout_s)
 

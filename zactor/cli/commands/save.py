@@ -13,9 +13,9 @@ from typing import Annotated
 import msgspec
 import typer
 
+from zactor.cli.commands.topology import confirm_removal, stopped_topology
 from zactor.cli.common import DEFAULT_FILE, FAILED, DirOption, TopologyOption, find_running, home_for, say
-from zactor.cli.take import end_all
-from zactor.cli.topology import confirm_removal, stopped_topology
+from zactor.cli.takeover import end_all
 from zactor.errors import UserError
 from zactor.home.folders import CLUSTER, AlreadyRunning, Home, NotRunning, make_folder
 from zactor.launchers.backup.archive import (

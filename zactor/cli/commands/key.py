@@ -10,6 +10,7 @@ from typing import Annotated, NamedTuple, get_args
 import msgspec
 import typer
 
+from zactor.cli.commands.topology import stopped_topology
 from zactor.cli.common import (
     STANDARD,
     DirOption,
@@ -21,7 +22,6 @@ from zactor.cli.common import (
     print_table,
     say,
 )
-from zactor.cli.topology import stopped_topology
 from zactor.errors import UserError
 from zactor.home import client_keys
 from zactor.home.address_books import BOOK
@@ -197,7 +197,7 @@ def _nodes(topology: Topology, patterns: list[str]) -> tuple[str, ...]:
 
 def _behind(topology: Topology, rights: Rights) -> dict[str, dict[str, tuple[str, ...]]]:
     """The kinds behind the nodes that a program may talk to, so that `ask` knows their messages."""
-    from zactor.cli.values import kinds_behind
+    from zactor.cli.message_args import kinds_behind
     from zactor.topology.instances import kinds_in
 
     kinds_in(topology.processes)

@@ -18,7 +18,7 @@ from zactor.cli.common import (
     say,
 )
 from zactor.cli.nodenames import is_like
-from zactor.cli.wholeruns import need_numpy, place_of, read_run, times_of, write_pieces
+from zactor.cli.run_args import need_numpy, place_of, read_run, times_of, write_pieces
 from zactor.errors import UserError
 
 app = typer.Typer()

@@ -14,8 +14,8 @@ from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
 
+from zactor.cli.check_messages import check_states, warn
 from zactor.cli.common import DEADLINE, FAILED, OK, say
-from zactor.cli.versions import check_states, warn
 from zactor.errors import UserError
 from zactor.home.folders import Home, Lock, Unreachable, command_name
 from zactor.launchers.changes import Change, chosen, listing, new

@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Collection
 
 from zactor.cli.client import TopologyClient
+from zactor.cli.commands.ps import states
+from zactor.cli.commands.state import copy_of
 from zactor.cli.common import say
-from zactor.cli.ps import states
-from zactor.cli.state import copy_of
 from zactor.durability.copies import read_copy
 from zactor.errors import Failure, Refused, UserError
 from zactor.home.folders import Home

@@ -71,7 +71,7 @@ def _installer(python: str) -> str:
 
 def _copy_examples(folder: Path) -> None:
     """Copy `configs`, which a wheel has inside the package, and a checkout beside it."""
-    package = Path(__file__).parents[1]
+    package = Path(__file__).parents[2]
     source = package / "configs" if (package / "configs").is_dir() else package.with_name("configs")
     examples = sorted(path for path in source.iterdir() if path.suffix in (".yaml", ".py", ".md"))
     quickstart = shlex.quote(str(folder / "quickstart.yaml"))
