@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from zactor.actor import Actor
 
-from .metadata import Metadata
+from .chunkserver.actor import FileServer
+from .metaserver.actor import Metadata
 from .s3.actor import S3Door
-from .server import FileServer
 from .workload import FilesWorkload
 
 KINDS: dict[str, type[Actor]] = {
@@ -15,7 +15,7 @@ KINDS: dict[str, type[Actor]] = {
     "files.server": FileServer,
     "files.workload": FilesWorkload,
 }
-MACHINES = {"files.namespace": "nodes.files.namespace:Namespace"}
+MACHINES = {"files.namespace": "nodes.files.metaserver.namespace:Namespace"}
 INVARIANTS = {
     "files.is_sound": "nodes.files.invariants:IsSound",
     "files.keeps_copies": "nodes.files.invariants:KeepsCopies",

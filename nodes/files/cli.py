@@ -37,11 +37,13 @@ from zactor.storage.atomic import is_no_file
 from zactor.units import format_size
 from zactor.values.text import harmless, readable
 
-from . import archive, check, folders, report
-from .arguments import Target, path_there, plain_path, stat_itself
-from .client import FilesClient
-from .folders import join
-from .local import progress_bar, read_pieces, whole_file
+from . import cli_output
+from .cli_paths import Target, path_there, plain_path, stat_itself
+from .clients import fsck as check
+from .clients import tar, trees
+from .clients.client import FilesClient
+from .clients.localfiles import progress_bar, read_pieces, whole_file
+from .clients.trees import join
 from .messages import IsAFolder
 from .operations import Denied, Drain, ServerSpace
 from .s3.cli import s3
@@ -91,7 +93,7 @@ def put(
             where = target.of_local(each, is_folder=each in local_folders)
             if each in local_folders or (resume and each != "-"):
                 with progress_bar(where, None, quiet=quiet) as progress:
-                    found = await folders.put_tree(
+                    found = await trees.put_tree(
                         files, _local_source(each), where, resume=resume, progress=_tree_bar(progress)
                     )
                 return _problems(found)
@@ -132,9 +134,9 @@ def get(
                 raise IsAFolder(f"{each} is a folder; add -r to fetch it with all that is in it")
             with progress_bar(each, found.size if found.kind == "file" else None, quiet=quiet) as progress:
                 if found.kind == "folder" or resume:
-                    got = await folders.get_tree(files, source, where, resume=resume, progress=_tree_bar(progress))
+                    got = await trees.get_tree(files, source, where, resume=resume, progress=_tree_bar(progress))
                     return _problems(got)
-                await folders.get_file(files, source, where, progress=progress)
+                await trees.get_file(files, source, where, progress=progress)
             return []
 
         return await _each(path, fetch)
@@ -174,7 +176,7 @@ def save(
     async def work(files: FilesClient) -> int:
         source = await path_there(files, path)
         with progress_bar(path, None, quiet=quiet) as progress, _sink(file) as sink:
-            moved = await archive.save(files, source, sink, progress)
+            moved = await tar.save(files, source, sink, progress)
             sink.flush()
         return _said("saved", moved)
 
@@ -193,7 +195,7 @@ def restore(
 
     async def work(files: FilesClient) -> int:
         with _opened(file) as source, progress_bar(path, None, quiet=quiet) as progress:
-            moved = await archive.restore(files, source, plain_path(path), progress)
+            moved = await tar.restore(files, source, plain_path(path), progress)
         return _said("restored", moved)
 
     _run(work, topology, folder)
@@ -220,8 +222,8 @@ def cp(
                 raise IsAFolder(f"{each} is a folder; add -r to copy it with all that is in it")
             where = target.of_path(each, is_folder=is_folder)
             if is_folder:
-                return _problems(await folders.copy_tree(files, source, where))
-            await folders.copy(files, source, where)
+                return _problems(await trees.copy_tree(files, source, where))
+            await trees.copy(files, source, where)
             return []
 
         return await _each(path, copy)
@@ -271,7 +273,7 @@ def rm(
             # The root itself stays.
             below = [join("/", item.name) async for item in files.list("/")] if found.name == "" else [plain_path(each)]
             for name in below:
-                await folders.remove_tree(files, name)
+                await trees.remove_tree(files, name)
             return []
 
         return await _each(path, remove)
@@ -312,9 +314,9 @@ def ls(
     async def work(files: FilesClient) -> int:
         async for item in files.list(await path_there(files, path)):
             if as_json:
-                _print_json(report.json_of(item))
+                _print_json(cli_output.json_of(item))
             else:
-                _print(report.long_line(item) if long else report.line(item))
+                _print(cli_output.long_line(item) if long else cli_output.line(item))
         return 0
 
     _run(work, topology, folder)
@@ -332,11 +334,11 @@ def tree(
     async def work(files: FilesClient) -> int:
         top = await path_there(files, path)
         if as_json:
-            async for where, item in folders.walk(files, top):
-                _print_json({"path": where, **report.json_of(item)})
+            async for where, item in trees.walk(files, top):
+                _print_json({"path": where, **cli_output.json_of(item)})
         else:
             _print(path)
-            async for line in report.tree(files, top):
+            async for line in cli_output.tree(files, top):
                 _print(line)
         return 0
 
@@ -356,15 +358,17 @@ def stat_(
         where = await path_there(files, path)
         found = await files.stat(where, follow=False)
         if found.kind != "file":
-            _print_json(report.json_of(found)) if as_json else _print(*report.card(found))
+            _print_json(cli_output.json_of(found)) if as_json else _print(*cli_output.card(found))
             return 0
         content = await files.content(where)
         chunks = await check.examine(files, content)
         copies = (await files.space()).copies
         if as_json:
-            _print_json(report.json_of(content.stat) | {"chunks": [report.json_of_chunk(each) for each in chunks]})
+            _print_json(
+                cli_output.json_of(content.stat) | {"chunks": [cli_output.json_of_chunk(each) for each in chunks]}
+            )
         else:
-            _print(*report.card(content.stat), *report.chunk_lines(chunks))
+            _print(*cli_output.card(content.stat), *cli_output.chunk_lines(chunks))
         wrong = [f"chunk {each.chunk.chunk:016x}: {words}" for each in chunks for words in each.problems(copies)]
         for words in wrong:
             say(words)
@@ -385,9 +389,9 @@ def du(
 
     async def work(files: FilesClient) -> int:
         top = await path_there(files, path)
-        async for where, size in report.sizes(files, top):
+        async for where, size in cli_output.sizes(files, top):
             if not summary or where == top:
-                _print_json({"path": where, "size": size}) if as_json else _print(report.size_line(size, where))
+                _print_json({"path": where, "size": size}) if as_json else _print(cli_output.size_line(size, where))
         return 0
 
     _run(work, topology, folder)
@@ -404,7 +408,9 @@ def df(topology: TopologyOption = None, folder: DirOption = None, as_json: JsonO
                 break
             await asyncio.sleep(LOOK_EVERY_S)
             space, health = await files.space(), await files.health()
-        _print_json(report.json_of_space(space, health)) if as_json else _print(*report.space_lines(space, health))
+        _print_json(cli_output.json_of_space(space, health)) if as_json else _print(
+            *cli_output.space_lines(space, health)
+        )
         return VIOLATION if health is not None and health.out_of_reach else OK
 
     _run(work, topology, folder)
@@ -429,9 +435,9 @@ def drain(
             raise Refused(f"there is no file server {server}; see: zactor fs df")
         await _set_leaving(files, server, is_leaving=True)
         space = await files.space()
-        left = report.left(space, server)
+        left = cli_output.left(space, server)
         if detach:
-            _say_why(left, report.hindrance(space, left) if left else "")
+            _say_why(left, cli_output.hindrance(space, left) if left else "")
             return OK
         with progress_bar(server, left.used if left else 0, quiet=quiet) as progress:
             return await _emptied(files, server, progress)
@@ -471,7 +477,7 @@ def fsck(
                 row = {"path": where, "chunk": f"{chunk:016x}", "problem": words}
                 _print_json(row) if as_json else _print(f"{where}: chunk {chunk:016x}: {words}")
         if not as_json:
-            print(report.checked_line(total))
+            print(cli_output.checked_line(total))
         return VIOLATION if total.problems else 0
 
     _run(work, topology, folder)
@@ -489,7 +495,7 @@ async def _emptied(files: FilesClient, server: str, progress: Callable[[int], No
     first, before, still_s, said = 0, 0, 0.0, ""
     while True:
         space = await files.space()
-        left = report.left(space, server)
+        left = cli_output.left(space, server)
         if left is None:
             _print(f"{server} is empty, and can be taken away; should it come back: zactor fs undrain {server}")
             return OK
@@ -501,7 +507,7 @@ async def _emptied(files: FilesClient, server: str, progress: Callable[[int], No
             progress(first - left.used)
         still_s = still_s + LOOK_EVERY_S if left.chunks == before else 0.0
         before = left.chunks
-        because = report.hindrance(space, left)
+        because = cli_output.hindrance(space, left)
         if not because and still_s >= STILL_S:
             because = (
                 "the last chunks are being read or written, or their other copies are missing; see: zactor fs fsck"
@@ -514,7 +520,7 @@ async def _emptied(files: FilesClient, server: str, progress: Callable[[int], No
 
 def _say_why(left: ServerSpace | None, because: str) -> None:
     if left is not None and because:
-        say(f"{left.server} still has {report.count(left.chunks, 'chunk')}: {because}")
+        say(f"{left.server} still has {cli_output.count(left.chunks, 'chunk')}: {because}")
 
 
 # --- what they share
@@ -563,11 +569,11 @@ def _sink(local: str) -> Iterator[IO[bytes]]:
 
 async def _show(files: FilesClient, path: str) -> None:
     """Write a file to standard output."""
-    await folders.pour(files, path, sys.stdout.buffer)
+    await trees.pour(files, path, sys.stdout.buffer)
 
 
 def _print_json(row: dict[str, Any]) -> None:
-    print_json(report.with_bytes(row))
+    print_json(cli_output.with_bytes(row))
 
 
 def _print(*lines: str) -> None:
@@ -595,7 +601,7 @@ async def _each(sources: Sequence[str], work: Callable[[str], Awaitable[Sequence
     return code
 
 
-def _problems(found: folders.TreeReport) -> list[str]:
+def _problems(found: trees.TreeReport) -> list[str]:
     """One line for each failure in a tree."""
     return [_words_of(each.path, each.error) for each in found.problems]
 
@@ -611,13 +617,13 @@ def _words(error: OSError) -> str:
     return f"{where}{error.strerror or error}"
 
 
-def _said(done: str, moved: archive.Moved) -> int:
+def _said(done: str, moved: tar.Moved) -> int:
     """Print the problems and totals of an archive on standard error. Returns the exit code."""
     for problem in moved.problems:
         say(problem)
     counted = ((moved.folders, "folder"), (moved.links, "link"))
-    words = [f"{report.count(moved.files, 'file')} of {format_size(moved.bytes)}"]
-    words += [report.count(number, name) for number, name in counted]
+    words = [f"{cli_output.count(moved.files, 'file')} of {format_size(moved.bytes)}"]
+    words += [cli_output.count(number, name) for number, name in counted]
     sys.stderr.write(f"{done} {', '.join(words)}\n")
     return FAILED if moved.problems else OK
 
@@ -625,14 +631,14 @@ def _said(done: str, moved: archive.Moved) -> int:
 app.command()(s3)
 
 
-def _tree_bar(progress: Callable[[int], None] | None) -> folders.TreeProgress | None:
+def _tree_bar(progress: Callable[[int], None] | None) -> trees.TreeProgress | None:
     """A bar that shows the bytes of all files."""
     return None if progress is None else lambda _files, size: progress(size)
 
 
 def _run(work: Callable[[FilesClient], Coroutine[Any, Any, int]], topology: str | None, folder: Path | None) -> None:
     """Join the topology, do the work, and end with its exit code."""
-    from .library import AsyncFiles  # not needed for help
+    from .clients.connect import AsyncFiles  # not needed for help
 
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="surrogateescape")  # names may be no UTF-8, and are written as they are

@@ -9,11 +9,11 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from zactor.actor import Actor
 
+from .chunkserver.actor import FileServer
 from .messages import BUCKETS, PAGE_SIZE_MAX, chunk_id, held_digest, inode_of
-from .metadata import Metadata
-from .namespace import Namespace
+from .metaserver.actor import Metadata
+from .metaserver.namespace import Namespace
 from .operations import Chunk
-from .server import FileServer
 
 Actors = Mapping[str, Actor]
 

@@ -285,7 +285,7 @@ class CopyChunk(Message[None]):
 class Survey(Message[Inventory]):
     """Asks for the inventory. The first survey binds a server to its volume. Raises `WrongVolume`, `Superseded`.
 
-    `fence`: that of who leads (see `metadata.py`); it is durable here before this is answered. `store`: the number by
+    `fence`: that of who leads (see `metaserver/actor.py`); it is durable here before this is answered. `store`: the number by
     which the namespace knows the server's disk. `lacking`: chunks that the server should have and has not, if known.
     """
 

@@ -10,7 +10,7 @@ import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from pathlib import Path
 
-from nodes.files.client import FilesClient
+from nodes.files.clients.client import FilesClient
 from nodes.files.operations import Create, Denied, Operation, Outcome, Remove
 from tests.bench.content import PIECE_BYTES, SMALL, Check, Source
 from tests.bench.worker import Case, serve

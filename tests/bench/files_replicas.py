@@ -7,7 +7,7 @@ import os
 import signal
 import time
 
-from nodes.files.client import FilesClient
+from nodes.files.clients.client import FilesClient
 from nodes.raft.messages import PeerStatus
 from nodes.raft.operating import Operator
 from tests.bench.content import Source

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import msgspec
 
-from nodes.files.client import FilesClient
+from nodes.files.clients.client import FilesClient
 from nodes.raft.operating import Operator
 from tests.bench.costs import memory_bytes
 from tests.bench.harness import Bar, Row, figure_of

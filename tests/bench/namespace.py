@@ -14,8 +14,8 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from nodes.files import operations as op
-from nodes.files.metadata import Metadata
-from nodes.files.namespace import Namespace
+from nodes.files.metaserver.actor import Metadata
+from nodes.files.metaserver.namespace import Namespace
 from nodes.raft.storage import found_alone
 from tests.bench.content import SMALL
 from tests.bench.costs import memory_bytes

@@ -23,7 +23,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, closing
 from functools import cache, partial
 from pathlib import Path
 
-from nodes.files.client import FilesClient
+from nodes.files.clients.client import FilesClient
 from nodes.files.operations import Create
 from nodes.files.s3.actor import Endpoint
 from tests.bench.costs import forget_peak, peak_bytes, temporary_disk

@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable
 from io import BytesIO
 from typing import Any
 
-from nodes.files.library import AsyncFiles
+from nodes.files.clients.connect import AsyncFiles
 from nodes.kv.running import connect
 from zactor import AsyncClient
 from zactor.errors import Failure

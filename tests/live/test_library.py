@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from nodes.files.library import AsyncFiles, Files
+from nodes.files.clients.connect import AsyncFiles, Files
 from nodes.files.messages import AlreadyExists, NotFound, OtherVersion
 from nodes.files.operations import Create
 from tests.live.running import Launched, eventually

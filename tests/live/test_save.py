@@ -15,8 +15,8 @@ from pathlib import Path
 
 import pytest
 
-from nodes.files.client import FilesClient
-from nodes.files.library import AsyncFiles
+from nodes.files.clients.client import FilesClient
+from nodes.files.clients.connect import AsyncFiles
 from nodes.files.messages import NotFound
 from nodes.kv.client import KvClient
 from tests.live.running import Launched, eventually, eventually_in_loop, kind, tried, word, zactor

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from nodes.files.client import FilesClient
-from nodes.files.library import AsyncFiles
+from nodes.files.clients.client import FilesClient
+from nodes.files.clients.connect import AsyncFiles
 from nodes.kv.client import KvClient
 from nodes.kv.running import connect
 from tests.live.running import Launched, command, eventually_in_loop

@@ -20,9 +20,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from nodes.files import former, server
 from nodes.files import operations as files
-from nodes.files import snapshots as files_snapshots
+from nodes.files.chunkserver import actor as server
+from nodes.files.metaserver import migrate
+from nodes.files.metaserver import snapshots as files_snapshots
 from nodes.kv import operations as kv
 from nodes.kv import snapshots as kv_snapshots
 from nodes.paxos import acceptor, configs, messages, quorums
@@ -55,8 +56,8 @@ KINDS: dict[str, Any] = {
     "paxos.head": paxos.PaxosHead,
     "paxos.written": paxos.Written,
     "paxos.memory": acceptor.Memory,
-    "log.batch": former.Batch,
-    "log.head": former.FormerHead,
+    "log.batch": migrate.Batch,
+    "log.head": migrate.FormerHead,
     "identity": forming.Known,
 }
 """What is stored, by a name. Of a union each struct has an example."""

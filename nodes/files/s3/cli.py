@@ -33,7 +33,7 @@ def s3(
     from zactor.live.net.openfiles import raise_limit
     from zactor.live.process import calm_allocator
 
-    from ..library import AsyncFiles
+    from ..clients.connect import AsyncFiles
     from .running import new_door
 
     def log(_level: str, event: str, fields: dict[str, Any]) -> None:

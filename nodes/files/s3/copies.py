@@ -8,7 +8,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Mapping
 from typing import Any
 from urllib.parse import parse_qsl
 
-from ..client import Reader
+from ..clients.client import Reader
 from ..messages import READ_SIZE, NotFound, OtherVersion
 from ..operations import Part, Stat
 from . import checksums

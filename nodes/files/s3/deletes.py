@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Sequence
 
-from ..names import refusal
+from ..clients.metadata import refusal
 from ..operations import Compose, Denied, Operation, Part, Remove, RemoveKey
 from . import folderkeys
 from .documents import fields, group

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from ..client import FilesClient
+from ..clients.client import FilesClient
 from ..messages import NotAFolder, NotFound
 from ..operations import Remove, Stat
 from .uploads import UPLOADS

@@ -10,10 +10,10 @@ from urllib.parse import parse_qsl, unquote
 
 import msgspec
 
-from ..keyorder import KEY_SIZE_MAX
+from ..escaping import spell
 from ..messages import BadPath
+from ..metaserver.keyorder import KEY_SIZE_MAX
 from ..paths import split
-from ..spelling import spell
 from .documents import can_show
 from .errors import S3Error, bad_argument
 

@@ -8,7 +8,7 @@ import importlib
 from collections.abc import AsyncGenerator, Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
-from ..client import Reader
+from ..clients.client import Reader
 from ..messages import AlreadyExists, IsAFolder, NotAFolder, NotFound
 from ..operations import Denied, MakeFolder, Stat
 from . import checksums, folderkeys

@@ -13,7 +13,7 @@ from zactor.clients.httpserver import DRAIN_S as DRAIN_S
 from zactor.clients.httpserver import LARGE_READS, SMALL_READS, Exchange, read_at_most
 from zactor.clients.httpserver import SILENT_S as SILENT_S
 
-from ..client import FilesClient
+from ..clients.client import FilesClient
 from .access import ANYBODY
 from .documents import XML, document, error_document, parsed
 from .errors import S3Error

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Any
 from zactor.clients import sidecar
 from zactor.errors import UserError
 
-from ..client import FilesClient
-from ..library import keep_renewing
+from ..clients.client import FilesClient
+from ..clients.connect import keep_renewing
 from .settings import DoorSettings
 
 if TYPE_CHECKING:
-    from .door import Door, Log
+    from .gateway import Door, Log
 
 Event = tuple[str, str, dict[str, Any]]
 
@@ -26,7 +26,7 @@ COUNT_S = 1.0
 def new_door(settings: DoorSettings, folder: Path, log: Log) -> Door:
     """Return a door. Raises `UserError`, also if its packages are not installed."""
     try:
-        from .door import Door
+        from .gateway import Door
     except ModuleNotFoundError as problem:
         raise UserError(f"the S3 door needs the package {problem.name}: pip install 'zactor[s3]'") from None
     return Door(settings, folder, log)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import re
 
-from ..client import FilesClient
+from ..clients.client import FilesClient
 from ..messages import PAGE_SIZE_MAX, NotAFolder, NotFound
 from ..operations import Remove, Stat
 

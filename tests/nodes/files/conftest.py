@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from nodes.files.client import FilesClient
-from nodes.files.metadata import Metadata
+from nodes.files.chunkserver.actor import FileServer
+from nodes.files.clients.client import FilesClient
+from nodes.files.metaserver.actor import Metadata
 from nodes.files.operations import Content, Operation, Outcome, Space, Stat
-from nodes.files.server import FileServer
 from tests.nodes.files.power import PowerDisk
 from zactor.actor import Actor, on
 from zactor.message import Message, Refs
@@ -315,7 +315,7 @@ def running(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
     A parameter is the number of its metadata servers.
     """
     import zactor
-    from nodes.files.filesystem import ZactorFileSystem, disconnect
+    from nodes.files.clients.fsspec_fs import ZactorFileSystem, disconnect
     from tests.live.running import private_runtime
 
     folder = tmp_path_factory.mktemp("fsspec")
@@ -331,7 +331,7 @@ def running(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
 @pytest.fixture
 def fs(running: Path) -> Iterator[Any]:
     """The file system of that topology. All files are removed after the test."""
-    from nodes.files.filesystem import ZactorFileSystem
+    from nodes.files.clients.fsspec_fs import ZactorFileSystem
 
     found = ZactorFileSystem("fsspec")
     yield found

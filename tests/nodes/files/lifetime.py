@@ -24,8 +24,8 @@ from itertools import count
 from pathlib import Path
 
 import zactor
-from nodes.files.client import FilesClient
-from nodes.files.library import AsyncFiles
+from nodes.files.clients.client import FilesClient
+from nodes.files.clients.connect import AsyncFiles
 from tests.live.running import private_runtime
 
 CHUNK_SIZE = 384 << 10

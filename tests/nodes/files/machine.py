@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from nodes.files import operations as op
-from nodes.files.namespace import Namespace
+from nodes.files.metaserver.namespace import Namespace
 from zactor.errors import Failure
 from zactor.message import encode
 from zactor.replication.statemachine import Entry

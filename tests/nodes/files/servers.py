@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from nodes.files.chunks import SealedName, block_checksums, content_crc
+from nodes.files.chunkserver.actor import FileServer
 from nodes.files.messages import (
     BUCKETS,
     FRAME_SIZE,
@@ -22,7 +23,6 @@ from nodes.files.messages import (
     WriteChunk,
     chunk_id,
 )
-from nodes.files.server import FileServer
 from tests.nodes.files.power import PowerDisk
 from zactor.message import Message, Ref
 from zactor.sim.virtual import Virtual

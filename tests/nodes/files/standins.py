@@ -27,7 +27,7 @@ from nodes.files.messages import (
     StoreSmall,
     WriteChunk,
 )
-from nodes.files.namespace import Namespace
+from nodes.files.metaserver.namespace import Namespace
 from nodes.files.operations import Configure, Format, Lost, Operation, Report
 from tests.replication.doors import AskSoon
 from zactor.errors import ConnectionLost, Corrupt, Failure, Refused

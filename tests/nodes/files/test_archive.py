@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
-from nodes.files import archive, folders
-from nodes.files.archive import Moved
-from nodes.files.client import FilesClient
+from nodes.files.clients import tar, trees
+from nodes.files.clients.client import FilesClient
+from nodes.files.clients.tar import Moved
 from nodes.files.messages import SMALL_SIZE_MAX
 from nodes.files.operations import Attributes, Stat
 from tests.nodes.files.standins import Cluster
@@ -53,7 +53,7 @@ Shape = dict[str, tuple[str, int, str, bytes, Attributes]]
 async def shape(files: FilesClient, path: str) -> Shape:
     """All below a path: kind, mode, target, content and attributes. Some folders are "implied"."""
     found: Shape = {}
-    async for here, item in folders.walk(files, path):
+    async for here, item in trees.walk(files, path):
         content = await files.read(here) if item.kind == "file" else b""
         kind = "implied" if item.is_implied else item.kind
         found[here.removeprefix(path)] = (kind, item.mode, item.target, content, item.attributes)
@@ -62,7 +62,7 @@ async def shape(files: FilesClient, path: str) -> Shape:
 
 async def saved(files: FilesClient, path: str) -> bytes:
     sink = io.BytesIO()
-    await archive.save(files, path, sink)
+    await tar.save(files, path, sink)
     return sink.getvalue()
 
 
@@ -85,7 +85,7 @@ def tar_of(*members: tuple[str, bytes | str | None], kind: bytes = tarfile.SYMTY
 def restored(content: bytes) -> tuple[Moved, Shape]:
     async def work(files: FilesClient) -> Any:
         await files.put([b"kept"], "/outside")
-        return await archive.restore(files, io.BytesIO(content), "/to"), await shape(files, "/")
+        return await tar.restore(files, io.BytesIO(content), "/to"), await shape(files, "/")
 
     moved, found = with_files(work)
     assert found["outside"][3] == b"kept"
@@ -94,7 +94,7 @@ def restored(content: bytes) -> tuple[Moved, Shape]:
 
 async def times(files: FilesClient, path: str) -> dict[str, int]:
     """The times of all files and folders below a path."""
-    found = [(here.removeprefix(path), item) async for here, item in folders.walk(files, path)]
+    found = [(here.removeprefix(path), item) async for here, item in trees.walk(files, path)]
     return {here: item.mtime_ns for here, item in found if here and item.kind != "link"}
 
 
@@ -104,7 +104,7 @@ def test_what_is_saved_and_restored_is_the_same() -> None:
         for number, time_ns in enumerate((0, 1, -1, -1_500_000_000, 10**18 + 1, (1 << 62) + 1)):
             await files.set_time(f"/docs/n{number:02}", time_ns)
         await files.set_time("/docs/private", 77)
-        moved = await archive.restore(files, io.BytesIO(await saved(files, "/docs")), "/copy")
+        moved = await tar.restore(files, io.BytesIO(await saved(files, "/docs")), "/copy")
 
         assert await shape(files, "/copy") == await shape(files, "/docs")
         assert await times(files, "/copy") == await times(files, "/docs")
@@ -165,7 +165,7 @@ def test_files_that_are_there_are_replaced_and_others_stay() -> None:
         await files.put([b"old"], "/to/a")
         await files.put([b"old"], "/to/b")
         await files.symlink("/to/link", "/nowhere")
-        await archive.restore(files, io.BytesIO(tar_of(("a", b"new"), ("link", "a"), ("a", b"newer"))), "/to")
+        await tar.restore(files, io.BytesIO(tar_of(("a", b"new"), ("link", "a"), ("a", b"newer"))), "/to")
         return await shape(files, "/to")
 
     found = with_files(work)
@@ -213,7 +213,7 @@ def test_a_time_is_not_set_through_a_link_of_the_archive() -> None:
     async def work(files: FilesClient) -> tuple[int, int]:
         await files.mkdir("/outside")
         before = (await files.stat("/outside")).mtime_ns
-        await archive.restore(files, io.BytesIO(tar_of(("name", None), ("name", "/outside"))), "/to")
+        await tar.restore(files, io.BytesIO(tar_of(("name", None), ("name", "/outside"))), "/to")
         assert (await files.stat("/to/name", follow=False)).kind == "link"
         return before, (await files.stat("/outside")).mtime_ns
 
@@ -248,7 +248,7 @@ def test_a_file_that_goes_while_the_folder_is_saved_is_named(monkeypatch: pytest
             return await real(path)
 
         monkeypatch.setattr(files, "read", read)
-        return await archive.save(files, "/docs", io.BytesIO())
+        return await tar.save(files, "/docs", io.BytesIO())
 
     moved = with_files(work)
     assert moved.problems == ["/docs/n07: was removed before it was read"]
@@ -277,8 +277,8 @@ def test_names_in_another_encoding_go_through_an_archive() -> None:
         await files.put([b"1"], "/a/caf\udce9")
         await files.put([b"2"], "/a/Icon\r")
         sink = io.BytesIO()
-        await archive.save(files, "/a", sink)
-        await archive.restore(files, io.BytesIO(sink.getvalue()), "/b")
+        await tar.save(files, "/a", sink)
+        await tar.restore(files, io.BytesIO(sink.getvalue()), "/b")
         return await shape(files, "/b")
 
     assert set(with_files(work)) == {"", "/caf\udce9", "/Icon\r"}

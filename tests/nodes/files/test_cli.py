@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from nodes.files.local import part_of
+from nodes.files.clients.localfiles import part_of
 from tests.cli.terminal import Terminal
 from tests.cli.transcript import Place
 from tests.live.running import PATIENCE_S, Launched, command, eventually, private_runtime, tried, zactor

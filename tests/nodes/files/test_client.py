@@ -10,8 +10,9 @@ from typing import Any
 import pytest
 from crc32c import crc32c
 
-from nodes.files.client import FilesClient
-from nodes.files.download import WINDOW as READ_WINDOW
+from nodes.files.clients.client import FilesClient
+from nodes.files.clients.download import WINDOW as READ_WINDOW
+from nodes.files.clients.upload import WINDOW, Upload
 from nodes.files.messages import (
     FRAME_SIZE,
     SMALL_SIZE_MAX,
@@ -31,7 +32,6 @@ from nodes.files.messages import (
     WriteChunk,
 )
 from nodes.files.operations import Create, Denied, Part, Relocate, Remove, Stat
-from nodes.files.upload import WINDOW, Upload
 from tests.nodes.files import lifetime
 from tests.nodes.files.standins import Cluster
 from zactor.errors import AskTimeout, ConnectionLost, Corrupt, Failure
@@ -622,7 +622,7 @@ def test_a_put_that_has_ended_keeps_no_place_in_the_window_of_its_session(monkey
             kept.append(self)
             return await super().run()
 
-    monkeypatch.setattr("nodes.files.client.Upload", Kept)
+    monkeypatch.setattr("nodes.files.clients.client.Upload", Kept)
 
     async def work(files: FilesClient) -> None:
         await files.put(BytesIO(content_of(3 * CHUNK_SIZE)), "/a")

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from nodes.files.client import FilesClient
+from nodes.files.clients.client import FilesClient
 from nodes.files.messages import NotFound
 from tests.nodes.files.standins import Cluster
 from zactor.errors import AskTimeout, ConnectionLost, Failure

@@ -6,7 +6,6 @@ import pytest
 
 from nodes.files import operations as op
 from nodes.files.chunks import file_checksum
-from nodes.files.inodes import Verdict
 from nodes.files.messages import (
     BLOCK_SIZE,
     AlreadyExists,
@@ -18,7 +17,8 @@ from nodes.files.messages import (
     TooMany,
     chunk_id,
 )
-from nodes.files.tables import Tables
+from nodes.files.metaserver.inodes import Verdict
+from nodes.files.metaserver.tables import Tables
 from tests.mistakes import mistaken
 from tests.nodes.files.conftest import CHUNK_SIZE, DoClose, DoRead, System
 from tests.nodes.files.machine import MIB, Machine, expected, restored
@@ -118,14 +118,14 @@ def test_what_is_no_part_is_refused_and_nothing_has_changed(machine: Machine) ->
 
 
 def test_a_file_has_no_more_chunks_than_any_other(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("nodes.files.namespace.CHUNKS_MAX", 3)
+    monkeypatch.setattr("nodes.files.metaserver.namespace.CHUNKS_MAX", 3)
     for name in "ab":
         machine.put(f"/{name}", 2 * MIB)
     with pytest.raises(FileTooLarge, match="4 chunks"):
         compose(machine, "/x", "/a", "/b")
-    monkeypatch.setattr("nodes.files.namespace.CHUNKS_MAX", 4)
+    monkeypatch.setattr("nodes.files.metaserver.namespace.CHUNKS_MAX", 4)
     compose(machine, "/x", "/a", "/b")
-    monkeypatch.setattr("nodes.files.namespace.CHUNKS_MAX", 3)
+    monkeypatch.setattr("nodes.files.metaserver.namespace.CHUNKS_MAX", 3)
     with pytest.raises(TooMany):
         machine.do(op.Pin("/x"))
 

@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from nodes.files import folders
-from nodes.files.client import FilesClient
-from nodes.files.local import part_of
+from nodes.files.clients import trees
+from nodes.files.clients.client import FilesClient
+from nodes.files.clients.localfiles import part_of
 from nodes.files.messages import BadPath, NotEmpty, NotFound, ReadChunk, StoreSmall, WriteChunk
 from tests.nodes.files.standins import Cluster
 from zactor.errors import Corrupt
@@ -69,10 +69,10 @@ def seen(top: Path) -> dict[str, Any]:
 def test_a_folder_comes_back_as_it_was_put(tree: Path, tmp_path: Path) -> None:
     cluster = Cluster()
 
-    async def work(files: FilesClient) -> tuple[folders.TreeReport, folders.TreeReport]:
+    async def work(files: FilesClient) -> tuple[trees.TreeReport, trees.TreeReport]:
         return (
-            await folders.put_tree(files, tree, "/a/tree"),
-            await folders.get_tree(files, "/a/tree", tmp_path / "back" / "here"),
+            await trees.put_tree(files, tree, "/a/tree"),
+            await trees.get_tree(files, "/a/tree", tmp_path / "back" / "here"),
         )
 
     put, got = run(cluster, work)
@@ -87,8 +87,8 @@ def test_a_single_file_is_a_tree_too(tree: Path, tmp_path: Path) -> None:
     cluster = Cluster()
 
     async def work(files: FilesClient) -> None:
-        await folders.put_tree(files, tree / "script", "/script")
-        await folders.get_tree(files, "/script", tmp_path / "script")
+        await trees.put_tree(files, tree / "script", "/script")
+        await trees.get_tree(files, "/script", tmp_path / "script")
 
     run(cluster, work)
 
@@ -100,14 +100,14 @@ def test_what_is_there_already_is_left(tree: Path, tmp_path: Path) -> None:
     cluster = Cluster()
     back = tmp_path / "back"
 
-    async def work(files: FilesClient) -> list[folders.TreeReport]:
-        await folders.put_tree(files, tree, "/t")
-        await folders.get_tree(files, "/t", back)
+    async def work(files: FilesClient) -> list[trees.TreeReport]:
+        await trees.put_tree(files, tree, "/t")
+        await trees.get_tree(files, "/t", back)
         cluster.asked.clear()
         (tree / "sub" / "07").write_bytes(b"x" * 700)  # of the same size, but another
-        put = await folders.put_tree(files, tree, "/t", resume=True)
+        put = await trees.put_tree(files, tree, "/t", resume=True)
         sent = count(cluster, StoreSmall) + count(cluster, WriteChunk)
-        got = await folders.get_tree(files, "/t", back, resume=True)
+        got = await trees.get_tree(files, "/t", back, resume=True)
         assert (sent, count(cluster, ReadChunk)) == (2, 1)
         return [put, got]
 
@@ -129,7 +129,7 @@ def test_a_part_is_gone_on_with_behind_what_is_right(tmp_path: Path, is_damaged:
     async def work(files: FilesClient) -> None:
         await files.put([content], "/a")
         cluster.asked.clear()
-        await folders.get_tree(files, "/a", tmp_path / "a", resume=True)
+        await trees.get_tree(files, "/a", tmp_path / "a", resume=True)
 
     run(cluster, work)
 
@@ -144,11 +144,11 @@ def test_what_was_begun_is_not_gone_on_with_when_a_file_has_its_name(tmp_path: P
     content, name = content_of(LARGE), part_of(tmp_path / "a").name
     (tmp_path / name).write_bytes(content[:10])
 
-    async def work(files: FilesClient) -> folders.TreeReport:
+    async def work(files: FilesClient) -> trees.TreeReport:
         await files.mkdir("/t")
         await files.put([content], "/t/a")
         await files.put([content[:10]], f"/t/{name}")  # somebody has put what an earlier try had left
-        return await folders.get_tree(files, "/t", tmp_path, resume=True)
+        return await trees.get_tree(files, "/t", tmp_path, resume=True)
 
     report = run(cluster, work)
 
@@ -159,14 +159,14 @@ def test_what_was_begun_is_not_gone_on_with_when_a_file_has_its_name(tmp_path: P
 def test_a_folder_that_goes_meanwhile_does_not_end_the_others(tree: Path, tmp_path: Path) -> None:
     cluster = Cluster()
 
-    async def work(files: FilesClient) -> tuple[folders.TreeReport, list[str]]:
-        await folders.put_tree(files, tree, "/t")
+    async def work(files: FilesClient) -> tuple[trees.TreeReport, list[str]]:
+        await trees.put_tree(files, tree, "/t")
         seen = []
-        async for here, _ in folders.walk(files, "/t"):
+        async for here, _ in trees.walk(files, "/t"):
             if here == "/t/sub":
-                await folders.remove_tree(files, "/t/sub")
+                await trees.remove_tree(files, "/t/sub")
             seen.append(here)
-        return await folders.get_tree(files, "/t", tmp_path / "back"), seen
+        return await trees.get_tree(files, "/t", tmp_path / "back"), seen
 
     report, seen = run(cluster, work)
 
@@ -186,7 +186,7 @@ def test_whatever_a_task_fails_with_is_said_with_its_file(tree: Path, monkeypatc
 
     monkeypatch.setattr(FilesClient, "put", fail_once)
 
-    report = run(cluster, lambda files: folders.put_tree(files, tree, "/t"))
+    report = run(cluster, lambda files: trees.put_tree(files, tree, "/t"))
 
     assert [(problem.path, type(problem.error)) for problem in report.problems] == [("/t/sub/07", AssertionError)]
     assert report.files == 31
@@ -196,15 +196,15 @@ def test_what_fails_with_one_file_is_said_and_the_rest_goes_on(tree: Path, tmp_p
     cluster = Cluster()
     os.mkfifo(tree / "pipe")
 
-    async def work(files: FilesClient) -> list[folders.TreeReport]:
+    async def work(files: FilesClient) -> list[trees.TreeReport]:
         await files.mkdir("/t/large", parents=True)  # where a file is to go
-        put = await folders.put_tree(files, tree, "/t")
+        put = await trees.put_tree(files, tree, "/t")
         await files.remove("/t/large")
         await files.put([content_of(LARGE)], "/t/large")
         chunk = (await files.content("/t/large")).chunks[0]
         for server in chunk.servers:
             cluster.servers[server].sealed[chunk.chunk] = bytes(chunk.size)
-        return [put, await folders.get_tree(files, "/t", tmp_path / "back")]
+        return [put, await trees.get_tree(files, "/t", tmp_path / "back")]
 
     put, got = run(cluster, work)
 
@@ -221,13 +221,13 @@ def test_links_are_put_again_in_the_place_of_links_only(tmp_path: Path) -> None:
     top.mkdir()
     (top / "a").symlink_to("one")
 
-    async def work(files: FilesClient) -> tuple[str, folders.TreeReport]:
-        await folders.put_tree(files, top, "/t")
+    async def work(files: FilesClient) -> tuple[str, trees.TreeReport]:
+        await trees.put_tree(files, top, "/t")
         (top / "a").unlink()
         (top / "a").symlink_to("two")
         (top / "b").symlink_to("three")
         await files.create("/t/b")
-        report = await folders.put_tree(files, top, "/t")
+        report = await trees.put_tree(files, top, "/t")
         return (await files.stat("/t/a", follow=False)).target, report
 
     target, report = run(cluster, work)
@@ -239,8 +239,8 @@ def test_a_tree_is_walked_with_folders_before_what_is_in_them_and_no_link_is_fol
     cluster = Cluster()
 
     async def work(files: FilesClient) -> list[str]:
-        await folders.put_tree(files, tree, "/t")
-        return [path async for path, _ in folders.walk(files, "/")]
+        await trees.put_tree(files, tree, "/t")
+        return [path async for path, _ in trees.walk(files, "/")]
 
     paths = run(cluster, work)
     assert paths[:4] == ["/", "/t", "/t/dangling", "/t/large"]
@@ -252,16 +252,16 @@ def test_a_tree_is_copied_and_removed(tree: Path, tmp_path: Path) -> None:
     cluster = Cluster()
 
     async def work(files: FilesClient) -> None:
-        await folders.put_tree(files, tree, "/t")
-        report = await folders.copy_tree(files, "/t", "/copy")
+        await trees.put_tree(files, tree, "/t")
+        report = await trees.copy_tree(files, "/t", "/copy")
         assert (report.files, report.problems) == (32, [])
-        removed = await folders.remove_tree(files, "/t")
+        removed = await trees.remove_tree(files, "/t")
         assert removed == 1 + len(seen(tree))
         with pytest.raises(NotFound):
             await files.stat("/t")
-        await folders.get_tree(files, "/copy", tmp_path / "back")
+        await trees.get_tree(files, "/copy", tmp_path / "back")
         with pytest.raises(BadPath):
-            await folders.copy_tree(files, "/copy", "/copy/sub/copy")
+            await trees.copy_tree(files, "/copy", "/copy/sub/copy")
 
     run(cluster, work)
     assert seen(tmp_path / "back") == seen(tree)
@@ -271,7 +271,7 @@ def test_a_folder_that_gets_something_new_while_it_is_removed_stays(tree: Path) 
     cluster = Cluster()
 
     async def work(files: FilesClient) -> list[str]:
-        await folders.put_tree(files, tree, "/t")
+        await trees.put_tree(files, tree, "/t")
         await files.create("/t/sub/gone")
         real = files.change
 
@@ -283,7 +283,7 @@ def test_a_folder_that_gets_something_new_while_it_is_removed_stays(tree: Path) 
 
         files.change = change  # type: ignore[method-assign]
         with pytest.raises(NotEmpty, match="/t/sub"):
-            await folders.remove_tree(files, "/t")
+            await trees.remove_tree(files, "/t")
         return [item.name async for item in files.list("/t/sub")]
 
     assert run(cluster, work) == ["new"]
@@ -294,7 +294,7 @@ def test_a_copy_has_the_mode_and_the_attributes_of_its_source() -> None:
 
     async def work(files: FilesClient) -> tuple[int, dict[str, bytes], bytes]:
         await files.put([content_of(LARGE)], "/a", mode=0o600, attributes={"type": b"x"})
-        stat = await folders.copy(files, "/a", "/b")
+        stat = await trees.copy(files, "/a", "/b")
         return stat.mode, dict(stat.attributes), await files.read("/b")
 
     assert run(cluster, work) == (0o600, {"type": b"x"}, content_of(LARGE))
@@ -315,7 +315,7 @@ def test_sixteen_small_files_are_under_way_at_once_and_two_large_ones(tmp_path: 
 
     cluster.before = before
 
-    async def work(files: FilesClient) -> folders.TreeReport:
+    async def work(files: FilesClient) -> trees.TreeReport:
         real = files.put
         now = {"small": 0, "large": 0}
 
@@ -330,7 +330,7 @@ def test_sixteen_small_files_are_under_way_at_once_and_two_large_ones(tmp_path: 
                 now[kind] -= 1
 
         files.put = put  # type: ignore[method-assign]
-        return await folders.put_tree(files, tmp_path, "/t")
+        return await trees.put_tree(files, tmp_path, "/t")
 
     report = run(cluster, work)
     assert (report.files, report.problems) == (66, [])
@@ -341,7 +341,7 @@ def test_progress_grows_up_to_all_files_and_bytes(tree: Path) -> None:
     cluster = Cluster()
     shown: list[tuple[int, int]] = []
 
-    run(cluster, lambda files: folders.put_tree(files, tree, "/t", progress=lambda *now: shown.append(now)))
+    run(cluster, lambda files: trees.put_tree(files, tree, "/t", progress=lambda *now: shown.append(now)))
 
     assert shown == sorted(shown)
     assert shown[-1] == (32, LARGE + 10 + sum(range(30)) * 100)

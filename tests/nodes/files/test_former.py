@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from nodes.files import operations as op
-from nodes.files.former import Batch, FormerHead, bring_over
-from nodes.files.namespace import Namespace
+from nodes.files.metaserver.migrate import Batch, FormerHead, bring_over
+from nodes.files.metaserver.namespace import Namespace
 from nodes.raft.storage import Recovered, Storage
 from tests.nodes.raft.disks import Crash, StepDisk, run
 from zactor.errors import Corrupt, DiskFull

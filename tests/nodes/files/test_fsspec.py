@@ -25,8 +25,8 @@ from fsspec.tests.abstract import (
 )
 
 import zactor
-from nodes.files.filesystem import ZactorFileSystem
-from nodes.files.local import PIECE_SIZE
+from nodes.files.clients.fsspec_fs import ZactorFileSystem
+from nodes.files.clients.localfiles import PIECE_SIZE
 from tests.live.running import eventually
 from tests.nodes.files.conftest import FSSPEC
 

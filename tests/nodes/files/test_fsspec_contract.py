@@ -12,8 +12,8 @@ import fsspec
 import pytest
 
 import zactor
-from nodes.files.filesystem import ZactorFileSystem, disconnect
-from nodes.files.local import PIECE_SIZE
+from nodes.files.clients.fsspec_fs import ZactorFileSystem, disconnect
+from nodes.files.clients.localfiles import PIECE_SIZE
 from tests.nodes.files.conftest import FSSPEC
 
 pytestmark = pytest.mark.live

@@ -10,8 +10,6 @@ import msgspec
 import pytest
 
 from nodes.files import operations as op
-from nodes.files.inodes import Verdict
-from nodes.files.keeper import Action, Copy, Drop, Keeper, ListHeld, Note, Propose, PutAside, Settings
 from nodes.files.messages import (
     BUCKETS,
     Held,
@@ -22,8 +20,10 @@ from nodes.files.messages import (
     held_digest,
     inode_of,
 )
-from nodes.files.namespace import Namespace
-from nodes.files.placement import UNEQUAL, Sites
+from nodes.files.metaserver.inodes import Verdict
+from nodes.files.metaserver.namespace import Namespace
+from nodes.files.metaserver.placement import UNEQUAL, Sites
+from nodes.files.metaserver.repair import Action, Copy, Drop, Keeper, ListHeld, Note, Propose, PutAside, Settings
 from tests.mistakes import mistaken
 from zactor.errors import AskTimeout, Corrupt, Failure
 from zactor.message import encode

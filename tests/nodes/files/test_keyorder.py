@@ -7,8 +7,8 @@ from random import Random
 import pytest
 
 from nodes.files import operations as op
-from nodes.files.keyorder import page_of_keys
-from nodes.files.namespace import Namespace
+from nodes.files.metaserver.keyorder import page_of_keys
+from nodes.files.metaserver.namespace import Namespace
 
 NAMES = ("a", "a-", "a-b", "a.b", "a-b-c", "a b", "a0", "ab", "b", "!", "é")
 

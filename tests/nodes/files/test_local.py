@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from nodes.files import local
-from nodes.files.local import (
+from nodes.files.clients import localfiles
+from nodes.files.clients.localfiles import (
     AHEAD,
     PIECE_SIZE,
     Feed,
@@ -120,7 +120,7 @@ def test_a_source_that_cannot_be_read_says_so_to_whoever_takes() -> None:
 
 
 def test_a_pipe_in_which_nothing_comes_gives_empty_pieces_and_is_left_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(local, "STALL_S", 0.001)
+    monkeypatch.setattr(localfiles, "STALL_S", 0.001)
     reading, writing = os.pipe()
     pipe = os.fdopen(reading, "rb", buffering=0)
 

@@ -17,7 +17,6 @@ import msgspec
 import pytest
 
 from nodes.files import operations as op
-from nodes.files.inodes import Inodes
 from nodes.files.messages import (
     AlreadyExists,
     BadCommit,
@@ -30,8 +29,9 @@ from nodes.files.messages import (
     OtherVersion,
     chunk_id,
 )
-from nodes.files.namespace import Namespace
-from nodes.files.tree import Tree
+from nodes.files.metaserver.inodes import Inodes
+from nodes.files.metaserver.namespace import Namespace
+from nodes.files.metaserver.tree import Tree
 from tests.mistakes import mistaken
 from tests.nodes.files.machine import Machine, expected
 from zactor.errors import Failure, Refused

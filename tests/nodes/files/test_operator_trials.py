@@ -7,10 +7,10 @@ from typing import Any, NamedTuple
 import msgspec
 import pytest
 
-from nodes.files import draining
-from nodes.files.keeper import Keeper
-from nodes.files.namespace import Namespace
-from nodes.files.reign import Reign
+from nodes.files.metaserver import draining
+from nodes.files.metaserver.leadership import Reign
+from nodes.files.metaserver.namespace import Namespace
+from nodes.files.metaserver.repair import Keeper
 from tests.mistakes import mistaken
 from tests.nodes.files.hunt import TRIAL, WRONG
 from zactor.sim.runner import plan_of, run

@@ -10,12 +10,13 @@ from typing import Any
 
 import pytest
 
-from nodes.files import check, report
+from nodes.files import cli_output
+from nodes.files.clients import fsck
+from nodes.files.clients.source import SourceReader
 from nodes.files.messages import LeaseExpired, NoRoom
-from nodes.files.metadata import Metadata
-from nodes.files.namespace import Namespace
+from nodes.files.metaserver.actor import Metadata
+from nodes.files.metaserver.namespace import Namespace
 from nodes.files.operations import Allocate, Begin, Configure, Create, Lead, Remove, Report, Stat, decode_outcomes
-from nodes.files.source import SourceReader
 from tests.docs.pages import ROOT
 from tests.nodes.files.conftest import System
 from tests.nodes.files.machine import Machine
@@ -174,7 +175,7 @@ def test_data_without_another_copy_is_out_of_reach_until_the_right_folder_is_bac
     system.run(40.0)
     leader = system.actors()["metadata"]
     assert isinstance(leader, Metadata)
-    lines = report.space_lines(system.space(), leader._reign.health())
+    lines = cli_output.space_lines(system.space(), leader._reign.health())
     assert ("incomplete" in lines[1], "6 chunks have no copy" in lines[-1]) == (True, True)
     assert "6 missing" in status(system, "store/0")
 
@@ -201,7 +202,7 @@ def test_a_check_ends_when_the_metadata_is_out_of_reach() -> None:
             raise Unavailable("nobody leads")
 
     with pytest.raises(Unavailable):
-        asyncio.run(check._check_file(Leaderless(), "/a", None, False))
+        asyncio.run(fsck._check_file(Leaderless(), "/a", None, False))
 
 
 def test_an_index_of_the_wall_clock_leaves_room_for_inodes() -> None:
@@ -334,12 +335,20 @@ def test_du_asks_for_many_folders_at_once_and_has_no_limit_of_depth() -> None:
                 yield each
 
     async def all_of(files: Any) -> list[tuple[str, int]]:
-        return [each async for each in report.sizes(files, "/")]
+        return [each async for each in cli_output.sizes(files, "/")]
 
     found = asyncio.run(all_of(files := Folders()))
 
-    assert (found[1499:1501], found[-1], files.most) == ([("/0", 1500), ("/1", 1)], ("/", 1800), report.LISTED_AT_ONCE)
+    assert (found[1499:1501], found[-1], files.most) == (
+        [("/0", 1500), ("/1", 1)],
+        ("/", 1800),
+        cli_output.LISTED_AT_ONCE,
+    )
 
 
 def test_a_name_that_is_no_utf_8_has_its_bytes_in_json() -> None:
-    assert report.with_bytes({"name": "\udcff", "path": "é"}) == {"name": "\udcff", "path": "é", "name_base64": "/w=="}
+    assert cli_output.with_bytes({"name": "\udcff", "path": "é"}) == {
+        "name": "\udcff",
+        "path": "é",
+        "name_base64": "/w==",
+    }

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from nodes.files.messages import SMALL_SIZE_MAX, chunk_id
-from nodes.files.placement import NEIGHBOURS, Candidate, Move, Site, Sites, choose, fits, footprint, lot_of
+from nodes.files.metaserver.placement import NEIGHBOURS, Candidate, Move, Site, Sites, choose, fits, footprint, lot_of
 
 GIB = 1 << 30
 

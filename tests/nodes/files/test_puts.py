@@ -22,8 +22,8 @@ from nodes.files.messages import (
     chunk_id,
     held_digest,
 )
-from nodes.files.namespace import Verdict
-from nodes.files.placement import NEIGHBOURS, footprint
+from nodes.files.metaserver.namespace import Verdict
+from nodes.files.metaserver.placement import NEIGHBOURS, footprint
 from tests.nodes.files.machine import MIB, Machine, expected
 from zactor.errors import Refused
 
@@ -556,7 +556,7 @@ def test_a_slice_is_cut_short_by_files_of_many_chunks(machine: Machine) -> None:
 
 
 def test_the_answer_to_one_body_does_not_grow_without_bound(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("nodes.files.namespace.CHUNKS_MAX", 10)
+    monkeypatch.setattr("nodes.files.metaserver.namespace.CHUNKS_MAX", 10)
     machine.put("/a", 6 * MIB)
 
     outcomes = machine.all(op.Pin("/a"), op.Pin("/a"))

@@ -14,10 +14,10 @@ import msgspec
 import pytest
 
 from nodes.files import operations as op
-from nodes.files.keeper import Action, Copy, Drop, Keeper, ListHeld, Note, Propose, PutAside, Settings
 from nodes.files.messages import PAGE_SIZE_MAX, Superseded, chunk_id
-from nodes.files.namespace import Namespace
-from nodes.files.servers import Servers
+from nodes.files.metaserver.namespace import Namespace
+from nodes.files.metaserver.repair import Action, Copy, Drop, Keeper, ListHeld, Note, Propose, PutAside, Settings
+from nodes.files.metaserver.servers import Servers
 from tests.mistakes import mistaken
 from tests.nodes.files.test_keeper import Store
 from zactor.errors import AskTimeout

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from nodes.files.namespace import Namespace
+from nodes.files.metaserver.namespace import Namespace
 from tests.nodes.files.machine import apply_to, expected, restored
 from tests.nodes.files.replays import Replay, load
 

@@ -6,7 +6,7 @@ import pytest
 
 from nodes.files.invariants import is_whole
 from nodes.files.messages import BLOCK_SIZE
-from nodes.files.metadata import Metadata
+from nodes.files.metaserver.actor import Metadata
 from tests.nodes.files.conftest import DoClose, DoPut, System
 
 CONTENT = bytes(range(251)) * 4_000

@@ -8,8 +8,8 @@ from typing import Any, cast
 import pytest
 
 from nodes.files import cli
+from nodes.files.cli_output import hindrance, left, space_lines
 from nodes.files.operations import ServerSpace, Space
-from nodes.files.report import hindrance, left, space_lines
 
 MIB = 1 << 20
 

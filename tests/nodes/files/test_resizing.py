@@ -12,7 +12,7 @@ from threading import Event
 
 import pytest
 
-from nodes.files.library import Files
+from nodes.files.clients.connect import Files
 from tests.docs.pages import ROOT
 from tests.live.running import Launched, eventually, private_runtime, tried, zactor
 from zactor.errors import UserError

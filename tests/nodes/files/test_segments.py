@@ -7,9 +7,8 @@ import random
 import pytest
 
 from nodes.files.chunks import content_crc
-from nodes.files.holdings import Holdings, SealedChunk
-from nodes.files.messages import SMALL_SIZE_MAX, Held, chunk_id, held_digest
-from nodes.files.segments import (
+from nodes.files.chunkserver.inventory import Holdings, SealedChunk
+from nodes.files.chunkserver.segments import (
     END_SIZE,
     OVERHEAD,
     Ledger,
@@ -24,6 +23,7 @@ from nodes.files.segments import (
     scan_segment,
     tombstone_record,
 )
+from nodes.files.messages import SMALL_SIZE_MAX, Held, chunk_id, held_digest
 from tests.nodes.files.servers import Stage
 from zactor.storage.journal import record
 

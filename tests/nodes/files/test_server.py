@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from nodes.files.chunks import block_checksums, content_crc, pack_checksums
+from nodes.files.chunkserver.actor import VOLUME_FILES
 from nodes.files.messages import (
     BLOCK_SIZE,
     BUCKETS,
@@ -31,7 +32,6 @@ from nodes.files.messages import (
     chunk_id,
     held_digest,
 )
-from nodes.files.server import VOLUME_FILES
 from tests.nodes.files.servers import CHUNK, NAMES, VOLUME, Stage, content_of
 from zactor.errors import Corrupt
 from zactor.world import Write

@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 
 from nodes.files import operations as op
-from nodes.files import tables
-from nodes.files.namespace import Namespace
-from nodes.files.tables import PARTS, key_of
+from nodes.files.metaserver import tables
+from nodes.files.metaserver.namespace import Namespace
+from nodes.files.metaserver.tables import PARTS, key_of
 from tests.nodes.files.machine import MIB, Machine, apply_to, expected, restored
 from zactor.errors import Corrupt
 from zactor.message import encode

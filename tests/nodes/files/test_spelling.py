@@ -9,9 +9,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from nodes.files import operations as op
+from nodes.files.escaping import PAIRS, spell, spelled, unspell, unspelled
 from nodes.files.messages import BadPath
 from nodes.files.paths import NAME_SIZE_MAX, split
-from nodes.files.spelling import PAIRS, spell, spelled, unspell, unspelled
 
 
 @given(st.binary(min_size=1, max_size=255).filter(lambda name: not {0, 47} & {*name} and name not in (b".", b"..")))

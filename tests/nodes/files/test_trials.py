@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from nodes.files.keeper import Keeper
+from nodes.files.metaserver.repair import Keeper
 from tests.mistakes import mistaken
 from tests.nodes.files.hunt import TRIAL, checkout, hunt_in, patched
 from tests.nodes.files.mutants import LEFT_BEHIND, MOVING, MUTANTS, Mutant

@@ -24,7 +24,7 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from nodes.files.library import Files
+from nodes.files.clients.connect import Files
 from tests.live.running import Launched, command, eventually, private_runtime, zactor
 from zactor.live.net.openfiles import raise_limit
 

@@ -20,7 +20,7 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from nodes.files.library import Files
+from nodes.files.clients.connect import Files
 from nodes.files.s3.calls import SUBRESOURCES
 from nodes.files.s3.cors import Origins
 from nodes.files.s3.errors import S3Error

@@ -1,0 +1,199 @@
+"""The door: it admits requests, hands them to their calls, and looks after keys, certificate and old uploads."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import socket
+import ssl
+import time
+import traceback
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
+from pathlib import Path
+from typing import Any
+
+from zactor.clients.httpserver import Exchange, HttpFault
+from zactor.errors import Failure, Refused, UserError
+
+from ..clients.client import FilesClient
+from . import checksums, multipart, signature
+from .access import Watched, read_certificate, read_keys
+from .calls import CALLS, call_of, check_headers
+from .connection import HttpServer, error_of_fault
+from .errors import STATUS, S3Error, error_of
+from .head import Head, head_of, headers_of, host_of
+from .request import LARGE_AT_ONCE, Request
+from .settings import DoorSettings, is_loopback
+
+LOOK_S = 1.0
+EXPIRE_EVERY_S = 600.0
+
+EVENTS_MAX = 20
+"""Refused requests that are logged in a second. All are counted."""
+
+Log = Callable[[str, str, dict[str, Any]], None]
+"""A function that gets the level, the name and the fields of an event."""
+
+Listening = Callable[[str, int], AbstractAsyncContextManager[socket.socket]]
+
+
+class Door:
+    """Serves S3 on a file system. Paths in the settings are relative to `folder`. Raises `UserError`."""
+
+    def __init__(self, settings: DoorSettings, folder: Path, log: Log) -> None:
+        self.served = self.refused = 0
+        self._settings, self._log = settings, log
+        self._address = settings.address()
+        self._origins, self._domains, self._table = settings.pages(), settings.names(), settings.table()
+        keys, certificate, private_key = (
+            each and folder / each.expanduser() for each in (settings.keys, settings.certificate, settings.private_key)
+        )
+        self._keys = None if keys is None else Watched(read_keys, keys)
+        self._tls = None if certificate is None else Watched(read_certificate, certificate, private_key or certificate)
+        self._turns = asyncio.Semaphore(LARGE_AT_ONCE)
+        self._failures: dict[str, tuple[int, str]] = {}
+        self._logged = 0
+
+    async def serve(self, files: FilesClient, listening: Listening, ready: Callable[[str], None]) -> None:
+        """Serve until cancelled. `ready` gets the URL."""
+        self._files = files
+        async with contextlib.AsyncExitStack() as stack:
+            try:
+                listener = await stack.enter_async_context(listening(*self._address))
+            except OSError as problem:
+                because = os.strerror(problem.errno) if problem.errno and problem.errno > 0 else "no such host"
+                raise UserError(f"{self._settings.listen}: {because.lower()}; listen at another address") from None
+            host = f"[{self._address[0]}]" if ":" in self._address[0] else self._address[0]
+            self._url = f"{'http' if self._tls is None else 'https'}://{host}:{listener.getsockname()[1]}"
+            ready(self._url)
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self._watch())
+                group.create_task(self._expire())
+                await HttpServer(self._answer, self._context()).run_at(listener)
+
+    def _context(self) -> ssl.SSLContext | None:
+        """Return a context that hands each new connection to the present certificate."""
+        if (tls := self._tls) is None:
+            return None
+        tls.value.sni_callback = lambda connection, _name, _first: setattr(connection, "context", tls.value)
+        return tls.value
+
+    def fail(self, times: int, call: str, code: str) -> None:
+        """Answer the next requests of a call, or with "" of any, with an error. Raises `Refused` for unknown names."""
+        for name, known in ((call, ["", *(each.name for each in CALLS.values())]), (code, list(STATUS))):
+            if name not in known:
+                raise Refused(f"expected one of {', '.join(filter(None, known))}; found {name!r}")
+        self._failures[call] = (times, code)
+
+    # --- requests
+    async def _answer(self, scope: Any, receive: Any, send: Any) -> None:
+        request = Request(self._files, self._turns, Exchange(scope, receive, send), self._url)
+        about: dict[str, Any] = {}
+        self.served += 1
+        try:
+            await self._serve(request, scope, about)
+            return
+        except asyncio.CancelledError:  # the door ends, and uvicorn would print this as a mistake
+            await asyncio.sleep(0)
+            return
+        except S3Error as problem:
+            error = problem
+        except HttpFault as problem:
+            error = error_of_fault(problem)
+        except Failure as problem:
+            error = error_of(problem)
+        except Exception:  # a mistake of ours ends one request, and not those of all clients
+            about["traceback"] = traceback.format_exc()
+            error = S3Error("InternalError", "the door has failed; its log says why")
+        if error.code in ("NoSuchBucket", "BucketNotEmpty", "BucketAlreadyExists") and hasattr(request, "head"):
+            error.details.setdefault("BucketName", request.head.bucket)
+        client = (scope["client"] or ("",))[0]
+        about |= {"method": scope["method"], "path": scope["path"][:200], "client": client, "request": request.id}
+        self._note(error, about)
+        request.cors = self._origins.headers(headers_of(scope["headers"]))
+        await request.refuse(error, scope["raw_path"].decode("latin-1"))
+
+    async def _serve(self, request: Request, scope: Any, about: dict[str, Any]) -> None:
+        if scope["method"] == "OPTIONS":  # a browser asks without keys, and should see the error of the real request
+            asked = headers_of(scope["headers"])
+            await request.answer(200, self._origins.headers(asked) | self._origins.preflight(asked))
+            return
+        head = head_of(scope["method"], scope["raw_path"], scope["query_string"], scope["headers"], self._domains)
+        request.head, request.cors = head, self._origins.headers(head.headers)
+        call = call_of(head)  # first, since a call that is not served may be signed in a way that is not known here
+        about["key"] = self._admit(request)
+        if head.query and (presigned := signature.in_address(head)):
+            head.headers = checksums.without_guesses(presigned) | head.headers
+            call = call_of(head)
+        check_headers(head)
+        call.check(request.access, head)
+        if self._failures:
+            self._fail_if_wanted(call.name)
+        await call.serve(request)
+
+    def _admit(self, request: Request) -> str:
+        """Find out who asks, and return the name of the key. Raises `S3Error`."""
+        if not self._settings.has_keys:
+            self._check_local(request.head)
+            return ""
+        keys = self._table if self._keys is None else self._keys.value
+
+        def secret_of(name: str) -> str:
+            if name not in keys:
+                raise S3Error("InvalidAccessKeyId", "there is no key with this name", AWSAccessKeyId=name)
+            return keys[name].secret
+
+        name, request.chain = signature.verified(request.head, secret_of, time.time())
+        request.access = keys[name]
+        return name
+
+    def _check_local(self, head: Head) -> None:
+        """Refuse what a foreign page makes a browser of this computer send, also by a name that leads to loopback."""
+        host = host_of(head.headers.get("host", "localhost"), self._domains)[1]
+        if host not in self._domains and not is_loopback(host):
+            text = (
+                "without keys this door serves programs that call it by 127.0.0.1, localhost, or one of its `domains`"
+            )
+            raise S3Error("AccessDenied", text)
+        is_page = "origin" in head.headers or head.headers.get("sec-fetch-site") == "cross-site"
+        if is_page and not self._origins.allows(head.headers.get("origin", "")):
+            raise S3Error("AccessDenied", "without keys this door serves only the pages of its `origins` (CORS)")
+
+    def _fail_if_wanted(self, name: str) -> None:
+        for call, (times, code) in self._failures.items():
+            if times > 0 and call in ("", name):
+                self._failures[call] = (times - 1, code)
+                raise S3Error(code, "the door was told to fail")
+
+    def _note(self, error: S3Error, about: dict[str, Any]) -> None:
+        if error.status in (404, 412, 416):  # these are answers that clients ask for
+            return
+        self.refused += 1
+        self._logged += 1
+        if self._logged <= EVENTS_MAX:
+            level = "error" if "traceback" in about else "warning"
+            self._log(level, "request_refused", {"code": error.code, "because": str(error)[:300], **about})
+
+    # --- beside them
+    async def _watch(self) -> None:
+        while True:
+            await asyncio.sleep(LOOK_S)
+            self._logged = 0
+            for watched in (self._keys, self._tls):
+                try:
+                    if watched is not None and watched.refresh():
+                        self._log("info", "file_reloaded", {"file": str(watched.paths[0])})
+                except (UserError, OSError) as problem:
+                    self._log("warning", "reload_failed", {"because": f"{problem}; the last good one stays in use"})
+
+    async def _expire(self) -> None:
+        after_ns = self._settings.expire_after
+        while True:
+            try:
+                if count := await multipart.expire(self._files, time.time_ns() - after_ns):
+                    self._log("info", "uploads_expired", {"count": count})
+            except Failure as problem:
+                self._log("warning", "expiry_failed", {"because": str(problem)})
+            await asyncio.sleep(min(EXPIRE_EVERY_S, after_ns / 4e9))
