@@ -5,8 +5,8 @@ from __future__ import annotations
 from zactor.actor import Actor
 
 from .actor import Broker
+from .demo_worker import Worker
 from .load import Load
-from .worker import Worker
 from .workload import BalancerWorkload
 
 KINDS: dict[str, type[Actor]] = {

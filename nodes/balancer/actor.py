@@ -20,7 +20,7 @@ from zactor.message import UNDECODABLE, Envelope, Message, Opaque, Ref, Refs, de
 from zactor.units import ByteSize, Duration, LocalAddress
 
 from .core import SECOND_NS, TICK_NS, Balancer, Settings
-from .gate import Beat, Gate
+from .gateway import Beat, Gate
 from .messages import Drain, NoService, Report, Status, WorkerStatus, lost
 from .policies import PolicyName, policy
 from .policies.consistent_hashing import hash_of

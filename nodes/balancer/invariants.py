@@ -8,7 +8,7 @@ from zactor.actor import Actor
 
 from .actor import Broker
 from .core import Balancer
-from .worker import Worker
+from .demo_worker import Worker
 from .workers import Request
 
 

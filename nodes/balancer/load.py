@@ -13,7 +13,7 @@ from zactor.actor import Actor, on
 from zactor.errors import ActorStopped, Failure
 from zactor.message import Message, Ref
 
-from .worker import Job
+from .demo_worker import Job
 from .workers import BUCKETS, bucket, percentile
 
 SECOND_NS = 1_000_000_000

@@ -6,8 +6,8 @@ from zactor.errors import Failure, Overloaded
 from zactor.judges.workload import Workload
 from zactor.message import Ref
 
+from .demo_worker import Job, Order
 from .messages import DeadlineExceeded, NoService
-from .worker import Job, Order
 
 CERTAIN = (Overloaded, DeadlineExceeded, NoService)
 """Failures that prove that no worker has done the request."""

@@ -36,10 +36,11 @@ from zactor.replication.messages import Level, Query
 from zactor.storage.atomic import write_output
 from zactor.units import format_size
 
+from . import cli_text
+from . import export as saving
 from . import operations as op
-from . import saving, words
+from .cli_lock import hold
 from .client import KvClient, LeaseLost
-from .holding import hold
 from .locks import holder, observe
 
 if TYPE_CHECKING:
@@ -123,11 +124,11 @@ def get(
             say(f"there is no key {key}")
             return FAILED
         if as_json:
-            print_json(words.as_object(item))
+            print_json(cli_text.as_object(item))
         elif output is not None and str(output) != "-":
             output.write_bytes(item.value)
-        elif output is None and (sys.stdout.isatty() or words.is_text(item.value)):
-            typer.echo(words.text(item.value), nl=not item.value.endswith(b"\n"))
+        elif output is None and (sys.stdout.isatty() or cli_text.is_text(item.value)):
+            typer.echo(cli_text.text(item.value), nl=not item.value.endswith(b"\n"))
         else:
             sys.stdout.buffer.write(item.value)
             sys.stdout.buffer.flush()
@@ -175,7 +176,7 @@ def delete(
 ) -> None:
     """Delete a key, or a range of them. The exit code is 1 when there was none."""
     where = _range_of(key, end, prefix)
-    if not yes and (meant := words.open_range(*where)):
+    if not yes and (meant := cli_text.open_range(*where)):
         raise UserError(f"{meant}; add --yes if that is meant")
 
     async def work(kv: KvClient) -> int:
@@ -226,9 +227,9 @@ def range_(
 
 def _show(item: op.Item, keys_only: bool, as_json: bool) -> None:
     if as_json:
-        print_json(words.as_object(item))
+        print_json(cli_text.as_object(item))
     else:
-        typer.echo(words.text(item.key) if keys_only else f"{words.text(item.key)}  {words.text(item.value)}")
+        typer.echo(cli_text.text(item.key) if keys_only else f"{cli_text.text(item.key)}  {cli_text.text(item.value)}")
 
 
 @app.command()
@@ -244,14 +245,14 @@ def txn(
     folder: DirOption = None,
 ) -> None:
     """Do all steps in one transaction if all conditions hold. The exit code is 1 when they do not."""
-    conditions = tuple(words.parse_condition(each) for each in when)
-    success, failure = (tuple(words.parse_step(each) for each in steps) for steps in (then, otherwise))
+    conditions = tuple(cli_text.parse_condition(each) for each in when)
+    success, failure = (tuple(cli_text.parse_step(each) for each in steps) for steps in (then, otherwise))
 
     async def work(kv: KvClient) -> int:
         done = await kv.transaction(conditions, success, failure)
         typer.echo(f"{'done' if done.succeeded else 'not so'}, revision {done.revision}")
         for answer in done.answers:
-            typer.echo("\n".join(f"  {line}" for line in words.answer_lines(answer)))
+            typer.echo("\n".join(f"  {line}" for line in cli_text.answer_lines(answer)))
         return OK if done.succeeded else FAILED
 
     _run(work, node, timeout, topology, folder)
@@ -284,9 +285,9 @@ def watch(
         async for changes in kv.watch(*where, start=start):
             for item in changes.items:
                 if as_json:
-                    print_json(words.as_object(item))
+                    print_json(cli_text.as_object(item))
                 else:
-                    typer.echo(words.change_line(item))
+                    typer.echo(cli_text.change_line(item))
                 sys.stdout.flush()
                 seen += 1
                 if seen == count:
@@ -357,10 +358,10 @@ def elect(
 
 def _show_leader(item: op.Item | None, as_json: bool) -> int:
     if as_json:
-        exact = words.exact("leader", item.value if item else b"")
-        print_json({"leader": item and words.text(item.value), "token": item and item.created} | exact)
+        exact = cli_text.exact("leader", item.value if item else b"")
+        print_json({"leader": item and cli_text.text(item.value), "token": item and item.created} | exact)
     else:
-        typer.echo("nobody leads" if item is None else f"{words.text(item.value)}  token {item.created}")
+        typer.echo("nobody leads" if item is None else f"{cli_text.text(item.value)}  token {item.created}")
     return FAILED if item is None else OK
 
 
@@ -437,10 +438,10 @@ def show(
 
     async def work(kv: KvClient) -> int:
         found = await kv.leased(lease)
-        keys = [words.text(key) for key in found.keys]
+        keys = [cli_text.text(key) for key in found.keys]
         if as_json:
             times = {"ttl_ns": found.ttl_ns, "left_ns": found.left_ns}
-            print_json({"lease": found.lease, **times, "keys": keys, **words.exact("keys", found.keys)})
+            print_json({"lease": found.lease, **times, "keys": keys, **cli_text.exact("keys", found.keys)})
         else:
             typer.echo(f"lease {found.lease}, of {found.ttl_ns / 1e9:g} s, ends in {found.left_ns / 1e9:.1f} s")
             for key in keys:
@@ -612,7 +613,7 @@ def load_(
 ) -> None:
     """Run many clients at once, and show how fast the store answers. The exit code is 1 when nothing was answered."""
     from . import load
-    from .loading import drive  # other verbs do not need histories and their judges
+    from .cli_load import drive  # other verbs do not need histories and their judges
 
     if reads + swaps > 1:
         raise UserError(f"--reads {reads:g} and --swaps {swaps:g} are more than 1 together")
@@ -648,7 +649,7 @@ def _run(work: Work, node: str | None, timeout: str, topology: str | None, folde
     """Join the topology, call `work` with the store, and exit with its code."""
     from zactor.cli.client import run  # not needed for help
 
-    from .running import STORE
+    from .connection import STORE
 
     async def joined(client: TopologyClient) -> int:
         kv = KvClient(client, client.replicas(*STORE, node), seconds(timeout))

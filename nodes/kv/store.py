@@ -22,7 +22,7 @@ from . import operations as op
 from .backlog import Backlog
 from .items import Items, weight
 from .leases import LeaseTable
-from .questions import check, holds, newest, oldest, page, size_of
+from .queries import check, holds, newest, oldest, page, size_of
 from .snapshots import freeze, restore
 from .watches import Watches
 

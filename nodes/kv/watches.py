@@ -17,7 +17,7 @@ from zactor.replication.statemachine import Told
 
 from .backlog import CHANGES_MAX, Backlog
 from .operations import Changes, Compacted, Item, TooMuch, WatchFrom
-from .questions import is_in
+from .queries import is_in
 
 WATCHES_MAX = 100_000
 """Most watches that may wait."""

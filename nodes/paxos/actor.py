@@ -12,7 +12,7 @@ from zactor.actor import link, on
 from zactor.errors import Refused
 from zactor.message import Ref, Refs
 from zactor.plugins.registry import MachineName, machine
-from zactor.replication.founding import LOOK_S
+from zactor.replication.bootstrap import LOOK_S
 from zactor.replication.member import ServingMember
 from zactor.replication.messages import Recover, Survived
 from zactor.replication.service import Service

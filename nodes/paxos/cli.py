@@ -20,11 +20,11 @@ from zactor.cli.common import (
     say,
 )
 from zactor.errors import Failure
-from zactor.replication.verbs import recovery_question, recovery_report
+from zactor.replication.commands import recovery_question, recovery_report
 
+from .admin import Operator
 from .core import shown
 from .messages import PeerStatus
-from .operating import Operator
 
 if TYPE_CHECKING:
     from zactor.cli.client import TopologyClient

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 import msgspec
 
 from zactor.message import Message
-from zactor.replication.forming import node_of
+from zactor.replication.identity import node_of
 
 from .ballots import ZERO, Ballot
 from .configs import Config, Configs

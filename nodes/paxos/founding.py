@@ -1,14 +1,14 @@
 """Identity of a member: one that has forgotten its promises is no longer an acceptor, until it is made one again.
 
-Else a quorum of phase 1 and one of phase 2 might share no acceptor that remembers. See `zactor.replication.forming`.
+Else a quorum of phase 1 and one of phase 2 might share no acceptor that remembers. See `zactor.replication.identity`.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from zactor.replication import founding
-from zactor.replication.forming import Here, Known, genesis, has_formed, new_identity
+from zactor.replication import bootstrap
+from zactor.replication.identity import Here, Known, genesis, has_formed, new_identity
 
 from .ballots import ZERO
 from .messages import Hello
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from .member import PaxosMember
 
 
-class PaxosFounding(founding.Founding["PaxosMember", Recovered]):
+class PaxosFounding(bootstrap.Founding["PaxosMember", Recovered]):
     """Founding of one member: it forms its group, or joins one that exists."""
 
     hello = Hello()

@@ -15,7 +15,7 @@ from zactor.context import Later
 from zactor.errors import Refused, UserError
 from zactor.message import Envelope, Message, Ref, Refs, decoder, encode
 from zactor.replication import member
-from zactor.replication.forming import Here, finish_setting_aside
+from zactor.replication.identity import Here, finish_setting_aside
 from zactor.replication.lineage import Superseded
 from zactor.replication.member import BULK_SIZE
 from zactor.replication.saving import Full

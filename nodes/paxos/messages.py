@@ -12,7 +12,7 @@ from typing import Annotated
 import msgspec
 
 from zactor.message import Bulk, Message
-from zactor.replication.forming import Here
+from zactor.replication.identity import Here
 from zactor.replication.lineage import Lineage
 
 from .ballots import Ballot

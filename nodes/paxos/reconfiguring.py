@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from zactor.errors import Failure, Refused, UserError
-from zactor.replication.forming import new_identity
+from zactor.replication.identity import new_identity
 from zactor.replication.messages import Unavailable
 
 from .messages import Hello

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from zactor.replication.forming import node_of
+from zactor.replication.identity import node_of
 
 from .ballots import Ballot
 from .messages import PrepareSlots, PromiseSlots, PValue

@@ -1,6 +1,6 @@
 """Snapshots of Multi-Paxos: they replace slots that are chosen, at acceptors and learners alike.
 
-`zactor.replication.exchange` takes and sends them.
+`zactor.replication.snapshot_transfer` takes and sends them.
 """
 
 from __future__ import annotations

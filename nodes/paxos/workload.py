@@ -7,8 +7,8 @@ from zactor.errors import Failure
 from zactor.message import Message, Refs
 from zactor.units import Duration
 
+from .admin import Operator
 from .messages import Reconfigure, Resign, Status, TakeSnapshotNow
-from .operating import Operator
 
 SNAPSHOT_S = 60.0
 LEAST = 3

@@ -17,7 +17,7 @@ from zactor.errors import Refused
 from zactor.message import Envelope, Message, Refs, decoder, encode
 from zactor.plugins.registry import MachineName, machine
 from zactor.replication.batches import decode_batch
-from zactor.replication.forming import Here, finish_setting_aside
+from zactor.replication.identity import Here, finish_setting_aside
 from zactor.replication.lineage import Superseded
 from zactor.replication.member import BULK_SIZE, ServingMember
 from zactor.replication.messages import Recover
@@ -27,9 +27,9 @@ from zactor.replication.service import Service
 from .core import Raft, Ready, Settings
 from .explain import explain
 from .forming import identity_of
-from .joining import Joining
 from .log import Log
 from .members import Members
+from .membership import Joining
 from .messages import (
     AddPeer,
     Appended,

@@ -1,6 +1,6 @@
 """Names of the members of a group.
 
-A peer that has forgotten its promises (see `zactor.replication.forming`) never votes under its old name, but asks to be
+A peer that has forgotten its promises (see `zactor.replication.identity`) never votes under its old name, but asks to be
 added under a new one (thesis 4.4).
 """
 
@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TypeAlias
 
-from zactor.replication.forming import node_of
+from zactor.replication.identity import node_of
 
 from .members import Members
 

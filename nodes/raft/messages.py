@@ -14,7 +14,7 @@ import msgspec
 
 from zactor.errors import Refused
 from zactor.message import Bulk, Message
-from zactor.replication.forming import Here
+from zactor.replication.identity import Here
 from zactor.replication.lineage import Lineage
 from zactor.replication.messages import Survived as Survived
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from zactor.replication.regrouping import Regrouping
 
-from .joining import BEHIND_MAX
+from .membership import BEHIND_MAX
 from .progress import Progress, State
 
 if TYPE_CHECKING:

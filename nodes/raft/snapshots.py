@@ -1,4 +1,4 @@
-"""Snapshots of Raft, which replace the beginning of its log (paper 7). `zactor.replication.exchange` takes and sends
+"""Snapshots of Raft, which replace the beginning of its log (paper 7). `zactor.replication.snapshot_transfer` takes and sends
 them.
 """
 

@@ -14,7 +14,7 @@ import msgspec
 
 from zactor.errors import Corrupt
 from zactor.message import decoder, encode
-from zactor.replication.forming import Known, write_down
+from zactor.replication.identity import Known, write_down
 from zactor.replication.logfiles import MEND, PART_SIZE_MAX, LogFiles
 from zactor.replication.snapshots import JOURNAL, SNAPSHOT, numbers, read_snapshot
 from zactor.storage.disk import Disk
@@ -23,7 +23,7 @@ from zactor.storage.journal import Hole
 from .core import HardState, Save
 from .members import Members
 from .messages import LogEntry
-from .replay import Replay, Written
+from .recovery import Replay, Written
 
 FORMAT = 2
 """The version of the format. Since 2, a record of a session may hold several changes."""

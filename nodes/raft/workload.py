@@ -5,11 +5,11 @@ from __future__ import annotations
 from zactor.actor import Actor, on
 from zactor.errors import Failure
 from zactor.message import Message, Ref, Refs
-from zactor.replication.forming import node_of
+from zactor.replication.identity import node_of
 from zactor.units import Duration
 
+from .admin import Operator
 from .messages import AddPeer, PeerStatus, RemovePeer, Status, TakeSnapshotNow, Transfer
-from .operating import Operator
 
 LEAST = 3
 """The least number of voters in a group."""

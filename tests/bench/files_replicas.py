@@ -8,8 +8,8 @@ import signal
 import time
 
 from nodes.files.clients.client import FilesClient
+from nodes.raft.admin import Operator
 from nodes.raft.messages import PeerStatus
-from nodes.raft.operating import Operator
 from tests.bench.content import Source
 from tests.bench.harness import Bar, Row
 from tests.bench.kernel import HERE, topology

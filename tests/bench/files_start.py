@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 
 from nodes.files.clients.client import FilesClient
-from nodes.raft.operating import Operator
+from nodes.raft.admin import Operator
 from tests.bench.costs import memory_bytes
 from tests.bench.harness import Bar, Row, figure_of
 from tests.bench.kernel import HERE, zactor

@@ -16,7 +16,7 @@ from typing import Any
 import zactor
 from zactor import AsyncClient
 from zactor.debug.runlog import Log
-from zactor.durability.copies import attributes_of, read_copy
+from zactor.durability.export import attributes_of, read_copy
 from zactor.durability.messages import GetCopy, GiveBack, ListAside
 from zactor.home.folders import Home
 from zactor.launchers.control import Nodes, ask_launcher

@@ -9,7 +9,7 @@ import pytest
 
 from tests.durability.ground import Do, Doer, Ground, Plain, see
 from zactor import ActorFailed, Refused
-from zactor.durability.copies import pieces_of
+from zactor.durability.export import pieces_of
 from zactor.durability.messages import GetCopy, GiveBack, ListAside
 
 
@@ -165,7 +165,7 @@ def copy_of(ground: Ground) -> bytes:
 
 
 def test_a_copy_brings_attributes_and_timers_to_newer_code_or_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("zactor.durability.copies.PIECE_SIZE", 50)
+    monkeypatch.setattr("zactor.durability.export.PIECE_SIZE", 50)
     old, new = Ground(), Ground(p={"a": Second})
     old.ask("self.table[1] = 1; self.after(1, see('old timer'))")
     new.ask("self.table[2] = self.table[3] = self.extra = 2; self.after(1, see('replaced'))")

@@ -17,7 +17,7 @@ from crc32c import crc32c
 from tests.durability.ground import Do, Ground
 from zactor import Corrupt, Ref, Refused, Table
 from zactor.durability.batches import parts_of, read_parts
-from zactor.durability.copies import FIRST_LINE, attributes_of, read_copy, write_copy
+from zactor.durability.export import FIRST_LINE, attributes_of, read_copy, write_copy
 from zactor.table import changed_rows, rows_of, settle, table_of, undo
 from zactor.values.stored import Unkeepable, dumps, loads
 

@@ -16,7 +16,7 @@ from io import BytesIO
 from typing import Any
 
 from nodes.files.clients.connect import AsyncFiles
-from nodes.kv.running import connect
+from nodes.kv.connection import connect
 from zactor import AsyncClient
 from zactor.errors import Failure
 from zactor.judges.history import History

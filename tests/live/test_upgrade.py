@@ -15,7 +15,7 @@ import pytest
 from nodes.files.clients.client import FilesClient
 from nodes.files.clients.connect import AsyncFiles
 from nodes.kv.client import KvClient
-from nodes.kv.running import connect
+from nodes.kv.connection import connect
 from tests.live.running import Launched, command, eventually_in_loop
 from zactor.kernel.wire import PROTOCOLS
 from zactor.storage.statefolder import STATE_NOTE

@@ -28,10 +28,10 @@ from nodes.kv import operations as kv
 from nodes.kv import snapshots as kv_snapshots
 from nodes.paxos import acceptor, configs, messages, quorums
 from nodes.paxos import storage as paxos
-from nodes.raft import members, replay
+from nodes.raft import members, recovery
 from nodes.raft import storage as raft
 from zactor.message import decoder, encode
-from zactor.replication import batches, forming, sessions
+from zactor.replication import batches, identity, sessions
 
 STORED = Path(__file__).with_name("stored_operations.txt")
 
@@ -48,7 +48,7 @@ KINDS: dict[str, Any] = {
     "raft.members": members.Members,
     "raft.begin": raft.Begin,
     "raft.head": raft.RaftHead,
-    "raft.written": replay.Written,
+    "raft.written": recovery.Written,
     "paxos.quorums": quorums.Quorums,
     "paxos.config": configs.Config,
     "paxos.value": messages.PValue,
@@ -58,7 +58,7 @@ KINDS: dict[str, Any] = {
     "paxos.memory": acceptor.Memory,
     "log.batch": migrate.Batch,
     "log.head": migrate.FormerHead,
-    "identity": forming.Known,
+    "identity": identity.Known,
 }
 """What is stored, by a name. Of a union each struct has an example."""
 

@@ -11,7 +11,7 @@ from tests.nodes.raft.ledger import Ledger
 from tests.nodes.raft.peers import Peers
 from zactor.errors import Refused
 from zactor.kernel.inspection import early_warnings
-from zactor.replication.forming import renamed
+from zactor.replication.identity import renamed
 from zactor.replication.lineage import FLOOR_MAX, floor_above, next_lineage
 from zactor.replication.messages import Recover
 from zactor.replication.resizing import LetGo, MayGo, Verdict, Welcome, decide

@@ -16,7 +16,7 @@ import pytest
 from tests.durability.ground import Ground
 from tests.values.samples import module
 from zactor import Refused
-from zactor.durability.copies import read_copy, write_copy
+from zactor.durability.export import read_copy, write_copy
 from zactor.values import changes, stored
 
 SEEDS = int(os.environ.get("ZACTOR_TEST_VALUES", "30"))

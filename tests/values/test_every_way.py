@@ -14,7 +14,7 @@ from tests.durability.ground import Ground
 from tests.values.samples import Row, changeable, module, picture, table
 from zactor import ActorFailed, Ref
 from zactor.debug.replay import Replay
-from zactor.durability.copies import read_copy, write_copy
+from zactor.durability.export import read_copy, write_copy
 from zactor.message import detached
 from zactor.recording.file import Mapped, read
 from zactor.recording.recorder import Recorder

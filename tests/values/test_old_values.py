@@ -21,7 +21,7 @@ from tests.live.running import private_runtime, unpack, zactor
 from tests.values.samples import module
 from zactor import Refused
 from zactor.debug.replay import Replay
-from zactor.durability.copies import attributes_of, read_copy, write_copy
+from zactor.durability.export import attributes_of, read_copy, write_copy
 from zactor.recording.file import read
 from zactor.sim.virtual import Virtual
 from zactor.values import codec, words

@@ -15,7 +15,7 @@ import pytest
 from tests.durability.ground import Do, Ground
 from tests.values.samples import Money, module, picture
 from zactor import Actor, ActorFailed, Message, Overloaded, on
-from zactor.durability.copies import attributes_of
+from zactor.durability.export import attributes_of
 from zactor.message import detached
 from zactor.sim.virtual import Virtual
 from zactor.topics import Interest

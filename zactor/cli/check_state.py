@@ -9,7 +9,7 @@ from zactor.cli.client import TopologyClient
 from zactor.cli.commands.ps import states
 from zactor.cli.commands.state import copy_of
 from zactor.cli.common import say
-from zactor.durability.copies import read_copy
+from zactor.durability.export import read_copy
 from zactor.errors import Failure, Refused, UserError
 from zactor.home.folders import Home
 from zactor.plugins.apart import apart, within

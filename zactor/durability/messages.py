@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from zactor.durability.aside import SetAside
+from zactor.durability.parked import SetAside
 from zactor.message import BUILT_IN, Message
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from zactor.durability.copies import pieces_of, read_copy, write_copy
+from zactor.durability.export import pieces_of, read_copy, write_copy
 from zactor.durability.messages import GetCopy, GiveBack, ListAside, PutCopy
 from zactor.errors import Failure, Forbidden, Refused
 from zactor.kernel.cell import sender_name

@@ -20,14 +20,14 @@ from msgspec import Raw
 
 from zactor.actor import WITH_ENVELOPE, Actor, Handler
 from zactor.context import Later
-from zactor.durability.aside import ASIDE_MAX, SLATE, STRIKES_MAX, Aside
 from zactor.durability.attributes import Attributes
-from zactor.durability.courier import Courier
+from zactor.durability.delivery import Courier
 from zactor.durability.entries import CHANCE, CLASS, EPOCH, LAYOUT, OWN, SHAPES, STRIKES, Entries, Kept, name_of
 from zactor.durability.inbox import Inbox
 from zactor.durability.messages import Due
 from zactor.durability.operating import Operating
 from zactor.durability.outbox import MESSAGES_MAX, SIZE_MAX, is_too_much
+from zactor.durability.parked import ASIDE_MAX, SLATE, STRIKES_MAX, Aside
 from zactor.durability.published import Publications
 from zactor.durability.store import store_of
 from zactor.durability.timers import ONCE, Timers

@@ -11,11 +11,11 @@ from typing import Any
 from crc32c import crc32c
 
 from zactor.actor import Actor, assemble
-from zactor.durability.aside import SLATE, SUSPECTS_MAX
 from zactor.durability.batches import Batch
 from zactor.durability.entries import STRIKES, Changes
-from zactor.durability.homes import Homes
 from zactor.durability.journals import Journals
+from zactor.durability.migration import Homes
+from zactor.durability.parked import SLATE, SUSPECTS_MAX
 from zactor.errors import Corrupt, DiskFull
 from zactor.kernel import Kernel
 from zactor.kernel.cell import Cell, Wait
@@ -28,7 +28,7 @@ SNAPSHOT_BYTES, SNAPSHOT_BYTES_MIN = 16 << 20, 1 << 10
 
 
 class Store(Actor):
-    """The store of one process. `slate` is for the message whose handler runs; see `aside.py`."""
+    """The store of one process. `slate` is for the message whose handler runs; see `parked.py`."""
 
     def __init__(self) -> None:
         self.slate: Any = bytearray(SLATE.size)

@@ -1,6 +1,6 @@
 """The homes of durable actors as files on this computer, for commands that move, rename and discard their states.
 
-Nothing here changes a home that exists (`zactor.durability.homes`). A change is a new home that no process has, which
+Nothing here changes a home that exists (`zactor.durability.migration`). A change is a new home that no process has, which
 lists its actors with a higher generation, and appears by one rename. The actor's process then takes the state from
 there, as it does from another process. A home lists an actor that has left with an empty state.
 """
@@ -19,8 +19,8 @@ import msgspec
 
 from zactor.durability.batches import Batch, States, parts_of, read_parts
 from zactor.durability.entries import ASIDE, HEARD, NODE, NUMBER, OUTGOING
-from zactor.durability.homes import ATTEMPTS, NODES
 from zactor.durability.journals import JOURNAL, PART_SIZE_MAX, journals_in
+from zactor.durability.migration import ATTEMPTS, NODES
 from zactor.errors import Corrupt
 from zactor.message import UNDECODABLE, encode
 from zactor.storage.atomic import make_folders, sync, write_whole

@@ -13,7 +13,7 @@ from typing import TypeAlias
 
 import msgspec
 
-from .forming import Here
+from .identity import Here
 
 Heard: TypeAlias = Mapping[str, Here | None]
 """The answer of each other peer; None if it gave none."""

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from zactor.units import format_duration
 
 if TYPE_CHECKING:
-    from .founding import Founding
+    from .bootstrap import Founding
     from .member import Member
 
 HEARTBEAT_NS_MIN = 10**6

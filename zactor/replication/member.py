@@ -24,11 +24,10 @@ from zactor.replication.resizing import LetGo, MayGo, Verdict, Welcome
 from zactor.replication.statemachine import StateMachine
 from zactor.units import ByteSize, Duration
 
+from .bootstrap import LOOK_S, Founding, Inquire, Seek
 from .doubts import Doubt
-from .exchange import Cutting, SendSnapshot, Snapshots, TakeSnapshot
-from .forming import node_of, renamed
-from .founding import LOOK_S, Founding, Inquire, Seek
 from .health import trouble_of, warnings_of, wrong_settings
+from .identity import node_of, renamed
 from .lineage import Lineage, Superseded
 from .messages import EndSession, NoSpace, NotLeader, OpenSession, Query, Renew, Rewind, Submit, Watch
 from .protocols import Core as Core
@@ -41,6 +40,7 @@ from .replica import Beat
 from .saving import FULL_NS, Full, Retry, Saving
 from .service import Service
 from .sessions import Sessions
+from .snapshot_transfer import Cutting, SendSnapshot, Snapshots, TakeSnapshot
 
 MS_NS = 10**6
 

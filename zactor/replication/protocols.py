@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, Protocol
 
-from . import exchange, saving
+from . import saving, snapshot_transfer
 from .saving import Sent
 
 
@@ -70,7 +70,7 @@ class Core(Protocol):
         """Return the actions to do now: a `Ready`."""
 
 
-class Files(exchange.SnapshotFiles[Any], saving.JournalFiles, Protocol):
+class Files(snapshot_transfer.SnapshotFiles[Any], saving.JournalFiles, Protocol):
     """The files of journals and snapshots."""
 
     def forget(self) -> None:

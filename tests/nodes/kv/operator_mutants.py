@@ -51,7 +51,7 @@ SHARED = (
 RAFT = (
     Mutant(
         "lose_folder: only the first name of a node is replaced",
-        "nodes/raft/joining.py",
+        "nodes/raft/membership.py",
         "with_newcomer(raft.members, message.identity, self._actor.node_of)",
         "with_newcomer(raft.members, message.identity, lambda name: node if name == message.identity else name)",
     ),

@@ -7,8 +7,9 @@ from typing import Any
 
 import pytest
 
+from nodes.kv import cli_text
+from nodes.kv import export as saving
 from nodes.kv import operations as op
-from nodes.kv import saving, words
 from nodes.kv.client import KvClient
 from zactor import AsyncClient, Ref
 from zactor.errors import Refused, UserError
@@ -54,10 +55,10 @@ def test_a_file_without_line_ends_is_not_read_whole() -> None:
     [(b"a", None, False), (b"a", b"b", False), (b"a", b"", True), (b"", b"b", True), (b"", b"", True)],
 )
 def test_a_range_with_an_empty_end_is_known_as_open(key: bytes, end: bytes | None, is_open: bool) -> None:
-    assert bool(words.open_range(key, end)) == is_open
+    assert bool(cli_text.open_range(key, end)) == is_open
 
 
 def test_bytes_that_are_no_text_differ_from_their_escapes_in_json() -> None:
-    raw, typed = (words.as_object(op.Item(b"k", value, 1, 1, 1)) for value in (b"\xff", b"\\xff"))
+    raw, typed = (cli_text.as_object(op.Item(b"k", value, 1, 1, 1)) for value in (b"\xff", b"\\xff"))
 
     assert raw == typed | {"value_base64": "/w=="}

@@ -9,7 +9,8 @@ from typing import Any
 
 import pytest
 
-from nodes.kv import load, saving, words
+from nodes.kv import cli_text, load
+from nodes.kv import export as saving
 from nodes.kv import operations as op
 from nodes.kv.client import KvClient
 from nodes.kv.store import Store
@@ -173,7 +174,7 @@ def test_a_saved_store_says_who_wrote_it_and_is_read_without_that_and_with_more(
     ],
 )
 def test_conditions_are_written_in_words(written: str, condition: op.Condition) -> None:
-    assert words.parse_condition(written) == condition
+    assert cli_text.parse_condition(written) == condition
 
 
 @pytest.mark.parametrize(
@@ -181,17 +182,17 @@ def test_conditions_are_written_in_words(written: str, condition: op.Condition) 
 )
 def test_what_is_no_condition_is_refused(written: str) -> None:
     with pytest.raises(UserError):
-        words.parse_condition(written)
+        cli_text.parse_condition(written)
 
 
 def test_steps_are_written_in_words() -> None:
     written = ["put a 'b c'", "delete a", "delete a c", "get a", "range a c"]
-    assert [words.parse_step(each) for each in written] == [
+    assert [cli_text.parse_step(each) for each in written] == [
         op.Put(b"a", b"b c"), op.Delete(b"a"), op.Delete(b"a", b"c"), op.Get(b"a"), op.Range(b"a", b"c"),
     ]  # fmt: skip
     with pytest.raises(UserError, match="no step"):
-        words.parse_step("put a")
+        cli_text.parse_step("put a")
 
 
 def test_bytes_that_are_no_text_are_shown_by_escapes() -> None:
-    assert words.text(b"a\xff") == "a\\xff"
+    assert cli_text.text(b"a\xff") == "a\\xff"

@@ -13,7 +13,7 @@ from nodes.kv.cli import app
 
 WAIT = """\
 import os, sys
-from nodes.kv.programs import LockedCommand
+from nodes.kv.subprocesses import LockedCommand
 command = LockedCommand(["sh", "-c", sys.argv[1]], dict(os.environ))
 command.all_ended(lambda pids: None)
 print(command.code(), *sorted(os.listdir()))

@@ -16,7 +16,7 @@ from nodes.raft.core import HardState, Raft, Save, Sent, Settings
 from nodes.raft.log import Log
 from nodes.raft.members import Members
 from nodes.raft.messages import Kind, LogEntry, SnapshotTaken
-from nodes.raft.replay import Replay, Written
+from nodes.raft.recovery import Replay, Written
 from zactor.message import Message
 
 MS = 1_000_000

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from nodes.raft.actor import Peer
-from nodes.raft.operating import Operator
+from nodes.raft.admin import Operator
 from tests.nodes.raft.ledger import Ledger
 from zactor.actor import Actor, on
 from zactor.errors import Failure, Refused

@@ -9,7 +9,7 @@ from nodes.raft.forming import (
     without_node,
 )
 from nodes.raft.members import Members
-from zactor.replication.forming import Here, genesis, has_formed, new_identity, node_of
+from zactor.replication.identity import Here, genesis, has_formed, new_identity, node_of
 
 TOKENS = {"kv/0": 10, "kv/1": 11, "kv/2": 12}
 

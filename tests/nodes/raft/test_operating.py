@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
+from nodes.raft.admin import Operator
 from nodes.raft.members import NOT_NOW, Members
-from nodes.raft.operating import Operator
 from zactor import AsyncClient, Ref, Refused
 
 

@@ -10,7 +10,7 @@ from tests.nodes.raft.ledger import Ledger
 from tests.nodes.raft.peers import Await, Do, Open, Peers, Unknown
 from zactor.errors import AskTimeout, Failure, Refused
 from zactor.message import decoder
-from zactor.replication.forming import node_of
+from zactor.replication.identity import node_of
 from zactor.replication.messages import NoSpace, NotLeader, Query, Submit, Unavailable
 from zactor.testing.stage import Simulated
 

@@ -38,8 +38,8 @@ from zactor.cli.common import (
 from zactor.cli.nodenames import is_like
 from zactor.debug.dead_letters import Loss, Losses
 from zactor.debug.runlog import Event, Log
-from zactor.durability.aside import SetAside
 from zactor.durability.messages import GiveBack, ListAside
+from zactor.durability.parked import SetAside
 from zactor.errors import ActorFailed, ConnectionLost, Failure, Overloaded, Refused, Unhandled, UserError
 from zactor.home.folders import Home, NotRunning, command_name
 from zactor.units import format_duration

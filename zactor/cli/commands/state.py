@@ -11,7 +11,7 @@ import typer
 
 from zactor.cli.client import TopologyClient, run
 from zactor.cli.common import FAILED, STANDARD, DirOption, JsonOption, TimeoutOption, TopologyOption, seconds, to_json
-from zactor.durability.copies import attributes_of, pieces_of, read_copy
+from zactor.durability.export import attributes_of, pieces_of, read_copy
 from zactor.durability.messages import GetCopy
 from zactor.errors import AskTimeout, ConnectionLost, Corrupt, OutcomeUnknown, Refused, UserError
 from zactor.storage.atomic import is_no_file, write_output

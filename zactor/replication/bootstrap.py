@@ -19,7 +19,7 @@ from zactor.message import Message
 from zactor.storage.setbacks import clear_setback, read_setback
 
 from .doubts import Doubt, doubt_of, is_related, successor
-from .forming import (
+from .identity import (
     Here,
     Known,
     draw_token,

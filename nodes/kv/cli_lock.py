@@ -18,9 +18,9 @@ from zactor.errors import Failure
 
 from .client import HeldLease, KvClient, LeaseLost
 from .locks import Lock
-from .programs import HOLDER as HOLDER
-from .programs import LOOK_S as LOOK_S
-from .programs import LockedCommand
+from .subprocesses import HOLDER as HOLDER
+from .subprocesses import LOOK_S as LOOK_S
+from .subprocesses import LockedCommand
 
 ENDINGS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 

@@ -1,6 +1,6 @@
 """Membership: a peer finds its group or forms one, and a leader adds and removes nodes.
 
-`zactor.replication.founding` finds the group, and `forming` makes the decisions.
+`zactor.replication.bootstrap` finds the group, and `forming` makes the decisions.
 """
 
 from __future__ import annotations
@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.context import Later
 from zactor.errors import Failure, Refused
-from zactor.replication.forming import Here, Known, genesis, has_formed
-from zactor.replication.founding import Founding
+from zactor.replication.bootstrap import Founding
+from zactor.replication.identity import Here, Known, genesis, has_formed
 from zactor.replication.messages import NotLeader
 
 from .core import HardState, Raft
