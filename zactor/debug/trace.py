@@ -16,6 +16,7 @@ from typing import Any
 
 import msgspec
 
+from zactor import moved
 from zactor.clocks.hlc import WALL_MASK
 from zactor.debug.formatting import Contents, short_name
 from zactor.debug.hops import Hop as Hop
@@ -385,3 +386,6 @@ def _attach(hops: dict[int, Hop], root: int, asked: int) -> None:
             (hops[hop.cause].to(hop.sender) if hop.cause in hops else top).effects.append(hop)
     for hop in _with_copies(hops):
         hop.effects.sort(key=lambda each: (each.id, each.target))
+
+
+moved.keep_former_names(__name__)

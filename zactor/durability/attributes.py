@@ -9,6 +9,7 @@ import contextlib
 from collections.abc import Iterator
 from typing import Any
 
+from zactor import moved
 from zactor.actor import Actor
 from zactor.durability.entries import ATTRIBUTES, CLASS, ROW, Entries
 from zactor.durability.opening import OpenedState
@@ -196,3 +197,6 @@ class Attributes:
                     changed_rows(table)
             except (Unkeepable, TooLarge) as problem:
                 raise type(problem)(f"{type(self._actor).__name__}.{name}: {problem}") from None
+
+
+moved.keep_former_names(__name__)

@@ -20,8 +20,6 @@ from pathlib import Path
 from zactor import moved
 from zactor.errors import UserError
 from zactor.home.folders import AlreadyRunning, HandHome
-from zactor.launchers.backup import transfer
-from zactor.launchers.remote import fetch
 from zactor.launchers.remote.agent import FILES, PLACES, SERVE, SOCKET, START_S, STATE_MODE, Hand, _now_s
 from zactor.live.net.unixpath import reachable
 from zactor.storage.atomic import make_folders, write_whole
@@ -106,8 +104,12 @@ def main() -> None:
         if serve == [SERVE]:
             _serve(home)
         elif serve == [STATE_MODE]:
+            from zactor.launchers.backup import transfer
+
             transfer.serve(home, sys.stdin.buffer, sys.stdout.buffer)
         elif serve == [FILES]:
+            from zactor.launchers.remote import fetch
+
             fetch.main(home.folder)
         else:
             _join(_connected(home))
@@ -115,7 +117,7 @@ def main() -> None:
         sys.exit(f"zactor: {problem}")
 
 
-moved.keep_former_names(__name__)
-
 if __name__ == "__main__":
     main()
+else:
+    moved.keep_former_names(__name__)
