@@ -7,7 +7,7 @@ from functools import partial
 
 from zactor import Actor, Failure, Message, OutcomeUnknown, Ref, Refs, Session, Table, Topic, Workload, on
 from zactor.judges.models import Counter
-from zactor.judges.search import NEVER, Item, Shown
+from zactor.judges.search import NEVER, CallFacts, SearchItem
 
 UNLUCKY = 13
 """The handler of this amount fails when it has done everything."""
@@ -156,13 +156,15 @@ def all_has_arrived(actors: Mapping[str, Actor]) -> str | None:
 class Sums(Counter):
     """Counters that only grow: an unanswered add never leads beyond a sum that is still to be answered."""
 
-    def shown(self, items: Sequence[Item], _ordered: bool) -> Shown:
+    def shown(self, items: Sequence[SearchItem], _ordered: bool) -> CallFacts:
         found = sorted((each.call.result - sum(each.call.arguments), each.id) for each in items if each.end != NEVER)
 
         def fits(amount: int, state: int, done: Collection[int]) -> bool:
             return state + amount <= next((before for before, number in found if number not in done), NEVER)
 
-        return Shown(guards={each.id: partial(fits, sum(each.call.arguments)) for each in items if each.end == NEVER})
+        return CallFacts(
+            guards={each.id: partial(fits, sum(each.call.arguments)) for each in items if each.end == NEVER}
+        )
 
 
 class Payer(Workload):

@@ -17,7 +17,7 @@ from zactor.storage.journal import (
     SIGNED,
     Hole,
     Journal,
-    Scan,
+    JournalScan,
     find_record,
     holds_record,
     origin_of,
@@ -190,7 +190,7 @@ def test_records_that_stand_elsewhere_are_damage(before: list[bytes], texts: lis
     assume(texts)
     content = journal_of([*before, *texts])[len(journal_of(before)) :]
 
-    assert scan(content, ORIGIN) == Scan([], 0, damaged=True)
+    assert scan(content, ORIGIN) == JournalScan([], 0, damaged=True)
     assert scan(content, ORIGIN + len(journal_of(before))).records == texts
 
 

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from zactor.kernel.layouts import Layout, Misfit, answer_layout, layout_of, reading, signed
+from zactor.kernel.layouts import Layout, LayoutMismatch, answer_layout, layout_of, reading, signed
 from zactor.message import Bulk, Message, Ref, decoder, encode, field
 
 
@@ -42,14 +42,14 @@ def test_a_new_field_has_its_default_and_one_that_is_gone_is_left_out() -> None:
 
 
 def test_a_field_without_a_default_is_missed_by_name() -> None:
-    with pytest.raises(Misfit, match=r"Count\(minute\) was sent, without total, which Count\(.*\) needs here"):
+    with pytest.raises(LayoutMismatch, match=r"Count\(minute\) was sent, without total, which Count\(.*\) needs here"):
         reading(version(minute=int, total=(int, field(was=""))), layout_of(version(minute=int)).text)
 
 
 def test_a_field_that_may_be_another_under_a_new_name_is_refused_in_both_directions() -> None:
     old, new = version(cents=int), version(amount=(int, 0))
     for written, kind in ((old, new), (new, old)):
-        with pytest.raises(Misfit, match=r"say which of them was which: \w+ = field\(was=\"\w+\"\)"):
+        with pytest.raises(LayoutMismatch, match=r"say which of them was which: \w+ = field\(was=\"\w+\"\)"):
             reading(kind, layout_of(written).text)
 
 
@@ -141,6 +141,6 @@ def test_a_layout_of_a_stranger_is_refused_whatever_it_holds(seed: int) -> None:
             how = reading(kind, bytes(bad[: chance.randrange(len(bad) + 1)]))
             if how.map is not None:
                 how.map([1, "x"])
-        except (Misfit, TypeError, IndexError, KeyError, ValueError):
+        except (LayoutMismatch, TypeError, IndexError, KeyError, ValueError):
             continue
     assert str(Layout("#", b"\xc1")) == "an unknown version"

@@ -33,8 +33,8 @@ class Meter(Actor):
         self.observe("latency_s", message.value)
 
 
-def look(stage: Stage) -> top.Look:
-    return top.Look([ROW], {"meter": stage.kernel("meter").inspect()})
+def look(stage: Stage) -> top.RunSample:
+    return top.RunSample([ROW], {"meter": stage.kernel("meter").inspect()})
 
 
 def samples(stage: Stage) -> dict[tuple[str, str], float]:

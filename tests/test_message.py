@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from zactor.errors import Failure, Refused, TooLarge
-from zactor.kernel.lane import EMPTY, Batch, frame
+from zactor.kernel.lane import EMPTY, FrameBuilder, frame
 from zactor.kernel.wire import (
     BULK,
     CONTROL,
@@ -21,8 +21,8 @@ from zactor.kernel.wire import (
     MAIL,
     PROTOCOL_VERSION,
     Asked,
+    ConnectionRoute,
     Inspect,
-    Route,
     decode_frame,
     lane_of,
     split,
@@ -120,7 +120,7 @@ def test_the_codec_writes_what_msgpack_reads_and_reads_what_msgpack_writes(
 
 @given(TEXT, TEXT, st.binary(max_size=50), INTEGERS.filter(lambda value: value >= 0))
 def test_a_frame_is_what_msgpack_reads_as_six_fields(kind: str, target: str, body: bytes, number: int) -> None:
-    batch = Batch()
+    batch = FrameBuilder()
     batch.add(kind, target, "s", number, 1, 2, 3, body)
     batch.add(kind, target, "s", number, 1, 2, 3, body, (9, (("a", 4),)))
     batch.add(kind, target, "s", number, 1, 2, 3, body, None, (b"bulk", b"more"))
@@ -221,11 +221,11 @@ def test_an_object_of_no_known_type_cannot_be_sent() -> None:
 
 def test_a_message_beyond_the_limit_is_refused_with_its_size() -> None:
     with pytest.raises(TooLarge, match=f"at most {MESSAGE_SIZE_MAX}"):
-        Batch().add("k", "t", "s", 1, 0, 0, 0, bytes(MESSAGE_SIZE_MAX))
+        FrameBuilder().add("k", "t", "s", 1, 0, 0, 0, bytes(MESSAGE_SIZE_MAX))
 
 
 def test_bulk_counts_toward_the_limit() -> None:
-    batch = Batch()
+    batch = FrameBuilder()
 
     with pytest.raises(TooLarge, match=f"at most {MESSAGE_SIZE_MAX}"):
         batch.add("k", "t", "s", 1, 0, 0, 0, b"", None, (bytes(MESSAGE_SIZE_MAX // 2), bytes(MESSAGE_SIZE_MAX // 2)))
@@ -251,9 +251,9 @@ def test_the_headers_of_a_frame_are_numbers_that_cannot_be_negative() -> None:
     st.text(st.characters(codec="utf-8", exclude_characters="#"), max_size=20),
 )
 def test_a_route_is_read_as_it_was_written(process: str, incarnation: int, lane: int, token: str) -> None:
-    route = Route(process, incarnation, lane, token)
+    route = ConnectionRoute(process, incarnation, lane, token)
 
-    assert Route.parse(str(route)) == route
+    assert ConnectionRoute.parse(str(route)) == route
 
 
 @pytest.mark.parametrize(
@@ -261,13 +261,13 @@ def test_a_route_is_read_as_it_was_written(process: str, incarnation: int, lane:
     ["", "a", "a#1", "a#1#mail", "#1#mail#x", "a#one#mail#x", "a#-1#mail#x", "a##mail#x", "a#1#post#x", "a#1##x"],
 )
 def test_what_is_no_route_is_none(text: str) -> None:
-    assert Route.parse(text) is None
-    assert Route.parse("a" * 250 + "#1#mail#x") is None
+    assert ConnectionRoute.parse(text) is None
+    assert ConnectionRoute.parse("a" * 250 + "#1#mail#x") is None
 
 
 @given(st.text(max_size=60))
 def test_any_text_is_a_route_or_none(text: str) -> None:
-    route = Route.parse(text)
+    route = ConnectionRoute.parse(text)
 
     assert route is None or (route.process and route.incarnation >= 0)
 

@@ -82,6 +82,8 @@ else:
     _HOMES["Policy"] = "nodes.balancer.policies.policy"
 
     def __getattr__(name: str) -> Any:
+        if f"zactor.{name}" in moved.MOVED:
+            return importlib.import_module(f"zactor.{name}")
         if name not in _HOMES:
             raise AttributeError(f"module 'zactor' has no attribute {name!r}")
         value = globals()[name] = getattr(importlib.import_module(_HOMES[name]), name)

@@ -8,6 +8,7 @@ The kernel that drives it is `zactor.kernel`.
 
 from __future__ import annotations
 
+import importlib
 import random
 import typing
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable
@@ -16,17 +17,17 @@ from typing import Any, ClassVar, ParamSpec, TypeVar, cast, overload
 import msgspec
 
 from zactor.clocks.hlc import WALL_MASK
-from zactor.context import Later, Log, Port, Time, Udp
+from zactor.context import ClusterClock, Later, Log, Udp, ZeroMQPort
 from zactor.declarations import ASYNC as ASYNC
 from zactor.declarations import HOST_ZONE as HOST_ZONE
 from zactor.declarations import INTERLEAVED as INTERLEAVED
 from zactor.declarations import SYNC as SYNC
 from zactor.declarations import WITH_ENVELOPE as WITH_ENVELOPE
+from zactor.declarations import ActorLink as ActorLink
 from zactor.declarations import Description as Description
 from zactor.declarations import Handler as Handler
-from zactor.declarations import Link as Link
 from zactor.declarations import Need as Need
-from zactor.declarations import Placed as Placed
+from zactor.declarations import NodeConfig as NodeConfig
 from zactor.declarations import Setting as Setting
 from zactor.declarations import Zone as Zone
 from zactor.declarations import has_following_link, place_of, read_handler, read_link, read_topic
@@ -100,7 +101,7 @@ def describe(kind: type[Actor]) -> Description:
     if isinstance(found, Description):
         return found
     settings: dict[str, Setting] = {}
-    links: dict[str, Link] = {}
+    links: dict[str, ActorLink] = {}
     topics: dict[str, tuple[type[Message[Any]], ...]] = {}
     for name, annotation in typing.get_type_hints(kind, include_extras=True).items():
         if name.startswith("_") or typing.get_origin(annotation) is ClassVar or annotation is ClassVar:
@@ -145,7 +146,7 @@ class _OwnLog:
 
 
 def _tell_far(sender: Any, target: Ref[Any], message: Message[Any]) -> bool:
-    """The short way to another process; see `Link.tell`. Returns whether it was open."""
+    """The short way to another process; see `ActorLink.tell`. Returns whether it was open."""
     kernel, peer = sender.kernel, target.peer
     if peer is None:
         return False
@@ -221,13 +222,12 @@ class Actor:
         cls._has_turn_end = cls.on_turn_end is not Actor.on_turn_end
         cls._description = cls._blank = None
         if durable:
-            from zactor.durability.kinds import make_durable  # a process without durable actors never loads it
-
-            make_durable(cls, chosen)
+            # Found by name, as kinds are: durable actors stand on this class, and other processes never load them.
+            importlib.import_module("zactor.durability.kinds").make_durable(cls, chosen)
 
     # --- what a kind may define
     @classmethod
-    def misplaced(cls, placed: Placed) -> Iterable[tuple[str, str]]:  # noqa: ARG003
+    def misplaced(cls, placed: NodeConfig) -> Iterable[tuple[str, str]]:  # noqa: ARG003
         """Find mistakes in a node whose settings and links fit one by one: the name of one, and what is expected.
 
         Asked when a topology is read, so that its author sees the line. Check the limits of settings here, and not in
@@ -236,12 +236,12 @@ class Actor:
         return ()
 
     @classmethod
-    def room_on_disk(cls, placed: Placed) -> int:  # noqa: ARG003
+    def room_on_disk(cls, placed: NodeConfig) -> int:  # noqa: ARG003
         """Return the room that an actor with these settings may fill. It sizes the actor's volume in Kubernetes."""
         return 0
 
     @classmethod
-    def needs(cls, placed: Placed) -> Iterable[Need]:  # noqa: ARG003
+    def needs(cls, placed: NodeConfig) -> Iterable[Need]:  # noqa: ARG003
         """Say how many of which actors a node needs: `check` warns of a host or a zone that has too many of them."""
         return ()
 
@@ -460,9 +460,9 @@ class Actor:
         return Disk(self._cell)
 
     @property
-    def zeromq(self) -> Port:
+    def zeromq(self) -> ZeroMQPort:
         """Where programs that speak plain ZeroMQ come to this actor."""
-        return Port(self._cell)
+        return ZeroMQPort(self._cell)
 
     @property
     def udp(self) -> Udp:
@@ -470,12 +470,12 @@ class Actor:
         return Udp(self._cell)
 
     @property
-    def clock(self) -> Time:
+    def clock(self) -> ClusterClock:
         """The clock of the topology, which knows how wrong it can be."""
         cell = self._cell
         if cell.time is None:  # kept, since some read it for each message
-            cell.time = Time(cell)
-        time: Time = cell.time
+            cell.time = ClusterClock(cell)
+        time: ClusterClock = cell.time
         return time
 
     log = _OwnLog()

@@ -54,7 +54,7 @@ class Later(Generic[A]):
             self._cell.kernel.dropped(self._cell, self.mail.ask)
 
 
-class Port:
+class ZeroMQPort:
     """Where programs that speak plain ZeroMQ come to an actor: a ROUTER of its own, for connections from this machine.
 
     What comes is an input like any other, and so recorded and replayed. In a simulation nobody comes.
@@ -113,7 +113,7 @@ class Udp:
     __slots__ = ("_port",)
 
     def __init__(self, cell: Any) -> None:
-        self._port = Port(cell)
+        self._port = ZeroMQPort(cell)
 
     def listen(self, address: str, *, has_stamps: bool = True) -> Awaitable[str]:
         """Open it at `udp://127.0.0.1:PORT` (* chooses one); the answer is the address. Raises `Refused`.
@@ -145,7 +145,7 @@ def datagrams(heard: Sequence[Sequence[bytes]]) -> list[Datagram]:
     ]
 
 
-class Time(msgspec.Struct):
+class ClusterClock(msgspec.Struct):
     """The clock of the whole topology, which knows how wrong it can be; see `zactor.clocks.clock`.
 
     Times are nanoseconds since 1970. They are those of `clock: {source: NODE}` in a topology; without it, nothing is
@@ -299,3 +299,8 @@ def with_traceback(fields: dict[str, Any]) -> dict[str, Any]:
         return fields
     summary = traceback.format_exception_only(error)[0].strip()
     return fields | {"error": fields.get("error", summary), "traceback": "".join(traceback.format_exception(error))}
+
+
+# Names of 0.1.0.
+Port = ZeroMQPort
+Time = ClusterClock

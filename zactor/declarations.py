@@ -50,7 +50,7 @@ Zone: TypeAlias = Annotated[str, HOST_ZONE]
 or with the host's name if that has no zone."""
 
 
-class Link(msgspec.Struct, frozen=True):
+class ActorLink(msgspec.Struct, frozen=True):
     """A role that a topology fills: whom the actor talks to, and which messages it may send there."""
 
     name: str
@@ -66,7 +66,7 @@ class Description(msgspec.Struct, frozen=True):
     """The settings, links and messages of a kind, as topologies and commands see them."""
 
     settings: dict[str, Setting]
-    links: dict[str, Link]
+    links: dict[str, ActorLink]
     messages: dict[str, type[Message[Any]]]
     topics: dict[str, tuple[type[Message[Any]], ...]] = {}
     """The messages of each topic; none for a topic that takes any."""
@@ -74,13 +74,13 @@ class Description(msgspec.Struct, frozen=True):
     """The settings that can hold a `Duration`."""
 
 
-class Placed(msgspec.Struct):
+class NodeConfig(msgspec.Struct):
     """A node as a topology has it. `links` are the actors that its first instance knows, `linked` their nodes."""
 
     name: str
     settings: dict[str, Any]
     links: dict[str, tuple[str, ...]]
-    linked: dict[str, tuple[Placed, ...]]
+    linked: dict[str, tuple[NodeConfig, ...]]
     instances: tuple[str, ...] = ()
 
 
@@ -173,7 +173,7 @@ def _name(annotation: Any) -> str:
     return annotation.__name__ if isinstance(annotation, type) else str(annotation)
 
 
-def read_link(name: str, annotation: Any, default: Any) -> Link | None:
+def read_link(name: str, annotation: Any, default: Any) -> ActorLink | None:
     """The link that an annotation means, or None when it is a setting."""
     parts = [annotation]
     optional = False
@@ -187,7 +187,7 @@ def read_link(name: str, annotation: Any, default: Any) -> Link | None:
     if ref is not Ref and typing.get_origin(ref) is not Ref:
         return None
     said = default if isinstance(default, _LinkOptions) else _LinkOptions()
-    return Link(name, _messages_of(ref), many, optional, said.drop, said.own, said.follow)
+    return ActorLink(name, _messages_of(ref), many, optional, said.drop, said.own, said.follow)
 
 
 def has_following_link(kind: type) -> bool:

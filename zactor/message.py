@@ -1,7 +1,7 @@
 """Messages, references and ids.
 
-A `Message` is a typed, frozen value. On the wire it is a msgpack array in the order of its fields; `kernel/layouts.py` reads
-those that another version of their class wrote.
+A `Message` is a typed, frozen value. On the wire it is a msgpack array in the order of its fields; `kernel/layouts.py`
+reads those that another version of their class wrote.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ Refs = tuple[Ref[M_contra], ...]
 
 
 UNSIGNED = "$unsigned"
-"""The value of `Message.signed` until `zactor.kernel.layouts` is first asked for it: when a class is made, the types that its
+"""The value of `Message.signed` until `layouts.py` is first asked for it: when a class is made, the types that its
 fields name may not exist yet. No letter has this name."""
 
 

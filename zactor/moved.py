@@ -20,7 +20,7 @@ MOVED = {f"zactor.{name}": f"zactor.kernel.{name}" for name in _KERNEL.split()} 
     "zactor.peer": "zactor.kernel.link",
     "zactor.cli.know": "zactor.cli.commands.kinds",
     "zactor.judges.shown": "zactor.judges.deductions",
-    "zactor.replication.host": "zactor.replication.member",
+    "zactor.replication.host": "zactor.replication.service",
     "zactor.replication.storage": "zactor.replication.logfiles",
     "zactor.testing.grounds": "zactor.testing.worlds",
     "nodes.files.opened": "nodes.files.clients.fsspec_file",
@@ -227,7 +227,65 @@ MOVED = {f"zactor.{name}": f"zactor.kernel.{name}" for name in _KERNEL.split()} 
 }
 """The old name of each module, and its name today."""
 
-MOVED_NAMES: dict[str, dict[str, str]] = {'nodes.balancer.gate': {'nodes.balancer.actor': 'SERVICES_MAX'}, 'nodes.files.metadata': {'nodes.files.metaserver.leadership': 'FIRST_SURVEY_S SURVEY_TIMEOUT_S LIST_TIMEOUT_S DROP_TIMEOUT_S COPY_TIMEOUT_S WORK_EVERY_S Look'}, 'zactor.cell': {'zactor.kernel.asks': 'asking'}, 'zactor.cli.doctor': {'zactor.live.net.unixpath': 'SOCKET_PATH_MAX'}, 'zactor.cli.logs': {'zactor.cli.loglines': 'LEVEL_STYLES'}, 'zactor.cli.metrics': {'zactor.live.http': 'TEXT REQUEST_SIZE_MAX REQUEST_S'}, 'zactor.cli.nodes': {'zactor.cli.commands.ps': 'CELL_LENGTH_MAX'}, 'zactor.cli.up': {'zactor.launchers.faults': 'Say'}, 'zactor.client': {'zactor.home.address_books': 'BOOK', 'zactor.clients.aio': 'LOOK_S', 'zactor.clients.connection': 'REFS_MAX'}, 'zactor.debug.recording': {'zactor.recording.values': 'PIECE_BYTES PIECE_BYTES_MAX Unkept PIECE_FORMAT keep unkept Lost FUNCTIONS operation_digest RECENT checksum_of freeze BYTES extension thaw', 'zactor.recording.objects': 'Unfrozen find_class'}, 'zactor.debug.replay': {'zactor.debug.shown': 'TEXT_LENGTH_MAX'}, 'zactor.debug.trace': {'zactor.recording.extract': 'TIMER_FIELDS'}, 'zactor.durability.attributes': {'zactor.durability.opening': 'rows_by_table'}, 'zactor.kernel': {'zactor.kernel.scheduler': 'TURN_NS STRIDE RUN_TURNS LOUD_DEAD_LETTERS'}, 'zactor.launchers.hand': {'zactor.launchers.remote.agent': 'LINE_BYTES_MAX LOOK_S TAKE Hand', 'zactor.launchers.process_state': 'STOP_S'}, 'zactor.live.doorkeeper': {'zactor.live.net.transport': 'INTRODUCED_S STRANGERS_MAX'}, 'zactor.live.host': {'zactor.storage.statefolder': 'STATE_FORMAT STATE_NOTE StateNote'}, 'zactor.live.sockets': {'zactor.live.net.tcp': 'DRAIN_FRAMES BORROWED_BYTES SHUT_OUT OUTCASTS_MAX SOCKETS_MAX HANDSHAKE_MS NOBLOCK Socket', 'zactor.live.net.transport': 'HIGH_WATER_FRAMES'}, 'zactor.mailroom': {'zactor.kernel.peers': 'GREETING_SIZE_MAX LOUD_STRANGERS'}, 'zactor.neighbours': {'zactor.kernel.peers': 'Neighbours=Peers'}, 'zactor.peer': {'zactor.kernel.link': 'Peer=PeerLink', 'zactor.kernel.window': 'WINDOW_FRAMES', 'zactor.kernel.lane': 'WINDOW_BYTES OUTBOX_MESSAGES OUTBOX_BYTES Closed'}, 'zactor.replication.host': {'zactor.replication.snapshot_transfer': 'TakeSnapshot'}, 'zactor.replication.storage': {'zactor.replication.logfiles': 'Storage=LogFiles', 'nodes.files.metaserver.migrate': 'Batch'}, 'zactor.wire': {'zactor.kernel.lane': 'Batch EMPTY frame'}}
+MOVED_NAMES: dict[str, dict[str, str]] = {
+    "nodes.balancer.gate": {"nodes.balancer.actor": "SERVICES_MAX"},
+    "nodes.files.metadata": {
+        "nodes.files.metaserver.leadership": "FIRST_SURVEY_S SURVEY_TIMEOUT_S LIST_TIMEOUT_S DROP_TIMEOUT_S"
+        " COPY_TIMEOUT_S WORK_EVERY_S Look"
+    },
+    "nodes.files.s3.objects": {
+        "nodes.files.s3.reads": "get_object get_object_tagging head_object",
+        "nodes.files.s3.copies": "copy_object source store_copy",
+        "nodes.files.s3.deletes": "delete_object delete_objects",
+    },
+    "zactor.cell": {"zactor.kernel.asks": "asking"},
+    "zactor.cli.doctor": {"zactor.live.net.unixpath": "SOCKET_PATH_MAX"},
+    "zactor.cli.logs": {"zactor.cli.loglines": "LEVEL_STYLES"},
+    "zactor.cli.metrics": {"zactor.live.http": "TEXT REQUEST_SIZE_MAX REQUEST_S"},
+    "zactor.cli.nodes": {"zactor.cli.commands.ps": "CELL_LENGTH_MAX"},
+    "zactor.cli.up": {"zactor.launchers.faults": "Say"},
+    "zactor.client": {
+        "zactor.home.address_books": "BOOK",
+        "zactor.clients.aio": "LOOK_S",
+        "zactor.clients.connection": "REFS_MAX",
+    },
+    "zactor.debug.recording": {
+        "zactor.recording.values": "PIECE_BYTES PIECE_BYTES_MAX Unkept PIECE_FORMAT keep unkept"
+        " Lost FUNCTIONS operation_digest RECENT checksum_of freeze BYTES extension thaw",
+        "zactor.recording.objects": "Unfrozen find_class",
+    },
+    "zactor.debug.replay": {"zactor.debug.shown": "TEXT_LENGTH_MAX"},
+    "zactor.debug.trace": {"zactor.recording.extract": "TIMER_FIELDS"},
+    "zactor.durability.attributes": {"zactor.durability.opening": "rows_by_table"},
+    "zactor.kernel": {"zactor.kernel.scheduler": "TURN_NS STRIDE RUN_TURNS LOUD_DEAD_LETTERS"},
+    "zactor.launchers.hand": {
+        "zactor.launchers.remote.agent": "LINE_BYTES_MAX LOOK_S TAKE Hand",
+        "zactor.launchers.process_state": "STOP_S",
+    },
+    "zactor.live.doorkeeper": {"zactor.live.net.transport": "INTRODUCED_S STRANGERS_MAX"},
+    "zactor.live.host": {"zactor.storage.statefolder": "STATE_FORMAT STATE_NOTE StateNote"},
+    "zactor.live.sockets": {
+        "zactor.live.net.tcp": "DRAIN_FRAMES BORROWED_BYTES SHUT_OUT OUTCASTS_MAX"
+        " SOCKETS_MAX HANDSHAKE_MS NOBLOCK Socket",
+        "zactor.live.net.transport": "HIGH_WATER_FRAMES",
+    },
+    "zactor.mailroom": {"zactor.kernel.peers": "GREETING_SIZE_MAX LOUD_STRANGERS"},
+    "zactor.neighbours": {"zactor.kernel.peers": "Neighbours=Peers"},
+    "zactor.peer": {
+        "zactor.kernel.link": "Peer=PeerLink",
+        "zactor.kernel.window": "WINDOW_FRAMES",
+        "zactor.kernel.lane": "WINDOW_BYTES OUTBOX_MESSAGES OUTBOX_BYTES Closed",
+    },
+    "zactor.replication.host": {
+        "zactor.replication.service": "Host=Service",
+        "zactor.replication.snapshot_transfer": "TakeSnapshot",
+    },
+    "zactor.replication.storage": {
+        "zactor.replication.logfiles": "Storage=LogFiles",
+        "nodes.files.metaserver.migrate": "Batch",
+    },
+    "zactor.wire": {"zactor.kernel.lane": "Batch EMPTY frame"},
+}
 """By the old name of a module: the modules that have its names today. `OLD=NEW` has also been renamed."""
 
 

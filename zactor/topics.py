@@ -77,7 +77,7 @@ def key_of(message: object) -> str:
     return key.decode(errors="backslashreplace") if isinstance(key, bytes) else str(key)
 
 
-class Kept(Generic[M]):
+class RetainedMessages(Generic[M]):
     """The messages of one topic for late subscribers. Beyond its limits the oldest go; the newest always stays."""
 
     def __init__(self, keep: Keep) -> None:
@@ -97,3 +97,7 @@ class Kept(Generic[M]):
 
     def __iter__(self) -> Iterator[M]:
         return (item for item, _ in self._items.values())
+
+
+# Names of 0.1.0.
+Kept = RetainedMessages

@@ -5,14 +5,14 @@ from __future__ import annotations
 from zactor.actor import Actor
 
 from .actor import Broker
-from .demo_worker import Worker
-from .load import Load
+from .demo_worker import DemoWorker
+from .load import LoadGenerator
 from .workload import BalancerWorkload
 
 KINDS: dict[str, type[Actor]] = {
     "balancer.broker": Broker,
-    "balancer.worker": Worker,
-    "balancer.load": Load,
+    "balancer.worker": DemoWorker,
+    "balancer.load": LoadGenerator,
     "balancer.workload": BalancerWorkload,
 }
 

@@ -13,15 +13,15 @@ from typing import Any
 
 from msgspec import Raw
 
-from zactor.actor import Actor, Down, Placed, Up, on
+from zactor.actor import Actor, Down, NodeConfig, Up, on
 from zactor.context import Later
 from zactor.errors import ActorStopped, AskTimeout, ConnectionLost, Failure, NotBegun, Overloaded, Refused, Unhandled
 from zactor.message import UNDECODABLE, Envelope, Message, Opaque, Ref, Refs, decoder
 from zactor.units import ByteSize, Duration, LocalAddress
 
-from .core import SECOND_NS, TICK_NS, Balancer, Settings
-from .gateway import Beat, Gate
-from .messages import Drain, NoService, Report, Status, WorkerStatus, lost
+from .core import SECOND_NS, TICK_NS, Balancer, BalancerSettings
+from .gateway import BalancerGateway, Beat
+from .messages import BalancerReport, Drain, NoService, Status, WorkerStatus, lost
 from .policies import PolicyName, policy
 from .policies.consistent_hashing import hash_of
 from .policies.policy import PUSHED
@@ -78,7 +78,7 @@ class Broker(Actor):
     expiry: Duration = 60 * SECOND_NS
 
     @classmethod
-    def misplaced(cls, placed: Placed) -> Iterator[tuple[str, str]]:
+    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Find a balancer that has neither workers nor an address where they could come."""
         if not placed.links.get("workers") and "listen" not in placed.settings:
             yield "workers", "there is nobody to do anything: expected workers, or `listen` for those outside"
@@ -92,7 +92,7 @@ class Broker(Actor):
         self._unhandled: set[str] = set()
         self._is_ticking = False
         self._is_hearing = True
-        self._gate = Gate(self)
+        self._gate = BalancerGateway(self)
         if self.workers:
             self.service(LINKED)
         for ref in self.workers:
@@ -119,7 +119,7 @@ class Broker(Actor):
             if len(self.services) >= SERVICES_MAX:
                 raise NoService(f"nobody here does {name!r}, and there are {SERVICES_MAX} services already")
             expiry_ns = 0 if name == LINKED else self.expiry
-            settings = Settings(self.queue, self.queue_bytes, self.target, self.patience, expiry_ns)
+            settings = BalancerSettings(self.queue, self.queue_bytes, self.target, self.patience, expiry_ns)
             found = self.services[name] = Balancer(policy(self.policy)(), settings, self.rng, self.now_ns())
         return found
 
@@ -312,10 +312,12 @@ class Broker(Actor):
 
     # --- operators
     @on
-    def report(self, message: Status) -> Report:  # noqa: ARG002
+    def report(self, message: Status) -> BalancerReport:  # noqa: ARG002
         """Show the state of the balancer and of each worker."""
         waiting = sum(service.queue.count for service in self.services.values())
-        return Report(self.policy, waiting, self.answered, self.refused, self._gate.strangers, tuple(self._report()))
+        return BalancerReport(
+            self.policy, waiting, self.answered, self.refused, self._gate.strangers, tuple(self._report())
+        )
 
     def _report(self) -> list[WorkerStatus]:
         linked = self.services.get(LINKED)

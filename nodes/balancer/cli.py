@@ -21,7 +21,7 @@ from zactor.cli.common import (
 )
 from zactor.units import format_duration
 
-from .messages import Drain, Report, Status, WorkerStatus
+from .messages import BalancerReport, Drain, Status, WorkerStatus
 from .workers import latency_text, state_text
 
 if TYPE_CHECKING:
@@ -49,7 +49,7 @@ def status(
     """
 
     async def work(client: AsyncClient, broker: Ref[Any]) -> None:
-        report: Report = await client.ask(broker, Status())
+        report: BalancerReport = await client.ask(broker, Status())
         if json:
             print_json(msgspec.structs.asdict(report))
             return

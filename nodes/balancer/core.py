@@ -22,7 +22,7 @@ from zactor.errors import Failure, Overloaded
 
 from .messages import DeadlineExceeded, NoService, WorkerLost
 from .policies.policy import PUSHED, Policy
-from .queue import Queue
+from .queue import RequestQueue
 from .workers import Request, Worker, Workers
 
 if TYPE_CHECKING:
@@ -55,7 +55,7 @@ TICK_NS = 20_000_000
 """Time between two checks of deadlines and of workers that may hang."""
 
 
-class Settings(msgspec.Struct, frozen=True):
+class BalancerSettings(msgspec.Struct, frozen=True):
     """`target_ns`, `interval_ns`: see `queue`. `expiry_ns`: how long requests wait without any worker; 0: for ever."""
 
     count_max: int = 10_000
@@ -65,7 +65,7 @@ class Settings(msgspec.Struct, frozen=True):
     expiry_ns: int = 0
 
 
-class Note(NamedTuple):
+class WorkerEvent(NamedTuple):
     """An event for the log about a worker."""
 
     event: str
@@ -73,21 +73,21 @@ class Note(NamedTuple):
     because: str
 
 
-class Ready(msgspec.Struct):
+class BalancerReady(msgspec.Struct):
     """Decisions: requests to send to their `worker`, requests that end with an error, and those to ask back."""
 
     sent: list[Request]
     ended: list[tuple[Request, Failure]]
     wanted_back: list[tuple[Request, Worker]]
-    noted: list[Note]
+    noted: list[WorkerEvent]
 
 
 class Balancer:
     """The queue of one service, and the workers that take requests from it."""
 
-    def __init__(self, policy: Policy, settings: Settings, rng: Random, now_ns: int) -> None:
+    def __init__(self, policy: Policy, settings: BalancerSettings, rng: Random, now_ns: int) -> None:
         self.workers = Workers()
-        self.queue = Queue(settings.count_max, settings.size_max, settings.target_ns, settings.interval_ns)
+        self.queue = RequestQueue(settings.count_max, settings.size_max, settings.target_ns, settings.interval_ns)
         self.queue.look(now_ns)
         self._policy = policy
         self._rng = rng
@@ -97,7 +97,7 @@ class Balancer:
         self._spare_ns = SPARE_NS_MAX
         self._ended: list[tuple[Request, Failure]] = []
         self._wanted_back: list[tuple[Request, Worker]] = []
-        self._noted: list[Note] = []
+        self._noted: list[WorkerEvent] = []
         self._held = 0  # requests, by all workers
         self._leaving: list[Worker] = []  # gone workers, of whose requests some are not reported as `failed` yet
         self._ticked_ns = self._counted_ns = now_ns
@@ -225,7 +225,7 @@ class Balancer:
         if worker.is_stalled:
             worker.is_stalled = False
             self._health_changed(worker)
-            self._noted.append(Note("worker_well", worker.name, "it has said something"))
+            self._noted.append(WorkerEvent("worker_well", worker.name, "it has said something"))
         self.workers.look(worker)
 
     def _has_nobody_left(self, request: Request) -> bool:
@@ -244,7 +244,7 @@ class Balancer:
         for_ns = min(EJECTED_NS << worker.ejections, EJECTED_NS_MAX)
         worker.ejected_until_ns = now_ns + for_ns
         because = f"{worker.errors_in_a_row} errors in a row; for {for_ns / SECOND_NS:g} s it gets nothing"
-        self._noted.append(Note("worker_ejected", worker.name, because))
+        self._noted.append(WorkerEvent("worker_ejected", worker.name, because))
         worker.ejections = min(worker.ejections + 1, 5)
         worker.errors_in_a_row = ERRORS_MAX - 1  # the next one counts
         self._health_changed(worker)
@@ -262,7 +262,7 @@ class Balancer:
             if worker.ejected_until_ns and worker.ejected_until_ns <= now_ns:
                 worker.ejected_until_ns = 0
                 self._health_changed(worker)
-                self._noted.append(Note("worker_well", worker.name, "it may try again"))
+                self._noted.append(WorkerEvent("worker_well", worker.name, "it may try again"))
             begun_ns = worker.begun_ns()
             usual_ns = max(STALLED_NS, STALLED * worker.execution_ns)
             if begun_ns and not worker.is_stalled and worker.is_measured and now_ns - begun_ns > usual_ns:
@@ -283,7 +283,9 @@ class Balancer:
         """Mark a worker as hanging: it gets no requests, and others may do the idempotent ones that it holds."""
         worker.is_stalled = True
         self._health_changed(worker)
-        self._noted.append(Note("worker_stalled", worker.name, f"it takes {STALLED} times as long as usual, or more"))
+        self._noted.append(
+            WorkerEvent("worker_stalled", worker.name, f"it takes {STALLED} times as long as usual, or more")
+        )
         for place, (request, _) in enumerate(worker.held.values()):
             if place:
                 self._wanted_back.append((request, worker))
@@ -307,7 +309,7 @@ class Balancer:
         return self._policy.why(worker, now_ns)
 
     # --- what to do
-    def ready(self, now_ns: int) -> Ready:
+    def ready(self, now_ns: int) -> BalancerReady:
         """Decide which requests to send, to end and to ask back now."""
         if now_ns - self._ticked_ns >= TICK_NS:
             self._tick(now_ns)
@@ -331,7 +333,7 @@ class Balancer:
         queue.look(now_ns, is_served=workers.well_count > 0)
         if not queue.count and self._policy.credit < PUSHED:
             self._want_back(now_ns)
-        ready = Ready(sent, self._ended, self._wanted_back, self._noted)
+        ready = BalancerReady(sent, self._ended, self._wanted_back, self._noted)
         self._ended, self._wanted_back, self._noted = [], [], []
         return ready
 
@@ -399,3 +401,9 @@ class Balancer:
 
 def _is_late(request: Request, now_ns: int) -> bool:
     return 0 < request.deadline_ns <= now_ns
+
+
+# Names of 0.1.0.
+Note = WorkerEvent
+Ready = BalancerReady
+Settings = BalancerSettings

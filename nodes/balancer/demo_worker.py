@@ -28,7 +28,7 @@ class Burnt(Exception):
     """The error of a worker that fails now and then, and goes on."""
 
 
-class Worker(Actor):
+class DemoWorker(Actor):
     """Does one message after the other. Each takes a random time, `takes` on average.
 
     Every `stalls_every` it stops for `stalls_for`. Every `fails_every` it fails at once at each message, for
@@ -63,3 +63,7 @@ class Worker(Actor):
             await self.sleep((self.stalls_every - since_ns % self.stalls_every) / 1e9)
         await self.sleep(self.rng.expovariate(1e9 / self.takes))
         return self.ref.name
+
+
+# Names of 0.1.0.
+Worker = DemoWorker

@@ -55,7 +55,7 @@ class Asker(NamedTuple):
     service: str
 
 
-class Hired:
+class ExternalWorker:
     """A worker that is connected to the gate. `worker`: None after a goodbye, from either side.
 
     `free`: addresses at which it takes requests, one at each; a REQ socket has a new envelope each time.
@@ -72,16 +72,16 @@ class Hired:
         self.worker: Worker | None = None
 
 
-class Gate:
+class BalancerGateway:
     """The gate of one balancer. `strangers`: messages not understood; `untold`: errors that no client was told."""
 
     def __init__(self, broker: Broker) -> None:
         self._broker = broker
         self.strangers = self.untold = 0
         self._clients: set[bytes] = set()  # connections that have sent requests
-        self._plain: dict[bytes, Hired] = {}  # plain workers by connection: each has its own
-        self._hired: dict[bytes, dict[Address, Hired]] = {}  # Majordomo's workers, by connection
-        self._tags: dict[bytes, tuple[Hired, Request, Worker]] = {}
+        self._plain: dict[bytes, ExternalWorker] = {}  # plain workers by connection: each has its own
+        self._hired: dict[bytes, dict[Address, ExternalWorker]] = {}  # Majordomo's workers, by connection
+        self._tags: dict[bytes, tuple[ExternalWorker, Request, Worker]] = {}
         self._parts: dict[bytes, list[bytes]] = {}  # parts of answers, by tag, for clients that take answers only whole
         self._numbers = count(1)
         self._said: list[Frames] = []
@@ -188,14 +188,14 @@ class Gate:
         elif what is Said.PART:
             self._on_part(hired, tag, body)
 
-    def _meet(self, dialect: WorkerDialect, address: Address) -> Hired:
+    def _meet(self, dialect: WorkerDialect, address: Address) -> ExternalWorker:
         if dialect.heartbeat:
-            hired = self._hired.setdefault(address[0], {})[address] = Hired(address, dialect)
+            hired = self._hired.setdefault(address[0], {})[address] = ExternalWorker(address, dialect)
         else:
-            hired = self._plain[address[0]] = Hired(address[:1], dialect)
+            hired = self._plain[address[0]] = ExternalWorker(address[:1], dialect)
         return hired
 
-    def _on_ready(self, hired: Hired, address: Address, service: str) -> None:
+    def _on_ready(self, hired: ExternalWorker, address: Address, service: str) -> None:
         broker = self._broker
         if hired.worker is not None and hired.service is not None:
             if hired.dialect.wants is None:
@@ -222,13 +222,13 @@ class Gate:
     def ask(self, service: Balancer, request: Request, worker: Worker) -> None:  # noqa: ARG002
         """Send a request to a worker."""
         tag = b"%x" % next(self._numbers)
-        hired: Hired = worker.host
+        hired: ExternalWorker = worker.host
         self._tags[tag] = hired, request, worker
         message = request.message
         body = [bytes(message.body), *message.blobs] if message.__class__ is Opaque else message
         self._said.append([*hired.free.popleft(), *hired.dialect.request(tag, body)])
 
-    def _on_answer(self, hired: Hired, address: Address, tag: bytes, body: Frames) -> None:
+    def _on_answer(self, hired: ExternalWorker, address: Address, tag: bytes, body: Frames) -> None:
         found = self._tags.get(tag)
         if found is None or found[0] is not hired or hired.service is None:
             return  # another worker has the request already
@@ -243,7 +243,7 @@ class Gate:
             return
         self._broker.has_answered(hired.service, request, worker, body if before is None else [*before, *body])
 
-    def _on_part(self, hired: Hired, tag: bytes, body: Frames) -> None:
+    def _on_part(self, hired: ExternalWorker, tag: bytes, body: Frames) -> None:
         found = self._tags.get(tag)
         if found is None or found[0] is not hired or found[1].has_ended:
             return
@@ -255,7 +255,7 @@ class Gate:
             found[1].is_idempotent = False  # another worker would repeat the parts that were passed on
             self._said.append([*asker.address, *said])
 
-    def _left(self, hired: Hired, because: str) -> None:
+    def _left(self, hired: ExternalWorker, because: str) -> None:
         """Remove a worker that has left. Others do its requests, if those may be done twice."""
         service, worker = hired.service, hired.worker
         hired.service = hired.worker = None
@@ -269,7 +269,7 @@ class Gate:
             service.failed(request, worker, broker.now_ns(), lost(worker.name, because), is_begun=True)
         broker.log.info("worker_gone", worker=worker.name, because=because)
 
-    def _dismiss(self, hired: Hired, because: str) -> None:
+    def _dismiss(self, hired: ExternalWorker, because: str) -> None:
         """Tell a worker to connect anew. After that nothing more is sent to it by this connection (7/MDP)."""
         self._left(hired, because)
         if hired.dialect.goodbye:
@@ -312,3 +312,8 @@ def _shown(address: Address) -> str:
     """Format an address for people."""
     texts = [(part, part.decode("ascii", "replace")) for part in address if part]
     return "/".join([text if text.isprintable() and text.isascii() else part.hex() for part, text in texts])
+
+
+# Names of 0.1.0.
+Hired = ExternalWorker
+Gate = BalancerGateway

@@ -8,7 +8,7 @@ from zactor.actor import Actor
 
 from .actor import Broker
 from .core import Balancer
-from .demo_worker import Worker
+from .demo_worker import DemoWorker
 from .workers import Request
 
 
@@ -18,13 +18,13 @@ class OrdersBeginOnce:
     is_local = True  # each check compares with the counts of the one before
 
     def __init__(self) -> None:
-        self._seen: dict[str, tuple[Worker, int]] = {}  # the incarnation, and its checked orders
+        self._seen: dict[str, tuple[DemoWorker, int]] = {}  # the incarnation, and its checked orders
         self._begun: dict[int, str] = {}
 
     def __call__(self, actors: Mapping[str, Actor]) -> str | None:
         """Name an order that was begun twice."""
         for name, actor in actors.items():
-            if not isinstance(actor, Worker):
+            if not isinstance(actor, DemoWorker):
                 continue
             life, seen = self._seen.get(name, (None, 0))
             new = actor.begun_count - (seen if life is actor else 0)

@@ -44,7 +44,7 @@ class WorkerStatus(msgspec.Struct, frozen=True):
     latencies: tuple[int, ...] = ()
 
 
-class Report(msgspec.Struct, frozen=True):
+class BalancerReport(msgspec.Struct, frozen=True):
     """The state of a balancer. `waiting`: requests that no worker has; `strangers`: messages not understood."""
 
     policy: str
@@ -55,7 +55,7 @@ class Report(msgspec.Struct, frozen=True):
     workers: tuple[WorkerStatus, ...]
 
 
-class Status(Message[Report], idempotent=True):
+class Status(Message[BalancerReport], idempotent=True):
     """Asks for the state of the balancer and its workers."""
 
 
@@ -67,3 +67,7 @@ class Drain(Message[None], idempotent=True):
 
     worker: str
     is_draining: bool = True
+
+
+# Names of 0.1.0.
+Report = BalancerReport

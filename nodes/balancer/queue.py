@@ -15,7 +15,7 @@ from zactor.errors import Overloaded
 from .workers import Request
 
 
-class Queue:
+class RequestQueue:
     """The queue of a service. `count` and `size`: how many requests wait, and their bytes."""
 
     def __init__(self, count_max: int, size_max: int, target_ns: int, interval_ns: int) -> None:
@@ -84,3 +84,7 @@ class Queue:
             self._levels[priority] = deque([request for request in level if not request.has_ended])
         self.count = sum(map(len, self._levels.values()))
         self.size = sum([request.size for request in self])
+
+
+# Names of 0.1.0.
+Queue = RequestQueue

@@ -6,12 +6,12 @@ from zactor.actor import Actor
 
 from .chunkserver.actor import FileServer
 from .metaserver.actor import Metadata
-from .s3.actor import S3Door
+from .s3.actor import S3Actor
 from .workload import FilesWorkload
 
 KINDS: dict[str, type[Actor]] = {
     "files.metadata": Metadata,
-    "files.s3": S3Door,
+    "files.s3": S3Actor,
     "files.server": FileServer,
     "files.workload": FilesWorkload,
 }

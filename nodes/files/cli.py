@@ -38,7 +38,7 @@ from zactor.units import format_size
 from zactor.values.text import harmless, readable
 
 from . import cli_output
-from .cli_paths import Target, path_there, plain_path, stat_itself
+from .cli_paths import Destination, path_there, plain_path, stat_itself
 from .clients import fsck as check
 from .clients import tar, trees
 from .clients.client import FilesClient
@@ -87,7 +87,7 @@ def put(
         raise UserError(f"{sorted(local_folders)[0]} is a folder; add -r to put it with all that is in it")
 
     async def work(files: FilesClient) -> int:
-        target = await Target.of(files, path, len(local))
+        target = await Destination.of(files, path, len(local))
 
         async def store(each: str) -> list[str]:
             where = target.of_local(each, is_folder=each in local_folders)
@@ -213,7 +213,7 @@ def cp(
     """Copy files there."""
 
     async def work(files: FilesClient) -> int:
-        target = await Target.of(files, to, len(path))
+        target = await Destination.of(files, to, len(path))
 
         async def copy(each: str) -> list[str]:
             source = await path_there(files, each)
@@ -241,7 +241,7 @@ def mv(
     """Rename files and folders, each in one step."""
 
     async def work(files: FilesClient) -> int:
-        target = await Target.of(files, to, len(path))
+        target = await Destination.of(files, to, len(path))
 
         async def move(each: str) -> list[str]:
             found = await stat_itself(files, each)

@@ -8,7 +8,7 @@ from .operations import Stat
 from .paths import join
 
 
-class Target:
+class Destination:
     """Where sources go: each into a folder that is there, or the only one under a name of its own."""
 
     def __init__(self, path: str, *, is_folder: bool, is_for_folders: bool) -> None:
@@ -17,7 +17,7 @@ class Target:
         self._is_for_folders = is_for_folders  # nothing is there, and only a folder can get that name
 
     @classmethod
-    async def of(cls, files: FilesClient, path: str, sources: int) -> Target:
+    async def of(cls, files: FilesClient, path: str, sources: int) -> Destination:
         """Look at the target. Raises `NotAFolder` if it is none, and several sources or a slash at its end need one."""
         plain = plain_path(path)
         ends_so = path.endswith("/")

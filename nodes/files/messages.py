@@ -160,7 +160,7 @@ class Piece(msgspec.Struct, frozen=True, array_like=True):
     checksums: tuple[Checksum, ...]
 
 
-class Held(msgspec.Struct, frozen=True, array_like=True):
+class HeldChunk(msgspec.Struct, frozen=True, array_like=True):
     """A chunk on a file server. `crc` is 0 until it is sealed."""
 
     chunk: ChunkId
@@ -172,7 +172,7 @@ class Held(msgspec.Struct, frozen=True, array_like=True):
 class HeldPage(msgspec.Struct, frozen=True, array_like=True):
     """A part of a list of chunks, sorted by id. When `more`, ask again with `after` the last one."""
 
-    chunks: tuple[Held, ...]
+    chunks: tuple[HeldChunk, ...]
     more: bool
 
 
@@ -227,7 +227,7 @@ class SealChunk(Message[None]):
     crc: Checksum
 
 
-class ReopenChunk(Message[Held]):
+class ReopenChunk(Message[HeldChunk]):
     """Continues a chunk whose chain broke under a higher version, cut to `size` bytes, whole blocks.
 
     One that is sealed stays so, and says it. From here on older versions are refused. Raises `StaleVersion`,
@@ -285,8 +285,9 @@ class CopyChunk(Message[None]):
 class Survey(Message[Inventory]):
     """Asks for the inventory. The first survey binds a server to its volume. Raises `WrongVolume`, `Superseded`.
 
-    `fence`: that of who leads (see `metaserver/actor.py`); it is durable here before this is answered. `store`: the number by
-    which the namespace knows the server's disk. `lacking`: chunks that the server should have and has not, if known.
+    `fence`: that of who leads (see `metaserver/actor.py`); it is durable here before this is answered. `store`: the
+    number by which the namespace knows the server's disk. `lacking`: chunks that the server should have and has not, if
+    known.
     """
 
     volume: Volume
@@ -327,3 +328,7 @@ def held_digest(chunk: int, size: int, crc: int) -> int:
     mixed = (chunk * 0x9E3779B97F4A7C15 ^ (size << 32 | crc) * 0xC2B2AE3D27D4EB4F) & 0xFFFFFFFFFFFFFFFF
     mixed = ((mixed ^ mixed >> 29) * 0xBF58476D1CE4E5B9) & 0xFFFFFFFFFFFFFFFF
     return mixed ^ mixed >> 32
+
+
+# Names of 0.1.0.
+Held = HeldChunk

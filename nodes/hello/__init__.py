@@ -4,6 +4,6 @@ from __future__ import annotations
 
 from zactor.actor import Actor
 
-from .actor import Caller, Greeter
+from .actor import Greeter, GreetingCaller
 
-KINDS: dict[str, type[Actor]] = {"hello.greeter": Greeter, "hello.caller": Caller}
+KINDS: dict[str, type[Actor]] = {"hello.greeter": Greeter, "hello.caller": GreetingCaller}

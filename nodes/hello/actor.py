@@ -1,6 +1,6 @@
 """The smallest system there is: one actor that greets, and one that asks to be greeted.
 
-A setting and a link are all that a topology has to know of them. `Caller.on_start` may ask at once: mail
+A setting and a link are all that a topology has to know of them. `GreetingCaller.on_start` may ask at once: mail
 waits for an actor that is not ready, so the order in which the two start does not matter.
 """
 
@@ -23,7 +23,7 @@ class Greeter(Actor):
         return f"{self.salutation}, {message.name}!"
 
 
-class Caller(Actor):
+class GreetingCaller(Actor):
     """Asks for one greeting when it starts, and remembers it."""
 
     greeter: Ref[Greet]
@@ -39,3 +39,7 @@ class Caller(Actor):
     def last_greeting(self, message: LastGreeting) -> str | None:  # noqa: ARG002 - the question has no fields
         """Return the last greeting."""
         return self._text
+
+
+# Names of 0.1.0.
+Caller = GreetingCaller

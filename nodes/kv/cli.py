@@ -617,7 +617,7 @@ def load_(
 
     if reads + swaps > 1:
         raise UserError(f"--reads {reads:g} and --swaps {swaps:g} are more than 1 together")
-    asked_for = load.Load(
+    asked_for = load.LoadSettings(
         clients=clients,
         keys=keys,
         seconds=seconds(for_),

@@ -13,12 +13,12 @@ from zactor.cli.common import FAILED, OK, print_json, print_table
 from zactor.judges.history import History
 
 from .client import KvClient
-from .load import FUNCTIONS, MODEL, Function, Load, Measured, run
+from .load import FUNCTIONS, MODEL, Function, LoadResult, LoadSettings, run
 
 NAMES: dict[Function, str] = {"get": "reads", "put": "puts", "cas": "compare-and-sets"}
 
 
-async def drive(kv: KvClient, load: Load, history: Path | None, as_json: bool) -> int:
+async def drive(kv: KvClient, load: LoadSettings, history: Path | None, as_json: bool) -> int:
     """Run the load, write its history, and show the results."""
     is_piped = str(history) == "-"
     if history is None:
@@ -36,7 +36,7 @@ async def drive(kv: KvClient, load: Load, history: Path | None, as_json: bool) -
     return OK if measured.operations else FAILED
 
 
-def _as_object(measured: Measured) -> dict[str, object]:
+def _as_object(measured: LoadResult) -> dict[str, object]:
     return {
         "operations": measured.operations,
         "seconds": measured.seconds,
@@ -55,7 +55,7 @@ def _as_object(measured: Measured) -> dict[str, object]:
     }
 
 
-def _show(measured: Measured) -> None:
+def _show(measured: LoadResult) -> None:
     rate = measured.operations / measured.seconds
     typer.echo(f"{measured.operations} operations in {measured.seconds:.1f} s: {rate:.0f} a second")
     rows = [
@@ -68,6 +68,6 @@ def _show(measured: Measured) -> None:
         typer.echo(f"failed: {kinds}; {measured.unknown} of them may have been done")
 
 
-def _ms(measured: Measured, function: Function, share: float) -> str:
+def _ms(measured: LoadResult, function: Function, share: float) -> str:
     latency_ms = measured.quantile_ms(function, share)
     return "-" if latency_ms is None else f"{latency_ms:.2f} ms"

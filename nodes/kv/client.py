@@ -15,7 +15,7 @@ from typing import Any, Generic, TypeVar
 
 from zactor.errors import Failure
 from zactor.message import Ref, encode
-from zactor.replication.client import GIVE_UP_S, RETRIED, Door, SessionClient, forget
+from zactor.replication.client import GIVE_UP_S, RETRIED, Caller, SessionClient, forget
 from zactor.replication.logclock import DRAWN
 from zactor.replication.messages import Level, Rewind, Unavailable
 from zactor.units import TimeSpan, to_seconds
@@ -46,7 +46,7 @@ class KvClient:
     `bound_s` is for `bounded`.
     """
 
-    def __init__(self, door: Door, targets: Ref[Any] | Sequence[Ref[Any]], give_up_s: TimeSpan = GIVE_UP_S) -> None:
+    def __init__(self, door: Caller, targets: Ref[Any] | Sequence[Ref[Any]], give_up_s: TimeSpan = GIVE_UP_S) -> None:
         self.door = door
         self.targets: tuple[Ref[Any], ...] = tuple(targets) if isinstance(targets, Sequence) else (targets,)
         self.revision = 0

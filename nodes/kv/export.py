@@ -42,7 +42,7 @@ class FirstLine(msgspec.Struct):
     zactor: str = ""
 
 
-class Line(msgspec.Struct, forbid_unknown_fields=True):
+class ExportLine(msgspec.Struct, forbid_unknown_fields=True):
     """The line of an item: its key and its value."""
 
     key: op.Key
@@ -51,17 +51,17 @@ class Line(msgspec.Struct, forbid_unknown_fields=True):
 
 _encode = msgspec.json.Encoder().encode
 _decode_head = msgspec.json.Decoder(FirstLine).decode
-_decode_line = msgspec.json.Decoder(Line).decode
+_decode_line = msgspec.json.Decoder(ExportLine).decode
 
 
 def written(revision: int, items: list[op.Item]) -> Iterator[bytes]:
     """Yield the lines of a file with these items."""
     yield _encode(FirstLine(FORMAT, revision, len(items), VERSION)) + b"\n"
     for item in items:
-        yield _encode(Line(item.key, item.value)) + b"\n"
+        yield _encode(ExportLine(item.key, item.value)) + b"\n"
 
 
-def read(lines: Iterable[bytes], name: str) -> list[Line]:
+def read(lines: Iterable[bytes], name: str) -> list[ExportLine]:
     """Read the items of a file. Raises `UserError` with the line that is wrong."""
     return read_with_head(lines, name)[1]
 
@@ -74,7 +74,7 @@ def bounded_lines(file: BinaryIO, name: str) -> Iterator[bytes]:
         yield line
 
 
-def read_with_head(lines: Iterable[bytes], name: str) -> tuple[FirstLine, list[Line]]:
+def read_with_head(lines: Iterable[bytes], name: str) -> tuple[FirstLine, list[ExportLine]]:
     """Read the head and the items of a file. Raises `UserError` with the line that is wrong."""
     numbered = ((number, line) for number, line in enumerate(lines_of(lines), 1) if line.strip())
     number, first = next(numbered, (1, b""))
@@ -103,7 +103,7 @@ def _checked(head: FirstLine, name: str) -> FirstLine:
     return head
 
 
-async def put_all(client: KvClient, items: list[Line]) -> None:
+async def put_all(client: KvClient, items: list[ExportLine]) -> None:
     """Put items into a store, many in one transaction."""
     puts: dict[bytes, op.Put] = {}
     size = 0
@@ -118,3 +118,7 @@ async def put_all(client: KvClient, items: list[Line]) -> None:
 
 
 Head = FirstLine  # the former name, which programs may import
+
+
+# Names of 0.1.0.
+Line = ExportLine

@@ -37,7 +37,7 @@ Name = tuple[str, str]
 """A group, and a name in it."""
 
 
-class Change(NamedTuple):
+class ValueChange(NamedTuple):
     """A value that was written to a name; None: the name was deleted."""
 
     revision: int
@@ -65,12 +65,12 @@ def judge_bounded(operations: Sequence[Operation]) -> Verdict:
 
 def judge_eventual(operations: Sequence[Operation]) -> Verdict:
     """Judge whether reads of all levels show values that existed at their revisions."""
-    return _verdict(operations, "get_eventual", lambda operations: Known(operations).check_reads(operations))
+    return _verdict(operations, "get_eventual", lambda operations: KnownChanges(operations).check_reads(operations))
 
 
 def judge_watches(operations: Sequence[Operation]) -> Verdict:
     """Judge whether watches show each change once, in order."""
-    return _verdict(operations, "watch", lambda operations: Known(operations).check_watches(operations))
+    return _verdict(operations, "watch", lambda operations: KnownChanges(operations).check_watches(operations))
 
 
 def judge_locks(operations: Sequence[Operation]) -> Verdict:
@@ -140,13 +140,13 @@ def _events(operations: Sequence[Operation]) -> list[tuple[int, Operation, bool]
 
 
 # --- what was there at a revision
-class Known:
+class KnownChanges:
     """The changes of each name by revision, and the requests for them. Raises `Wrong` when two answers disagree."""
 
     def __init__(self, operations: Sequence[Operation]) -> None:
         self._writers: dict[tuple[Name, Any], Operation] = {}
         self._deleters: defaultdict[Name, list[Operation]] = defaultdict(list)  # deletions without an answer
-        found: defaultdict[Name, dict[int, Change]] = defaultdict(dict)
+        found: defaultdict[Name, dict[int, ValueChange]] = defaultdict(dict)
         for operation in operations:
             if operation.outcome != "failed":
                 self._note(operation)
@@ -245,19 +245,19 @@ def _asked(operation: Operation) -> Iterator[tuple[Name, Any]]:
                 yield (group, name), value
 
 
-def _changes(operation: Operation) -> Iterator[tuple[Name, Change]]:
+def _changes(operation: Operation) -> Iterator[tuple[Name, ValueChange]]:
     """Yield the changes that an answer reports."""
     group, function, result = operation.call.key, operation.call.function, operation.call.result
     if function == "watch":
         for revision, name, value in result[1]:
-            yield (group, name), Change(revision, value, operation)
+            yield (group, name), ValueChange(revision, value, operation)
     elif function == "put" or (function in ("delete", "cas") and result[1]):
         for name, value in _asked(operation):
-            yield name, Change(result[0], value, operation)
+            yield name, ValueChange(result[0], value, operation)
     elif function == "txn" and result[1]:
         for name, value in _asked(operation):
             if value is not None:  # deleting a missing name changes nothing
-                yield name, Change(result[0], value, operation)
+                yield name, ValueChange(result[0], value, operation)
 
 
 # --- locks and counters
@@ -334,3 +334,8 @@ def _counted_once(operations: Sequence[Operation]) -> None:
                 because += f", or up to {doubtful[count.client]} more"
             raise Wrong(because, count, *([before] if before else []))
         last[count.client], doubtful[count.client] = count, doubtful[count.client] - (version - least)
+
+
+# Names of 0.1.0.
+Change = ValueChange
+Known = KnownChanges

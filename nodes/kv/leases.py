@@ -15,7 +15,7 @@ from .items import weight
 from .operations import LEASE_KEYS_MAX, LEASES_MAX, LeaseId, NoLease, Number, TooMuch, Ttl
 
 
-class Held(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class StoredLease(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A lease. It ends with the first log entry at `expires_ns` or later."""
 
     lease: LeaseId
@@ -26,15 +26,15 @@ class Held(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class LeaseTable:
     """Leases by id, which is the revision that granted them, and their keys. `weight` is the sum of their weights."""
 
-    def __init__(self, held: Iterable[Held] = ()) -> None:
-        self.by_id: dict[int, Held] = {each.lease: each for each in held}
+    def __init__(self, held: Iterable[StoredLease] = ()) -> None:
+        self.by_id: dict[int, StoredLease] = {each.lease: each for each in held}
         self._keys: dict[int, dict[bytes, None]] = {lease: {} for lease in self.by_id}
         self._ends = [(each.expires_ns, each.lease) for each in self.by_id.values()]
         heapify(self._ends)
         self.weight = sum([weight(each) for each in self.by_id.values()])
 
     # --- looking
-    def find(self, lease: int) -> Held:
+    def find(self, lease: int) -> StoredLease:
         """Return a lease. Raises `NoLease`."""
         held = self.by_id.get(lease)
         if held is None:
@@ -78,15 +78,15 @@ class LeaseTable:
         """Create a lease. Raises `TooMuch`."""
         if len(self.by_id) >= LEASES_MAX:
             raise TooMuch(f"there are {LEASES_MAX} leases; use one for several keys, or revoke some")
-        self._set(Held(lease, ttl_ns, time_ns + ttl_ns))
+        self._set(StoredLease(lease, ttl_ns, time_ns + ttl_ns))
         self._keys[lease] = {}
         heappush(self._ends, (time_ns + ttl_ns, lease))
 
-    def keep(self, lease: int, time_ns: int) -> Held:
+    def keep(self, lease: int, time_ns: int) -> StoredLease:
         """Keep a lease alive: its time begins anew. Raises `NoLease`."""
         held = self.find(lease)
         self.weight -= weight(held)
-        kept = Held(lease, held.ttl_ns, time_ns + held.ttl_ns)
+        kept = StoredLease(lease, held.ttl_ns, time_ns + held.ttl_ns)
         self._set(kept)
         return kept
 
@@ -96,7 +96,7 @@ class LeaseTable:
         del self.by_id[lease]
         return sorted(self._keys.pop(lease))
 
-    def _set(self, held: Held) -> None:
+    def _set(self, held: StoredLease) -> None:
         self.by_id[held.lease] = held
         self.weight += weight(held)
 
@@ -112,3 +112,7 @@ class LeaseTable:
 
 
 Leases = LeaseTable  # the former name, which programs may import
+
+
+# Names of 0.1.0.
+Held = StoredLease

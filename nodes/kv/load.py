@@ -18,7 +18,7 @@ import msgspec
 from zactor.errors import Failure
 from zactor.judges.history import History
 from zactor.message import Ref
-from zactor.replication.client import Door, OutcomeUnknown
+from zactor.replication.client import Caller, OutcomeUnknown
 from zactor.replication.messages import Level
 
 from . import operations as op
@@ -30,7 +30,7 @@ FUNCTIONS: tuple[Function, ...] = ("get", "put", "cas")
 MODEL = "kv.items"
 
 
-class Load(msgspec.Struct, frozen=True):
+class LoadSettings(msgspec.Struct, frozen=True):
     """The settings of a load test. Shares are of all operations; the rest are puts. `size` is in bytes of a value."""
 
     clients: int = 16
@@ -45,7 +45,7 @@ class Load(msgspec.Struct, frozen=True):
     seed: int = 0
 
 
-class Measured(msgspec.Struct):
+class LoadResult(msgspec.Struct):
     """The results of a load test. `latencies_ns` are those of answered operations."""
 
     seconds: float = 0.0
@@ -65,11 +65,13 @@ class Measured(msgspec.Struct):
         return latencies[min(len(latencies) - 1, int(share * len(latencies)))] / 1e6 if latencies else None
 
 
-async def run(door: Door, targets: Sequence[Ref[Any]], load: Load, history: History | None = None) -> Measured:
+async def run(
+    door: Caller, targets: Sequence[Ref[Any]], load: LoadSettings, history: History | None = None
+) -> LoadResult:
     """Load the store for `load.seconds`, with keys of its own, which it deletes at the end."""
     kv = KvClient(door, targets, load.give_up_s)
     prefix = await _new_prefix(kv)
-    measured = Measured()
+    measured = LoadResult()
     begun_ns = door.now_ns()
     until_ns = begun_ns + int(load.seconds * 1e9)
     clients = [_Client(number, door, targets, load, prefix, measured, history) for number in range(load.clients)]
@@ -99,11 +101,11 @@ class _Client:
     def __init__(
         self,
         number: int,
-        door: Door,
+        door: Caller,
         targets: Sequence[Ref[Any]],
-        load: Load,
+        load: LoadSettings,
         prefix: bytes,
-        measured: Measured,
+        measured: LoadResult,
         history: History | None,
     ) -> None:
         self._name = f"client-{number}"
@@ -193,3 +195,8 @@ class _Client:
             (self._history.unknown if is_unknown else self._history.fail)(operation)
         # The request was retried for seconds. But a refusal comes at once, and must not lead to a busy loop.
         await self._door.sleep(0.01)
+
+
+# Names of 0.1.0.
+Load = LoadSettings
+Measured = LoadResult

@@ -41,7 +41,7 @@ ELSEWHERE = frozenset({*WEAK, *LEASES, *LOCKS, "watch", "count"})
 """Operations that only `judges` checks."""
 
 
-class State(NamedTuple):
+class ModelState(NamedTuple):
     """The state of a group: the highest revision that an answered change had, and its names with their values."""
 
     revision: int = 0
@@ -53,13 +53,13 @@ class ItemsModel:
 
     reads = frozenset({"get", "list"}) | ELSEWHERE
     writes = frozenset({"put", "delete", "cas", "txn", "guard"})
-    initial = State()
+    initial = ModelState()
 
     def partition(self, call: Call) -> Hashable:
         """Return the group or resource of an operation. Operations judged elsewhere have their own."""
         return "elsewhere" if call.function in ELSEWHERE else call.key
 
-    def step(self, state: State, call: Call) -> tuple[bool, State]:
+    def step(self, state: ModelState, call: Call) -> tuple[bool, ModelState]:
         if call.function in ELSEWHERE:
             return True, state
         if call.function == "guard":
@@ -76,14 +76,14 @@ class ItemsModel:
             names[name] = value
             if value is None:
                 del names[name]
-        return True, State(revision, tuple(sorted(names.items()))) if changes else state
+        return True, ModelState(revision, tuple(sorted(names.items()))) if changes else state
 
 
-def _guard(state: State, call: Call) -> tuple[bool, State]:
+def _guard(state: ModelState, call: Call) -> tuple[bool, ModelState]:
     """Model a resource. Its revision is the highest token that it accepted."""
     token = call.arguments[0]
     takes = token >= state.revision
-    return call.answered(takes), State(token) if takes else state
+    return call.answered(takes), ModelState(token) if takes else state
 
 
 def _change(names: dict[str, Any], call: Call) -> tuple[tuple[Any, ...], tuple[tuple[str, Any], ...]]:
@@ -104,3 +104,7 @@ def _change(names: dict[str, Any], call: Call) -> tuple[tuple[Any, ...], tuple[t
 
 
 Items = ItemsModel  # the former name, which programs may import
+
+
+# Names of 0.1.0.
+State = ModelState

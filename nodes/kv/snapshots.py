@@ -16,7 +16,7 @@ from zactor.message import UNDECODABLE, decoder, encode
 
 from .backlog import Backlog
 from .items import Items
-from .leases import Held, LeaseTable
+from .leases import LeaseTable, StoredLease
 from .operations import Item, Number
 
 T = TypeVar("T")
@@ -31,7 +31,7 @@ ITEM_SIZE = 40
 """Bytes of an item besides its key and value, about; and of a lease."""
 
 
-class FirstPart(msgspec.Struct, frozen=True, array_like=True, tag=0):
+class StoreHead(msgspec.Struct, frozen=True, array_like=True, tag=0):
     """The first part. Its counts show whether another part is missing."""
 
     format: int
@@ -47,7 +47,7 @@ class FirstPart(msgspec.Struct, frozen=True, array_like=True, tag=0):
 class LeasesPart(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """A part with leases, in the order of their ids."""
 
-    leases: list[Held]
+    leases: list[StoredLease]
 
 
 class ChangesPart(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -62,7 +62,7 @@ class ItemsPart(msgspec.Struct, frozen=True, array_like=True, tag=3):
     items: list[Item]
 
 
-Part: TypeAlias = FirstPart | LeasesPart | ChangesPart | ItemsPart
+Part: TypeAlias = StoreHead | LeasesPart | ChangesPart | ItemsPart
 
 _decode = decoder(Part)
 
@@ -70,7 +70,7 @@ _decode = decoder(Part)
 class Restored(msgspec.Struct, frozen=True):
     """The content of a snapshot."""
 
-    head: FirstPart
+    head: StoreHead
     leases: LeaseTable
     backlog: Backlog
     items: Items
@@ -79,7 +79,7 @@ class Restored(msgspec.Struct, frozen=True):
 def freeze(revision: int, time_ns: int, leases: LeaseTable, backlog: Backlog, items: Items) -> Generator[bytes]:
     """Yield the state as it is at this call, in parts. Only one may exist; `close` it to give it up."""
     held, changes = list(leases.by_id.values()), list(backlog.changes)
-    head = FirstPart(
+    head = StoreHead(
         FORMAT, revision, time_ns, backlog.compacted, backlog.first, len(held), len(changes), len(items.by_key)
     )
     parts = _parts(head, held, changes, items.freeze())
@@ -87,7 +87,9 @@ def freeze(revision: int, time_ns: int, leases: LeaseTable, backlog: Backlog, it
     return parts
 
 
-def _parts(head: FirstPart, held: list[Held], changes: list[Item], blocks: Generator[list[Item]]) -> Generator[bytes]:
+def _parts(
+    head: StoreHead, held: list[StoredLease], changes: list[Item], blocks: Generator[list[Item]]
+) -> Generator[bytes]:
     try:
         yield b""
         yield encode(head)
@@ -123,7 +125,7 @@ def restore(parts: Iterable[bytes]) -> Restored:
     """Read the state from a snapshot. Raises `Corrupt`."""
     remaining = iter(parts)
     head = _decode_head(next(remaining, b""))
-    held: list[Held] = []
+    held: list[StoredLease] = []
     changes: list[Item] = []
     items: list[Item] = []
     for part in map(_decode_part, remaining):
@@ -134,7 +136,7 @@ def restore(parts: Iterable[bytes]) -> Restored:
                 changes += part.changes
             case ItemsPart():
                 items += part.items
-            case FirstPart():
+            case StoreHead():
                 raise Corrupt("a snapshot has two heads")
     restored = Restored(head, LeaseTable(held), Backlog(changes, head.compacted, head.first_change), Items(items))
     counts = (len(restored.leases.by_id), len(changes), len(restored.items.by_key))
@@ -160,13 +162,17 @@ def _decode_part(part: bytes) -> Part:
     return decoded
 
 
-def _decode_head(part: bytes) -> FirstPart:
+def _decode_head(part: bytes) -> StoreHead:
     head = _decode_part(part)
-    if not isinstance(head, FirstPart):
+    if not isinstance(head, StoreHead):
         raise Corrupt("a snapshot does not begin with its head")
     if head.format != FORMAT:
         raise Corrupt(f"a snapshot in format {head.format}; this version reads {FORMAT}")
     return head
 
 
-Head = FirstPart  # the former name, which programs may import
+Head = StoreHead  # the former name, which programs may import
+
+
+# Names of 0.1.0.
+FirstPart = StoreHead

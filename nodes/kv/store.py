@@ -1,9 +1,9 @@
 """The key-value store as a replicated state machine, with revisions, leases and watches. Keys and values are bytes.
 
-It changes only by the entries of its log (`zactor.replication.statemachine`), and each entry is applied whole or not at all. The
-revision of a change is the index of its entry. Leases end by the time of the entries, with the first one that is late
-enough. Its parts know nothing of each other: keys (`items`), `leases`, the last changes (`backlog`), and clients that
-wait for changes (`watches`).
+It changes only by the entries of its log (`zactor.replication.statemachine`), and each entry is applied whole or not at
+all. The revision of a change is the index of its entry. Leases end by the time of the entries, with the first one that
+is late enough. Its parts know nothing of each other: keys (`items`), `leases`, the last changes (`backlog`), and
+clients that wait for changes (`watches`).
 
 The most important operation is the put: look at `_put` first.
 """
@@ -16,7 +16,7 @@ from typing import Any
 
 from zactor.errors import Refused
 from zactor.message import UNDECODABLE, encode
-from zactor.replication.statemachine import Entry, Told
+from zactor.replication.statemachine import Entry, WatchAnswer
 
 from . import operations as op
 from .backlog import Backlog
@@ -92,7 +92,7 @@ class Store:
             raise Refused(f"this is no question to the store: {error}") from None
         return encode(self._questions[question.__class__](question))
 
-    def events(self) -> list[Told]:
+    def events(self) -> list[WatchAnswer]:
         """Return the answers to watches that follow from the entries applied since the last call."""
         return self._watches.told(self.revision)
 

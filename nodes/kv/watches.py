@@ -13,7 +13,7 @@ from typing import TypeAlias
 
 from zactor.message import encode
 from zactor.replication.sessions import SKIPPED
-from zactor.replication.statemachine import Told
+from zactor.replication.statemachine import WatchAnswer
 
 from .backlog import CHANGES_MAX, Backlog
 from .operations import Changes, Compacted, Item, TooMuch, WatchFrom
@@ -45,7 +45,7 @@ class Watches:
         self._ranges: dict[Group, None] = {}  # groups that are not found by a key alone
         self._waiting: dict[int, tuple[Group, int]] = {}  # with the end of the backlog when each began, in that order
         self._told = backlog.end
-        self._ended: list[Told] = []
+        self._ended: list[WatchAnswer] = []
 
     def __len__(self) -> int:
         return len(self._waiting)
@@ -80,7 +80,7 @@ class Watches:
         self._backlog, self._told = backlog, backlog.end
         for token in list(self._waiting):
             self.remove(token)
-            self._ended.append(Told(token, b""))
+            self._ended.append(WatchAnswer(token, b""))
 
     def _known(self, watch: WatchFrom, revision: int) -> Changes | None:
         backlog = self._backlog
@@ -98,7 +98,7 @@ class Watches:
         return _page(matched, revision) if matched or end < len(backlog.changes) else None
 
     # --- after a batch
-    def told(self, revision: int) -> list[Told]:
+    def told(self, revision: int) -> list[WatchAnswer]:
         """Return the answers that follow from the changes since the last call."""
         backlog = self._backlog
         new = backlog.changes[max(0, self._told - backlog.first) :] if self._waiting else []
@@ -109,9 +109,9 @@ class Watches:
             answers, self._ended = answers + self._ended, []
         return answers
 
-    def _matched(self, new: list[Item], revision: int) -> list[Told]:
+    def _matched(self, new: list[Item], revision: int) -> list[WatchAnswer]:
         keys = sorted({item.key: None for item in new})
-        answers: list[Told] = []
+        answers: list[WatchAnswer] = []
         for group in self._touched(keys):
             key, end, start = group
             matched = [item for item in new if item.modified >= start and is_in(item.key, key, end)]
@@ -125,7 +125,7 @@ class Watches:
         ranges = [group for group in self._ranges if _touches(keys, group)]
         return [group for group in plain if group in self._groups] + ranges
 
-    def _quiet(self, revision: int) -> list[Told]:
+    def _quiet(self, revision: int) -> list[WatchAnswer]:
         latest = self._backlog.end - QUIET_MAX
         tokens = []
         for token, (group, since) in self._waiting.items():
@@ -135,11 +135,11 @@ class Watches:
                 tokens.append(token)
         return self._answer(tokens, Changes(revision)) if tokens else []
 
-    def _answer(self, tokens: list[int], changes: Changes) -> list[Told]:
+    def _answer(self, tokens: list[int], changes: Changes) -> list[WatchAnswer]:
         answer = encode(changes)
         for token in tokens:
             self.remove(token)
-        return [Told(token, answer) for token in tokens]
+        return [WatchAnswer(token, answer) for token in tokens]
 
 
 def _is_plain(group: Group) -> bool:

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from zactor.actor import Actor
 
-from .client import Client
-from .server import Server
+from .client import NtpClient
+from .server import NtpServer
 from .stamper import Stamper
 from .workload import TimeWorkload
 
 KINDS: dict[str, type[Actor]] = {
-    "ntp.server": Server,
-    "ntp.client": Client,
+    "ntp.server": NtpServer,
+    "ntp.client": NtpClient,
     "ntp.stamper": Stamper,
     "ntp.workload": TimeWorkload,
 }
 
 COMMANDS = {"time": "nodes.ntp.cli:app"}
-INVARIANTS = {"ntp.truth_inside": "nodes.ntp.invariants:TruthInside"}
+INVARIANTS = {"ntp.truth_inside": "nodes.ntp.invariants:NtpTruthInside"}
 JUDGES = {"ntp.external_consistency": "nodes.ntp.invariants:external_consistency"}

@@ -152,10 +152,10 @@ def plot(
 ) -> None:
     """Draw what the clocks of a run did, as SVG."""
     from zactor.cli.commands.runs import run_folder
-    from zactor.debug.runlog import Log
+    from zactor.debug.runlog import RunLog
 
     where = run_folder(topology, folder, run)
-    with Log(where) as log:
+    with RunLog(where) as log:
         clocks = points_of(log.read())
     if not clocks:
         raise UserError(f"{where.name}: no clock was steered in this run: {MEND}")

@@ -10,7 +10,7 @@ import math
 import re
 from collections.abc import Iterator
 
-from zactor.actor import Actor, Placed, link, on
+from zactor.actor import Actor, NodeConfig, link, on
 from zactor.clocks.clock import STEADY, Steering
 from zactor.clocks.estimator import Exchange
 from zactor.clocks.status import ClockStatus, Stamps, Status
@@ -19,7 +19,7 @@ from zactor.message import Envelope, Message, Ref, Refs
 from zactor.units import Duration, UdpAddress
 
 from .association import Association
-from .gateway import Gateway, Reading
+from .gateway import NtpGateway, Reading
 from .messages import ONCE, Measure, Request, Response, Skew
 from .packet import POLL_MAX, identity, to_ns
 from .responder import Reference
@@ -97,7 +97,7 @@ class _Measured:
         self.best: Exchange | None = None
 
 
-class Client(Actor):
+class NtpClient(Actor):
     """Asks `servers`, which are actors, and `hosts`, which are other programs, such as `127.0.0.1:123`.
 
     It asks each every `poll`, and while all is steady less often, up to `poll_max`. 0: actors every 1 s to 8 s, and
@@ -117,7 +117,7 @@ class Client(Actor):
     rate: int = 100
 
     @classmethod
-    def misplaced(cls, placed: Placed) -> Iterator[tuple[str, str]]:
+    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Report a client without servers, and a host that is no IP address and port: names are not looked up."""
         hosts = placed.settings["hosts"]
         if not placed.links.get("servers") and not hosts:
@@ -140,7 +140,7 @@ class Client(Actor):
         self._measured: dict[str, _Measured] = {}
         self._timers: dict[str, int] = {}
         self._sources = {name: self._association(name, frequency) for name in (*self._refs, *self.hosts)}
-        self._gateway = Gateway(self, self._read, self.rate, self._on_response, self._on_left)
+        self._gateway = NtpGateway(self, self._read, self.rate, self._on_response, self._on_left)
         await self._gateway.open(ANYWHERE if any(map(_is_abroad, self.hosts)) else self.listen, self.stamps)
         for name in self._sources:
             self._ask(name)
@@ -439,3 +439,7 @@ def _frequency_in(saved: bytes) -> float:
     except ValueError:
         return 0.0
     return frequency if abs(frequency) < 1e-3 else 0.0
+
+
+# Names of 0.1.0.
+Client = NtpClient

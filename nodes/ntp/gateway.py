@@ -16,14 +16,14 @@ from zactor.context import datagrams
 from zactor.message import Envelope
 
 from .messages import Request, Response
-from .packet import Malformed, decode, encode
+from .packet import BadNtpPacket, decode, encode
 from .responder import Reference, Responder
 
 Reading = Callable[[int], int]
 """The time at a time of the raw clock, as it is known now."""
 
 
-class Gateway:
+class NtpGateway:
     """The UDP port of one actor. `read` gives the actor's time and its `Reference`; `address` is that of the port."""
 
     def __init__(
@@ -95,7 +95,7 @@ class Gateway:
         for address, content, stamp_ns, is_sent in datagrams(heard):
             try:
                 message = decode(content)
-            except Malformed as problem:
+            except BadNtpPacket as problem:
                 self.dropped[f"malformed {problem}"] += 1
                 continue
             if isinstance(message, Request):
@@ -116,3 +116,7 @@ class Gateway:
         response = self._response(address, request, stamp_ns, "")
         if response is not None:
             self._actor.udp.say([(address, encode(response))])
+
+
+# Names of 0.1.0.
+Gateway = NtpGateway

@@ -9,11 +9,11 @@ from zactor.clocks.clock import Clock
 from zactor.judges.history import Operation
 from zactor.judges.verdict import Verdict
 
-from .client import Client
-from .server import Server
+from .client import NtpClient
+from .server import NtpServer
 
 
-class TruthInside:
+class NtpTruthInside:
     """The estimates of all clients, and the clocks that they steer, include the time of honest servers."""
 
     is_local = True  # between two looks, what is known only grows
@@ -25,9 +25,9 @@ class TruthInside:
         """Say who is sure of what is not so."""
         for name, actor in actors.items():
             clock: Clock = actor._cell.kernel.clock
-            if isinstance(actor, Server) and actor.offset == 0:
+            if isinstance(actor, NtpServer) and actor.offset == 0:
                 self._truth = clock
-            elif isinstance(actor, Client) and self._truth is not None:
+            elif isinstance(actor, NtpClient) and self._truth is not None:
                 steering = clock.steering if actor.steers else actor.steering
                 if steering is None:
                     continue
@@ -55,3 +55,7 @@ def external_consistency(operations: Sequence[Operation]) -> Verdict:
             because = f"{operation.call.result} was given after {latest.call.result}"
             return Verdict("violation", because, (latest, operation))
     return Verdict("ok", f"{len(stamps)} timestamps: each is later than all that had been given before")
+
+
+# Names of 0.1.0.
+TruthInside = NtpTruthInside

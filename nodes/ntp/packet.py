@@ -33,7 +33,7 @@ EPOCH_S = 2_208_988_800
 _HEADER = struct.Struct("!BBbbIIIQQQQ")
 
 
-class Malformed(ValueError):
+class BadNtpPacket(ValueError):
     """No packet of NTP, or none that anybody here would send."""
 
 
@@ -72,21 +72,21 @@ def encode(message: Request | Response) -> bytes:
 
 
 def decode(packet: bytes) -> Request | Response:
-    """The message in a packet. Raises `Malformed`."""
+    """The message in a packet. Raises `BadNtpPacket`."""
     if not SIZE <= len(packet) <= SIZE_MAX or len(packet) % 4:
-        raise Malformed("size")
+        raise BadNtpPacket("size")
     flags, stratum, poll, precision, delay, dispersion, identity, reference, origin, receive, transmit = (
         _HEADER.unpack_from(packet)
     )
     leap, version, mode = flags >> 6, flags >> 3 & 7, flags & 7
     if version not in VERSIONS:
-        raise Malformed("version")
+        raise BadNtpPacket("version")
     if mode == CLIENT or (version == 1 and mode == 0):  # version 1 had no modes (RFC 5905, 9.2)
         return Request(transmit=transmit, origin=origin, receive=receive, poll=poll, version=version)
     if mode != SERVER:
-        raise Malformed("mode")
+        raise BadNtpPacket("mode")
     if stratum > STRATUM_MAX:
-        raise Malformed("stratum")
+        raise BadNtpPacket("stratum")
     return Response(
         origin=origin,
         receive=receive,
@@ -124,3 +124,7 @@ def identity(name: str) -> int:
 def letters(identity: int) -> str:
     """The letters of a reference id, of which strangers may have sent any."""
     return identity.to_bytes(4, "big").rstrip(b"\0").decode("ascii", "replace")
+
+
+# Names of 0.1.0.
+Malformed = BadNtpPacket

@@ -30,7 +30,7 @@ class Candidate(NamedTuple):
     frequency: float
 
 
-class Verdict(NamedTuple):
+class Selection(NamedTuple):
     """The result: survivors, the best first; outliers, farther off; falsetickers; and the bounds of the offset."""
 
     survivors: tuple[Candidate, ...]
@@ -40,7 +40,7 @@ class Verdict(NamedTuple):
     highest_ns: int
 
 
-def select(candidates: Sequence[Candidate], least: int, missing: int = 0) -> Verdict | None:
+def select(candidates: Sequence[Candidate], least: int, missing: int = 0) -> Selection | None:
     """Selection and clustering. None when fewer than `least` agree; `missing` is how many do not answer.
 
     The truth is told by all who do not lie, and those may be the ones that are missing. So it is where the intervals of
@@ -56,7 +56,7 @@ def select(candidates: Sequence[Candidate], least: int, missing: int = 0) -> Ver
     false = tuple(each for each in candidates if each not in true)
     true.sort(key=lambda each: (each.stratum, each.root_distance_ns, each.name))
     survivors, outliers = cluster(true)
-    return Verdict(tuple(survivors), tuple(outliers), false, lowest_ns, highest_ns)
+    return Selection(tuple(survivors), tuple(outliers), false, lowest_ns, highest_ns)
 
 
 def cluster(candidates: Sequence[Candidate]) -> tuple[list[Candidate], list[Candidate]]:
@@ -84,3 +84,7 @@ def combine(survivors: Sequence[Candidate]) -> tuple[int, float]:
     offset = sum(weight * (each.offset_ns - first) for weight, each in zip(weights, survivors, strict=True))
     frequency = sum(weight * each.frequency for weight, each in zip(weights, survivors, strict=True))
     return first + round(offset / total), frequency / total
+
+
+# Names of 0.1.0.
+Verdict = Selection

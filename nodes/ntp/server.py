@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Literal
 
-from zactor.actor import Actor, Placed, on
+from zactor.actor import Actor, NodeConfig, on
 from zactor.clocks.status import ClockStatus, Status
 from zactor.message import Envelope
 from zactor.units import Duration, UdpAddress, format_duration
 
-from .gateway import Gateway, Reading
+from .gateway import NtpGateway, Reading
 from .messages import Request
 from .packet import STRATUM_MAX, code
 from .responder import Reference
@@ -23,7 +23,7 @@ SLEW_PPM = 1_000
 LEAPS = {"none": 0, "insert": 1, "delete": 2}
 
 
-class Server(Actor):
+class NtpServer(Actor):
     """Tells the time of this machine to actors, and to whatever speaks NTPv4 at `listen`.
 
     `dispersion`: what the machine's clock may be wrong by. `offset` makes it wrong by so much: to try clients with.
@@ -40,7 +40,7 @@ class Server(Actor):
     leap: Literal["none", "insert", "delete"] = "none"
 
     @classmethod
-    def misplaced(cls, placed: Placed) -> Iterator[tuple[str, str]]:
+    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Report a stratum that no server can have."""
         stratum = placed.settings["stratum"]
         if not 0 < stratum < STRATUM_MAX:
@@ -49,7 +49,7 @@ class Server(Actor):
     async def on_start(self) -> None:
         """Raises `Refused` if it cannot listen there."""
         self._ahead: tuple[int, int] | None = None  # of the raw clock, and when
-        self._gateway = Gateway(self, self._read, self.rate)
+        self._gateway = NtpGateway(self, self._read, self.rate)
         await self._gateway.open(self.listen, self.stamps)
         self._gateway.flush()
 
@@ -85,3 +85,7 @@ class Server(Actor):
     def on_turn_end(self) -> None:
         """Go on receiving."""
         self._gateway.flush()
+
+
+# Names of 0.1.0.
+Server = NtpServer

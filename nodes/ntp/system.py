@@ -15,7 +15,7 @@ from zactor.clocks.clock import Steering
 from .association import Association
 from .packet import STRATUM_MAX
 from .responder import UNKNOWN, Reference
-from .selection import Candidate, Verdict, combine, select
+from .selection import Candidate, Selection, combine, select
 
 STEP_NS = 128_000_000
 """RFC 5905, 7.2: STEPT."""
@@ -80,7 +80,7 @@ class System:
         self._follow(best, steering, events)
         return is_step, events
 
-    def _best(self, verdict: Verdict, sources: Sequence[Association]) -> Association:
+    def _best(self, verdict: Selection, sources: Sequence[Association]) -> Association:
         """The nearest to the truth; the one of before, as long as it is no farther down (RFC 5905, 11.2.2)."""
         first = verdict.survivors[0]
         name = next(
@@ -149,7 +149,7 @@ class System:
             self.is_held = True
             events.append(Event("clock_holdover", {"source": self.source, "because": because, "rule": SELECTION}))
 
-    def _note_tallies(self, sources: Sequence[Association], verdict: Verdict | None, events: list[Event]) -> None:
+    def _note_tallies(self, sources: Sequence[Association], verdict: Selection | None, events: list[Event]) -> None:
         """Set the `tally` of each server, and log each falseticker that comes or goes."""
         kinds: tuple[tuple[str, tuple[Candidate, ...]], ...] = ()
         if verdict is not None:

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from zactor.actor import Actor
 
-from .actor import AcceptorAlone, Learner, Peer, Replica
+from .actor import AcceptorAlone, LearnerReplica, PaxosPeer, Replica
 from .lesson.actors import LessonAcceptor, LessonLearner, LessonProposer
 from .lesson.workload import LessonWorkload
-from .workload import Restless
+from .workload import PaxosOperator
 
 KINDS: dict[str, type[Actor]] = {
-    "paxos.peer": Peer,
+    "paxos.peer": PaxosPeer,
     "paxos.acceptor": AcceptorAlone,
     "paxos.replica": Replica,
-    "paxos.learner": Learner,
-    "paxos.restless": Restless,
+    "paxos.learner": LearnerReplica,
+    "paxos.restless": PaxosOperator,
     "paxos.lesson.acceptor": LessonAcceptor,
     "paxos.lesson.learner": LessonLearner,
     "paxos.lesson.proposer": LessonProposer,
@@ -23,7 +23,7 @@ KINDS: dict[str, type[Actor]] = {
 
 COMMANDS = {"paxos": "nodes.paxos.cli:app"}
 INVARIANTS = {
-    "paxos.is_safe": "nodes.paxos.invariants:IsSafe",
+    "paxos.is_safe": "nodes.paxos.invariants:PaxosIsSafe",
     "paxos.agree": "nodes.paxos.invariants:agree",
     "paxos.lesson.one_value": "nodes.paxos.lesson.judging:OneValue",
 }

@@ -16,7 +16,7 @@ from .ballots import ZERO, Ballot
 from .decree import Accept, Accepted, Preempted, Prepare, Promise, Proposal, WhatAccepted
 
 
-class Memory(msgspec.Struct, frozen=True, array_like=True):
+class AcceptorState(msgspec.Struct, frozen=True, array_like=True):
     """The state that an acceptor must never forget."""
 
     promised: Ballot = ZERO
@@ -26,7 +26,7 @@ class Memory(msgspec.Struct, frozen=True, array_like=True):
 class Acceptor:
     """One acceptor, which reports to `learners` each proposal that it accepts."""
 
-    def __init__(self, learners: Sequence[str], memory: Memory) -> None:
+    def __init__(self, learners: Sequence[str], memory: AcceptorState) -> None:
         self.learners = learners
         self.promised, self.accepted = memory.promised, memory.accepted
 
@@ -50,4 +50,8 @@ class Acceptor:
         return [] if self.accepted is None else [Send(source, Accepted(proposal=self.accepted))]
 
     def _save(self) -> Effect:
-        return Save(Memory(self.promised, self.accepted))
+        return Save(AcceptorState(self.promised, self.accepted))
+
+
+# Names of 0.1.0.
+Memory = AcceptorState

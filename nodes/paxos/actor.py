@@ -21,7 +21,7 @@ from .core import MultiPaxos
 from .member import PaxosMember, Said
 
 
-class Peer(ServingMember[MultiPaxos], PaxosMember):
+class PaxosPeer(ServingMember[MultiPaxos], PaxosMember):
     """A peer with all roles of Paxos, in a group that replicates the state machine `machine`.
 
     `election_timeout`: how long the leader must be silent until another peer runs for leader. The leader sends a
@@ -59,7 +59,7 @@ class Peer(ServingMember[MultiPaxos], PaxosMember):
         self.core.collect(await self._snapshots.take_now())
 
 
-class Replica(Peer):
+class Replica(PaxosPeer):
     """A proposer, learner and replica: it hosts `machine`, and may lead. The values are chosen by `acceptors`."""
 
     is_acceptor: ClassVar[bool] = False
@@ -72,7 +72,7 @@ class Replica(Peer):
         return tuple(self.acceptors)
 
 
-class Learner(Replica):
+class LearnerReplica(Replica):
     """A learner and replica: it hosts `machine` and answers questions, and never leads."""
 
     is_proposer: ClassVar[bool] = False
@@ -90,3 +90,8 @@ class AcceptorAlone(PaxosMember):
     def other_acceptors(self) -> tuple[Ref[Said], ...]:
         """Return all acceptors but this one."""
         return tuple(self.acceptors)
+
+
+# Names of 0.1.0.
+Learner = LearnerReplica
+Peer = PaxosPeer

@@ -1,7 +1,7 @@
 """Requests of an operator to a group: the status of its peers, another leader, other acceptors.
 
-They are sent through a door (`zactor.replication.client.Door`), so the same is used in a simulation and by the command
-line.
+They are sent through a door (`zactor.replication.client.Caller`), so the same is used in a simulation and by the
+command line.
 """
 
 from __future__ import annotations
@@ -11,30 +11,30 @@ from typing import Any
 
 from zactor.errors import Failure, UserError
 from zactor.message import Ref
-from zactor.replication.client import Door, SessionClient
+from zactor.replication.client import Caller, SessionClient
 from zactor.replication.messages import RECOVER_S, Recover, Survived
 from zactor.values.text import did_you_mean
 
-from .messages import PeerStatus, Reconfigure, Resign, Status
+from .messages import PaxosStatus, Reconfigure, Resign, Status
 
 STATUS_S = 1.0
 CHANGE_S = 5.0
 
 
-class Operator:
+class PaxosAdmin:
     """An operator of one group. A request fails after `give_up_s`, with the last peer's error."""
 
-    def __init__(self, door: Door, peers: Sequence[Ref[Any]], give_up_s: float = 10.0) -> None:
+    def __init__(self, door: Caller, peers: Sequence[Ref[Any]], give_up_s: float = 10.0) -> None:
         self._door = door
         self._peers = tuple(peers)
         self._client = SessionClient(door, self._peers, give_up_s)  # no session is opened
 
-    async def status(self) -> list[tuple[str, PeerStatus | Failure]]:
+    async def status(self) -> list[tuple[str, PaxosStatus | Failure]]:
         """Return the status of each peer by the name of its node, or the failure of asking it."""
-        asked: list[tuple[str, Awaitable[PeerStatus]]] = [
+        asked: list[tuple[str, Awaitable[PaxosStatus]]] = [
             (peer.name, self._door.ask(peer, Status(), STATUS_S)) for peer in self._peers
         ]
-        found: list[tuple[str, PeerStatus | Failure]] = []
+        found: list[tuple[str, PaxosStatus | Failure]] = []
         for name, answer in asked:
             try:
                 found.append((name, await answer))
@@ -60,3 +60,7 @@ class Operator:
         if name not in names:
             raise UserError(f"there is no member {name!r}.{did_you_mean(name, names)} There are {', '.join(names)}")
         return self._peers[names.index(name)]
+
+
+# Names of 0.1.0.
+Operator = PaxosAdmin

@@ -22,9 +22,9 @@ from zactor.cli.common import (
 from zactor.errors import Failure
 from zactor.replication.commands import recovery_question, recovery_report
 
-from .admin import Operator
+from .admin import PaxosAdmin
 from .core import shown
-from .messages import PeerStatus
+from .messages import PaxosStatus
 
 if TYPE_CHECKING:
     from zactor.cli.client import TopologyClient
@@ -48,7 +48,7 @@ def status(
 ) -> None:
     """Show each peer: its role, its ballot, and the slot up to which it knows all to be chosen."""
 
-    async def work(operator: Operator) -> int:
+    async def work(operator: PaxosAdmin) -> int:
         found = await operator.status()
         if json:
             for name, peer in found:
@@ -60,9 +60,9 @@ def status(
                 ("PEER", "ROLE", "BALLOT", "LEADER", "CHOSEN", "SLOTS", "COMMANDS"),
                 [_row(name, peer) for name, peer in found],
             )
-        leaders = [peer for _, peer in found if isinstance(peer, PeerStatus) and peer.role == "leader"]
+        leaders = [peer for _, peer in found if isinstance(peer, PaxosStatus) and peer.role == "leader"]
         for name, peer in found:
-            if isinstance(peer, PeerStatus) and peer.trouble:
+            if isinstance(peer, PaxosStatus) and peer.trouble:
                 say(f"{name}: {peer.trouble}")
         if not leaders:
             say("nobody leads: no quorum of the acceptors can be reached, or one is about to promise")
@@ -75,7 +75,7 @@ def status(
 def resign(node: GroupOption = None, topology: TopologyOption = None, folder: DirOption = None) -> None:
     """Make the leader hand over to another replica, without an election timeout."""
 
-    async def work(operator: Operator) -> int:
+    async def work(operator: PaxosAdmin) -> int:
         await operator.resign()
         return OK
 
@@ -91,7 +91,7 @@ def reconfigure(
 ) -> None:
     """Make these nodes the acceptors, and no others. When the command ends, the others are no longer needed."""
 
-    async def work(operator: Operator) -> int:
+    async def work(operator: PaxosAdmin) -> int:
         typer.echo(f"acceptors: {', '.join(await operator.reconfigure(acceptors))}")
         return OK
 
@@ -112,7 +112,7 @@ def recover(
     not.
     """
 
-    async def work(operator: Operator) -> int:
+    async def work(operator: PaxosAdmin) -> int:
         survivor = operator.member(peer)
         if not yes and not typer.confirm(recovery_question(peer), err=True):
             return FAILED
@@ -122,11 +122,11 @@ def recover(
     _run(work, node, topology, folder)
 
 
-def _dict(peer: PeerStatus) -> dict[str, Any]:
+def _dict(peer: PaxosStatus) -> dict[str, Any]:
     return msgspec.structs.asdict(peer) | {"ballot": shown(peer.ballot)}
 
 
-def _row(name: str, peer: PeerStatus | Failure) -> tuple[object, ...]:
+def _row(name: str, peer: PaxosStatus | Failure) -> tuple[object, ...]:
     if isinstance(peer, Failure):
         return (name, "unknown", "-", "-", "-", "-", str(peer))
     slots = f"{peer.first_slot}..{peer.last_slot}"
@@ -134,7 +134,7 @@ def _row(name: str, peer: PeerStatus | Failure) -> tuple[object, ...]:
 
 
 def _run(
-    work: Callable[[Operator], Coroutine[Any, Any, int]], node: str | None, topology: str | None, folder: Path | None
+    work: Callable[[PaxosAdmin], Coroutine[Any, Any, int]], node: str | None, topology: str | None, folder: Path | None
 ) -> None:
     """Join the topology, call `work` with the group, and exit with its code."""
     from zactor.cli.client import run  # not needed for help
@@ -144,6 +144,6 @@ def _run(
         if node is not None or not members:
             mark = f"of kind {' or '.join(KINDS)}"
             members = client.replicas("group", mark, lambda each: each.kind in KINDS, node)
-        return await work(Operator(client, members))
+        return await work(PaxosAdmin(client, members))
 
     run(joined, topology, folder)

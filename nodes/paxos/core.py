@@ -2,10 +2,11 @@
 randomness.
 
 Read it beside "Paxos Made Simple", 3. A peer has all roles: its `Slots` are the acceptor and the learner, a `Scout` is
-one attempt at phase 1 for all slots, and a `Leadership` does phase 2 from then on. The events are `step` (a message),
-`tick` (time has passed), `propose` (a value), `read_barrier` (a question that needs all chosen values) and `persisted`
-(a save is durable). After a turn, `ready` returns the actions, to be done in this order: send `send_now`; make `save`
-durable as one write in one stream, then call `persisted` and send `send_after`; apply `chosen`; answer `reads`.
+one attempt at phase 1 for all slots, and a `PaxosLeadership` does phase 2 from then on. The events are `step` (a
+message), `tick` (time has passed), `propose` (a value), `read_barrier` (a question that needs all chosen values) and
+`persisted` (a save is durable). After a turn, `ready` returns the actions, to be done in this order: send `send_now`;
+make `save` durable as one write in one stream, then call `persisted` and send `send_after`; apply `chosen`; answer
+`reads`.
 
 The invariants: no promise and no acceptance is sent before it is durable. And all values of a ballot come from one
 proposer between two of its restarts, since a ballot begins with a durable promise to itself.
@@ -24,7 +25,7 @@ from zactor.replication.identity import node_of
 
 from .ballots import ZERO, Ballot
 from .configs import Config, Configs
-from .leader import Leadership
+from .leader import PaxosLeadership
 from .messages import (
     NO_OP,
     AcceptSlots,
@@ -53,7 +54,7 @@ def shown(ballot: Ballot) -> str:
     return f"{ballot.number} of {node_of(ballot.proposer) or 'nobody'}"
 
 
-class Settings(msgspec.Struct, frozen=True):
+class PaxosSettings(msgspec.Struct, frozen=True):
     """The limits of a peer. `election_timeout_ns`: the silence of a leader after which others run, at most doubled."""
 
     heartbeat_ns: int = 30_000_000
@@ -63,7 +64,7 @@ class Settings(msgspec.Struct, frozen=True):
     promise_size_max: int = 32 << 20  # bytes of values in a promise: accepted, last and just chosen ones
 
 
-class Save(msgspec.Struct, frozen=True):
+class PaxosSave(msgspec.Struct, frozen=True):
     """One write of an acceptor's state. `chosen` belongs to the learner, and may be older than what it knows."""
 
     number: int
@@ -72,14 +73,14 @@ class Save(msgspec.Struct, frozen=True):
     accepted: tuple[PValue, ...]
 
 
-class Ready(msgspec.Struct):
+class PaxosReady(msgspec.Struct):
     """The actions after a turn. `chosen` continues the values handed over before; `snapshots`: peers that need one.
 
     `reads` are to be answered when all slots up to theirs were applied; `refused_reads` get no answer here.
     """
 
     send_now: list[Sent]
-    save: Save | None
+    save: PaxosSave | None
     send_after: list[Sent]
     chosen: tuple[PValue, ...]
     reads: list[tuple[int, int]]
@@ -103,7 +104,7 @@ class MultiPaxos:
         peers: tuple[str, ...],
         configs: Configs,
         slots: Slots,
-        settings: Settings,
+        settings: PaxosSettings,
         rng: Random,
         now_ns: int,
         *,
@@ -127,7 +128,7 @@ class MultiPaxos:
         self.leaving: Container[str] = ()  # replicas that are about to go, so that what they keep does not count
         self.leader = ""
         self.scout: Scout | None = None
-        self.leadership: Leadership | None = None
+        self.leadership: PaxosLeadership | None = None
         self.notes: list[tuple[str, dict[str, Any]]] = []  # events for the log, until they are taken
         self._highest = slots.promised  # the highest ballot that was seen
         self._heard_ns = now_ns - 2 * settings.election_timeout_ns  # when the leader was last heard
@@ -211,7 +212,7 @@ class MultiPaxos:
         """Become leader: phase 1 is done, for all slots to come."""
         self.scout = None
         self.leader = self.me
-        self.leadership = Leadership(self, ballot)
+        self.leadership = PaxosLeadership(self, ballot)
         self.note("became_leader", ballot=shown(ballot), because="a quorum promised", rule="Made Simple 3")
         self.leadership.begin(adopted)
 
@@ -348,7 +349,7 @@ class MultiPaxos:
         self.kept = max(self.kept, slot)
         self._handed_over = max(self._handed_over, slot)
 
-    def ready(self) -> Ready:
+    def ready(self) -> PaxosReady:
         """Return the actions to do now; see the module."""
         if self.leadership is not None:
             self.leadership.send_values()
@@ -356,7 +357,7 @@ class MultiPaxos:
         self._look_for_configs()
         chosen = self.slots.range(self._handed_over + 1, self.slots.chosen)
         self._handed_over = self.slots.chosen
-        ready = Ready(self._send_now, save, self._send_after, chosen, self._reads, self._refused_reads, [])
+        ready = PaxosReady(self._send_now, save, self._send_after, chosen, self._reads, self._refused_reads, [])
         if self.leadership is not None:
             ready.snapshots = self.leadership.take_snapshots()
         self._send_now, self._send_after, self._reads, self._refused_reads = [], [], [], []
@@ -487,7 +488,7 @@ class MultiPaxos:
             self._stand_ns = self.now_ns + 2 * beat_ns + self.rng.randrange(2 * beat_ns)
 
     # --- what is saved
-    def _save(self) -> Save | None:
+    def _save(self) -> PaxosSave | None:
         accepted = self.slots.take_unsaved()
         if not accepted and self.slots.promised == self._saved_promise:
             if not self._saves:  # a snapshot may have filled a gap below an earlier save
@@ -495,8 +496,14 @@ class MultiPaxos:
             return None
         # An acceptor alone may lack chosen values, and need not know after a restart which ones were chosen.
         chosen = self.slots.chosen if self.is_replica else 0
-        save = Save(self.next_number, self.slots.promised, chosen, accepted)
+        save = PaxosSave(self.next_number, self.slots.promised, chosen, accepted)
         self._number = save.number
         self._saves.append((save.number, self.slots.promised, self.slots.arrived, chosen))
         self._saved_promise = self.slots.promised
         return save
+
+
+# Names of 0.1.0.
+Ready = PaxosReady
+Save = PaxosSave
+Settings = PaxosSettings

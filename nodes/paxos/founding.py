@@ -8,26 +8,26 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from zactor.replication import bootstrap
-from zactor.replication.identity import Here, Known, genesis, has_formed, new_identity
+from zactor.replication.identity import PeerIdentity, PeerMemory, genesis, has_formed, new_identity
 
 from .ballots import ZERO
 from .messages import Hello
-from .storage import Recovered, Storage
+from .storage import PaxosDiskState, PaxosStorage
 
 if TYPE_CHECKING:
     from .member import PaxosMember
 
 
-class PaxosFounding(bootstrap.Founding["PaxosMember", Recovered]):
+class PaxosFounding(bootstrap.Founding["PaxosMember", PaxosDiskState]):
     """Founding of one member: it forms its group, or joins one that exists."""
 
     hello = Hello()
 
-    def __init__(self, actor: PaxosMember, storage: Storage) -> None:
+    def __init__(self, actor: PaxosMember, storage: PaxosStorage) -> None:
         super().__init__(actor)
         self._storage = storage
 
-    async def meet(self, heard: dict[str, Here | None]) -> None:
+    async def meet(self, heard: dict[str, PeerIdentity | None]) -> None:
         """Form the group, or join one that exists."""
         actor = self._actor
         first = genesis(actor.ref.name, self._known.token, heard)
@@ -43,12 +43,12 @@ class PaxosFounding(bootstrap.Founding["PaxosMember", Recovered]):
                 because, rule = "it is new, or has forgotten what it promised", "Paxos Made Live 5.1"
                 actor.log.warning("learns_only", because=because, rule=rule)
 
-    async def _write(self) -> Recovered:
+    async def _write(self) -> PaxosDiskState:
         """Begin the journal."""
         await self._storage.begin()
-        return Recovered(self._storage.head(), ZERO, 0, (), 0)
+        return PaxosDiskState(self._storage.head(), ZERO, 0, (), 0)
 
-    def take_part(self, found: Recovered, known: Known) -> None:
+    def take_part(self, found: PaxosDiskState, known: PeerMemory) -> None:
         """Start the core of the actor with the state from the disk."""
         first = [new_identity(name, token) for name, token in known.genesis.items()]
         self._actor.begin(found, known.identity, first)

@@ -29,7 +29,7 @@ class _Look:
         self.applied = -1
 
 
-class IsSafe:
+class PaxosIsSafe:
     """No two values are chosen for a slot, learners learn no other value, and state machines agree."""
 
     is_local = True  # each check goes on from the state at the one before
@@ -125,3 +125,7 @@ def _agree(group: Mapping[str, PaxosMember]) -> str | None:
 
 def _members(actors: Actors) -> Iterator[tuple[str, PaxosMember]]:
     return ((name, actor) for name, actor in actors.items() if isinstance(actor, PaxosMember))
+
+
+# Names of 0.1.0.
+IsSafe = PaxosIsSafe

@@ -29,7 +29,7 @@ INFLIGHT_SIZE_MAX = 8 << 20
 """Most bytes of values that are under way to one peer, unless a single message is larger."""
 
 
-class Progress(msgspec.Struct, eq=False):
+class AcceptorProgress(msgspec.Struct, eq=False):
     """The leader's knowledge of another peer. `accepted`: its last accepted slot; `next_slot`: the one to send next."""
 
     next_slot: int
@@ -76,7 +76,7 @@ class Progress(msgspec.Struct, eq=False):
         self.inflight_size = 0
 
 
-class Leadership:
+class PaxosLeadership:
     """The time in which a peer leads, in one ballot. `last_adopted`: the slot up to which older values may be chosen.
 
     `last`: the highest slot that it has filled. `end`: the last slot of its acceptors, if others follow.
@@ -90,7 +90,7 @@ class Leadership:
         self.last = self.last_adopted = paxos.slots.chosen
         self.end = paxos.configs.last_slot(next_slot)
         self._named_at = 0  # the slot of the value that names the next acceptors
-        self.progress: dict[str, Progress] = {}
+        self.progress: dict[str, AcceptorProgress] = {}
         self.follow_peers()
         self._heartbeat_ns = 0
         self._check_ns = paxos.now_ns + paxos.settings.election_timeout_ns
@@ -105,7 +105,7 @@ class Leadership:
         """Work with the peers that there are now."""
         paxos, next_slot = self._paxos, self._paxos.slots.chosen + 1
         self.progress = {
-            name: self.progress.get(name) or Progress(next_slot, next_slot, heard_ns=paxos.now_ns)
+            name: self.progress.get(name) or AcceptorProgress(next_slot, next_slot, heard_ns=paxos.now_ns)
             for name in paxos.peers
             if name != paxos.me
         }
@@ -206,7 +206,7 @@ class Leadership:
             kept.append(paxos.kept)
         return sorted(kept)[(len(kept) - 1) // 2]
 
-    def _on_reply(self, progress: Progress, message: HeartbeatReply) -> None:
+    def _on_reply(self, progress: AcceptorProgress, message: HeartbeatReply) -> None:
         progress.is_replica = message.is_replica
         progress.kept = message.kept
         progress.accepted = min(progress.accepted, message.arrived)  # its folder may be an older copy
@@ -215,7 +215,7 @@ class Leadership:
         self._on_accepted(progress, message.accepted)
         self._confirm()
 
-    def _look_for_losses(self, progress: Progress, arrived: int) -> None:
+    def _look_for_losses(self, progress: AcceptorProgress, arrived: int) -> None:
         """Resend values that were sent a heartbeat ago and did not arrive. Send at once those that were never sent."""
         now_ns = self._paxos.now_ns
         progress.arrived = arrived
@@ -247,7 +247,7 @@ class Leadership:
             _, slot, tokens = self._barriers.pop(0)
             paxos.answer_reads(tokens, max(slot, self.last_adopted))
 
-    def _reached(self, own: int, value: Callable[[Progress], int]) -> int:
+    def _reached(self, own: int, value: Callable[[AcceptorProgress], int]) -> int:
         """Return the highest number that a quorum of phase 2 has reached."""
         found = {each.acceptor: value(each) for each in self.progress.values()}
         found[self._paxos.identity] = own
@@ -284,7 +284,7 @@ class Leadership:
             while progress.next_slot <= last and progress.may_send:
                 self._send_to(name, progress)
 
-    def _send_to(self, name: str, progress: Progress) -> None:
+    def _send_to(self, name: str, progress: AcceptorProgress) -> None:
         paxos, slots = self._paxos, self._paxos.slots
         if progress.next_slot <= slots.collected and not progress.is_replica:
             progress.next_slot = slots.collected + 1  # a heartbeat tells it that it may skip those before
@@ -308,7 +308,7 @@ class Leadership:
         paxos.send_now(name, message)
         progress.sent(progress.next_slot + len(values) - 1, size)
 
-    def _on_accepted(self, progress: Progress, slot: int) -> None:
+    def _on_accepted(self, progress: AcceptorProgress, slot: int) -> None:
         if slot > progress.accepted:
             progress.accepted = slot
             self.count()
@@ -352,3 +352,8 @@ class Leadership:
         if is_sent:
             progress.took(progress.snapshot_slot)
         progress.snapshot_slot = 0
+
+
+# Names of 0.1.0.
+Leadership = PaxosLeadership
+Progress = AcceptorProgress

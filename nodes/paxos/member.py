@@ -10,12 +10,12 @@ from collections.abc import Container, Iterable, Iterator
 from functools import partial
 from typing import ClassVar, TypeAlias
 
-from zactor.actor import LinkChanged, Need, Placed, link, on
+from zactor.actor import LinkChanged, Need, NodeConfig, link, on
 from zactor.context import Later
 from zactor.errors import Refused, UserError
 from zactor.message import Envelope, Message, Ref, Refs, decoder, encode
 from zactor.replication import member
-from zactor.replication.identity import Here, finish_setting_aside
+from zactor.replication.identity import PeerIdentity, finish_setting_aside
 from zactor.replication.lineage import Superseded
 from zactor.replication.member import BULK_SIZE
 from zactor.replication.saving import Full
@@ -23,7 +23,7 @@ from zactor.replication.service import Service
 
 from .ballots import Ballot
 from .configs import Config, Configs, decode_quorums
-from .core import MultiPaxos, Ready, Settings, shown
+from .core import MultiPaxos, PaxosReady, PaxosSettings, shown
 from .emptymachine import EmptyMachine
 from .founding import PaxosFounding
 from .messages import (
@@ -34,7 +34,7 @@ from .messages import (
     Heartbeat,
     HeartbeatReply,
     Hello,
-    PeerStatus,
+    PaxosStatus,
     PrepareSlots,
     PromiseSlots,
     ReadIndex,
@@ -50,8 +50,8 @@ from .quorums import Quorums, flexible
 from .reconfiguring import Reconfiguring
 from .regrouping import PaxosRegrouping
 from .slots import Slots
-from .snapshots import Cut
-from .storage import Recovered, Storage
+from .snapshots import PaxosSnapshots
+from .storage import PaxosDiskState, PaxosStorage
 
 NO_LEASE_NS = 3600 * 10**9
 """The lease of sessions at an acceptor alone, which has no clients."""
@@ -87,11 +87,11 @@ class PaxosMember(member.Member[MultiPaxos]):
     phase1: int = 0
     phase2: int = 0
 
-    _storage: Storage
+    _storage: PaxosStorage
     _reconfiguring: Reconfiguring
 
     @classmethod
-    def misplaced(cls, placed: Placed) -> Iterator[tuple[str, str]]:
+    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Find quorums that need not intersect, and a member without acceptors."""
         yield from super().misplaced(placed)
         role = "acceptors" if "acceptors" in placed.links else "peers"
@@ -104,7 +104,7 @@ class PaxosMember(member.Member[MultiPaxos]):
             yield "peers", "expected a replica at least: nobody else proposes anything"
 
     @classmethod
-    def needs(cls, placed: Placed) -> Iterator[Need]:
+    def needs(cls, placed: NodeConfig) -> Iterator[Need]:
         """Say that it needs a quorum of the acceptors for each phase."""
         role = "acceptors" if "acceptors" in placed.links else "peers"
         acceptors = (*([placed.instances[0]] if cls.is_acceptor else []), *placed.links[role])
@@ -114,11 +114,11 @@ class PaxosMember(member.Member[MultiPaxos]):
     async def on_start(self) -> None:
         """Recover the state from the disk, or join anew. Raises `Corrupt`, `UserError`."""
         name = self.machine_name
-        self._storage = Storage(self.disk, name, (self.phase1, self.phase2))
+        self._storage = PaxosStorage(self.disk, name, (self.phase1, self.phase2))
         self._reconfiguring = Reconfiguring(self)
         self._regrouping = PaxosRegrouping(self)
         others = (*self.peers, *self.other_acceptors)
-        self.set_up(others, self.service(), self._storage, Cut(self, self._storage))
+        self.set_up(others, self.service(), self._storage, PaxosSnapshots(self, self._storage))
         self.quorums_of(name for name in (self.ref.name, *self._refs) if self.may_accept(name))
         await finish_setting_aside(self.disk)
         await self.find_group(PaxosFounding(self, self._storage), await self._storage.recover(self.sessions.restore))
@@ -155,12 +155,12 @@ class PaxosMember(member.Member[MultiPaxos]):
             return self.is_acceptor
         return node in (separate if separate or not self.is_replica else self._refs)
 
-    def begin(self, found: Recovered, identity: str, first: Iterable[str]) -> None:
+    def begin(self, found: PaxosDiskState, identity: str, first: Iterable[str]) -> None:
         """Start the core with that identity and the state from the disk. `first`: the group's first acceptors."""
         head = found.head
         peers = tuple(sorted([self.ref.name, *self._refs]))
         slots = Slots(found.promised, found.chosen, head.index, found.accepted)
-        settings = Settings(self.heartbeat, self.election_timeout)
+        settings = PaxosSettings(self.heartbeat, self.election_timeout)
         self._core = paxos = MultiPaxos(
             self.ref.name,
             identity,
@@ -269,12 +269,12 @@ class PaxosMember(member.Member[MultiPaxos]):
         for event, fields in notes:
             self.log.info(event, **fields)
 
-    def save(self, ready: Ready) -> None:
+    def save(self, ready: PaxosReady) -> None:
         """Begin to make promises and values durable."""
         if ready.save is not None:
             self._saving.save(ready.save.number, partial(self._storage.save, ready.save))
 
-    def apply(self, ready: Ready) -> bool:
+    def apply(self, ready: PaxosReady) -> bool:
         """Apply the chosen values to the state machine, and answer the clients that wait for them."""
         if ready.chosen:
             if self.is_replica:
@@ -331,18 +331,18 @@ class PaxosMember(member.Member[MultiPaxos]):
 
     # --- who takes part
     @on
-    def hello(self, message: Hello) -> Here:  # noqa: ARG002
+    def hello(self, message: Hello) -> PeerIdentity:  # noqa: ARG002
         """Answer with the identity of this peer."""
         return self._founding.here
 
     # --- operators
     @on
-    def report(self, message: Status) -> PeerStatus:  # noqa: ARG002
+    def report(self, message: Status) -> PaxosStatus:  # noqa: ARG002
         """Return the status of this peer. Raises `Refused` while it has no group."""
         if self._core is None:
             raise Refused(f"{self.ref.name} {self._founding.lack}")
         paxos = self._core
-        return PeerStatus(
+        return PaxosStatus(
             name=self.ref.name,
             role=paxos.role,
             ballot=paxos.slots.promised,

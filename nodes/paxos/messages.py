@@ -12,7 +12,7 @@ from typing import Annotated
 import msgspec
 
 from zactor.message import Bulk, Message
-from zactor.replication.identity import Here
+from zactor.replication.identity import PeerIdentity
 from zactor.replication.lineage import Lineage
 
 from .ballots import Ballot
@@ -156,11 +156,11 @@ class ReadIndex(Message[int]):
     lineage: Lineage = ()
 
 
-class Hello(Message[Here]):
+class Hello(Message[PeerIdentity]):
     """Asks a peer for its identity, on behalf of one without a journal."""
 
 
-class PeerStatus(msgspec.Struct, frozen=True, array_like=True):
+class PaxosStatus(msgspec.Struct, frozen=True, array_like=True):
     """The status of a peer. `applied`: commands, of which slots have many; `digest`: of its state at that place.
 
     `trouble`: why it has no leader, or promises nothing.
@@ -179,7 +179,7 @@ class PeerStatus(msgspec.Struct, frozen=True, array_like=True):
     trouble: str = ""
 
 
-class Status(Message[PeerStatus]):
+class Status(Message[PaxosStatus]):
     """Asks any peer for its status."""
 
 
@@ -198,3 +198,7 @@ class Resign(Message[None]):
 
 class TakeSnapshotNow(Message[int]):
     """Writes a snapshot here, and deletes the slots that it replaces. The answer is the last of those."""
+
+
+# Names of 0.1.0.
+PeerStatus = PaxosStatus

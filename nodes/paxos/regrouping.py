@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from zactor.errors import UserError
 from zactor.replication.regrouping import Regrouping
 
-from .leader import Progress
+from .leader import AcceptorProgress
 from .messages import NO_OP
 from .reconfiguring import BEHIND_MAX
 
@@ -40,7 +40,7 @@ class PaxosRegrouping(Regrouping["PaxosMember"]):
         return paxos.configs.last_slot(paxos.slots.chosen + 1) is None
 
     @property
-    def _known(self) -> dict[str, Progress]:
+    def _known(self) -> dict[str, AcceptorProgress]:
         leadership = self._actor.core.leadership
         return {} if leadership is None else leadership.progress
 

@@ -10,21 +10,21 @@ from typing import TYPE_CHECKING, Any
 from zactor.errors import Corrupt, Refused
 from zactor.message import Ref
 
-from .core import Save
+from .core import PaxosSave
 from .messages import SnapshotChunk
 from .slots import Slots
-from .storage import PaxosHead, Storage
+from .storage import PaxosHead, PaxosStorage
 
 if TYPE_CHECKING:
     from .member import PaxosMember
 
 
-class Cut:
+class PaxosSnapshots:
     """Links the snapshots of one peer with its slots."""
 
     rule = "Paxos Made Live 5.5"
 
-    def __init__(self, actor: PaxosMember, storage: Storage) -> None:
+    def __init__(self, actor: PaxosMember, storage: PaxosStorage) -> None:
         self._actor = actor
         self._storage = storage
 
@@ -44,7 +44,7 @@ class Cut:
     async def switch(self, head: PaxosHead) -> None:
         """Go on in the next journal, with the slots behind that snapshot. Raises `DiskFull`."""
         slots = self._slots
-        await self._storage.switch(head, Save(0, slots.promised, slots.chosen, slots.after(head.index)))
+        await self._storage.switch(head, PaxosSave(0, slots.promised, slots.chosen, slots.after(head.index)))
 
     def compact(self, index: int) -> None:
         """Delete slots that are in the snapshot, except for some for peers that lag a little.
@@ -95,3 +95,7 @@ class Cut:
             actor.restored(head)
             await self.switch(head)
         actor.log.info("snapshot_installed", index=head.index, by=source, rule=self.rule)
+
+
+# Names of 0.1.0.
+Cut = PaxosSnapshots

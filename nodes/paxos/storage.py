@@ -22,14 +22,14 @@ from zactor.storage.disk import Disk
 
 from .ballots import ZERO, Ballot
 from .configs import Config
-from .core import Save
+from .core import PaxosSave
 from .messages import PValue
 
 FORMAT = 1
 ACCEPTED_OVERHEAD = 64
 
 
-class Begin(msgspec.Struct, frozen=True, array_like=True):
+class PaxosJournalHead(msgspec.Struct, frozen=True, array_like=True):
     """The first record of a journal. `phases`: the sizes of quorums that were set when the group began."""
 
     format: int
@@ -53,7 +53,7 @@ class PaxosHead(msgspec.Struct, frozen=True, array_like=True):
     configs: tuple[Config, ...] = ()
 
 
-class Written(msgspec.Struct, frozen=True, array_like=True):
+class PaxosRecord(msgspec.Struct, frozen=True, array_like=True):
     """One record. `chosen`: all slots up to there are chosen, and were written before the end of this record."""
 
     promised: Ballot
@@ -61,7 +61,7 @@ class Written(msgspec.Struct, frozen=True, array_like=True):
     accepted: tuple[PValue, ...]
 
 
-class Recovered(msgspec.Struct, frozen=True):
+class PaxosDiskState(msgspec.Struct, frozen=True):
     """The state found on the disk: the snapshot's head (`index` 0: there is none), and the values behind it."""
 
     head: PaxosHead
@@ -71,12 +71,12 @@ class Recovered(msgspec.Struct, frozen=True):
     torn_size: int
 
 
-_decode_begin = decoder(Begin)
+_decode_begin = decoder(PaxosJournalHead)
 _decode_head = decoder(PaxosHead)
-_decode_written = decoder(Written)
+_decode_written = decoder(PaxosRecord)
 
 
-class Storage(LogFiles[PaxosHead]):
+class PaxosStorage(LogFiles[PaxosHead]):
     """The files of one member.
 
     `phases`: the sizes of quorums. They must not change: with other sizes a chosen value might be overlooked.
@@ -90,12 +90,12 @@ class Storage(LogFiles[PaxosHead]):
         super().__init__(disk, machine)
         self._phases = phases
 
-    def first_record(self, number: int) -> Begin:
+    def first_record(self, number: int) -> PaxosJournalHead:
         """Return the first record of the journal with that number."""
-        return Begin(FORMAT, number, self._machine, self._phases)
+        return PaxosJournalHead(FORMAT, number, self._machine, self._phases)
 
     # --- after a start
-    async def recover(self, restore: Callable[[Iterable[bytes]], None]) -> Recovered | None:
+    async def recover(self, restore: Callable[[Iterable[bytes]], None]) -> PaxosDiskState | None:
         """Give the newest snapshot to `restore`, and return the state behind it; None if there is no journal.
 
         All of it is durable then. Raises `Corrupt`, and says what to do.
@@ -121,9 +121,9 @@ class Storage(LogFiles[PaxosHead]):
             raise Corrupt(f"slot {missing[0]} was chosen, and is in no journal; {MEND}")
         behind = tuple([each for slot, each in sorted(accepted.items()) if slot > head.index])
         if journals[0] < self.snapshot_number:  # to be deleted, though they may have the only copy
-            await self._carry(self._journal, _records(Save(0, promised, chosen, behind)))
+            await self._carry(self._journal, _records(PaxosSave(0, promised, chosen, behind)))
         await self._settle()
-        return Recovered(head, promised, chosen, behind, torn_size)
+        return PaxosDiskState(head, promised, chosen, behind, torn_size)
 
     async def _restore(self, snapshots: list[int], restore: Callable[[Iterable[bytes]], None]) -> PaxosHead:
         if not snapshots:
@@ -136,12 +136,12 @@ class Storage(LogFiles[PaxosHead]):
         self._restored(number, snapshot.size)
         return head
 
-    async def _read_journal(self, number: int) -> list[Written]:
+    async def _read_journal(self, number: int) -> list[PaxosRecord]:
         payloads = await self._open(number).recover()
         if not payloads:  # a crash came after its name was durable, and before its first record
             await self._append_first(self._journal, number)
             return []
-        begin: Begin = self._decoded(_decode_begin, payloads[0], self._journal.file)
+        begin: PaxosJournalHead = self._decoded(_decode_begin, payloads[0], self._journal.file)
         self._check_origin(self._journal.file, begin.format, begin.machine)
         if begin.number != number:
             raise Corrupt(f"{self._journal.file} was written as number {begin.number}; {MEND}")
@@ -156,9 +156,9 @@ class Storage(LogFiles[PaxosHead]):
     # --- what was promised and accepted
     async def begin(self) -> None:
         """Create the first journal of an empty folder, durably. Raises `DiskFull`."""
-        await self._begin(_records(Save(0, ZERO, 0, ())))
+        await self._begin(_records(PaxosSave(0, ZERO, 0, ())))
 
-    def save(self, save: Save) -> None:
+    def save(self, save: PaxosSave) -> None:
         """Write a save to the page cache. A commit makes it durable; see `cut`."""
         self._journal.append(*map(encode, _records(save)))
 
@@ -167,7 +167,7 @@ class Storage(LogFiles[PaxosHead]):
         """Return the head of a snapshot of this machine."""
         return PaxosHead(FORMAT, self._machine, index, applied, time_ns, configs)
 
-    async def switch(self, head: PaxosHead, tail: Save) -> None:
+    async def switch(self, head: PaxosHead, tail: PaxosSave) -> None:
         """Go on in the next journal, which was prepared. `tail`: the acceptor's whole state behind the snapshot.
 
         Raises `DiskFull`; then nothing has changed. After `adopt` it is durable when this returns.
@@ -175,17 +175,17 @@ class Storage(LogFiles[PaxosHead]):
         await self._switch(head.index, _records(tail))
 
 
-def _records(save: Save) -> Iterator[Written]:
+def _records(save: PaxosSave) -> Iterator[PaxosRecord]:
     """Yield the records of a save, mostly one. Only the last has `chosen`: a crash may lose it and keep the others."""
     part: list[PValue] = []
     size = 0
     for each in save.accepted:
         size += len(each.value) + ACCEPTED_OVERHEAD
         if size > PART_SIZE_MAX and part:
-            yield Written(save.promised, 0, tuple(part))
+            yield PaxosRecord(save.promised, 0, tuple(part))
             part, size = [], len(each.value) + ACCEPTED_OVERHEAD
         part.append(each)
-    yield Written(save.promised, save.chosen, tuple(part))
+    yield PaxosRecord(save.promised, save.chosen, tuple(part))
 
 
 def _in_a_row(journals: list[int], first: int) -> list[int]:
@@ -200,3 +200,10 @@ def _in_a_row(journals: list[int], first: int) -> list[int]:
 
 
 Head = PaxosHead  # the former name, which programs may import
+
+
+# Names of 0.1.0.
+Begin = PaxosJournalHead
+Recovered = PaxosDiskState
+Storage = PaxosStorage
+Written = PaxosRecord

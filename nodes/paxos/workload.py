@@ -7,7 +7,7 @@ from zactor.errors import Failure
 from zactor.message import Message, Refs
 from zactor.units import Duration
 
-from .admin import Operator
+from .admin import PaxosAdmin
 from .messages import Reconfigure, Resign, Status, TakeSnapshotNow
 
 SNAPSHOT_S = 60.0
@@ -23,7 +23,7 @@ class Depose(Message[None]):
     """A message to oneself: replace the leader soon."""
 
 
-class Restless(Actor):
+class PaxosOperator(Actor):
     """An operator who changes the group of `peers` about every `pause`. `acceptors`: nodes that can be one."""
 
     peers: Refs[TakeSnapshotNow | Reconfigure | Resign | Status]
@@ -37,7 +37,7 @@ class Restless(Actor):
     @on(interleave=True)
     async def change(self, message: Change) -> None:  # noqa: ARG002 - it has no fields
         """Change something, again and again."""
-        operator = Operator(self, self.peers)
+        operator = PaxosAdmin(self, self.peers)
         while True:
             await self.sleep(self.pause * (1 + self.rng.getrandbits(8)) / (128 * 1e9))
             try:
@@ -54,7 +54,7 @@ class Restless(Actor):
         """Make a new leader resign. The next one must finish its work, and may not know all of it."""
         await self.sleep(self.rng.getrandbits(8) / 4000)
         try:
-            await Operator(self, self.peers).resign()
+            await PaxosAdmin(self, self.peers).resign()
         except Failure as error:
             self.log.info("change_refused", because=str(error))
 
@@ -67,3 +67,7 @@ class Restless(Actor):
 
     def _below(self, count: int) -> int:
         return self.rng.getrandbits(16) % count
+
+
+# Names of 0.1.0.
+Restless = PaxosOperator

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from zactor.actor import Actor
 
-from .actor import Clock
+from .actor import PtpClock
 
-KINDS: dict[str, type[Actor]] = {"ptp.clock": Clock}
+KINDS: dict[str, type[Actor]] = {"ptp.clock": PtpClock}
 INVARIANTS = {
-    "ptp.truth_inside": "nodes.ptp.invariants:TruthInside",
+    "ptp.truth_inside": "nodes.ptp.invariants:PtpTruthInside",
     "ptp.one_grandmaster": "nodes.ptp.invariants:one_grandmaster",
 }

@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import Iterator
 from typing import Literal
 
-from zactor.actor import Actor, Placed, link, on
+from zactor.actor import Actor, NodeConfig, link, on
 from zactor.clocks.clock import Status as Known
 from zactor.clocks.clock import Steering
 from zactor.clocks.estimator import DRIFT_PPM, Estimator
@@ -16,8 +16,8 @@ from zactor.sansio.effects import Effect, Send
 from zactor.sansio.shell import Due, Shell
 
 from .announce import Defaults
-from .delay import Measured
-from .gateway import Gateway
+from .delay import DelayMeasurement
+from .gateway import PtpGateway
 from .messages import INTERVAL_MAX, Announce, DelayReq, DelayResp, FollowUp, PortIdentity, PtpMessage, Sync
 from .ordinary_clock import OrdinaryClock
 from .port import State
@@ -33,7 +33,7 @@ FRESH = 8
 """Intervals of `Sync` after which a time that was measured is not called synchronized any more."""
 
 
-class Clock(Actor):
+class PtpClock(Actor):
     """A PTP clock, which finds the best clock among its peers, and follows it.
 
     It has one port: messages to and from its `peers`, or PTPv2 over UDP on an `interface` of this machine, where any
@@ -57,7 +57,7 @@ class Clock(Actor):
     servo: Literal["estimator", "pi"] = "estimator"
 
     @classmethod
-    def misplaced(cls, placed: Placed) -> Iterator[tuple[str, str]]:
+    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """A clock of two ports would have to be a boundary clock; and numbers have to fit into their fields."""
         settings = placed.settings
         if settings["interface"] and placed.links.get("peers"):
@@ -69,7 +69,7 @@ class Clock(Actor):
 
     async def on_start(self) -> None:
         """Listen. Raises `Refused` if that cannot be on its interface."""
-        self._gateway = Gateway(self, self._receive, self._on_left)
+        self._gateway = PtpGateway(self, self._receive, self._on_left)
         self._core = OrdinaryClock(
             Defaults(
                 PortIdentity(int.from_bytes(await self._identity(), "big")),
@@ -220,12 +220,12 @@ class Clock(Actor):
                 self._do(core.on_delay_req(message, source, time_ns, left_ns))
             case DelayResp():
                 done = core.on_delay_resp(message, source, came_ns)
-                if isinstance(done, Measured):
+                if isinstance(done, DelayMeasurement):
                     self._follow(done)
                 else:
                     self._do(done)
 
-    def _follow(self, measured: Measured) -> None:
+    def _follow(self, measured: DelayMeasurement) -> None:
         """Take an exchange with the master into the estimate, and steer by that."""
         parent = self._core.parent
         assert parent is not None
@@ -260,3 +260,7 @@ class Clock(Actor):
 
     def _fresh_ns(self) -> int:
         return int(FRESH * 1e9 * 2.0**self._core.sync_interval)
+
+
+# Names of 0.1.0.
+Clock = PtpClock

@@ -24,7 +24,7 @@ ACCURACY_NS[0x30] = 10_000_000_000
 """The error of a grandmaster by the code that it announces (table 5). Other codes are unknown, and count as 0."""
 
 
-class Measured(NamedTuple):
+class DelayMeasurement(NamedTuple):
     """A whole exchange with the master, and how far the master's time can be from the grandmaster's."""
 
     exchange: Exchange
@@ -86,7 +86,7 @@ class Delay:
         """A request of that number has left, by our clock."""
         self._asked, self._asked_ns = (sequence, left_ns), left_ns
 
-    def on_delay_resp(self, message: DelayResp, came_ns: int) -> Measured | bool:
+    def on_delay_resp(self, message: DelayResp, came_ns: int) -> DelayMeasurement | bool:
         """The master answers. Returns the measurement, True if one more request is needed, or False if it is not ours.
 
         An answer that says when it left is a whole exchange. Several in a row are more exact than a `Sync`, which has
@@ -102,7 +102,11 @@ class Delay:
         drift_ns = (came_ns - told.came_ns) * DRIFT_PPM // PPM + 1
         bound_ns = told.bound_ns + 2 * drift_ns
         if not message.left_ns:  # measured at two times, between which we have drifted, too
-            return Measured(Exchange(asked_ns, received_ns, told.left_ns, told.came_ns), bound_ns + drift_ns)
+            return DelayMeasurement(Exchange(asked_ns, received_ns, told.left_ns, told.came_ns), bound_ns + drift_ns)
         self._exchanges.append(Exchange(asked_ns, received_ns, message.left_ns + to_utc_ns, came_ns))
         is_near = came_ns - self._exchanges[0].t1 < BURST_NS
-        return (is_near and len(self._exchanges) < BURST_COUNT) or Measured(shortest(self._exchanges), bound_ns)
+        return (is_near and len(self._exchanges) < BURST_COUNT) or DelayMeasurement(shortest(self._exchanges), bound_ns)
+
+
+# Names of 0.1.0.
+Measured = DelayMeasurement

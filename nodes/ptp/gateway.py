@@ -10,7 +10,7 @@ from zactor.actor import Actor
 from zactor.context import datagrams
 
 from .messages import DelayReq, PtpMessage, Sync
-from .packet import Foreign, Malformed, decode, encode
+from .packet import BadPtpPacket, Foreign, decode, encode
 
 GROUP, EVENT_PORT, GENERAL_PORT = "224.0.1.129", 319, 320
 
@@ -18,7 +18,7 @@ SAID_MAX = 16
 """The number of sent packets that are remembered, to ignore them when multicast brings them back."""
 
 
-class Gateway:
+class PtpGateway:
     """The network port of one actor. `on_message` gets each message, its host and its time; `on_left` when one left.
 
     Timestamps are taken by the operating system and told by the raw clock.
@@ -61,7 +61,7 @@ class Gateway:
         for address, content, stamp_ns, is_sent in datagrams(heard):
             try:
                 messages = decode(content)
-            except Malformed as problem:
+            except BadPtpPacket as problem:
                 self.dropped[f"malformed {problem}"] += 1
                 continue
             except Foreign as problem:
@@ -75,3 +75,7 @@ class Gateway:
                 elif host != self.host or content not in self._said:  # multicast brings back what was sent
                     self._on_message(message, host, stamp_ns)
         self._hear()
+
+
+# Names of 0.1.0.
+Gateway = PtpGateway

@@ -7,11 +7,11 @@ from collections.abc import Mapping
 from zactor.actor import Actor
 from zactor.clocks.clock import Clock as KernelClock
 
-from .actor import Clock
+from .actor import PtpClock
 from .bmca import PRIMARY_CLASS_MAX
 
 
-class TruthInside:
+class PtpTruthInside:
     """The bounds that actors read contain the true time: that of any clock that can lead."""
 
     is_local = True  # between two looks, what is known only grows
@@ -22,7 +22,7 @@ class TruthInside:
     def __call__(self, actors: Mapping[str, Actor]) -> str | None:
         """Name a clock whose bounds exclude the true time."""
         for name, actor in actors.items():
-            if not isinstance(actor, Clock):
+            if not isinstance(actor, PtpClock):
                 continue
             clock: KernelClock = actor._cell.kernel.clock
             if not actor.slave_only:
@@ -38,7 +38,7 @@ class TruthInside:
 
 def one_grandmaster(actors: Mapping[str, Actor]) -> str | None:
     """Exactly one clock is master, and the others follow it; only primary clocks may be passive."""
-    clocks = {name: actor for name, actor in actors.items() if isinstance(actor, Clock)}
+    clocks = {name: actor for name, actor in actors.items() if isinstance(actor, PtpClock)}
     masters = [name for name, clock in clocks.items() if clock.state == "MASTER"]
     if len(masters) != 1:
         return f"{', '.join(masters) or 'nobody'} leads"
@@ -49,3 +49,7 @@ def one_grandmaster(actors: Mapping[str, Actor]) -> str | None:
         if clock.grandmaster != grandmaster or (name != masters[0] and clock.state != "SLAVE"):
             return f"{name} ({clock.state}) does not follow {masters[0]}"
     return None
+
+
+# Names of 0.1.0.
+TruthInside = PtpTruthInside

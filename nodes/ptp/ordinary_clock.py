@@ -14,7 +14,7 @@ from zactor.sansio.effects import CancelTimer, Effect, Note, Send, SetTimer
 
 from .announce import Defaults, announcement, data_set
 from .bmca import DataSet, decide, is_better
-from .delay import Delay, Measured
+from .delay import Delay, DelayMeasurement
 from .foreign_master import ForeignMasters
 from .messages import INTERVAL_MAX, SEQUENCE_MAX, Announce, DelayReq, DelayResp, FollowUp, PortIdentity, Sync
 from .port import RECOMMENDED, Event, State, following
@@ -168,7 +168,7 @@ class OrdinaryClock:
         )
         return [Send(source, answer)]
 
-    def on_delay_resp(self, message: DelayResp, source: str, came_ns: int) -> Measured | list[Effect]:
+    def on_delay_resp(self, message: DelayResp, source: str, came_ns: int) -> DelayMeasurement | list[Effect]:
         """The master answers (9.5.7). Returns the finished measurement, or the next request of it."""
         if self._heard_of(message.source, source, message.domain) is None:
             return []
@@ -176,7 +176,7 @@ class OrdinaryClock:
         done = is_ours and self._delay.on_delay_resp(message, came_ns)
         if not done:
             self.refused["a Delay_Resp for somebody else (9.5.7)"] += 1
-        if isinstance(done, Measured):
+        if isinstance(done, DelayMeasurement):
             return done
         return self._ask() if done else []
 

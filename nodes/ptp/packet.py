@@ -52,7 +52,7 @@ SIZES = {
 }
 
 
-class Malformed(ValueError):
+class BadPtpPacket(ValueError):
     """The packet is no valid message of PTP."""
 
 
@@ -87,23 +87,23 @@ def encode(message: PtpMessage) -> bytes:
 def decode(packet: bytes) -> tuple[PtpMessage, ...]:
     """The message in a packet; a `Sync` that says itself when it left (one-step) has a `FollowUp` with it.
 
-    None: it is of a kind that an ordinary clock ignores. Raises `Malformed` and `Foreign`.
+    None: it is of a kind that an ordinary clock ignores. Raises `BadPtpPacket` and `Foreign`.
     """
     if len(packet) < _HEADER.size:
-        raise Malformed("length")
+        raise BadPtpPacket("length")
     kind, version, size, domain, minor_sdo, flags, correction, clock, port, sequence, _, interval = _HEADER.unpack_from(
         packet
     )
     if version & 15 != VERSION:
-        raise Malformed("version")
+        raise BadPtpPacket("version")
     if kind >> 4 or (minor_sdo and version >> 4):  # versions before 2.1 had no minorSdoId
         raise Foreign("another sdoId (7.1.4)")
     if flags & ALTERNATE_MASTER:
         raise Foreign("an alternate master (17.3)")
     if not SIZES.get(kind, _HEADER.size) <= size <= len(packet):
-        raise Malformed("length")
+        raise BadPtpPacket("length")
     if abs(interval) > INTERVAL_MAX and (kind == ANNOUNCE or (kind == DELAY_RESP and interval != ANY_INTERVAL)):
-        raise Malformed("interval")  # no timer could keep to it
+        raise BadPtpPacket("interval")  # no timer could keep to it
     source, correction_ns = PortIdentity(clock, port), correction >> 16
     if kind == SYNC:
         sync = Sync(source=source, sequence=sequence, correction_ns=correction_ns, interval=interval, domain=domain)
@@ -170,5 +170,9 @@ def _timestamp(time_ns: int) -> bytes:
 def _time_ns(packet: bytes) -> int:
     high, low, nanoseconds = _TIME.unpack_from(packet, _HEADER.size)
     if nanoseconds >= 1_000_000_000 or (high << 32 | low) >= SECONDS_MAX:
-        raise Malformed("timestamp")
+        raise BadPtpPacket("timestamp")
     return int((high << 32 | low) * 1_000_000_000 + nanoseconds)
+
+
+# Names of 0.1.0.
+Malformed = BadPtpPacket

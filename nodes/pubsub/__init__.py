@@ -4,6 +4,6 @@ from __future__ import annotations
 
 from zactor.actor import Actor
 
-from .actor import Door
+from .actor import PubSubGateway
 
-KINDS: dict[str, type[Actor]] = {"pubsub.door": Door}
+KINDS: dict[str, type[Actor]] = {"pubsub.door": PubSubGateway}

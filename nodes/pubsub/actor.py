@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Annotated, Any, TypeAlias
 
-from zactor.actor import Actor, Placed, on
+from zactor.actor import Actor, NodeConfig, on
 from zactor.errors import UserError
 from zactor.message import Message, Opaque, bulk_fields
 from zactor.plugins import registry
@@ -48,7 +48,7 @@ class Speak(Message[None]):
     messages: tuple[tuple[bytes, ...], ...]
 
 
-class Speaker(Actor):
+class PubSocket(Actor):
     """Holds the PUB socket of a door."""
 
     @on
@@ -63,7 +63,7 @@ class Speaker(Actor):
         self.zeromq.say(message.messages)
 
 
-class Door(Actor):
+class PubSubGateway(Actor):
     """Lets plain ZeroMQ programs publish and subscribe to one class of messages, `message`.
 
     `pub`: the address of its PUB socket, which sends all to which the door subscribes. `sub`: that of its SUB socket;
@@ -78,7 +78,7 @@ class Door(Actor):
     needs_own_process = True
 
     @classmethod
-    def misplaced(cls, placed: Placed) -> Iterator[tuple[str, str]]:
+    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Find a door without a socket."""
         if not placed.settings["pub"] and not placed.settings["sub"]:
             yield "pub", "expected an address in `pub`, in `sub` or in both"
@@ -89,7 +89,7 @@ class Door(Actor):
         self._leaving: list[tuple[bytes, ...]] = []
         self._refused = 0
         if self.pub:
-            self._speaker = self.spawn(Speaker, "pub")
+            self._speaker = self.spawn(PubSocket, "pub")
             await self.ask(self._speaker, Open(address=self.pub))
         if self.sub:
             self.log.info("listening", socket="SUB", address=await self.zeromq.listen(self.sub, "SUB"))
@@ -130,3 +130,8 @@ class Door(Actor):
         self._refused += 1
         if self._refused & (self._refused - 1) == 0:
             self.log.warning("message_refused", because=str(problem)[:200], count=self._refused)
+
+
+# Names of 0.1.0.
+Door = PubSubGateway
+Speaker = PubSocket

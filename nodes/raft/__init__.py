@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from zactor.actor import Actor
 
-from .actor import Peer
-from .workload import Restless
+from .actor import RaftPeer
+from .workload import RaftOperator
 
-KINDS: dict[str, type[Actor]] = {"raft.peer": Peer, "raft.restless": Restless}
+KINDS: dict[str, type[Actor]] = {"raft.peer": RaftPeer, "raft.restless": RaftOperator}
 INVARIANTS = {
-    "raft.is_safe": "nodes.raft.invariants:IsSafe",
+    "raft.is_safe": "nodes.raft.invariants:RaftIsSafe",
     "raft.agree": "nodes.raft.invariants:agree",
 }
 COMMANDS = {"raft": "nodes.raft.cli:app"}

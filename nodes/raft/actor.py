@@ -11,23 +11,23 @@ from collections.abc import Container, Iterator
 from functools import partial
 from typing import ClassVar
 
-from zactor.actor import LinkChanged, Need, Placed, link, on
+from zactor.actor import LinkChanged, Need, NodeConfig, link, on
 from zactor.context import Later
 from zactor.errors import Refused
 from zactor.message import Envelope, Message, Refs, decoder, encode
 from zactor.plugins.registry import MachineName, machine
 from zactor.replication.batches import decode_batch
-from zactor.replication.identity import Here, finish_setting_aside
+from zactor.replication.identity import PeerIdentity, finish_setting_aside
 from zactor.replication.lineage import Superseded
 from zactor.replication.member import BULK_SIZE, ServingMember
 from zactor.replication.messages import Recover
 from zactor.replication.saving import Full
 from zactor.replication.service import Service
 
-from .core import Raft, Ready, Settings
+from .core import Raft, RaftReady, RaftSettings
 from .explain import explain
 from .forming import identity_of
-from .log import Log
+from .log import RaftLog
 from .members import Members
 from .membership import Joining
 from .messages import (
@@ -35,15 +35,15 @@ from .messages import (
     Appended,
     AppendEntries,
     BulkEntries,
+    EntryType,
     Heartbeat,
     HeartbeatReply,
     Hello,
     Join,
     Joined,
-    Kind,
     LogEntry,
-    PeerStatus,
     Progressed,
+    RaftStatus,
     ReadIndex,
     Rejected,
     RemovePeer,
@@ -59,8 +59,8 @@ from .messages import (
     Vote,
 )
 from .regrouping import RaftRegrouping
-from .snapshots import Cut
-from .storage import Recovered, Storage
+from .snapshots import RaftSnapshots
+from .storage import RaftDiskState, RaftStorage
 
 _decode_entries = decoder(tuple[LogEntry, ...])
 
@@ -69,7 +69,7 @@ class ClaimName(Message[None]):
     """A timer message: the group knows this node by another name."""
 
 
-class Peer(ServingMember[Raft]):
+class RaftPeer(ServingMember[Raft]):
     """A Raft peer, in a group that replicates the state machine `machine`.
 
     `election_timeout`: how long the leader must be silent until another one is elected. The leader sends a heartbeat
@@ -102,7 +102,7 @@ class Peer(ServingMember[Raft]):
     takes_in_all: ClassVar[bool] = False
     """Whether a node with an empty folder is added even if an operator has removed it."""
 
-    _storage: Storage
+    _storage: RaftStorage
     _joining: Joining
     _identities: dict[str, str]
     _members: Members | None
@@ -110,7 +110,7 @@ class Peer(ServingMember[Raft]):
     _is_claiming_name: bool
 
     @classmethod
-    def needs(cls, placed: Placed) -> Iterator[Need]:
+    def needs(cls, placed: NodeConfig) -> Iterator[Need]:
         """Say that it needs a majority of the peers."""
         peers = (placed.instances[0], *placed.links["peers"])
         yield Need(peers, len(peers) // 2 + 1, "peers", "stops the store")
@@ -118,10 +118,10 @@ class Peer(ServingMember[Raft]):
     async def on_start(self) -> None:
         """Recover the state from the disk, or join anew. Raises `Corrupt`, `UserError`."""
         self._is_claiming_name = False
-        self._storage = Storage(self.disk, self.machine)
+        self._storage = RaftStorage(self.disk, self.machine)
         self._joining = Joining(self, self._storage)
         self._regrouping = RaftRegrouping(self)
-        self.set_up(self.peers, self.service(), self._storage, Cut(self, self._storage))
+        self.set_up(self.peers, self.service(), self._storage, RaftSnapshots(self, self._storage))
         await finish_setting_aside(self.disk)
         await self.find_group(self._joining, await self._storage.recover(self.sessions.restore))
 
@@ -135,16 +135,16 @@ class Peer(ServingMember[Raft]):
         self.relink(self.peers)
         self._members = None
 
-    def begin(self, me: str, found: Recovered) -> None:
+    def begin(self, me: str, found: RaftDiskState) -> None:
         """Start the core with that name and the state from the disk."""
         head = found.head
         self._identities, self._members, self._saved_index = {}, None, 0
-        log = Log(head.members, head.index, head.term, found.entries)
+        log = RaftLog(head.members, head.index, head.term, found.entries)
         if f"{me}/0" == self.ref.name:
             me = self.ref.name  # its node had no replicas when it began
         elif f"{me}/0" in log.members.all:
             me = f"{me}/0"  # and it has had replicas since
-        settings = Settings(self.heartbeat, self.election_timeout)
+        settings = RaftSettings(self.heartbeat, self.election_timeout)
         self._core = Raft(me, log, found.hard_state, settings, self.rng, self.now_ns())
         self._service.start(head.index, head.applied, head.time_ns)
         if [f"{name}/0" for name in log.members.all] == [me]:
@@ -287,7 +287,7 @@ class Peer(ServingMember[Raft]):
         if self.has_stopped_serving():
             self._joining.give_up(self.not_leader())
 
-    def save(self, ready: Ready) -> None:
+    def save(self, ready: RaftReady) -> None:
         """Begin to make hard state and entries durable."""
         save = ready.save
         if save is None:
@@ -298,15 +298,15 @@ class Peer(ServingMember[Raft]):
         self._saved_index = save.first_index + len(save.entries) - 1
         self._saving.save(save.number, partial(self._storage.save, self.core.hard_state, save))
 
-    def apply(self, ready: Ready) -> bool:
+    def apply(self, ready: RaftReady) -> bool:
         """Apply committed entries to the machine, and answer the clients that wait for them."""
         if not ready.committed:
             return False
         raft = self.core
         for index, entry in enumerate(ready.committed, ready.committed_index):
-            if entry.kind is Kind.COMMAND:
+            if entry.kind is EntryType.COMMAND:
                 self._service.apply(index, entry.term, entry.body)
-            elif entry.kind is Kind.MEMBERS:
+            elif entry.kind is EntryType.MEMBERS:
                 members = raft.log.members_at(index)
                 self.log.info("members_changed", index=index, voters=members.voters, learners=members.learners)
             elif entry.term == raft.term and raft.leadership is not None:
@@ -371,7 +371,7 @@ class Peer(ServingMember[Raft]):
 
     # --- who takes part
     @on
-    def hello(self, message: Hello) -> Here:  # noqa: ARG002
+    def hello(self, message: Hello) -> PeerIdentity:  # noqa: ARG002
         """Answer with the identity of this peer."""
         return self._joining.here
 
@@ -384,13 +384,13 @@ class Peer(ServingMember[Raft]):
 
     # --- operators
     @on
-    def report(self, message: Status) -> PeerStatus:  # noqa: ARG002
+    def report(self, message: Status) -> RaftStatus:  # noqa: ARG002
         """Return the status of this peer. Raises `Refused` while it has no group."""
         if self._core is None:
             raise Refused(f"{self.ref.name} {self._joining.lack}")
         raft = self._core
         known = raft.leadership.progress if raft.leadership is not None else {}
-        return PeerStatus(
+        return RaftStatus(
             name=raft.me,
             role=self._role,
             term=raft.term,
@@ -448,7 +448,9 @@ class Peer(ServingMember[Raft]):
         """Go on as the only member of a new lineage. Raises `Refused`, `DiskFull`."""
         await self._joining.recover(self._stand_alone)
         log = self.core.log
-        commands = [entry.body for entry in log.slice(log.first_index, log.last_index) if entry.kind is Kind.COMMAND]
+        commands = [
+            entry.body for entry in log.slice(log.first_index, log.last_index) if entry.kind is EntryType.COMMAND
+        ]
         return Survived(log.last_index - 1, decode_batch(commands[-1]).time_ns if commands else self.time_ns)
 
     async def _stand_alone(self) -> None:
@@ -460,3 +462,7 @@ class Peer(ServingMember[Raft]):
     async def take_snapshot_now(self, message: TakeSnapshotNow) -> int:  # noqa: ARG002
         """Write a snapshot, and delete the log before it. Raises `DiskFull`."""
         return await self._snapshots.take_now()
+
+
+# Names of 0.1.0.
+Peer = RaftPeer

@@ -1,7 +1,7 @@
 """Requests of an operator to a group: the status of its peers, and operations of the leader.
 
-They are sent through a door (`zactor.replication.client.Door`), so the same is used in a simulation and by the command
-line.
+They are sent through a door (`zactor.replication.client.Caller`), so the same is used in a simulation and by the
+command line.
 """
 
 from __future__ import annotations
@@ -11,32 +11,32 @@ from typing import Any
 
 from zactor.errors import Failure, Refused
 from zactor.message import Ref
-from zactor.replication.client import Door, Patience, SessionClient
+from zactor.replication.client import Backoff, Caller, SessionClient
 from zactor.replication.messages import RECOVER_S, Unavailable
 
 from .members import NOT_NOW, Members
-from .messages import AddPeer, PeerStatus, RemovePeer, StandAlone, Status, Survived, TakeSnapshotNow, Transfer
+from .messages import AddPeer, RaftStatus, RemovePeer, StandAlone, Status, Survived, TakeSnapshotNow, Transfer
 
 STATUS_S = 1.0
 CHANGE_S = 5.0
 SNAPSHOT_S = 600.0
 
 
-class Operator:
+class RaftAdmin:
     """An operator of one group. A request fails after `give_up_s`, with the last peer's error."""
 
-    def __init__(self, door: Door, peers: Sequence[Ref[Any]], give_up_s: float = 10.0) -> None:
+    def __init__(self, door: Caller, peers: Sequence[Ref[Any]], give_up_s: float = 10.0) -> None:
         self._door = door
         self._peers = tuple(peers)
         self._give_up_s = give_up_s
         self._client = SessionClient(door, self._peers, give_up_s)  # no session is opened
 
-    async def status(self) -> list[tuple[str, PeerStatus | Failure]]:
+    async def status(self) -> list[tuple[str, RaftStatus | Failure]]:
         """Return the status of each peer by the name of its node, or the failure of asking it."""
-        asked: list[tuple[str, Awaitable[PeerStatus]]] = [
+        asked: list[tuple[str, Awaitable[RaftStatus]]] = [
             (peer.name, self._door.ask(peer, Status(), STATUS_S)) for peer in self._peers
         ]
-        found: list[tuple[str, PeerStatus | Failure]] = []
+        found: list[tuple[str, RaftStatus | Failure]] = []
         for name, answer in asked:
             try:
                 found.append((name, await answer))
@@ -55,13 +55,13 @@ class Operator:
         found = [
             (each.term, name)
             for name, each in await self.status()
-            if isinstance(each, PeerStatus) and each.role == "leader"
+            if isinstance(each, RaftStatus) and each.role == "leader"
         ]
         return max(found, default=(0, ""))[1]
 
     async def hand_over(self, to: str = "") -> str:
         """Hand leadership over, and wait until that peer leads. Return it. Raises as `transfer` does."""
-        patience = Patience(self._door, self._give_up_s)
+        patience = Backoff(self._door, self._give_up_s)
         to = await self.transfer(to)
         while await self.leader() != to:
             await patience.pause(Unavailable(f"{to} was to lead, and does not: it is down, or does not catch up"))
@@ -77,7 +77,7 @@ class Operator:
         return await self._in_turn(lambda: self.add(node))
 
     async def _in_turn(self, change: Callable[[], Awaitable[Members]]) -> Members:
-        patience = Patience(self._door)
+        patience = Backoff(self._door)
         while True:
             try:
                 return await change()
@@ -97,3 +97,7 @@ class Operator:
     async def snapshot(self, peer: Ref[Any]) -> int:
         """Make a peer write a snapshot. Return the last index that it replaces."""
         return await self._door.ask(peer, TakeSnapshotNow(), SNAPSHOT_S)
+
+
+# Names of 0.1.0.
+Operator = RaftAdmin

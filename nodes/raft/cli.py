@@ -23,8 +23,8 @@ from zactor.errors import Failure
 from zactor.replication.commands import recovery_question, recovery_report
 from zactor.replication.identity import node_of
 
-from .admin import Operator
-from .messages import PeerStatus
+from .admin import RaftAdmin
+from .messages import RaftStatus
 
 if TYPE_CHECKING:
     from zactor.cli.client import TopologyClient
@@ -49,9 +49,9 @@ def status(
 ) -> None:
     """Show each peer: its role and term, the last index of its log, and the members."""
 
-    async def work(operator: Operator, _client: AsyncClient) -> int:
+    async def work(operator: RaftAdmin, _client: AsyncClient) -> int:
         found = await operator.status()
-        leaders = [peer for _, peer in found if isinstance(peer, PeerStatus) and peer.role == "leader"]
+        leaders = [peer for _, peer in found if isinstance(peer, RaftStatus) and peer.role == "leader"]
         leader = max(leaders, key=lambda peer: (peer.lineage, peer.term), default=None)
         if json:
             for name, peer in found:
@@ -64,7 +64,7 @@ def status(
                 [_row(name, peer, leader) for name, peer in found],
             )
         for name, peer in found:
-            if isinstance(peer, PeerStatus) and peer.trouble:
+            if isinstance(peer, RaftStatus) and peer.trouble:
                 say(f"{name}: {peer.trouble}")
         if not leaders:
             say("nobody leads: no majority of the peers can be reached, or an election is under way")
@@ -73,14 +73,14 @@ def status(
     _run(work, node, topology, folder)
 
 
-def _dict(peer: PeerStatus) -> dict[str, Any]:
+def _dict(peer: RaftStatus) -> dict[str, Any]:
     return {name: msgspec.to_builtins(value) for name, value in msgspec.structs.asdict(peer).items()} | {
         "members": msgspec.structs.asdict(peer.members),
         "peers": [msgspec.structs.asdict(each) for each in peer.peers],
     }
 
 
-def _row(name: str, peer: PeerStatus | Failure, leader: PeerStatus | None) -> tuple[object, ...]:
+def _row(name: str, peer: RaftStatus | Failure, leader: RaftStatus | None) -> tuple[object, ...]:
     if isinstance(peer, Failure):
         return (name, "unknown", "-", "-", "-", "-", "-", str(peer))
     members = (leader or peer).members  # a peer that was removed is not told so
@@ -101,7 +101,7 @@ def transfer(
 ) -> None:
     """Hand leadership over, without an election timeout. The command ends when that peer leads."""
 
-    async def work(operator: Operator, _client: AsyncClient) -> int:
+    async def work(operator: RaftAdmin, _client: AsyncClient) -> int:
         if to and await operator.leader() == to:
             typer.echo(f"{to} leads already")
         else:
@@ -117,7 +117,7 @@ def add(
 ) -> None:
     """Add a node: first as a learner, then as a voter when it has caught up."""
 
-    async def work(operator: Operator, client: AsyncClient) -> int:
+    async def work(operator: RaftAdmin, client: AsyncClient) -> int:
         client.ref(peer)
         members = await operator.add_in_turn(peer)
         typer.echo(f"voters: {', '.join(members.voters)}; learners: {', '.join(members.learners) or '-'}")
@@ -132,7 +132,7 @@ def remove(
 ) -> None:
     """Remove a node, unless no majority of the other voters is alive."""
 
-    async def work(operator: Operator, _client: AsyncClient) -> int:
+    async def work(operator: RaftAdmin, _client: AsyncClient) -> int:
         members = await operator.remove(peer)
         typer.echo(f"voters: {', '.join(members.voters)}; learners: {', '.join(members.learners) or '-'}")
         return OK
@@ -146,7 +146,7 @@ def snapshot(
 ) -> None:
     """Make a peer write a snapshot now, and shorten its log."""
 
-    async def work(operator: Operator, client: AsyncClient) -> int:
+    async def work(operator: RaftAdmin, client: AsyncClient) -> int:
         typer.echo(f"{peer}: a snapshot up to index {await operator.snapshot(client.ref(peer))}")
         return OK
 
@@ -167,7 +167,7 @@ def recover(
     not.
     """
 
-    async def work(operator: Operator, client: AsyncClient) -> int:
+    async def work(operator: RaftAdmin, client: AsyncClient) -> int:
         survivor = client.ref(peer)
         if not yes and not typer.confirm(recovery_question(peer), err=True):
             return FAILED
@@ -178,7 +178,7 @@ def recover(
 
 
 def _run(
-    work: Callable[[Operator, AsyncClient], Coroutine[Any, Any, int]],
+    work: Callable[[RaftAdmin, AsyncClient], Coroutine[Any, Any, int]],
     node: str | None,
     topology: str | None,
     folder: Path | None,
@@ -190,6 +190,6 @@ def _run(
         is_named = node is not None or not client.nodes(KIND)
         kinds = (KIND, FILES) if is_named else (KIND,)
         peers = client.replicas("group", f"of kind {' or '.join(kinds)}", lambda each: each.kind in kinds, node)
-        return await work(Operator(client, peers), client)
+        return await work(RaftAdmin(client, peers), client)
 
     run(joined, topology, folder)

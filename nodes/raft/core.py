@@ -32,16 +32,16 @@ import msgspec
 
 from zactor.message import Message
 
-from .election import Election
-from .leader import Leadership
-from .log import Log, members_entry
+from .election import VoteTally
+from .leader import RaftLeadership
+from .log import RaftLog, members_entry
 from .members import Members
 from .messages import (
     Appended,
     AppendEntries,
+    EntryType,
     Heartbeat,
     HeartbeatReply,
-    Kind,
     LogEntry,
     Rejected,
     RequestVote,
@@ -59,7 +59,7 @@ Sent: TypeAlias = tuple[str, Message[None]]
 NO_LEADER = "this peer does not lead"
 
 
-class Settings(msgspec.Struct, frozen=True):
+class RaftSettings(msgspec.Struct, frozen=True):
     """The limits of a peer. `election_timeout_ns`: the silence of a leader after which another is elected, at most
     doubled.
     """
@@ -82,7 +82,7 @@ class HardState(msgspec.Struct, frozen=True, array_like=True):
     owed_index: int = 0
 
 
-class Save(msgspec.Struct, frozen=True):
+class RaftSave(msgspec.Struct, frozen=True):
     """One write: the hard state if it changed, then the entries from `first_index` on, in the place of all there.
 
     `previous_term` is of the entry before them.
@@ -95,14 +95,14 @@ class Save(msgspec.Struct, frozen=True):
     previous_term: int
 
 
-class Ready(msgspec.Struct):
+class RaftReady(msgspec.Struct):
     """The actions after a turn. `committed` begins at `committed_index`; `snapshots`: peers that need one.
 
     `reads` are answered when what is committed up to their index was applied; `refused_reads` have no answer here.
     """
 
     send_now: list[Sent]
-    save: Save | None
+    save: RaftSave | None
     send_after: list[Sent]
     committed_index: int
     committed: tuple[LogEntry, ...]
@@ -127,9 +127,9 @@ class Raft:
     def __init__(
         self,
         me: str,
-        log: Log,
+        log: RaftLog,
         hard_state: HardState,
-        settings: Settings,
+        settings: RaftSettings,
         rng: Random,
         now_ns: int,
         commit_index: int = 0,
@@ -143,8 +143,8 @@ class Raft:
         self.leader = ""
         self.commit_index = max(commit_index, log.first_index - 1)
         self.now_ns = now_ns
-        self.election: Election | None = None
-        self.leadership: Leadership | None = None
+        self.election: VoteTally | None = None
+        self.leadership: RaftLeadership | None = None
         self.roles: list[Role] = []  # since they were last taken
         self._leader_heard_ns = now_ns - 2 * settings.election_timeout_ns
         self._election_ns = 0
@@ -227,7 +227,7 @@ class Raft:
         """Become leader: the election is won."""
         self.election = None
         self.leader = self.me
-        self.leadership = Leadership(self)
+        self.leadership = RaftLeadership(self)
         self.roles.append(Role("leader", self.term, self.me, "a majority voted for it", "Raft 5.2"))
         self.leadership.begin()
 
@@ -276,7 +276,7 @@ class Raft:
         if not self._may_stand or not self.is_whole:
             return
         self.leader = ""
-        self.election = Election(self, is_pre=not is_transfer, is_transfer=is_transfer, because=because)
+        self.election = VoteTally(self, is_pre=not is_transfer, is_transfer=is_transfer, because=because)
         self.election.begin()
 
     def step(self, source: str, message: Message[None], now_ns: int) -> None:
@@ -335,7 +335,7 @@ class Raft:
         self.advance_term(self.term + 1, because="it goes on without the others")
         self.append(members_entry(self.term, Members((self.me,))))
         if body:
-            self.append(LogEntry(self.term, Kind.COMMAND, body))
+            self.append(LogEntry(self.term, EntryType.COMMAND, body))
         self._owed = (0, 0)
         self.now_ns = self._election_ns = now_ns
 
@@ -381,7 +381,7 @@ class Raft:
         self._saves = deque([(number, index) for number, _ in self._saves])
         return True
 
-    def ready(self) -> Ready:
+    def ready(self) -> RaftReady:
         """Return the actions to do now; see the module."""
         if self.leadership is not None:
             self.leadership.send_entries()
@@ -389,7 +389,9 @@ class Raft:
         first, last = self._handed_over + 1, self.commit_index
         committed = self.log.slice(first, last) if last >= first else ()
         self._handed_over = last
-        ready = Ready(self._send_now, save, self._send_after, first, committed, self._reads, self._refused_reads, [])
+        ready = RaftReady(
+            self._send_now, save, self._send_after, first, committed, self._reads, self._refused_reads, []
+        )
         if self.leadership is not None:
             ready.snapshots = self.leadership.take_snapshots()
         self._send_now, self._send_after, self._reads, self._refused_reads = [], [], [], []
@@ -534,7 +536,7 @@ class Raft:
         self.durable_index = min(self.durable_index, first_index - 1)
         self._saves = deque([(number, min(last, first_index - 1)) for number, last in self._saves])
 
-    def _save(self) -> Save | None:
+    def _save(self) -> RaftSave | None:
         hard_state = self.hard_state
         if self._unsaved is None and hard_state == self._saved_state:
             return None
@@ -543,8 +545,14 @@ class Raft:
         previous_term = self.log.term(first - 1)
         assert previous_term is not None, "what changes is not compacted"
         changed = hard_state if hard_state != self._saved_state else None
-        save = Save(self.next_number, changed, first, entries, previous_term)
+        save = RaftSave(self.next_number, changed, first, entries, previous_term)
         self._number = save.number
         self._saves.append((save.number, self.log.last_index))
         self._saved_state, self._unsaved = hard_state, None
         return save
+
+
+# Names of 0.1.0.
+Ready = RaftReady
+Save = RaftSave
+Settings = RaftSettings

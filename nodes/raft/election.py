@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from .core import Raft
 
 
-class Election:
+class VoteTally:
     """The votes that were granted and refused. `is_pre`: this is the pre-vote."""
 
     def __init__(self, raft: Raft, *, is_pre: bool, is_transfer: bool, because: str) -> None:
@@ -69,10 +69,14 @@ class Election:
         votes.setdefault(voter, is_granted)
         if raft.members.agree(lambda name: votes.get(name, False)):
             if self.is_pre:
-                raft.election = Election(raft, is_pre=False, is_transfer=False, because=self._because)
+                raft.election = VoteTally(raft, is_pre=False, is_transfer=False, because=self._because)
                 raft.wait_for_leader()
                 raft.election.begin()
             else:
                 raft.lead()
         elif raft.members.refuse(lambda name: not votes.get(name, True)):
             raft.follow("", because="a majority refused its vote", rule="Raft 5.2")
+
+
+# Names of 0.1.0.
+Election = VoteTally

@@ -1,7 +1,7 @@
 """Names of the members of a group.
 
-A peer that has forgotten its promises (see `zactor.replication.identity`) never votes under its old name, but asks to be
-added under a new one (thesis 4.4).
+A peer that has forgotten its promises (see `zactor.replication.identity`) never votes under its old name, but asks to
+be added under a new one (thesis 4.4).
 """
 
 from __future__ import annotations

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from zactor.actor import Actor
 from zactor.replication.judging import EachLineage, groups
 
-from .actor import Peer
+from .actor import RaftPeer
 from .core import Raft
 from .messages import LogEntry
 
@@ -38,7 +38,7 @@ class _Committed:
         self.entry_term, self.term, self.by = entry_term, term, by
 
 
-class IsSafe:
+class RaftIsSafe:
     """Election safety, log matching, leader completeness and state-machine safety, over all of a run."""
 
     is_local = True
@@ -65,7 +65,7 @@ class _Safety:
         self._last_committed = 0
         self._digests: dict[int, tuple[int, str]] = {}
 
-    def check(self, name: str, peer: Peer, raft: Raft) -> str | None:
+    def check(self, name: str, peer: RaftPeer, raft: Raft) -> str | None:
         """Describe a violation by the changes of one peer."""
         look = self._looks.get(name)
         if look is None or look.raft is not raft:
@@ -130,7 +130,7 @@ class _Safety:
         self._last_committed = max(self._last_committed, raft.commit_index)
         return None
 
-    def _states(self, look: _Look, peer: Peer) -> str | None:
+    def _states(self, look: _Look, peer: RaftPeer) -> str | None:
         """State machines that have applied equally many commands have equal states."""
         if peer.applied == look.applied:
             return None
@@ -143,11 +143,11 @@ class _Safety:
 
 def agree(actors: Actors) -> str | None:
     """All members of each group have the same committed log, have applied it, and have the same state."""
-    found = [_agree(group) for group in groups(actors, Peer)] or [_agree({})]
+    found = [_agree(group) for group in groups(actors, RaftPeer)] or [_agree({})]
     return next(filter(None, found), None)
 
 
-def _agree(group: Mapping[str, Peer]) -> str | None:
+def _agree(group: Mapping[str, RaftPeer]) -> str | None:
     peers = {peer.raft.me: peer for peer in group.values() if peer.raft is not None}
     leaders = [peer for peer in peers.values() if peer.is_serving]
     if len(leaders) != 1:
@@ -163,5 +163,9 @@ def _agree(group: Mapping[str, Peer]) -> str | None:
     return None
 
 
-def _peers(actors: Actors) -> Iterator[tuple[str, Peer]]:
-    return ((name, actor) for name, actor in actors.items() if isinstance(actor, Peer))
+def _peers(actors: Actors) -> Iterator[tuple[str, RaftPeer]]:
+    return ((name, actor) for name, actor in actors.items() if isinstance(actor, RaftPeer))
+
+
+# Names of 0.1.0.
+IsSafe = RaftIsSafe

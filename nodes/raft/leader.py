@@ -15,21 +15,21 @@ from .members import Members
 from .messages import (
     Appended,
     AppendEntries,
+    EntryType,
     Heartbeat,
     HeartbeatReply,
-    Kind,
     LogEntry,
     Rejected,
     SnapshotTaken,
     TimeoutNow,
 )
-from .progress import Progress, State
+from .progress import Progress, ProgressState
 
 if TYPE_CHECKING:
     from .core import Raft
 
 
-class Leadership:
+class RaftLeadership:
     """The time in which a peer leads, in one term. `progress` has all other members."""
 
     def __init__(self, raft: Raft) -> None:
@@ -49,7 +49,7 @@ class Leadership:
     def begin(self) -> None:
         """Append an entry of this term, which commits all before it, too (paper 5.4.2, 8)."""
         self._follow_members()
-        self._append(LogEntry(self._raft.term, Kind.EMPTY, b""))
+        self._append(LogEntry(self._raft.term, EntryType.EMPTY, b""))
         self._beat()
 
     def give_up(self) -> list[int]:
@@ -147,7 +147,7 @@ class Leadership:
         """Append a command. Return None during a transfer, or when too many bytes are not committed."""
         if self._transfer or self._uncommitted_size + len(body) > self._raft.settings.uncommitted_size_max:
             return None
-        return self._append(LogEntry(self._raft.term, Kind.COMMAND, body))
+        return self._append(LogEntry(self._raft.term, EntryType.COMMAND, body))
 
     def _append(self, entry: LogEntry) -> int:
         self._uncommitted_size += len(entry.body)
@@ -159,7 +159,7 @@ class Leadership:
             self._beat()
         last_index = self._raft.log.last_index
         for name, progress in self.progress.items():
-            if progress.next_index > last_index and progress.state is State.REPLICATE:
+            if progress.next_index > last_index and progress.state is ProgressState.REPLICATE:
                 continue
             while progress.may_send and self._send_to(name, progress):
                 pass
@@ -169,7 +169,7 @@ class Leadership:
         raft, log = self._raft, self._raft.log
         if self._needs_snapshot(name, progress):
             return False
-        if progress.next_index > log.last_index and progress.state is State.REPLICATE:
+        if progress.next_index > log.last_index and progress.state is ProgressState.REPLICATE:
             return False
         entries = log.slice(progress.next_index, log.last_index, raft.settings.append_size_max)
         self._send_append(name, progress, entries)
@@ -204,7 +204,7 @@ class Leadership:
         """
         progress.is_waiting = False
         # A window that is full may have kept it so far behind that what comes next is compacted.
-        if progress.state is State.REPLICATE and progress.inflight and not self._needs_snapshot(name, progress):
+        if progress.state is ProgressState.REPLICATE and progress.inflight and not self._needs_snapshot(name, progress):
             self._send_append(name, progress, ())
 
     def _on_appended(self, name: str, progress: Progress, index: int) -> None:
@@ -255,7 +255,7 @@ class Leadership:
     def snapshot_failed(self, name: str) -> None:
         """Find out what a peer lacks, since the snapshot could not be sent."""
         progress = self.progress.get(name)
-        if progress is not None and progress.state is State.SNAPSHOT:
+        if progress is not None and progress.state is ProgressState.SNAPSHOT:
             progress.give_up_snapshot()
 
     # --- members (thesis 4)
@@ -310,3 +310,7 @@ class Leadership:
         raft, progress = self._raft, self.progress.get(self._transfer)
         if progress is not None and progress.match_index == raft.log.last_index:
             raft.send_now(self._transfer, TimeoutNow(term=raft.term))
+
+
+# Names of 0.1.0.
+Leadership = RaftLeadership

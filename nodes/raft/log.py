@@ -12,12 +12,12 @@ from collections.abc import Iterable, Sequence
 from zactor.message import decoder, encode
 
 from .members import Members
-from .messages import Kind, LogEntry
+from .messages import EntryType, LogEntry
 
 _decode_members = decoder(Members)
 
 
-class Log:
+class RaftLog:
     """Entries from `first_index` to `last_index`; those before are in a snapshot.
 
     Of the snapshot its last index and term are known, and the members as of there.
@@ -106,7 +106,7 @@ class Log:
         """Append entries."""
         for each in entries:
             self._entries.append(each)
-            if each.kind is Kind.MEMBERS:
+            if each.kind is EntryType.MEMBERS:
                 self._members.append((self.last_index, _decode_members(each.body)))
 
     def cut(self, index: int) -> None:
@@ -152,4 +152,8 @@ class Log:
 
 def members_entry(term: int, members: Members) -> LogEntry:
     """Return the entry that names members."""
-    return LogEntry(term, Kind.MEMBERS, encode(members))
+    return LogEntry(term, EntryType.MEMBERS, encode(members))
+
+
+# Names of 0.1.0.
+Log = RaftLog

@@ -11,41 +11,41 @@ from typing import TYPE_CHECKING, Any
 from zactor.context import Later
 from zactor.errors import Failure, Refused
 from zactor.replication.bootstrap import Founding
-from zactor.replication.identity import Here, Known, genesis, has_formed
+from zactor.replication.identity import PeerIdentity, PeerMemory, genesis, has_formed
 from zactor.replication.messages import NotLeader
 
 from .core import HardState, Raft
 from .forming import first_members, with_newcomer, without_node
 from .members import NOT_NOW, Members
 from .messages import Hello, Join, Joined, NotInvited
-from .progress import State
-from .storage import Recovered, Storage
+from .progress import ProgressState
+from .storage import RaftDiskState, RaftStorage
 
 if TYPE_CHECKING:
-    from .actor import Peer
+    from .actor import RaftPeer
 
 JOIN_S = 5.0
 BEHIND_MAX = 64
 """Most entries that a learner may lack when it becomes a voter (thesis 4.2.1)."""
 
 
-class Joining(Founding["Peer", Recovered]):
+class Joining(Founding["RaftPeer", RaftDiskState]):
     """Membership of one Raft peer: finds or forms its group, adds and removes nodes."""
 
     hello = Hello()
 
-    def __init__(self, actor: Peer, storage: Storage) -> None:
+    def __init__(self, actor: RaftPeer, storage: RaftStorage) -> None:
         super().__init__(actor)
         self._storage = storage
         self._refusal = ""  # why it was not taken in, when that was last logged
         self._waiting: list[tuple[str, Later[Any]]] = []  # who joins, or ""
 
     # --- a peer that starts
-    def take_part(self, found: Recovered, known: Known) -> None:
+    def take_part(self, found: RaftDiskState, known: PeerMemory) -> None:
         """Start the actor with the state from the disk."""
         self._actor.begin(known.identity, found)
 
-    async def meet(self, heard: dict[str, Here | None]) -> None:
+    async def meet(self, heard: dict[str, PeerIdentity | None]) -> None:
         """Form the group, or ask to be added."""
         tokens = genesis(self._actor.ref.name, self._known.token, heard)
         if tokens is not None and not (self._joined.genesis and self._joined.lineage):
@@ -53,7 +53,7 @@ class Joining(Founding["Peer", Recovered]):
         elif has_formed(heard):
             await self._join(heard)
 
-    async def _join(self, heard: dict[str, Here | None]) -> None:
+    async def _join(self, heard: dict[str, PeerIdentity | None]) -> None:
         actor, identity = self._actor, self.identity
         request = Join(identity=identity, lineage=self._joined.lineage)
         for name, here in heard.items():
@@ -72,11 +72,11 @@ class Joining(Founding["Peer", Recovered]):
             actor.log.info("taken_in", by=name, identity=identity, term=joined.term)
             return
 
-    async def _write(self, members: Members, term: int) -> Recovered:
+    async def _write(self, members: Members, term: int) -> RaftDiskState:
         """Begin the journal."""
         hard_state = HardState(term)
         await self._storage.begin(members, hard_state)
-        return Recovered(hard_state, self._storage.head(members=members), [], 0, [])
+        return RaftDiskState(hard_state, self._storage.head(members=members), [], 0, [])
 
     def is_misnamed(self, raft: Raft) -> bool:
         """Return whether the group knows this node by another name than its folder does.
@@ -167,7 +167,7 @@ class Joining(Founding["Peer", Recovered]):
         assert raft.leadership is not None, "only a leader promotes"
         for name in raft.members.learners:
             progress = raft.leadership.progress.get(name)
-            if progress is None or progress.state is not State.REPLICATE:
+            if progress is None or progress.state is not ProgressState.REPLICATE:
                 continue
             if progress.match_index + BEHIND_MAX < raft.log.last_index:
                 continue

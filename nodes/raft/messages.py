@@ -14,7 +14,7 @@ import msgspec
 
 from zactor.errors import Refused
 from zactor.message import Bulk, Message
-from zactor.replication.identity import Here
+from zactor.replication.identity import PeerIdentity
 from zactor.replication.lineage import Lineage
 from zactor.replication.messages import Survived as Survived
 
@@ -28,7 +28,7 @@ Index = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 Round = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 
 
-class Kind(IntEnum):
+class EntryType(IntEnum):
     """The kind of an entry: opaque bytes, nothing (the first entry of a leader, paper 8), or new members."""
 
     COMMAND = 0
@@ -40,7 +40,7 @@ class LogEntry(msgspec.Struct, frozen=True, array_like=True):
     """One entry of the log. Raft does not look into the body of a command."""
 
     term: Term
-    kind: Kind
+    kind: EntryType
     body: Annotated[bytes, msgspec.Meta(max_length=ENTRY_SIZE_MAX)]
 
 
@@ -165,7 +165,7 @@ class SnapshotChunk(Message[int]):
     lineage: Lineage = ()
 
 
-class Hello(Message[Here]):
+class Hello(Message[PeerIdentity]):
     """Asks a peer for its identity, on behalf of one without a state."""
 
 
@@ -205,7 +205,7 @@ class Progressed(msgspec.Struct, frozen=True, array_like=True):
     silent_ns: int
 
 
-class PeerStatus(msgspec.Struct, frozen=True, array_like=True):
+class RaftStatus(msgspec.Struct, frozen=True, array_like=True):
     """The status of a peer. `applied`: commands, of which entries have many; `digest`: of its state at that place.
 
     `trouble`: why it has no leader, or keeps out of elections. `nodes`: the node of each member.
@@ -227,7 +227,7 @@ class PeerStatus(msgspec.Struct, frozen=True, array_like=True):
     nodes: dict[str, str] = {}
 
 
-class Status(Message[PeerStatus]):
+class Status(Message[RaftStatus]):
     """Asks any peer for its status."""
 
 
@@ -266,3 +266,8 @@ class StandAlone(Message[Survived]):
 
 class TakeSnapshotNow(Message[int]):
     """Writes a snapshot here, and deletes the log that it replaces. The answer is the last index of that."""
+
+
+# Names of 0.1.0.
+Kind = EntryType
+PeerStatus = RaftStatus

@@ -19,7 +19,7 @@ INFLIGHT_SIZE_MAX = 8 << 20
 """Most bytes of entries that are under way to one peer, unless a single message is larger."""
 
 
-class State(Enum):
+class ProgressState(Enum):
     """How a peer is sent entries."""
 
     PROBE = "probe"
@@ -32,7 +32,7 @@ class Progress(msgspec.Struct, eq=False):
 
     match_index: int
     next_index: int
-    state: State = State.PROBE
+    state: ProgressState = ProgressState.PROBE
     is_waiting: bool = False  # a probe is on its way
     snapshot_index: int = 0
     commit_index: int = 0  # the last that it was told
@@ -44,14 +44,14 @@ class Progress(msgspec.Struct, eq=False):
     @property
     def may_send(self) -> bool:
         """Whether another message with entries may be sent."""
-        if self.state is State.PROBE:
+        if self.state is ProgressState.PROBE:
             return not self.is_waiting
         is_open = len(self.inflight) < INFLIGHT_MAX and self.inflight_size < INFLIGHT_SIZE_MAX
-        return self.state is State.REPLICATE and is_open
+        return self.state is ProgressState.REPLICATE and is_open
 
     def sent(self, last_index: int, size: int) -> None:
         """Note that a message with entries up to there was sent."""
-        if self.state is State.PROBE:
+        if self.state is ProgressState.PROBE:
             self.is_waiting = True
             return
         self.next_index = last_index + 1
@@ -65,42 +65,46 @@ class Progress(msgspec.Struct, eq=False):
         is_news = index > self.match_index
         self.match_index = max(self.match_index, index)
         self.next_index = max(self.next_index, index + 1)
-        if self.state is State.PROBE or (self.state is State.SNAPSHOT and index >= self.snapshot_index):
-            self._become(State.REPLICATE, index + 1)
+        if self.state is ProgressState.PROBE or (self.state is ProgressState.SNAPSHOT and index >= self.snapshot_index):
+            self._become(ProgressState.REPLICATE, index + 1)
         return is_news
 
     def rejected(self, index: int, next_index: int) -> None:
         """Note that the peer has no such entry at `index`: probe next at `next_index`. Ignore an outdated refusal."""
-        if self.state is State.SNAPSHOT or index <= self.match_index:
+        if self.state is ProgressState.SNAPSHOT or index <= self.match_index:
             return
-        if self.state is State.PROBE and index != self.next_index - 1:
+        if self.state is ProgressState.PROBE and index != self.next_index - 1:
             return
-        self._become(State.PROBE, max(self.match_index + 1, min(next_index, index)))
+        self._become(ProgressState.PROBE, max(self.match_index + 1, min(next_index, index)))
 
     def contradicts(self, index: int, agreed: int) -> bool:
         """Return whether a refusal at `index`, of a log that agrees at most up to `agreed`, denies what the peer has
         acknowledged. Then its folder is an older copy.
         """
-        if self.state is State.PROBE and index == self.next_index - 1 == self.match_index:
+        if self.state is ProgressState.PROBE and index == self.next_index - 1 == self.match_index:
             return True
         return agreed < self.match_index < index
 
     def lost(self) -> None:
         """Note that the peer may have lost entries that it acknowledged: probe again where the logs agree."""
         self.match_index = 0
-        if self.state is State.REPLICATE:
-            self._become(State.PROBE, self.next_index)
+        if self.state is ProgressState.REPLICATE:
+            self._become(ProgressState.PROBE, self.next_index)
 
     def send_snapshot(self, index: int) -> None:
         """Note that the peer needs the snapshot up to `index`."""
-        self._become(State.SNAPSHOT, index + 1)
+        self._become(ProgressState.SNAPSHOT, index + 1)
         self.snapshot_index = index
 
     def give_up_snapshot(self) -> None:
         """Find out what the peer lacks, since the snapshot could not be sent."""
-        self._become(State.PROBE, self.match_index + 1)
+        self._become(ProgressState.PROBE, self.match_index + 1)
 
-    def _become(self, state: State, next_index: int) -> None:
+    def _become(self, state: ProgressState, next_index: int) -> None:
         self.state, self.next_index, self.is_waiting = state, next_index, False
         self.inflight.clear()
         self.inflight_size = 0
+
+
+# Names of 0.1.0.
+State = ProgressState

@@ -17,7 +17,7 @@ from .core import HardState
 from .messages import LogEntry
 
 
-class Written(msgspec.Struct, frozen=True, array_like=True):
+class RaftRecord(msgspec.Struct, frozen=True, array_like=True):
     """One record: `entries` follow on an entry with that index and term. `has_more`: the next one goes on with it."""
 
     hard_state: HardState
@@ -40,7 +40,7 @@ class Written(msgspec.Struct, frozen=True, array_like=True):
         return self.entries[-1].term, self.previous_index + len(self.entries)
 
 
-class Replay:
+class LogRecovery:
     """The log and the hard state as of the records so far. `index`, `term`: of the snapshot that the log will follow.
 
     `is_known`: a record came after the last hole, so that the hard state, and how the log ended, is known.
@@ -58,7 +58,7 @@ class Replay:
         """Note a hole in the records."""
         self.is_known = False
 
-    def take(self, record: Written) -> None:
+    def take(self, record: RaftRecord) -> None:
         """Add a record, if it follows on the known entries."""
         self._hard_state = record.hard_state
         if not (record.is_carried and record.has_more):
@@ -78,7 +78,7 @@ class Replay:
             return (index, term) == self._start
         return self._entries[place - 1].term == term
 
-    def _append(self, record: Written) -> None:
+    def _append(self, record: RaftRecord) -> None:
         assert self._start is not None
         first = record.previous_index - self._start[0]
         if not record.is_carried:
@@ -119,3 +119,8 @@ class Replay:
         if self._entries:
             index, term = index + len(self._entries), self._entries[-1].term
         return (term, index) == self._ended
+
+
+# Names of 0.1.0.
+Written = RaftRecord
+Replay = LogRecovery

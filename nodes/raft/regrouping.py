@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING
 from zactor.replication.regrouping import Regrouping
 
 from .membership import BEHIND_MAX
-from .progress import Progress, State
+from .progress import Progress, ProgressState
 
 if TYPE_CHECKING:
-    from .actor import Peer  # noqa: F401 - the base class names it
+    from .actor import RaftPeer  # noqa: F401 - the base class names it
 
 
-class RaftRegrouping(Regrouping["Peer"]):
+class RaftRegrouping(Regrouping["RaftPeer"]):
     """Adds nodes as learners, and removes several nodes in one joint change."""
 
     @property
@@ -52,7 +52,8 @@ class RaftRegrouping(Regrouping["Peer"]):
         if progress is None or (node in self.voters and not progress.round):
             return False
         is_late = (
-            progress.state is not State.REPLICATE and progress.match_index + BEHIND_MAX < self._actor.core.commit_index
+            progress.state is not ProgressState.REPLICATE
+            and progress.match_index + BEHIND_MAX < self._actor.core.commit_index
         )
         return is_late or node not in self.voters
 

@@ -1,4 +1,4 @@
-"""Snapshots of Raft, which replace the beginning of its log (paper 7). `zactor.replication.snapshot_transfer` takes and sends
+"""Snapshots of Raft, which replace the beginning of its log (paper 7). `snapshot_transfer.py` takes and sends
 them.
 """
 
@@ -11,18 +11,18 @@ from zactor.message import Ref
 
 from .core import Raft
 from .messages import SnapshotChunk, SnapshotTaken
-from .storage import RaftHead, Storage
+from .storage import RaftHead, RaftStorage
 
 if TYPE_CHECKING:
-    from .actor import Peer
+    from .actor import RaftPeer
 
 
-class Cut:
+class RaftSnapshots:
     """Links the snapshots of one peer with its log."""
 
     rule = "Raft 7"
 
-    def __init__(self, actor: Peer, storage: Storage) -> None:
+    def __init__(self, actor: RaftPeer, storage: RaftStorage) -> None:
         self._actor = actor
         self._storage = storage
 
@@ -91,3 +91,7 @@ class Cut:
                 await storage.switch(head, raft.hard_state, ())
             actor.log.info("snapshot_installed", index=head.index, by=source, rule=self.rule)
         actor.send_to(source, SnapshotTaken(term=raft.term, last_index=head.index))
+
+
+# Names of 0.1.0.
+Cut = RaftSnapshots

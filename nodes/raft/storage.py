@@ -2,7 +2,7 @@
 beginning (paper 5.1 "persistent state", 7; the log and the votes in one stream: thesis 10.2).
 
 Each record has the whole hard state. A start uses the newest complete snapshot, and the entries behind it from the
-journals. `Replay` interprets the records, also around a hole. The rest is in `zactor.replication.logfiles`.
+journals. `LogRecovery` interprets the records, also around a hole. The rest is in `zactor.replication.logfiles`.
 """
 
 from __future__ import annotations
@@ -14,23 +14,23 @@ import msgspec
 
 from zactor.errors import Corrupt
 from zactor.message import decoder, encode
-from zactor.replication.identity import Known, write_down
+from zactor.replication.identity import PeerMemory, write_down
 from zactor.replication.logfiles import MEND, PART_SIZE_MAX, LogFiles
 from zactor.replication.snapshots import JOURNAL, SNAPSHOT, numbers, read_snapshot
 from zactor.storage.disk import Disk
 from zactor.storage.journal import Hole
 
-from .core import HardState, Save
+from .core import HardState, RaftSave
 from .members import Members
 from .messages import LogEntry
-from .recovery import Replay, Written
+from .recovery import LogRecovery, RaftRecord
 
 FORMAT = 2
 """The version of the format. Since 2, a record of a session may hold several changes."""
 ENTRY_OVERHEAD = 32
 
 
-class Begin(msgspec.Struct, frozen=True, array_like=True):
+class RaftJournalHead(msgspec.Struct, frozen=True, array_like=True):
     """The first record of a journal. `members` are those of the very first; later ones are in snapshot and log."""
 
     format: int
@@ -54,7 +54,7 @@ class RaftHead(msgspec.Struct, frozen=True, array_like=True):
     time_ns: int
 
 
-class Recovered(msgspec.Struct, frozen=True):
+class RaftDiskState(msgspec.Struct, frozen=True):
     """The state found on the disk: the snapshot's head (`index` 0: there is none), the entries behind it, and
     irregularities.
     """
@@ -66,12 +66,12 @@ class Recovered(msgspec.Struct, frozen=True):
     damaged: list[str]
 
 
-_decode_begin = decoder(Begin)
+_decode_begin = decoder(RaftJournalHead)
 _decode_head = decoder(RaftHead)
-_decode_written = decoder(Written)
+_decode_written = decoder(RaftRecord)
 
 
-class Storage(LogFiles[RaftHead]):
+class RaftStorage(LogFiles[RaftHead]):
     """The files of one peer."""
 
     format = FORMAT
@@ -81,12 +81,12 @@ class Storage(LogFiles[RaftHead]):
     _members: Members | None = None  # that the very first journal begins with
     _is_told = False  # what the newest journal begins with is all there
 
-    def first_record(self, number: int) -> Begin:
+    def first_record(self, number: int) -> RaftJournalHead:
         """Return the first record of the journal with that number."""
-        return Begin(FORMAT, number, self._machine, self._members if number == 1 else None)
+        return RaftJournalHead(FORMAT, number, self._machine, self._members if number == 1 else None)
 
     # --- after a start
-    async def recover(self, restore: Callable[[Iterable[bytes]], None]) -> Recovered | None:
+    async def recover(self, restore: Callable[[Iterable[bytes]], None]) -> RaftDiskState | None:
         """Give the newest whole snapshot to `restore` and return what follows on it; None if nothing was begun here.
 
         All of it is durable then. Raises `Corrupt` where no answer would be safe, and says what to do.
@@ -95,7 +95,7 @@ class Storage(LogFiles[RaftHead]):
         damaged: list[str] = []
         head = await self._restore(numbers(names, SNAPSHOT), restore, damaged)
         journals = _in_a_row(numbers(names, JOURNAL), self.snapshot_number or 1)
-        replay = Replay(head.index, head.term) if head is not None else Replay(0, 0)
+        replay = LogRecovery(head.index, head.term) if head is not None else LogRecovery(0, 0)
         members, torn_size = await self._read_journals(journals, replay, damaged)
         if not replay.is_known and head is None and not damaged:
             return None
@@ -107,7 +107,7 @@ class Storage(LogFiles[RaftHead]):
         if damaged or not self._is_told:
             await self._tell_anew(head, replay)
         await self._settle()
-        return Recovered(replay.hard_state, head, replay.entries, torn_size, damaged)
+        return RaftDiskState(replay.hard_state, head, replay.entries, torn_size, damaged)
 
     async def _restore(
         self, snapshots: list[int], restore: Callable[[Iterable[bytes]], None], damaged: list[str]
@@ -125,7 +125,7 @@ class Storage(LogFiles[RaftHead]):
         return None
 
     async def _read_journals(
-        self, journals: list[int], replay: Replay, damaged: list[str]
+        self, journals: list[int], replay: LogRecovery, damaged: list[str]
     ) -> tuple[Members | None, int]:
         """Replay them. Returns the members that the first of all journals begins with, and the bytes of torn ends."""
         members: Members | None = None
@@ -146,7 +146,7 @@ class Storage(LogFiles[RaftHead]):
             replay.lose()
         return members, torn_size
 
-    async def _read_journal(self, number: int, replay: Replay, damaged: list[str]) -> Begin | None:
+    async def _read_journal(self, number: int, replay: LogRecovery, damaged: list[str]) -> RaftJournalHead | None:
         records = await self._open(number).salvage()
         begin = self._check_begin(records[0], number) if records and isinstance(records[0], bytes) else None
         self._is_told = False
@@ -155,20 +155,20 @@ class Storage(LogFiles[RaftHead]):
                 damaged.append(f"{self._journal.file}: {each.size} bytes at offset {each.offset}")
                 replay.lose()
             else:
-                written: Written = self._decoded(_decode_written, each, self._journal.file)
+                written: RaftRecord = self._decoded(_decode_written, each, self._journal.file)
                 replay.take(written)
                 self._is_told = self._is_told or not written.has_more
         return begin
 
-    async def _tell_anew(self, head: RaftHead, replay: Replay) -> None:
+    async def _tell_anew(self, head: RaftHead, replay: LogRecovery) -> None:
         """All that follows on the snapshot, and what is owed: so that what comes now does not follow on a hole."""
         if not self._journal.size:  # its name was durable, and nothing in it
             await self._append_first(self._journal, self.number)
         await self._carry(self._journal, _carried(replay.hard_state, head, replay.entries))
 
-    def _check_begin(self, payload: bytes, number: int) -> Begin:
+    def _check_begin(self, payload: bytes, number: int) -> RaftJournalHead:
         file = f"{JOURNAL}{number}"
-        begin: Begin = self._decoded(_decode_begin, payload, file)
+        begin: RaftJournalHead = self._decoded(_decode_begin, payload, file)
         self._check_origin(file, begin.format, begin.machine)
         if begin.number != number:
             raise Corrupt(f"{file} was written as number {begin.number}; {MEND}")
@@ -180,7 +180,7 @@ class Storage(LogFiles[RaftHead]):
         self._members = members
         await self._begin(_carried(hard_state, self.head(members=members), ()))
 
-    def save(self, hard_state: HardState, save: Save) -> None:
+    def save(self, hard_state: HardState, save: RaftSave) -> None:
         """Put a save into the page cache, with the whole hard state. A commit makes it last; see `cut`.
 
         It is one record, unless one cannot hold it: then a crash may keep the first of them. A failure is one.
@@ -208,8 +208,8 @@ async def found_alone(
 
     It begins with the snapshot of that number, and not before that one is whole. Raises `DiskFull`.
     """
-    await write_down(disk, Known(token, node, {node: token}))
-    storage = Storage(disk, machine)
+    await write_down(disk, PeerMemory(token, node, {node: token}))
+    storage = RaftStorage(disk, machine)
     storage.number = number - 1
     await storage.prepare()
     head = storage.head(1, 1, members=Members((node,)), applied=applied, time_ns=time_ns)
@@ -217,14 +217,14 @@ async def found_alone(
     await storage.write_snapshot(head, state)
 
 
-def _carried(hard_state: HardState, head: RaftHead, tail: Sequence[LogEntry]) -> Iterator[Written]:
+def _carried(hard_state: HardState, head: RaftHead, tail: Sequence[LogEntry]) -> Iterator[RaftRecord]:
     """Return the first records of a journal that follows on a snapshot with that head."""
     return _records(hard_state, head.index, head.term, tail, is_carried=True)
 
 
 def _records(
     hard_state: HardState, index: int, term: int, entries: Sequence[LogEntry], *, is_carried: bool
-) -> Iterator[Written]:
+) -> Iterator[RaftRecord]:
     """Yield the records for entries that follow on that index and term: mostly one."""
     begin = 0
     while True:
@@ -235,7 +235,7 @@ def _records(
                 break
             end += 1
         has_more = end < len(entries)
-        yield Written(hard_state, index + begin, term, tuple(entries[begin:end]), is_carried, has_more)
+        yield RaftRecord(hard_state, index + begin, term, tuple(entries[begin:end]), is_carried, has_more)
         if not has_more:
             return
         begin, term = end, entries[end - 1].term
@@ -250,3 +250,9 @@ def _in_a_row(journals: list[int], first: int) -> list[int]:
 
 
 Head = RaftHead  # the former name, which programs may import
+
+
+# Names of 0.1.0.
+Begin = RaftJournalHead
+Recovered = RaftDiskState
+Storage = RaftStorage

@@ -8,8 +8,8 @@ from zactor.message import Message, Ref, Refs
 from zactor.replication.identity import node_of
 from zactor.units import Duration
 
-from .admin import Operator
-from .messages import AddPeer, PeerStatus, RemovePeer, Status, TakeSnapshotNow, Transfer
+from .admin import RaftAdmin
+from .messages import AddPeer, RaftStatus, RemovePeer, Status, TakeSnapshotNow, Transfer
 
 LEAST = 3
 """The least number of voters in a group."""
@@ -19,7 +19,7 @@ class Change(Message[None]):
     """A timer message: change something."""
 
 
-class Restless(Actor):
+class RaftOperator(Actor):
     """An operator who changes the group of `peers` about every `pause`."""
 
     peers: Refs[Status | Transfer | AddPeer | RemovePeer | TakeSnapshotNow]
@@ -32,7 +32,7 @@ class Restless(Actor):
     @on(interleave=True)
     async def change(self, message: Change) -> None:  # noqa: ARG002 - it has no fields
         """Change something, again and again."""
-        operator = Operator(self, self.peers)
+        operator = RaftAdmin(self, self.peers)
         while True:
             await self.sleep(self.pause * (1 + self.rng.getrandbits(8)) / (128 * 1e9))
             try:
@@ -40,7 +40,7 @@ class Restless(Actor):
             except Failure as error:
                 self.log.info("change_refused", because=str(error))
 
-    async def _change(self, operator: Operator) -> None:
+    async def _change(self, operator: RaftAdmin) -> None:
         peer, dice = self._any(), self.rng.getrandbits(3)
         if dice < 2:
             await operator.transfer(peer.name)
@@ -49,9 +49,9 @@ class Restless(Actor):
         else:
             await self._change_members(operator, peer.name)
 
-    async def _change_members(self, operator: Operator, name: str) -> None:
+    async def _change_members(self, operator: RaftAdmin, name: str) -> None:
         """Add a node that is missing, or else remove one if enough remain."""
-        found = [each for _, each in await operator.status() if isinstance(each, PeerStatus)]
+        found = [each for _, each in await operator.status() if isinstance(each, RaftStatus)]
         if not found:
             return
         members = max(found, key=lambda each: (each.commit_index, each.term)).members
@@ -64,3 +64,7 @@ class Restless(Actor):
 
     def _any(self) -> Ref[Status | Transfer | AddPeer | RemovePeer | TakeSnapshotNow]:
         return self.peers[self.rng.getrandbits(16) % len(self.peers)]
+
+
+# Names of 0.1.0.
+Restless = RaftOperator

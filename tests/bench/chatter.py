@@ -15,7 +15,7 @@ from pathlib import Path
 from zactor import Actor, Message, Ref, on
 from zactor.sim import swarm
 from zactor.sim.heap import SECOND_NS, Heap
-from zactor.sim.launcher import Launcher
+from zactor.sim.launcher import SimLauncher
 from zactor.sim.nemesis import Nemesis
 from zactor.sim.world import Knobs, Simulation
 from zactor.topology.read import read
@@ -115,7 +115,7 @@ def _seed(seed: int, faults: tuple[Fault, ...]) -> tuple[int, int]:
     """Events and nanoseconds of one seed. Raises RuntimeError when there were not as many as there should be."""
     topology = read(TOPOLOGY, Path(__file__).with_name("chatter.yaml"))
     sim = Simulation(seed, Knobs(latency_ns=int(LATENCY_S * 1e9), jitter_ns=int(JITTER_S * 1e9)), PEER_TIMEOUT_NS)
-    launcher = Launcher(sim, topology)
+    launcher = SimLauncher(sim, topology)
     nemesis = Nemesis(sim, launcher, None)
     launcher.start()
     while not launcher.all_ready():

@@ -122,7 +122,7 @@ class Ours:
 
     async def begin(self, fault: Fault, name: str) -> None:
         if fault == "cut off":
-            await asyncio.to_thread(ask_launcher, self.home, control.Fault("cut", (name,), GIVE_UP_S))
+            await asyncio.to_thread(ask_launcher, self.home, control.FaultRequest("cut", (name,), GIVE_UP_S))
         else:
             _signal(self._pid(name), fault)
 

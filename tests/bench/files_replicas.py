@@ -8,8 +8,8 @@ import signal
 import time
 
 from nodes.files.clients.client import FilesClient
-from nodes.raft.admin import Operator
-from nodes.raft.messages import PeerStatus
+from nodes.raft.admin import RaftAdmin
+from nodes.raft.messages import RaftStatus
 from tests.bench.content import Source
 from tests.bench.harness import Bar, Row
 from tests.bench.kernel import HERE, topology
@@ -36,7 +36,7 @@ class Interrupted:
             metadata = [client.ref(name) for name in client.book.nodes if name.startswith("metadata")]
             files, watching = FilesClient(client, metadata), FilesClient(client, metadata)
             put = asyncio.create_task(files.put(Source(self._size), PATH, size=self._size))
-            killing = asyncio.create_task(self._kill(client, Operator(client, metadata)))
+            killing = asyncio.create_task(self._kill(client, RaftAdmin(client, metadata)))
             longest_s = 0.0
             while not put.done():
                 began_s = time.perf_counter()
@@ -49,10 +49,10 @@ class Interrupted:
             await files.close()
             return longest_s
 
-    async def _kill(self, client: AsyncClient, operator: Operator) -> None:
+    async def _kill(self, client: AsyncClient, operator: RaftAdmin) -> None:
         await asyncio.sleep(KILL_AFTER_S)
         status = await operator.status()
-        leader = next(name for name, peer in status if isinstance(peer, PeerStatus) and peer.role == "leader")
+        leader = next(name for name, peer in status if isinstance(peer, RaftStatus) and peer.role == "leader")
         pid = client.book.processes[leader].pid
         assert pid is not None, "it runs"
         os.kill(pid, signal.SIGKILL)

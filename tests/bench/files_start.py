@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 
 from nodes.files.clients.client import FilesClient
-from nodes.raft.admin import Operator
+from nodes.raft.admin import RaftAdmin
 from tests.bench.costs import memory_bytes
 from tests.bench.harness import Bar, Row, figure_of
 from tests.bench.kernel import HERE, zactor
@@ -74,7 +74,7 @@ class ManyFiles:
     async def _longest_silence(self, client: AsyncClient, files: FilesClient) -> float:
         """Seconds between two answers while a snapshot of all files is written."""
         metadata = client.ref("metadata")
-        taken = asyncio.ensure_future(Operator(client, (metadata,)).snapshot(metadata))
+        taken = asyncio.ensure_future(RaftAdmin(client, (metadata,)).snapshot(metadata))
         longest_s = 0.0
         while not taken.done():
             began_s = time.perf_counter()

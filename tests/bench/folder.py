@@ -17,7 +17,7 @@ class Folder(context.Disk):
 
     def __init__(self, path: Path) -> None:
         super().__init__(SimpleNamespace(folder=""))
-        self._files = disk.Folder(path, lambda: None)
+        self._files = disk.LiveFolder(path, lambda: None)
         self._dirty: dict[str, None] = {}
 
     def _begin(self, operation: Any, dirty: str | None = None) -> Awaitable[Any]:

@@ -64,7 +64,7 @@ async def _slow_one(run: Path) -> None:
     async with AsyncClient(run / "book.json") as client:
         leader = await failover.Ours(run, client, home.name, Status()).leader()
         slow = next(name for name in client.names(failover.STORE) if name != leader)
-    fault = control.Fault("slow", (slow,), failover.GIVE_UP_S, by_ns=SLOW_NS)
+    fault = control.FaultRequest("slow", (slow,), failover.GIVE_UP_S, by_ns=SLOW_NS)
     await asyncio.to_thread(ask_launcher, home, fault)
 
 

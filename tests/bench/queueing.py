@@ -19,7 +19,7 @@ from heapq import heappop, heappush
 from itertools import product
 from typing import Any, NamedTuple
 
-from nodes.balancer.core import Balancer, Settings
+from nodes.balancer.core import Balancer, BalancerSettings
 from nodes.balancer.policies import BY_NAME
 from nodes.balancer.workers import Request, Worker
 from zactor.errors import ActorFailed
@@ -99,7 +99,7 @@ class Trial:
         rate = cell.load * sum(1 / each.factor for each in self._servers.values()) / MEAN_NS
         self._every_ns = 1 / rate
         self._plan(requests / rate)
-        settings = Settings(count_max=1 << 30, size_max=1 << 60, target_ns=FOREVER_NS)
+        settings = BalancerSettings(count_max=1 << 30, size_max=1 << 60, target_ns=FOREVER_NS)
         self._balancer = Balancer(BY_NAME[policy](), settings, random.Random(seed + 2), 0)
         for server in self._servers.values():
             server.worker = self._balancer.join(server.name, 1.0 if is_blind else 1 / server.factor, host=server)

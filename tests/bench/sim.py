@@ -27,7 +27,7 @@ from zactor.judges.linearizability import LINEARIZABLE, judge_order
 from zactor.judges.models import BUILT_IN
 from zactor.sim import runner, swarm
 from zactor.sim.heap import Heap
-from zactor.sim.runner import Plan, Result
+from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.sim.shrink import shrink
 from zactor.topology.model import Topology
 from zactor.topology.trials import Fault
@@ -124,7 +124,7 @@ def shrinking() -> Row:
     return Row(f"shrink {len(plan.faults)} faults to at most {FAULTS_LEFT_MAX}", "s", measure, bar=Bar(ours=60))
 
 
-def planted_failure() -> tuple[Topology, Plan, Result]:
+def planted_failure() -> tuple[Topology, SeedPlan, SeedResult]:
     """The first seed in which the careless register is noticed. Raises RuntimeError if there is none."""
     topology = stage.topology(faults="", register="careless: true", limit=str(FAULTS_MIN))
     for seed in range(SEED, SEED + SEEDS_MAX):
@@ -136,7 +136,7 @@ def planted_failure() -> tuple[Topology, Plan, Result]:
     raise RuntimeError(f"{SEEDS_MAX} seeds do not find the planted mistake; the last one is {result.verdict}")
 
 
-def _many_faults(plan: Plan) -> tuple[Fault, ...]:
+def _many_faults(plan: SeedPlan) -> tuple[Fault, ...]:
     """Several schedules at once, of everything that the register could survive if it were careful."""
     kinds = SURVIVED.split()
     clients = [f"@client-{number}" for number in plan.clients]

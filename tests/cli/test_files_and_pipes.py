@@ -14,7 +14,7 @@ from zactor.cli.environment import check_launcher
 from zactor.cli.main import run
 from zactor.cli.message_args import build_message
 from zactor.errors import UserError
-from zactor.home.folders import Home, Lock
+from zactor.home.folders import Home, LockFile
 from zactor.topology.read import read
 
 TOPOLOGY = "name: piped\r\nnodes: {a: {kind: hello.greeter}}\r\n"
@@ -103,7 +103,7 @@ def test_a_topology_can_be_piped(
 
 
 def test_an_older_launcher_gets_no_keys_that_it_would_pass_over(tmp_path: Path) -> None:
-    home, lock = Home(tmp_path, "piped"), Lock(1, "run", "piped", "t.yaml")
+    home, lock = Home(tmp_path, "piped"), LockFile(1, "run", "piped", "t.yaml")
     home.run_folder("run").mkdir(parents=True)
     (home.run_folder("run") / "run.json").write_text('{"name": "piped"}')
 

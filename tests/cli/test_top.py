@@ -10,13 +10,13 @@ import pytest
 
 from tests.cli.terminal import Terminal
 from tests.cli.transcript import TIMEOUT_S
-from zactor.cli.commands.top import Look, Row, between
+from zactor.cli.commands.top import RunSample, TopRow, between
 from zactor.errors import UserError
 
 S = 1_000_000_000
 
 
-def look(now_ns: int, *, incarnation: int = 1, node: str = "a", answers: bool = True, **actor: Any) -> Look:
+def look(now_ns: int, *, incarnation: int = 1, node: str = "a", answers: bool = True, **actor: Any) -> RunSample:
     """A process `p` with one node."""
     about: dict[str, Any] = {"name": node, "handled": 0, "busy_ns": 0, "status": ""} | actor
     books = dict.fromkeys(("sent", "handled", "dead", "queued", "outbox"), about["handled"])
@@ -36,10 +36,10 @@ def look(now_ns: int, *, incarnation: int = 1, node: str = "a", answers: bool = 
         "restarts": 1,
     }
     row |= {"last_error": None if answers else "no answer for 1 s", "process_restarts": incarnation - 1}
-    return Look([row], {"p": process} if answers else {})
+    return RunSample([row], {"p": process} if answers else {})
 
 
-def row(before: Look, after: Look) -> Row:
+def row(before: RunSample, after: RunSample) -> TopRow:
     return between(before, after).rows[0]
 
 
@@ -56,7 +56,7 @@ def test_rates_are_by_the_clock_of_the_process() -> None:
     [look(2 * S, incarnation=2, handled=150), look(2 * S, handled=50), look(2 * S, node="b"), look(S, answers=False)],
     ids=["its process is another", "it was made anew", "it was not there", "no answer"],
 )
-def test_what_cannot_be_known_has_no_rate(after: Look) -> None:
+def test_what_cannot_be_known_has_no_rate(after: RunSample) -> None:
     found = row(look(S, handled=100), after)
 
     assert (found.handled_per_s, found.busy) == (None, None)

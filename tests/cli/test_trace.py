@@ -12,7 +12,7 @@ from zactor.debug.formatting import Contents
 from zactor.debug.trace import Hop
 from zactor.kernel.layouts import layout_of
 from zactor.message import Message, Ref, encode
-from zactor.recording.scan import About
+from zactor.recording.scan import RecordingFacts
 
 
 class Join(Message[None]):
@@ -24,6 +24,6 @@ def test_refs_and_paths_are_shown_like_other_fields() -> None:
     body = msgspec.Raw(encode(Join(member=Ref("store/0"), folder=Path("new"))))
     hop = Hop(1, 0, 1, Join.wire, "caller", "store", body)
     contents = Contents()
-    contents.add(About(layouts={Join.wire: layout_of(Join)}))
+    contents.add(RecordingFacts(layouts={Join.wire: layout_of(Join)}))
 
     assert _text(hop, contents) == 'Join(member="store/0", folder="new")'

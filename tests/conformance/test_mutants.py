@@ -15,8 +15,8 @@ from zactor.errors import Failure
 from zactor.kernel import Kernel
 from zactor.kernel.cell import NOTHING
 from zactor.kernel.cycles import Cycles
-from zactor.kernel.life import Life
-from zactor.kernel.link import Link, Lost
+from zactor.kernel.life import Lifecycle
+from zactor.kernel.link import PeerLink, SessionLost
 from zactor.kernel.mailroom import Mailroom
 from zactor.kernel.peers import Peers
 from zactor.kernel.waits import Waits
@@ -124,13 +124,13 @@ def watchers_are_not_told_of_a_return(patch: Patch) -> None:
 
 @found_by("crash")
 def watchers_are_told_everything_twice(patch: Patch) -> None:
-    notice = Life.notice
+    notice = Lifecycle.notice
 
-    def mutated(self: Life, *arguments: Any) -> None:
+    def mutated(self: Lifecycle, *arguments: Any) -> None:
         notice(self, *arguments)
         notice(self, *arguments)
 
-    patch.setattr(Life, "notice", mutated)
+    patch.setattr(Lifecycle, "notice", mutated)
 
 
 @found_by("flood")
@@ -153,7 +153,7 @@ def who_finds_no_room_is_told_that_it_was_taken(patch: Patch) -> None:
 def the_last_frame_is_taken_first(patch: Patch) -> None:
     take = Mailroom.take
 
-    def mutated(self: Mailroom, link: Link, frame: Any, size: int, blobs: Any) -> None:
+    def mutated(self: Mailroom, link: PeerLink, frame: Any, size: int, blobs: Any) -> None:
         frame.letters.reverse()
         take(self, link, frame, size, blobs)
 
@@ -169,7 +169,7 @@ def nobody_hears_that_there_is_room_again(patch: Patch) -> None:
 def a_frame_is_taken_twice(patch: Patch) -> None:
     take = Mailroom.take
 
-    def mutated(self: Mailroom, link: Link, frame: Any, size: int, blobs: Any) -> None:
+    def mutated(self: Mailroom, link: PeerLink, frame: Any, size: int, blobs: Any) -> None:
         take(self, link, frame, size, blobs)
         if link.mail.received == frame.sequence == 7:
             take(self, link, frame, size, blobs)
@@ -181,7 +181,7 @@ def a_frame_is_taken_twice(patch: Patch) -> None:
 def a_frame_is_lost(patch: Patch) -> None:
     take = Mailroom.take
 
-    def mutated(self: Mailroom, link: Link, frame: Any, size: int, blobs: Any) -> None:
+    def mutated(self: Mailroom, link: PeerLink, frame: Any, size: int, blobs: Any) -> None:
         if not (link.mail.received == frame.sequence == 7):
             take(self, link, frame, size, blobs)
 
@@ -190,13 +190,13 @@ def a_frame_is_lost(patch: Patch) -> None:
 
 @found_by("actor_restart")
 def a_restart_empties_the_mailbox(patch: Patch) -> None:
-    suspend = Life._suspend
+    suspend = Lifecycle._suspend
 
-    def mutated(self: Life, cell: Any, *arguments: Any) -> None:
+    def mutated(self: Lifecycle, cell: Any, *arguments: Any) -> None:
         cell.mailbox.clear()
         suspend(self, cell, *arguments)
 
-    patch.setattr(Life, "_suspend", mutated)
+    patch.setattr(Lifecycle, "_suspend", mutated)
 
 
 @found_by("actor_restart")
@@ -206,36 +206,36 @@ def timers_outlive_their_actor(patch: Patch) -> None:
 
 @found_by("actor_restart")
 def promises_are_forgotten_with_their_actor(patch: Patch) -> None:
-    abandon = Life._abandon
+    abandon = Lifecycle._abandon
 
-    def mutated(self: Life, cell: Any, *arguments: Any) -> None:
+    def mutated(self: Lifecycle, cell: Any, *arguments: Any) -> None:
         cell.laters = None
         abandon(self, cell, *arguments)
 
-    patch.setattr(Life, "_abandon", mutated)
+    patch.setattr(Lifecycle, "_abandon", mutated)
 
 
 @found_by("process_restart")
 def what_is_lost_with_a_process_is_not_counted(patch: Patch) -> None:
-    end = Link._end
+    end = PeerLink._end
 
-    def mutated(self: Link, *arguments: Any, **options: Any) -> Lost:
+    def mutated(self: PeerLink, *arguments: Any, **options: Any) -> SessionLost:
         return end(self, *arguments, **options)._replace(waiting=0, under_way=0)
 
-    patch.setattr(Link, "_end", mutated)
+    patch.setattr(PeerLink, "_end", mutated)
 
 
 @found_by("process_restart")
 def the_next_incarnation_gets_the_mail_of_the_last(patch: Patch) -> None:
-    end = Link._end
+    end = PeerLink._end
 
-    def mutated(self: Link, *arguments: Any, **options: Any) -> Lost:
+    def mutated(self: PeerLink, *arguments: Any, **options: Any) -> SessionLost:
         batch = self.mail.batch
         lost = end(self, *arguments, **options)
         self.mail.batch = batch
         return lost._replace(waiting=0, under_way=0)
 
-    patch.setattr(Link, "_end", mutated)
+    patch.setattr(PeerLink, "_end", mutated)
 
 
 @found_by("pause")

@@ -21,7 +21,7 @@ from zactor import Actor, Ref, on
 from zactor.debug.replay import Replay
 from zactor.debug.whatif import WhatIf
 from zactor.message import encode
-from zactor.recording.values import VALUE, Unfrozen, decode_entries, thaw
+from zactor.recording.values import VALUE, NotRecordable, decode_entries, thaw
 
 T = TypeVar("T")
 NOON = dt.datetime(2026, 1, 2, 12, tzinfo=dt.timezone(dt.timedelta(hours=2)))
@@ -161,7 +161,7 @@ def test_a_question_that_was_never_asked_ends_it(tmp_path: Path) -> None:
 def test_a_recording_cannot_have_a_function_called(tmp_path: Path, tag: str, name: tuple[str, str]) -> None:
     value = msgspec.msgpack.Ext(VALUE, encode((tag, *name, [str(tmp_path / "made")], "", "", "")))
 
-    with pytest.raises(Unfrozen):
+    with pytest.raises(NotRecordable):
         thaw(decode_entries(encode([value])))
 
     assert not list(tmp_path.iterdir())

@@ -12,11 +12,11 @@ import pytest
 from zactor import Actor, Message, Ref, on
 from zactor.cli.replaycode import Project
 from zactor.debug.replay import Replay
-from zactor.debug.requests import Request
-from zactor.debug.run import Run
+from zactor.debug.requests import RequestMessages
+from zactor.debug.run import RunFolder
 from zactor.debug.trace import Traces
 from zactor.debug.whatif import WhatIf
-from zactor.debug.where import Condition
+from zactor.debug.where import WhereCondition
 from zactor.errors import UserError
 from zactor.message import Opaque, format_id
 from zactor.recording.file import FORMAT, HEAD, Mapped, Recording, read
@@ -134,7 +134,7 @@ def recorded(folder: Path, count: int, *processes: dict[str, type[Actor]], size:
 
 
 def last(traces: Traces, name: str, *conditions: str) -> Any:
-    return traces.last_of(name, [Condition(each) for each in conditions])
+    return traces.last_of(name, [WhereCondition(each) for each in conditions])
 
 
 @pytest.mark.parametrize(
@@ -178,7 +178,7 @@ def test_the_events_of_a_part_of_a_request_are_found_over_messages_that_logged_n
     begin = last(traces, "Begin")
 
     def shown(number: int) -> list[Any]:
-        request = Request(tmp_path, number)
+        request = RequestMessages(tmp_path, number)
         return [event.get("number", event["event"]) for event in events if request.has(event)]
 
     assert shown(begin) == ["begun", 0, 1, 2]
@@ -237,7 +237,7 @@ def test_timers_and_messages_of_durable_actors_have_their_types_and_fields(order
 
     assert (timer.id, timer.is_timer) == (last(orders, "Expire", "order=17"), True)
     assert [hop.id for hop in timer.effects] == [last(orders, "Settle", "sold=true")]
-    messages = Run(tmp_path).messages
+    messages = RunFolder(tmp_path).messages
     texts = ["Begin(count=0)", "Expire(order=17)", "Settle(sold=true)"]
     assert [messages.text(row) for row in range(len(messages))] == texts
 

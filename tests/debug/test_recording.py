@@ -19,7 +19,7 @@ from zactor.errors import DiskFull, Overloaded, UserError
 from zactor.message import Ref, encode
 from zactor.recording import file as recording
 from zactor.recording.file import DROPPED, FORMAT, HEAD, Mapped, read
-from zactor.recording.values import Unfrozen, Unkept, checksum_of, extension, freeze, thaw
+from zactor.recording.values import ElidedBytes, NotRecordable, checksum_of, extension, freeze, thaw
 
 SEGMENT = 1 << 12
 
@@ -251,9 +251,9 @@ def test_what_is_held_twice_or_is_no_value_cannot_be_frozen() -> None:
     shared: list[int] = []
 
     for value in ([shared, shared], object(), [lambda: None]):
-        with pytest.raises(Unfrozen):
+        with pytest.raises(NotRecordable):
             freeze(value)
-    with pytest.raises(Unfrozen, match="too many"):
+    with pytest.raises(NotRecordable, match="too many"):
         freeze(list(range(100)), items_max=99)
 
 
@@ -262,6 +262,6 @@ def test_in_a_ring_long_bytes_are_kept_as_length_and_checksum() -> None:
 
     found = thaw(msgspec.msgpack.decode(encode([freeze(piece, full=False)]), ext_hook=extension)[0])
 
-    assert isinstance(found, Unkept)
+    assert isinstance(found, ElidedBytes)
     assert found == bytes(len(piece))
     assert checksum_of(found) == checksum_of(piece)

@@ -11,10 +11,10 @@ from typing import Any, ClassVar
 import pytest
 
 from zactor.actor import Actor, on
-from zactor.debug.replay import Outcome, Replay
+from zactor.debug.replay import Replay, ReplayOutcome
 from zactor.errors import DiskFailed, DiskFull, UserError
 from zactor.message import Bulk, Message, Ref, encode
-from zactor.recording.extract import Story
+from zactor.recording.extract import ActorExtract
 from zactor.recording.file import Mapped, Recording, read
 from zactor.recording.recorder import Recorder
 from zactor.recording.values import PIECE_BYTES
@@ -126,7 +126,7 @@ class Recorded:
         return read(self.path)
 
 
-def replay(recording: Recording, kind: type[Actor] | None = None, **options: Any) -> Outcome:
+def replay(recording: Recording, kind: type[Actor] | None = None, **options: Any) -> ReplayOutcome:
     return Replay(recording, "adder", kind, **options).run()
 
 
@@ -157,7 +157,7 @@ def test_a_changed_handler_is_named_with_its_message_and_line(tmp_path: Path, ea
 def test_a_flipped_byte_of_an_answer_is_named(tmp_path: Path) -> None:
     recorded = Recorded(tmp_path / "p.rec", ears="q").add(5)
     content = bytearray(recorded.path.read_bytes())
-    sent = Story(recorded.read(), "adder").sent.values()
+    sent = ActorExtract(recorded.read(), "adder").sent.values()
     text = next(known.body for known in sent if len(known.body) == len(encode(Heard(text="17"))))
     content[content.index(text) + 2] ^= 1
     recorded.path.write_bytes(content)

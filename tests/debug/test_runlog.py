@@ -6,7 +6,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from zactor.debug.runlog import Log
+from zactor.debug.runlog import RunLog
 from zactor.live.logs import OLDER, Lines
 
 
@@ -17,12 +17,12 @@ def write(path: Path, *numbers: int, end: str = "") -> None:
         file.write(end)
 
 
-def read(log: Log) -> list[str]:
+def read(log: RunLog) -> list[str]:
     return [event["event"] for event in log.read()]
 
 
 def whole(folder: Path) -> list[str]:
-    with Log(folder) as log:
+    with RunLog(folder) as log:
         return read(log)
 
 
@@ -35,7 +35,7 @@ def test_what_processes_wrote_comes_in_the_order_of_its_stamps(tmp_path: Path) -
 
 
 def test_a_second_look_gives_what_came_since_also_in_new_files(tmp_path: Path) -> None:
-    with Log(tmp_path) as log:
+    with RunLog(tmp_path) as log:
         write(tmp_path / "a.jsonl", 1, end='{"hlc":')
 
         assert read(log) == ["1"]
@@ -59,7 +59,7 @@ def test_a_line_that_is_none_is_said_where_it_stands_and_the_rest_is_shown(tmp_p
 def test_a_log_has_a_budget_and_keeps_the_last_of_it(tmp_path: Path) -> None:
     lines = Lines(tmp_path / "a.jsonl", 2000)
     followed = []
-    with Log(tmp_path) as log:
+    with RunLog(tmp_path) as log:
         for number in range(1000):
             lines.add({"hlc": number, "event": str(number)})
             lines.flush()
@@ -98,7 +98,7 @@ def printed(lines: Lines, text: str, node: str = "a", stamp: int = 1) -> None:
 
 
 def texts(folder: Path) -> list[str]:
-    with Log(folder) as log:
+    with RunLog(folder) as log:
         return [event.get("text", event["event"]) + "+" * event.get("goes_on", 0) for event in log.read(is_last=True)]
 
 

@@ -12,7 +12,7 @@ import pytest
 
 from tests.cli.transcript import Place
 from zactor import Message, Secret
-from zactor.debug.run import Run
+from zactor.debug.run import RunFolder
 from zactor.recording import file as recording
 from zactor.recording import tape
 from zactor.values.codec import decoder, encode, packed
@@ -109,7 +109,7 @@ def test_no_file_of_a_run_has_it_also_behind_a_balancer() -> None:
         said = place.shell(f"zactor up -d > /dev/null; {ask} size=14; {ask} size=0")
         changed = place.shell(f"zactor up -d --yes --set vault.key={WORD}b; zactor down; zactor why vault")
         (run,) = place.folder.glob(".zactor/vault/runs/2*")
-        page = Parts(Run(run), (0, 2**63 - 1), "zactor")
+        page = Parts(RunFolder(run), (0, 2**63 - 1), "zactor")
 
         assert (said.out.strip('"\n'), "settings.key changes" in changed.out) == ("***", True), (said, changed)
         assert is_clean(

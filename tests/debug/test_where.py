@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from zactor.debug.where import Condition, check_fields, paths_in
+from zactor.debug.where import WhereCondition, check_fields, paths_in
 from zactor.errors import UserError
 from zactor.live import masking
 
@@ -35,7 +35,7 @@ from zactor.live import masking
     ],
 )
 def test_a_value_is_found_as_people_write_it(text: str, fitting: list[Any], other: list[Any]) -> None:
-    condition = Condition(f"x={text}")
+    condition = WhereCondition(f"x={text}")
 
     assert [value for value in (*fitting, *other) if condition.holds({"x": value})] == fitting
     assert not condition.holds({"y": fitting[0]})
@@ -44,25 +44,25 @@ def test_a_value_is_found_as_people_write_it(text: str, fitting: list[Any], othe
 def test_a_dot_leads_into_a_field_or_is_a_part_of_its_name() -> None:
     fields = {"http.status": 200, "items": [{"sku": "a"}, {"sku": "b", "size": {"cm": 3}}]}
 
-    assert all(Condition(each).holds(fields) for each in ("http.status=200", "items.sku=b", "items.size.cm=3"))
-    assert not Condition("items.sku=c").holds(fields)
+    assert all(WhereCondition(each).holds(fields) for each in ("http.status=200", "items.sku=b", "items.size.cm=3"))
+    assert not WhereCondition("items.sku=c").holds(fields)
     with pytest.raises(
         UserError, match=r"--where items.sk=a: no event has a field 'items.sk'. Did you mean 'items.sku'"
     ):
-        check_fields([Condition("items.sk=a")], set(paths_in(fields)), "no event has a")
+        check_fields([WhereCondition("items.sk=a")], set(paths_in(fields)), "no event has a")
 
 
 @pytest.mark.parametrize("text", ["order", "=17", "order!=17", "order>=17", "order==17"])
 def test_another_form_is_refused(text: str) -> None:
     with pytest.raises(UserError, match="--where takes FIELD=VALUE"):
-        Condition(text)
+        WhereCondition(text)
 
 
 def test_any_text_is_a_condition_or_refused() -> None:
     chance = random.Random(1)
     for _ in range(2000):
         text = "".join(chance.choices(['"', "=", ".", "1", "e", "[", "]", "-", "sNaN", "x", "\udcff", "9" * 30], k=4))
-        condition = Condition(f"x=0{text}")
+        condition = WhereCondition(f"x=0{text}")
         assert condition.holds({"x": f"0{text}"})
         assert condition.holds({"x": [1, 1.5, None, Decimal(2), {"y": b"\xff"}]}) in (True, False)
 

@@ -60,7 +60,7 @@ def sections() -> dict[str, tuple[Mapping[str, Any], Any]]:
     node = top["$defs"]["node"]["properties"]
     return {
         "topology": (parts, model.Topology),
-        "nodes": (node, model.Node),
+        "nodes": (node, model.NodeSpec),
         "restart": (node["restart"]["properties"], model.Restart),
         "resources": (node["resources"]["properties"], model.Resources),
         "hosts": (parts["hosts"]["additionalProperties"]["properties"], model.Host),

@@ -15,7 +15,7 @@ from typing import Any
 
 import zactor
 from zactor import AsyncClient
-from zactor.debug.runlog import Log
+from zactor.debug.runlog import RunLog
 from zactor.durability.export import attributes_of, read_copy
 from zactor.durability.messages import GetCopy, GiveBack, ListAside
 from zactor.home.folders import Home
@@ -72,7 +72,7 @@ async def kill_under_load(count: int, folder: Path) -> str:
                 await asyncio.sleep(0.1)
         assert entries == answered.pop("entries") + len(ACCOUNTS)
         run = home.run_folder(client.book.run)
-    with Log(run) as log:
+    with RunLog(run) as log:
         events = Counter(event["event"] for event in log.read())
     seen = ", ".join(
         f"{events[name]} {name}" for name in ("answered_again", "told_again", "died_in_handler", "message_set_aside")

@@ -12,7 +12,7 @@ from tests.nodes.files.hunt import SEEDS, checkout, hunt_in, patched
 from tests.nodes.files.mutants import Mutant
 from zactor.debug.replay import Replay
 from zactor.kernel import Kernel
-from zactor.recording.file import Memory, read
+from zactor.recording.file import MemoryRecording, read
 from zactor.recording.recorder import Recorder
 from zactor.sim.runner import plan_of, run
 from zactor.topology.model import Instance
@@ -23,10 +23,10 @@ from zactor.topology.read import load
 @pytest.mark.share(3)
 def test_a_seed_finds_nothing_wrong_and_each_life_of_a_durable_actor_replays(seed: int, tmp_path: Path) -> None:
     topology = load(TRIAL)
-    tapes: list[tuple[Memory, list[str]]] = []
+    tapes: list[tuple[MemoryRecording, list[str]]] = []
 
     def record(kernel: Kernel, instances: Sequence[Instance]) -> None:
-        tapes.append((Memory(), [each.name for each in instances if each.durable or each.name == "@client-0"]))
+        tapes.append((MemoryRecording(), [each.name for each in instances if each.durable or each.name == "@client-0"]))
         Recorder(kernel, tapes[-1][0])
 
     result = run(topology, plan_of(topology, seed), booted=record)

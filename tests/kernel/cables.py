@@ -10,7 +10,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 
-from zactor.kernel.wire import Route
+from zactor.kernel.wire import ConnectionRoute
 from zactor.sim.virtual import LATENCY_NS, Virtual, VirtualWorld
 
 
@@ -54,18 +54,18 @@ class Cables:
             self._end(cable, other)
 
     def _send(self, world: VirtualWorld, to: str, lane: int, frame: bytes, blobs: list[bytes]) -> None:
-        route = Route.parse(to)
+        route = ConnectionRoute.parse(to)
         if route is not None:  # by the connection of the other, if it still stands
             cable = self._cables.get((route.process, world.process))
             if cable is None or cable.token != route.token:
                 return
-            to, source = route.process, str(Route(world.process, world.incarnation, lane, ""))
+            to, source = route.process, str(ConnectionRoute(world.process, world.incarnation, lane, ""))
         else:
             cable = self._cables.get((world.process, to))
             if cable is None:
                 self._tokens += 1
                 cable = self._cables[world.process, to] = Cable(f"t{self._tokens}")
-            source = str(Route(world.process, world.incarnation, lane, cable.token))
+            source = str(ConnectionRoute(world.process, world.incarnation, lane, cable.token))
             cable.sources.add(source)
         self._virtual.push(self._virtual.now_ns + LATENCY_NS, self._arrival(cable, to, source, frame, blobs))
 

@@ -8,8 +8,8 @@ from typing import Any
 import msgspec
 
 from zactor.kernel import Kernel
-from zactor.kernel.lane import Batch, frame
-from zactor.kernel.wire import CONTROL, MAIL, PROTOCOL_VERSION, PROTOCOLS, Frame, Route, Welcome, decode_frame
+from zactor.kernel.lane import FrameBuilder, frame
+from zactor.kernel.wire import CONTROL, MAIL, PROTOCOL_VERSION, PROTOCOLS, ConnectionRoute, Frame, Welcome, decode_frame
 from zactor.sim.virtual import Virtual
 
 WELCOME = Welcome("key", 0, PROTOCOL_VERSION)
@@ -36,12 +36,12 @@ class RawClient:
 
     def source(self, lane: int = CONTROL) -> str:
         """The connection by which it sends."""
-        return str(Route(self.name, self.incarnation, lane, "raw"))
+        return str(ConnectionRoute(self.name, self.incarnation, lane, "raw"))
 
     def hello(
         self, run: str = "virtual", expected: str = "back", key: str = "", calls_itself: str | None = None
     ) -> bool:
-        batch = Batch()
+        batch = FrameBuilder()
         name = self.name if calls_itself is None else calls_itself
         batch.add("$hello", "", "", 0, 0, 0, 0, (run, key, name, self.incarnation, expected, PROTOCOLS))
         return self._to.receive(self.source(), frame(self.session, 0, (0, 0, 0), batch.close()))
@@ -57,7 +57,7 @@ class RawClient:
         lane: int | None = None,
     ) -> bool:
         """Send one letter: on control if it is the kernels' own, else on mail."""
-        batch = Batch()
+        batch = FrameBuilder()
         batch.add(kind, target, f"{self.name}/1", number, 0, 0, stamp, body, ask)
         if lane is None:
             lane = CONTROL if kind.startswith("$") else MAIL

@@ -11,7 +11,7 @@ from zactor.actor import Actor, Down, Up, on
 from zactor.errors import AskTimeout, ConnectionLost, Overloaded
 from zactor.kernel import Kernel
 from zactor.kernel.lane import OUTBOX_MESSAGES
-from zactor.kernel.peers import Entry
+from zactor.kernel.peers import ProcessEntry
 from zactor.kernel.wire import BULK, MAIL
 from zactor.message import Bulk, Envelope, Message, Ref
 from zactor.sim.virtual import Outside, Virtual
@@ -149,7 +149,7 @@ def test_what_waits_for_who_never_comes_is_a_dead_letter() -> None:
     virtual, front, outside = absent()
     wait = outside.ask(outside.to("far"), Item(number=1))
 
-    front.peers.on_book({"near": "front", "far": "back"}, {"back": Entry(1, False, "it was given up")})
+    front.peers.on_book({"near": "front", "far": "back"}, {"back": ProcessEntry(1, False, "it was given up")})
 
     with pytest.raises(ConnectionLost, match="it was given up") as caught:
         virtual.result(wait)
@@ -170,7 +170,7 @@ def test_mail_for_who_has_greeted_is_not_for_the_next_one() -> None:
 
 def test_who_needs_an_answer_to_start_is_tried_until_there_is_one() -> None:
     virtual, front, _ = absent()
-    nodes, gone = {"near": "front", "far": "back"}, Entry(1, False, "it was stopped")
+    nodes, gone = {"near": "front", "far": "back"}, ProcessEntry(1, False, "it was stopped")
     front.peers.on_book(nodes, {"back": gone})
     front.life.add("needy", Needy, links={"other": "far"})
     front.life.start()

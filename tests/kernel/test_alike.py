@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 
 from tests.kernel.raw import WELCOME, RawClient
 from zactor.actor import Actor, on
-from zactor.kernel.lane import Batch, frame
+from zactor.kernel.lane import FrameBuilder, frame
 from zactor.kernel.layouts import signed
-from zactor.kernel.link import Link, Us
+from zactor.kernel.link import LocalIdentity, PeerLink
 from zactor.kernel.wire import FRAME_LETTERS, MAIL, Letter, decode_frame, unfolded
 from zactor.message import Message, encode
 from zactor.sim.virtual import Virtual
@@ -57,7 +57,7 @@ def _told(seed: int, count: int) -> list[Told]:
 
 @given(st.integers(0, 1 << 30), st.integers(1, 3 * FRAME_LETTERS))
 def test_what_arrives_is_what_each_message_would_be_in_a_letter_of_its_own(seed: int, count: int) -> None:
-    link = Link(Us("run", "key", "a", 1), "b", 1)
+    link = PeerLink(LocalIdentity("run", "key", "a", 1), "b", 1)
     link.greet(0)
     link.hear_answer("b#1#control#x", "$welcome", 1, WELCOME, "", 0)
     frames: list[bytes] = []
@@ -89,7 +89,7 @@ def test_what_arrives_is_what_each_message_would_be_in_a_letter_of_its_own(seed:
 
 def _letter(count: int, *bodies: object) -> bytes:
     """A frame with one letter, which says that so many more came with it."""
-    batch = Batch()
+    batch = FrameBuilder()
     batch.add(Number.wire, "taker", "@raw/1", 1, 0, 0, 0, Number(number=1))
     batch.bodies = [encode(body) for body in bodies]
     batch.fold()
@@ -124,7 +124,7 @@ def test_the_number_of_messages_is_what_there_are_whatever_a_letter_says(count: 
 
 
 def test_a_frame_with_more_messages_than_any_of_ours_is_refused() -> None:
-    batch = Batch()
+    batch = FrameBuilder()
     for number in (1, 200):
         batch.add(Number.wire, "taker", "@raw/1", number, 0, 0, 0, Number(number=number))
         batch.bodies = [encode([2])] * (FRAME_LETTERS - 1)
@@ -134,7 +134,7 @@ def test_a_frame_with_more_messages_than_any_of_ours_is_refused() -> None:
 
 
 def test_what_is_no_array_of_messages_is_refused_and_what_came_before_it_is_not() -> None:
-    batch = Batch()
+    batch = FrameBuilder()
     batch.add(Number.wire, "taker", "@raw/1", 1, 0, 0, 0, Number(number=1))
     batch.letters[0] = encode([*msgspec.msgpack.decode(batch.letters[0]), 0, None, 1, "no array"])
 

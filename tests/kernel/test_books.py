@@ -13,7 +13,7 @@ from tests.kernel.balance import assert_all_balanced, assert_balanced
 from zactor.actor import Actor, Down, Up, on
 from zactor.context import Later
 from zactor.errors import ConnectionLost, Failure, Overloaded, Refused
-from zactor.kernel.lane import Batch, frame
+from zactor.kernel.lane import FrameBuilder, frame
 from zactor.message import Message, Ref
 from zactor.sim.virtual import Virtual
 from zactor.supervision import Supervision
@@ -242,7 +242,7 @@ def test_undecodable_costs_that_message_and_not_its_batch() -> None:
     outside.say("brief", Note(text=""))
     virtual.run()
     number = back.peers.links["front"].mail.received + 1
-    batch = Batch()
+    batch = FrameBuilder()
     for body in (("good",), (7,), ("good",), "no array", ("refuse",)):
         batch.add(Note.wire, "brief", "outside-0", front.next_id(), 0, 0, 0, body)
     front.shipped += 5

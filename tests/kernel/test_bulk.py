@@ -14,11 +14,11 @@ from zactor.actor import Actor, on
 from zactor.debug.replay import Replay
 from zactor.errors import ActorFailed, TooLarge, Unhandled
 from zactor.kernel import Kernel
-from zactor.kernel.lane import Batch, frame
+from zactor.kernel.lane import FrameBuilder, frame
 from zactor.kernel.wire import BULK, CONTROL, LETTER_BYTES, split
 from zactor.message import MESSAGE_SIZE_MAX, Bulk, Message, Ref, encode
-from zactor.recording.extract import Story
-from zactor.recording.file import Memory
+from zactor.recording.extract import ActorExtract
+from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
 from zactor.sim import virtual as virtual_world
 from zactor.sim.virtual import LATENCY_NS, Virtual
@@ -287,7 +287,7 @@ def test_bulk_beyond_the_limit_of_a_message_is_too_large() -> None:
 
 def inject(front: Kernel, back: Kernel, letters: list[tuple[Any, tuple[bytes, ...]]], blobs: list[bytes]) -> None:
     """A frame on the bulk lane whose letters say that so many of the blobs are theirs."""
-    batch = Batch()
+    batch = FrameBuilder()
     for message, pieces in letters:
         batch.add(message.wire, "store", "source", front.next_id(), 0, 0, 0, message, None, pieces)
     front.shipped += len(letters)
@@ -352,7 +352,7 @@ def test_an_answer_with_the_wrong_number_of_pieces_is_unhandled(pieces: tuple[by
     virtual, front, back, outside = two("remote")
     virtual.result(outside.ask(outside.to("store"), Fetch(size=1)))
     wait: Any = outside.ask(outside.to("store"), Fetch(size=1))
-    batch = Batch()
+    batch = FrameBuilder()
     batch.add("$reply", "", "store", wait.id, 0, 0, 0, Part(number=1, body=b""), None, pieces)
     peer = front.peers.links["back"]
 
@@ -449,13 +449,13 @@ def test_inspection_overtakes_all() -> None:
 # --- the tap
 def test_a_replay_sees_the_same_message_with_its_bulk() -> None:
     virtual, _, back, outside = two("remote")
-    sink = Memory()
+    sink = MemoryRecording()
     Recorder(back, sink)
     outside.say("store", Image(name="a", pixels=bytes(100_000), mask=b"m"))
     assert virtual.result(outside.ask(outside.to("store"), Chunk(number=1, body=b"abc"))) == 3
     assert len(virtual.result(outside.ask(outside.to("store"), Read(size=MEBIBYTE)))) == MEBIBYTE
 
-    fed = [each for turn in Story(sink.read(), "store").turns for each in turn.mail]
+    fed = [each for turn in ActorExtract(sink.read(), "store").turns for each in turn.mail]
 
     expected = [Image(name="a", pixels=bytes(100_000), mask=b"m"), Chunk(number=1, body=b"abc"), Read(size=MEBIBYTE)]
     assert [(each.body, each.blobs) for each in fed] == [(encode(body), blobs) for body, blobs in map(split, expected)]
@@ -473,7 +473,7 @@ class Counter(Store):
 def test_an_actor_that_is_fed_bulk_is_re_executed_to_the_last_digest() -> None:
     virtual = Virtual(3)
     front, back = virtual.add("front"), virtual.add("back")
-    sink = Memory()
+    sink = MemoryRecording()
     Recorder(back, sink)
     back.life.add("counter", Counter)
     virtual.start()

@@ -10,7 +10,7 @@ import msgspec
 from zactor import Actor, Message, on
 from zactor.errors import ActorStopped, Forbidden, Refused
 from zactor.kernel.describing import Describe, Encoded, Show, Write, controls
-from zactor.kernel.descriptions import Shown, Word
+from zactor.kernel.descriptions import FieldArgument, ShownAnswer
 from zactor.kernel.rights import Rights
 from zactor.message import answer_decoder, decoder, encode
 from zactor.units import Duration
@@ -55,15 +55,17 @@ def test_a_description_has_all_that_people_and_programs_need_to_write_a_message(
 
 
 def test_words_become_the_message_and_the_answer_gets_the_names_of_its_fields() -> None:
-    written = asked(Write(node="adder", message="Add", words=(Word("", b'{"number": 1}'), Word("within", b"2s"))))
+    written = asked(
+        Write(node="adder", message="Add", words=(FieldArgument("", b'{"number": 1}'), FieldArgument("within", b"2s")))
+    )
     shown = asked(Show(node="adder", message="Add", result=Encoded(encode(Sum(3)), (), None)))
 
     assert decoder(Add)(written.body) == Add(number=1, within=2 * 10**9)
-    assert shown == Shown('{"total":3}', None)
+    assert shown == ShownAnswer('{"total":3}', None)
 
 
 def test_no_question_ends_the_process() -> None:
-    exits = asked(Write(node="adder", message="Add", words=(Word("number", b"13"),)))
+    exits = asked(Write(node="adder", message="Add", words=(FieldArgument("number", b"13"),)))
     damaged = asked(Show(node="adder", message="Add", result=Encoded(b"\xc1", (), None)))
     unknown = asked(Write(node="adder", message="Subtract", words=()))
 

@@ -16,7 +16,7 @@ from zactor.actor import Actor, on
 from zactor.clocks.hlc import AHEAD_NS_MAX
 from zactor.errors import Refused
 from zactor.kernel import Kernel
-from zactor.kernel.lane import EMPTY, Batch, frame
+from zactor.kernel.lane import EMPTY, FrameBuilder, frame
 from zactor.kernel.peers import CLIENTS_MAX
 from zactor.kernel.wire import CONTROL, LANES, PROTOCOL_VERSION, PROTOCOLS, decode_frame
 from zactor.message import Message, Ref, encode
@@ -405,7 +405,7 @@ def test_an_error_that_cannot_be_made_here_reaches_its_asker_as_a_refusal() -> N
     outside.say("server", Hold())
     wait = outside.ask(outside.to("server"), Greet(name="x"), timeout_s=0.5)
     virtual.run(seconds=0.01)
-    batch = Batch()
+    batch = FrameBuilder()
     batch.add("$error", "", "server", wait.id, 0, 0, 0, (Picky.wire, "text", ""))  # type: ignore[attr-defined]
     sequence = front.peers.links["back"].lanes[CONTROL].received + 1
 
@@ -420,7 +420,7 @@ def test_a_peer_answers_only_what_it_was_asked() -> None:
     outside = virtual.outside("back")
     outside.say("server", Hold())
     wait = outside.ask(outside.to("server"), Greet(name="x"))
-    batch = Batch()
+    batch = FrameBuilder()
     batch.add("$reply", "", "", wait.id, 0, 0, 0, "forged")  # type: ignore[attr-defined]
     sequence = back.peers.links["front"].lanes[CONTROL].received + 1
 
@@ -452,7 +452,7 @@ def test_clients_are_bounded() -> None:
 
     for number in range(CLIENTS_MAX + 100):
         name = f"@{number}"
-        batch = Batch()
+        batch = FrameBuilder()
         batch.add("$hello", "", "", 0, 0, 0, 0, ("virtual", "", name, 1, "back", PROTOCOLS))
         back.receive(f"{name}#1#control#x", frame(1, 0, (0, 0, 0), batch.close()))
 

@@ -14,7 +14,7 @@ from zactor.debug.replay import Replay
 from zactor.errors import ActorFailed, Failure, Refused
 from zactor.kernel import Kernel
 from zactor.message import Envelope, Message, Opaque, Ref
-from zactor.recording.file import Memory
+from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 
@@ -95,7 +95,7 @@ class Town:
         self.virtual.add("worker").life.add("worker", Worker)
         self.virtual.add("between").life.add("between", Between, links={"worker": "worker"})
         self.virtual.add("wanting").life.add("wanting", Wanting, links={"between": "between"})
-        self._sink = Memory()
+        self._sink = MemoryRecording()
         Recorder(self.kernel("between"), self._sink)
         self.virtual.start()
         self.virtual.run()

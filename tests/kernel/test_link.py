@@ -8,7 +8,7 @@ from tests.kernel.raw import WELCOME
 from zactor.errors import TooLarge
 from zactor.kernel.lane import LETTERS_FIRST, OUTBOX_BYTES, OUTBOX_MESSAGES, OWED_MAX, WINDOW_BYTES
 from zactor.kernel.layouts import signed
-from zactor.kernel.link import GAP, REPEATED, Link, Lost, Us
+from zactor.kernel.link import GAP, REPEATED, LocalIdentity, PeerLink, SessionLost
 from zactor.kernel.window import WINDOW_FRAMES
 from zactor.kernel.wire import (
     BULK,
@@ -54,18 +54,18 @@ class Wire:
         return True
 
 
-US = Us("run", "key", "a", 1)
+US = LocalIdentity("run", "key", "a", 1)
 
 
-def greeted() -> Link:
-    link = Link(US, "b", 1)
+def greeted() -> PeerLink:
+    link = PeerLink(US, "b", 1)
     link.greet(0)
     assert link.hear_answer("b#1#control#x", "$welcome", 1, WELCOME, "", 0)
     return link
 
 
 def take(
-    link: Link,
+    link: PeerLink,
     lane: int = MAIL,
     sequence: int = 0,
     size: int = 10,
@@ -78,7 +78,7 @@ def take(
     return link.take(link.lanes[lane], came, size, 0, has_room=has_room)
 
 
-def post(link: Link, count: int = 1, body: bytes = b"", lane: int = MAIL, blobs: tuple[bytes, ...] = ()) -> None:
+def post(link: PeerLink, count: int = 1, body: bytes = b"", lane: int = MAIL, blobs: tuple[bytes, ...] = ()) -> None:
     for number in range(count):
         link.post(link.lanes[lane], "k", "t", "s", (number + 1, 0, 0, 0), body, None, blobs)
 
@@ -134,7 +134,7 @@ def test_a_frame_is_closed_when_it_is_full_and_the_first_of_a_pass_are_smaller()
 
 
 def test_nothing_leaves_before_welcome() -> None:
-    link, wire = Link(US, "b", 1), Wire()
+    link, wire = PeerLink(US, "b", 1), Wire()
     post(link)
 
     assert link.flush(wire.send) == 0
@@ -182,7 +182,7 @@ def test_a_connection_that_is_full_keeps_its_frames_and_their_order() -> None:
 
 
 def test_an_outbox_is_full_at_its_bound_but_takes_answers_and_system_letters() -> None:
-    link = Link(US, "b", 1)
+    link = PeerLink(US, "b", 1)
     for lane in link.lanes:
         post(link, OUTBOX_MESSAGES, lane=lane.number)
 
@@ -193,7 +193,7 @@ def test_an_outbox_is_full_at_its_bound_but_takes_answers_and_system_letters() -
 
 
 def test_an_outbox_is_full_by_its_bytes_too() -> None:
-    link = Link(US, "b", 1)
+    link = PeerLink(US, "b", 1)
     post(link, 15, bytes(1 << 20))
     assert not link.lanes[MAIL].full()
 
@@ -304,10 +304,10 @@ def test_a_session_that_is_lost_forgets_the_connection_and_says_how_much_waited_
     assert [*link.sources, link.owed] == [0]
 
 
-def lost(link: Link) -> tuple[int, int]:
+def lost(link: PeerLink) -> tuple[int, int]:
     """Lose a link. Returns how many messages waited, and how many were under way."""
     ended = link.lose("the cable broke")
-    assert isinstance(ended, Lost)
+    assert isinstance(ended, SessionLost)
     return ended.waiting, ended.under_way
 
 
@@ -399,11 +399,11 @@ def test_nothing_goes_the_short_way_to_one_that_closes() -> None:
     assert not tell(link, 2)
 
 
-def tell(link: Link, number: int, message: Message[None] | None = None, target: str = "t") -> bool:
+def tell(link: PeerLink, number: int, message: Message[None] | None = None, target: str = "t") -> bool:
     return bool(link.tell(message or Note(), target, "s", number, 0, 0, 0))
 
 
-def post_note(link: Link, number: int) -> None:
+def post_note(link: PeerLink, number: int) -> None:
     link.post(link.mail, signed(Note), "t", "s", (number, 0, 0, 0), Note())
 
 

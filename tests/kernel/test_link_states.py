@@ -28,15 +28,15 @@ from zactor.kernel.link import (
     REFUSED,
     THEIRS,
     WELCOMED,
+    ControlFrame,
     Event,
-    Link,
-    Lost,
-    Met,
-    Say,
-    Us,
+    LocalIdentity,
+    PeerLink,
+    SessionBegun,
+    SessionLost,
 )
 from zactor.kernel.window import WINDOW_FRAMES
-from zactor.kernel.wire import CONTROL, Frame, Route, Welcome, decode_frame, unfolded
+from zactor.kernel.wire import CONTROL, ConnectionRoute, Frame, Welcome, decode_frame, unfolded
 
 SECOND_NS = 1_000_000_000
 TIMEOUT_NS = 5 * SECOND_NS
@@ -55,11 +55,11 @@ def test_every_state_can_be_reached_and_left() -> None:
         assert all(table.values())
 
 
-def link(process: str = "b", us: str = "a") -> Link:
-    return Link(Us("run", "key", us, 1), process, 1)
+def link(process: str = "b", us: str = "a") -> PeerLink:
+    return PeerLink(LocalIdentity("run", "key", us, 1), process, 1)
 
 
-def welcomed() -> Link:
+def welcomed() -> PeerLink:
     made = link()
     made.greet(0)
     made.hear_answer("b#1#control#x", "$welcome", 1, WELCOME, "", 0)
@@ -115,7 +115,7 @@ def test_what_a_client_lost_it_greets_again_and_who_refused_a_process_waits_for_
         made = link(us=us)
         made.greet(0)
         events = made.hear_answer("b#1#control#", "$goaway", 1, None, "full", 0)
-        assert [type(event) for event in events or ()] == [Lost]
+        assert [type(event) for event in events or ()] == [SessionLost]
         assert made.ours == expected
 
 
@@ -154,8 +154,8 @@ class End:
     """One process: a link, and what its kernel would do for it."""
 
     def __init__(self, name: str, other: str, out: Way, incarnation: int = 1, other_incarnation: int = 1) -> None:
-        self.us = Us("run", "key", name, incarnation)
-        self.link = Link(self.us, other, other_incarnation)
+        self.us = LocalIdentity("run", "key", name, incarnation)
+        self.link = PeerLink(self.us, other, other_incarnation)
         self.out = out
         self.token = 0
         self.now_ns = 0
@@ -175,7 +175,7 @@ class End:
     def send(self, process: str, lane: int, frame: bytes, _blobs: list[bytes]) -> bool:
         """A frame leaves by the connection of today."""
         assert process == self.link.process
-        source = Route(self.us.process, self.us.incarnation, lane, f"t{self.token}")
+        source = ConnectionRoute(self.us.process, self.us.incarnation, lane, f"t{self.token}")
         self.out.frames[lane].append((str(source), frame))
         return True
 
@@ -198,7 +198,7 @@ class End:
     # --- in
     def take(self, lane: int, source: str, data: bytes) -> None:
         """A frame came."""
-        frame, route = decode_frame(data), Route.parse(source)
+        frame, route = decode_frame(data), ConnectionRoute.parse(source)
         assert route is not None
         if route.incarnation != self.link.incarnation:
             return
@@ -231,12 +231,12 @@ class End:
             self._follow(event)
 
     def _follow(self, event: Event) -> None:
-        if isinstance(event, Say):
+        if isinstance(event, ControlFrame):
             self.send(self.link.process, CONTROL, event.frame, [])
-        elif isinstance(event, Lost):
+        elif isinstance(event, SessionLost):
             self._count(event)
         else:
-            assert isinstance(event, Met)
+            assert isinstance(event, SessionBegun)
 
     def lose(self, because: str) -> bool:
         """The connection is gone. Returns whether the mail for the other stays."""
@@ -245,7 +245,7 @@ class End:
             self._count(lost)
         return lost is not None and lost.stays
 
-    def _count(self, lost: Lost) -> None:
+    def _count(self, lost: SessionLost) -> None:
         self.lost += lost.waiting + lost.under_way
         self.token += 1
 
@@ -382,48 +382,48 @@ def taking(because: str) -> Mutant:
     """A frame is delivered though there is that against it."""
 
     def mutant(patch: pytest.MonkeyPatch) -> None:
-        take = Link.take
+        take = PeerLink.take
 
-        def mutated(self: Link, *values: Any, **options: Any) -> str | None:
+        def mutated(self: PeerLink, *values: Any, **options: Any) -> str | None:
             problem = take(self, *values, **options)
             return None if problem == because else problem
 
-        patch.setattr(Link, "take", mutated)
+        patch.setattr(PeerLink, "take", mutated)
 
     return mutant
 
 
 def what_is_lost_is_not_counted(patch: pytest.MonkeyPatch) -> None:
-    end = Link._end
-    patch.setattr(Link, "_end", lambda *values, **options: end(*values, **options)._replace(waiting=0, under_way=0))
+    end = PeerLink._end
+    patch.setattr(PeerLink, "_end", lambda *values, **options: end(*values, **options)._replace(waiting=0, under_way=0))
 
 
 def the_next_incarnation_gets_the_mail_of_the_last(patch: pytest.MonkeyPatch) -> None:
-    end = Link._end
+    end = PeerLink._end
 
-    def mutated(self: Link, *values: Any, **options: Any) -> Lost:
+    def mutated(self: PeerLink, *values: Any, **options: Any) -> SessionLost:
         batch = self.mail.batch
         lost = end(self, *values, **options)
         self.mail.batch = batch
         return lost
 
-    patch.setattr(Link, "_end", mutated)
+    patch.setattr(PeerLink, "_end", mutated)
 
 
 def a_lost_session_is_not_counted_up(patch: pytest.MonkeyPatch) -> None:
-    end = Link._end
+    end = PeerLink._end
 
-    def mutated(self: Link, *values: Any, **options: Any) -> Lost:
+    def mutated(self: PeerLink, *values: Any, **options: Any) -> SessionLost:
         lost = end(self, *values, **options)
         self.session -= 1
         return lost
 
-    patch.setattr(Link, "_end", mutated)
+    patch.setattr(PeerLink, "_end", mutated)
 
 
 def an_acknowledgement_is_never_said(patch: pytest.MonkeyPatch) -> None:
-    take = Link.take
-    patch.setattr(Link, "take", lambda self, *values, **_options: take(self, *values, has_room=False))
+    take = PeerLink.take
+    patch.setattr(PeerLink, "take", lambda self, *values, **_options: take(self, *values, has_room=False))
 
 
 MUTANTS: dict[str, Mutant] = {

@@ -15,7 +15,7 @@ from zactor.errors import ActorStopped, Failure, Refused, Unhandled
 from zactor.kernel import Kernel
 from zactor.kernel.wire import BULK, lane_of
 from zactor.message import Bulk, Message, Opaque, Ref, encode
-from zactor.recording.file import Memory
+from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 
@@ -386,7 +386,7 @@ def test_an_opaque_whose_body_is_no_message_harms_nobody(placement: str, body: b
 @placed
 def test_a_relay_is_re_executed_from_its_record(placement: str) -> None:
     virtual, middle, _, outside = line(placement)
-    sink = Memory()
+    sink = MemoryRecording()
     middle.life.stop("relay0")
     virtual.run()
     Recorder(middle, sink)

@@ -10,7 +10,7 @@ from nodes.hello.actor import Greeter
 from nodes.hello.messages import Greet
 from zactor.errors import ConnectionLost
 from zactor.kernel import Kernel
-from zactor.kernel.link import Link
+from zactor.kernel.link import PeerLink
 from zactor.kernel.wire import Hello
 from zactor.sim.virtual import Virtual
 
@@ -84,5 +84,5 @@ def test_processes_are_replaced_one_by_one_by_those_of_a_later_version_and_back(
         virtual.run()
         outside = virtual.outside("front")
         assert virtual.result(outside.ask(outside.to("greeter"), Greet(name="you"))) == "Hello, you!"
-    link: Link = virtual.processes["front"].kernel.peers.links["back"]
+    link: PeerLink = virtual.processes["front"].kernel.peers.links["back"]
     assert link.protocol == 2

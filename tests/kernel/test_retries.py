@@ -6,7 +6,7 @@ import pytest
 
 from zactor import Actor, ActorFailed, AskTimeout, Failure, Message, Ref, Refused, on
 from zactor.debug.replay import Replay
-from zactor.recording.file import Memory
+from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 from zactor.testing import Simulated, Stage
@@ -62,7 +62,7 @@ def test_it_outlasts_the_process_of_its_target(simulated: Simulated, retry: bool
 
 
 def test_it_outlasts_a_failure_by_another_message_and_is_replayed() -> None:
-    virtual, tape = Virtual(), Memory()
+    virtual, tape = Virtual(), MemoryRecording()
     Recorder(virtual.add("p"), tape)
     virtual.processes["p"].kernel.life.add("asker", Asker, links={"store": "store"})
     virtual.add("q").life.add("store", Store)

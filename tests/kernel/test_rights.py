@@ -11,9 +11,9 @@ from tests.kernel.balance import assert_balanced
 from tests.kernel.raw import RawClient
 from zactor.actor import Actor, on
 from zactor.kernel import Kernel
-from zactor.kernel.lane import Batch, frame, greeting
+from zactor.kernel.lane import FrameBuilder, frame, greeting
 from zactor.kernel.rights import Rights, covers
-from zactor.kernel.wire import BOOK, BULK, CONTROL, MAIL, PROTOCOL_VERSION, Route
+from zactor.kernel.wire import BOOK, BULK, CONTROL, MAIL, PROTOCOL_VERSION, ConnectionRoute
 from zactor.message import CLIENT_NUMBER, Bulk, Message, encode, first_id
 from zactor.sim.virtual import Virtual
 
@@ -169,7 +169,7 @@ def test_a_report_tells_of_the_nodes_that_a_program_may_watch_and_of_nothing_els
 
 def test_a_frame_of_which_a_part_is_forbidden_brings_the_rest_with_its_bulk() -> None:
     virtual, back, program = joined(Rights("report", nodes=("open",)))
-    batch = Batch()
+    batch = FrameBuilder()
     for node, sealed in (("shut", b"a"), ("open", b"b"), ("shut", b"c"), ("open", b"d")):
         batch.add(Load.wire, node, "@raw/1", OWN + 1, 0, 0, 0, (b"",), None, (sealed,))
     blobs = batch.blobs
@@ -214,7 +214,7 @@ def test_who_asks_for_the_book_cannot_take_the_name_of_another() -> None:
     back.peers.tell_book = tell_book
 
     def ask(name: str) -> bool:
-        return back.receive(str(Route(name, 1, CONTROL, "other")), greeting(0, BOOK, None))
+        return back.receive(str(ConnectionRoute(name, 1, CONTROL, "other")), greeting(0, BOOK, None))
 
     assert not ask("@raw")
     assert ask("@new")

@@ -16,9 +16,9 @@ from tests.kernel.raw import RawClient
 from zactor.actor import Actor, Down, Up, on
 from zactor.errors import ConnectionLost
 from zactor.kernel import Kernel
-from zactor.kernel.lane import EMPTY, Batch, frame
-from zactor.kernel.peers import Entry
-from zactor.kernel.wire import BULK, CONTROL, MAIL, PROTOCOLS, Frame, Route, decode_frame
+from zactor.kernel.lane import EMPTY, FrameBuilder, frame
+from zactor.kernel.peers import ProcessEntry
+from zactor.kernel.wire import BULK, CONTROL, MAIL, PROTOCOLS, ConnectionRoute, Frame, decode_frame
 from zactor.message import Bulk, Message, Ref
 from zactor.sim.virtual import LATENCY_NS, Virtual
 
@@ -119,7 +119,7 @@ def agree(*kernels: Kernel) -> int:
 
 
 def letter(number: int) -> bytes:
-    batch = Batch()
+    batch = FrameBuilder()
     batch.add(Item.wire, "far", "near", number, 0, 0, 0, Item(number=number))
     return batch.close()
 
@@ -501,7 +501,7 @@ def test_one_loss_is_one_down_and_one_up() -> None:
 def test_a_superseded_process_ends_when_its_book_says_so() -> None:
     _virtual, front, _, _ = two()
 
-    front.peers.on_book({}, {"front": Entry(2, True), "back": Entry(1, True)})
+    front.peers.on_book({}, {"front": ProcessEntry(2, True), "back": ProcessEntry(1, True)})
 
     assert front.fatal == "incarnation 2 of front runs; this is 1"
 
@@ -510,7 +510,7 @@ def test_a_superseded_process_ends_when_another_refuses_it() -> None:
     """The process was suspended when the new book came, and goes on: the others tell it."""
     virtual, front, back, _ = two()
     nodes = {"near": "front", "far": "back"}
-    back.peers.on_book(nodes, {"front": Entry(2, True), "back": Entry(1, True)})
+    back.peers.on_book(nodes, {"front": ProcessEntry(2, True), "back": ProcessEntry(1, True)})
     before = front.fatal
 
     lose(front)
@@ -529,7 +529,7 @@ def test_a_superseded_process_ends_when_its_connections_do() -> None:
     virtual.run()
     agree(front, back)
 
-    back.peers.on_book({"far": "back"}, {"front": Entry(2, True), "back": Entry(1, True)})
+    back.peers.on_book({"far": "back"}, {"front": ProcessEntry(2, True), "back": ProcessEntry(1, True)})
     outside.say("far", Item(number=7))
     virtual.run(seconds=0.1)
 
@@ -547,7 +547,7 @@ class Answers:
         kernel.world.send = self.send  # type: ignore[method-assign]
 
     def send(self, process: str, lane: int, frame: bytes, blobs: list[bytes]) -> bool:
-        if Route.parse(process) is not None:
+        if ConnectionRoute.parse(process) is not None:
             self.frames.append((process, decode_frame(frame)))
         return self._send(process, lane, frame, blobs)
 
@@ -615,7 +615,7 @@ def test_a_process_that_the_next_book_does_not_have_either_is_told_so() -> None:
 
 def test_an_old_incarnation_is_told_that_another_one_runs() -> None:
     virtual, _, back, _ = two()
-    back.peers.on_book({"far": "back"}, {"front": Entry(5, True), "back": Entry(1, True)})
+    back.peers.on_book({"far": "back"}, {"front": ProcessEntry(5, True), "back": ProcessEntry(1, True)})
     answers = Answers(back)
     old = RawClient(virtual, back, "front")
     old.incarnation = 4
@@ -668,7 +668,7 @@ def test_a_process_that_was_added_is_taken_in_though_its_hello_comes_before_the_
     third = virtual.add("third")
     third.life.add("new", Receiver)
     nodes = {"near": "front", "far": "back", "new": "third"}
-    entries = {name: Entry(1, True) for name in ("front", "back", "third")}
+    entries = {name: ProcessEntry(1, True) for name in ("front", "back", "third")}
     third.peers.on_book(nodes, entries)
     third.life.start()
     outside = virtual.outside("third")
@@ -687,11 +687,11 @@ def test_a_process_that_was_added_is_taken_in_though_its_hello_comes_before_the_
 
 # --- strangers
 def stranger(name: str = "front", token: str = "stolen", lane: int = CONTROL) -> str:
-    return str(Route(name, 1, lane, token))
+    return str(ConnectionRoute(name, 1, lane, token))
 
 
 def hello(session: int, key: str = "") -> bytes:
-    batch = Batch()
+    batch = FrameBuilder()
     batch.add("$hello", "", "", 0, 0, 0, 0, ("virtual", key, "front", 1, "back", PROTOCOLS))
     return frame(session, 0, (0, 0, 0), batch.close())
 
@@ -728,7 +728,7 @@ def test_nobody_forges_a_goaway(token: str) -> None:
     virtual, front, back, outside = two()
     lose(back)
     assert peer(back).ours == "greeting"
-    batch = Batch()
+    batch = FrameBuilder()
     batch.add("$goaway", "", "", 0, 0, 0, 0, ("go", True))
 
     assert not back.receive(stranger(token=token), frame(peer(back).session, 0, (0, 0, 0), batch.close()))
@@ -761,7 +761,7 @@ def test_nobody_forges_a_welcome_without_the_key(body: Any) -> None:
     virtual, front, back, _ = two()
     back.peers.us.key = front.peers.us.key = "secret"
     lose(back)
-    batch = Batch()
+    batch = FrameBuilder()
     batch.add("$welcome", "", "", 0, 0, 0, 0, body)
 
     assert not back.receive(stranger(), frame(peer(back).session, 0, (0, 0, 0), batch.close()))
@@ -775,10 +775,16 @@ def test_nobody_forges_a_welcome_without_the_key(body: Any) -> None:
 @pytest.mark.parametrize("kind", ["$welcome", "$goaway", "$forgotten"])
 def test_greetings_out_of_place_are_counted_and_change_nothing(kind: str) -> None:
     virtual, front, back, outside = two()
-    batch = Batch()
+    batch = FrameBuilder()
     batch.add(kind, "", "", 0, 0, 0, 0, None)
     greeting = batch.close()
-    sources = [stranger(), stranger("nobody"), stranger(lane=MAIL), str(Route("front", 2, CONTROL, "")), "rubbish"]
+    sources = [
+        stranger(),
+        stranger("nobody"),
+        stranger(lane=MAIL),
+        str(ConnectionRoute("front", 2, CONTROL, "")),
+        "rubbish",
+    ]
 
     for source in sources:
         for session in (0, 1, 2):
@@ -796,7 +802,7 @@ def test_a_flood_of_hellos_leaves_members_and_memory_alone() -> None:
 
     for number in range(2000):
         name = f"intruder{number}"
-        batch = Batch()
+        batch = FrameBuilder()
         batch.add("$hello", "", "", 0, 0, 0, 0, ("virtual", "", name, 1, "back", PROTOCOLS))
         back.receive(f"{name}#1#control#x", frame(1, 0, (0, 0, 0), batch.close()))
     virtual.run()

@@ -12,7 +12,7 @@ from zactor.actor import Actor, on
 from zactor.debug.replay import Replay
 from zactor.errors import Failure
 from zactor.message import Message, Ref
-from zactor.recording.file import Memory
+from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 
@@ -71,7 +71,7 @@ def test_only_what_nobody_has_begun_is_taken_back(
     for process in sorted({"a", worker_at}):
         virtual.add(process)
     kernel, back = virtual.processes["a"].kernel, virtual.processes[worker_at].kernel
-    sink = Memory()
+    sink = MemoryRecording()
     Recorder(kernel, sink)
     kernel.life.add("asker", Asker, links={"worker": "worker"})
     back.life.add("worker", Worker)

@@ -11,12 +11,12 @@ from hypothesis import strategies as st
 
 from zactor.actor import Actor, Down, Up, on
 from zactor.context import Later
-from zactor.debug.replay import Outcome, Replay
+from zactor.debug.replay import Replay, ReplayOutcome
 from zactor.errors import AskCycle, Cancelled, Failure, Overloaded, Refused
 from zactor.kernel import Kernel
 from zactor.message import Envelope, Message, Ref
-from zactor.recording.extract import Story
-from zactor.recording.file import Mapped, Memory, Recording, read
+from zactor.recording.extract import ActorExtract
+from zactor.recording.file import Mapped, MemoryRecording, Recording, read
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 from zactor.supervision import Supervision
@@ -239,7 +239,7 @@ def recorded(seed: int, steps: int = 150, ring: Path | None = None) -> Recording
     middle.life.add("hub", Hub, links={"near": "near", "far": "far", "tight": "tight"})
     middle.life.add("tight", Tight)
     side.life.add("far", Other)
-    sink = Memory() if ring is None else Mapped(ring, 4 << 14, 1 << 14)
+    sink = MemoryRecording() if ring is None else Mapped(ring, 4 << 14, 1 << 14)
     Recorder(middle, sink)
     virtual.start()
     virtual.run(seconds=0.01)
@@ -265,16 +265,16 @@ def recorded(seed: int, steps: int = 150, ring: Path | None = None) -> Recording
     virtual.run(seconds=1.0)
     middle.life.stop("hub")
     virtual.run(seconds=0.1)
-    return sink.read() if isinstance(sink, Memory) else read(ring or Path())
+    return sink.read() if isinstance(sink, MemoryRecording) else read(ring or Path())
 
 
-def replay(recording: Recording, kind: type[Actor]) -> Outcome:
+def replay(recording: Recording, kind: type[Actor]) -> ReplayOutcome:
     return Replay(recording, "hub", kind).run()
 
 
 def kinds_of(recording: Recording) -> set[str]:
     """The kinds of what was seen."""
-    story = Story(recording, "hub")
+    story = ActorExtract(recording, "hub")
     kinds = {kind for turn in story.turns for kind, _ in turn.inputs} | {kind for kind, _ in story.outputs}
     kinds |= (
         {"message" for turn in story.turns if turn.mail}
@@ -304,7 +304,7 @@ def test_a_record_that_ends_anywhere_as_after_kill_9_differs_nowhere(seed: int) 
 
     for count in range(1, len(whole.records)):
         beginning = Recording("cut", whole.records[:count], from_start=True)
-        if Story(beginning, "hub").given is not None:
+        if ActorExtract(beginning, "hub").given is not None:
             outcome = replay(beginning, Hub)
             assert outcome.difference is None, (count, outcome.difference)
 

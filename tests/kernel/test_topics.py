@@ -17,11 +17,11 @@ from zactor.kernel import Kernel, publishing
 from zactor.kernel.rights import Rights
 from zactor.launchers.changes import differences
 from zactor.message import CLIENT_NUMBER, first_id
-from zactor.recording.file import Memory
+from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 from zactor.testing import Simulated, Stage
-from zactor.topics import KEPT_BYTES, KEPT_MAX, Interest, Keep, Kept
+from zactor.topics import KEPT_BYTES, KEPT_MAX, Interest, Keep, RetainedMessages
 from zactor.topology import graph
 from zactor.topology.model import Topology
 from zactor.topology.read import read
@@ -84,7 +84,7 @@ class World:
     def __init__(self, keep: Keep | None = None) -> None:
         self.virtual = Virtual()
         self.kernels = {name: self.virtual.add(name) for name in "pq"}
-        self.tapes = {name: Memory() for name in "pq"}
+        self.tapes = {name: MemoryRecording() for name in "pq"}
         for name, kernel in self.kernels.items():
             Recorder(kernel, self.tapes[name])
         self.kernels["p"].life.add("sensor", Sensor)
@@ -211,7 +211,7 @@ def test_a_late_subscriber_first_gets_what_is_kept(process: str, keep: Keep | No
 
 
 def test_what_is_kept_has_limits() -> None:
-    kept: Kept[int] = Kept("each key")
+    kept: RetainedMessages[int] = RetainedMessages("each key")
     for number in range(KEPT_MAX + 5):
         kept.add(str(number), number, 1)
     assert list(kept) == list(range(5, KEPT_MAX + 5))

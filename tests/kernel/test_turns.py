@@ -13,7 +13,7 @@ from zactor.kernel import Kernel
 from zactor.kernel.cell import Cell
 from zactor.kernel.scheduler import TURN_NS
 from zactor.message import Envelope, Message, Ref
-from zactor.recording.file import Memory
+from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 
@@ -254,7 +254,7 @@ class BadTap(Recorder):
 
 def test_after_an_interrupt_in_the_middle_of_a_turn_the_others_go_on() -> None:
     virtual, kernel, outside = one(Collector)
-    BadTap(kernel, Memory())
+    BadTap(kernel, MemoryRecording())
     outside.say("it", Item(number=1))
 
     with pytest.raises(KeyboardInterrupt):

@@ -11,7 +11,7 @@ import pytest
 
 from zactor.actor import Actor, on
 from zactor.errors import Unhandled
-from zactor.kernel.link import Link
+from zactor.kernel.link import PeerLink
 from zactor.message import Bulk, Message, Opaque, Ref, field
 from zactor.sim.virtual import Virtual
 
@@ -141,13 +141,13 @@ def test_bulk_finds_its_field() -> None:
 def test_fields_are_told_once_in_a_session_and_again_in_the_next(monkeypatch: pytest.MonkeyPatch) -> None:
     virtual, back, outside = world(NEW, Coins)
     learned: list[str] = []
-    learn = Link.learn
+    learn = PeerLink.learn
 
-    def noted(link: Link, kind: str, text: bytes) -> None:
+    def noted(link: PeerLink, kind: str, text: bytes) -> None:
         learned.append(kind.partition("#")[0])
         learn(link, kind, text)
 
-    monkeypatch.setattr(Link, "learn", noted)
+    monkeypatch.setattr(PeerLink, "learn", noted)
     for session in (1, 2):
         for _ in range(3):
             virtual.result(outside.ask(outside.to("bank"), OLD(source=1, target=2)))

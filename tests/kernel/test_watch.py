@@ -10,7 +10,7 @@ from tests.kernel.balance import assert_all_balanced
 from zactor.actor import Actor, Down, Up, on
 from zactor.errors import ActorFailed, ConnectionLost
 from zactor.kernel import Kernel
-from zactor.kernel.peers import Entry
+from zactor.kernel.peers import ProcessEntry
 from zactor.message import Message, Ref
 from zactor.sim.virtual import Virtual
 from zactor.supervision import Supervision
@@ -236,9 +236,9 @@ def test_a_process_that_never_comes_back_is_down_for_ever() -> None:
     virtual.processes["back"].up = False
     nodes = {"target": "back", "watcher": "front"}
 
-    front.peers.on_book(nodes, {"back": Entry(1, reachable=False)})
-    front.peers.on_book(nodes, {"back": Entry(1, reachable=False, gone="it gave up")})
-    front.peers.on_book(nodes, {"back": Entry(1, reachable=False, gone="it gave up")})
+    front.peers.on_book(nodes, {"back": ProcessEntry(1, reachable=False)})
+    front.peers.on_book(nodes, {"back": ProcessEntry(1, reachable=False, gone="it gave up")})
+    front.peers.on_book(nodes, {"back": ProcessEntry(1, reachable=False, gone="it gave up")})
     virtual.run(seconds=0.1)
     outside = virtual.outside("front")
 

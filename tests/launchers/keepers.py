@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import ClassVar
 
 from zactor import Actor, Message, Ref, link, on
-from zactor.replication.resizing import LetGo, MayGo, Verdict, Welcome
+from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.storage.setbacks import clear_setback, read_setback
 
 
@@ -74,19 +74,19 @@ class Shard(Filer):
 
     repairs_itself: ClassVar[bool] = True
     heard: ClassVar[list[tuple[object, ...]]] = []
-    script: ClassVar[dict[str, list[Verdict]]] = {}
+    script: ClassVar[dict[str, list[ResizeVerdict]]] = {}
     peers: tuple[Ref[Add], ...] = link(own=True, follow=True)
 
     async def on_start(self) -> None:
         await self.disk.size("2024/count")
 
     @on
-    def resize(self, message: MayGo | LetGo | Welcome) -> Verdict:
+    def resize(self, message: MayGo | LetGo | Welcome) -> ResizeVerdict:
         if not self.ref.name.endswith("/0"):
-            return Verdict("pass", "shard/0 decides")
+            return ResizeVerdict("pass", "shard/0 decides")
         name = type(message).__name__
         said = (name, *(getattr(message, "going", None) or message.coming), "|", *(each.name for each in self.peers))
         if self.heard[-1:] != [said]:
             self.heard.append(said)
-        answers = self.script.get(name) or [Verdict("yes")]
+        answers = self.script.get(name) or [ResizeVerdict("yes")]
         return answers.pop(0) if len(answers) > 1 else answers[0]

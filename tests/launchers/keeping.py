@@ -18,7 +18,7 @@ from zactor.errors import ConnectionLost
 from zactor.home.folders import Home
 from zactor.launchers import launcher
 from zactor.launchers.inline import Inline
-from zactor.launchers.remote.engine import Survey
+from zactor.launchers.remote.engine import HostSurvey
 from zactor.launchers.state.memory import Consent
 from zactor.plugins import registry
 from zactor.topology.model import Topology
@@ -38,9 +38,9 @@ class Here(Inline):
     def __init__(self, topology: Any = None, *_more: object) -> None:
         self._topology = topology
 
-    async def open(self, cluster: Callable[[str], str], *_more: object, **_named: object) -> Survey:
+    async def open(self, cluster: Callable[[str], str], *_more: object, **_named: object) -> HostSurvey:
         cluster("")
-        return Survey({"a": msgspec.defstruct("Met", [("take", int, 0), ("book", None, None)])()}, {})
+        return HostSurvey({"a": msgspec.defstruct("Met", [("take", int, 0), ("book", None, None)])()}, {})
 
     def use(self, topology: Topology) -> None:
         self._topology = topology

@@ -12,11 +12,11 @@ import msgspec
 from zactor.home.folders import Home
 from zactor.launchers import local
 from zactor.launchers.local import Handle, Last, OnExit, OnReport
-from zactor.launchers.process_state import Outcome
+from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.run import Run
 from zactor.live.cow_snapshot import ImageStep
 from zactor.live.faults import ProcessFault
-from zactor.live.process import Assignment, Report
+from zactor.live.process import Assignment, ProcessReport
 from zactor.live.world import Book
 from zactor.topology.model import Instance, Process, Restart, Topology
 
@@ -27,16 +27,20 @@ PATIENCE_S = 20.0
 SLOW = Restart(backoff_min_ns=10**12, backoff_max_ns=10**12)
 
 
-def life(node: str, state: str, because: str = "") -> Report:
+def life(node: str, state: str, because: str = "") -> ProcessReport:
     """A report of a process about a node."""
-    return Report("life", node=node, state=state, because=because)
+    return ProcessReport("life", node=node, state=state, because=because)
 
 
 class Started:
     """A process that only the test moves."""
 
     def __init__(
-        self, assignment: Assignment, on_report: Callable[[Report], None], on_exit: Callable[[int], None], pid: int
+        self,
+        assignment: Assignment,
+        on_report: Callable[[ProcessReport], None],
+        on_exit: Callable[[int], None],
+        pid: int,
     ) -> None:
         self.assignment = assignment
         self.pid = pid
@@ -64,13 +68,15 @@ class Started:
     def use_faults(self, faults: tuple[ProcessFault, ...], number: int, because: str) -> None:
         self.faults.append((faults, because))
         if self.answers:
-            asyncio.get_running_loop().call_soon(self.on_report, Report("faults", number=number))
+            asyncio.get_running_loop().call_soon(self.on_report, ProcessReport("faults", number=number))
 
     def use_image(self, step: ImageStep) -> None:
         self.steps.append(step)
         if self.answers:
             state = {"hold": "held", "end": "ended"}.get(step.do, "taken")
-            asyncio.get_running_loop().call_soon(self.on_report, Report("image", number=step.number, state=state))
+            asyncio.get_running_loop().call_soon(
+                self.on_report, ProcessReport("image", number=step.number, state=state)
+            )
 
     def pause(self) -> None:
         self.commands.append(("pause", ""))
@@ -89,7 +95,7 @@ class Started:
 
     def bind(self) -> None:
         name, incarnation = self.assignment.process, self.assignment.incarnation
-        self.on_report(Report("bound", endpoint=f"ipc://{name}.{incarnation}"))
+        self.on_report(ProcessReport("bound", endpoint=f"ipc://{name}.{incarnation}"))
 
     def ready(self) -> None:
         for instance in self.assignment.instances:
@@ -171,7 +177,7 @@ class Story:
             process.ready()
         await start
 
-    async def during(self, operation: Coroutine[Any, Any, Outcome]) -> Outcome:
+    async def during(self, operation: Coroutine[Any, Any, RequestOutcome]) -> RequestOutcome:
         """An operation, while whatever is started for it binds and gets ready."""
         known = len(self.engine.started)
         task = asyncio.ensure_future(operation)

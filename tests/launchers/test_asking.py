@@ -8,7 +8,7 @@ from tests.launchers.keeping import Operator, kinds, story
 from zactor.cli.commands.save import restore, save
 from zactor.errors import UserError
 from zactor.launchers.state.memory import read_memory
-from zactor.replication.resizing import Verdict, decide
+from zactor.replication.resizing import ResizeVerdict, decide
 
 
 def shards(count: int) -> dict:
@@ -22,12 +22,12 @@ def heard() -> list[str]:
 
 
 def test_one_no_refuses_and_each_node_needs_one_yes() -> None:
-    yes, no, wait, other = (Verdict(word, word) for word in ("yes", "no", "wait", "pass"))
+    yes, no, wait, other = (ResizeVerdict(word, word) for word in ("yes", "no", "wait", "pass"))
 
-    assert decide({"a/0": yes, "a/1": other}) == Verdict("yes", "a/0: yes")
+    assert decide({"a/0": yes, "a/1": other}) == ResizeVerdict("yes", "a/0: yes")
     assert decide({"a/0": yes, "a/1": wait}).word == "wait"
-    assert decide({"a/0": wait, "a/1": no}) == Verdict("no", "a/1: no")
-    assert decide({"a/0": yes, "b/0": other, "b/1": other}) == Verdict("pass", "b/0: pass")
+    assert decide({"a/0": wait, "a/1": no}) == ResizeVerdict("no", "a/1: no")
+    assert decide({"a/0": yes, "b/0": other, "b/1": other}) == ResizeVerdict("pass", "b/0: pass")
 
 
 @story
@@ -37,7 +37,7 @@ async def test_replicas_come_and_go_while_the_others_follow_without_a_restart(op
     await operator.up(shards(3))
     assert operator.said == ["+ shard/2", "= shard: links.peers gets shard/2"]
     assert heard() == ["Welcome 2 | 1 2"]
-    kinds.Shard.script["LetGo"] = [Verdict("wait", "2 left"), Verdict("yes")]
+    kinds.Shard.script["LetGo"] = [ResizeVerdict("wait", "2 left"), ResizeVerdict("yes")]
     await operator.up(shards(1))
 
     assert heard() == ["MayGo 1 2 | 1 2", "LetGo 1 2 | 1 2"]
@@ -48,7 +48,7 @@ async def test_replicas_come_and_go_while_the_others_follow_without_a_restart(op
 @story
 async def test_a_refusal_changes_nothing_unless_the_state_is_discarded(operator: Operator) -> None:
     await operator.up(shards(2))
-    kinds.Shard.script["MayGo"] = [Verdict("no", "it has the last copy")]
+    kinds.Shard.script["MayGo"] = [ResizeVerdict("no", "it has the last copy")]
 
     with pytest.raises(UserError, match=r"(?s)refuses to let shard/1 go.*the last copy.*--discard-state shard/1"):
         await operator.up(shards(1))
@@ -61,8 +61,8 @@ async def test_a_refusal_changes_nothing_unless_the_state_is_discarded(operator:
 @story
 async def test_actors_that_are_not_let_go_run_on_and_are_welcomed_again(operator: Operator) -> None:
     await operator.up(shards(2))
-    kinds.Shard.script["LetGo"] = [Verdict("no", "the others are full")]
-    kinds.Shard.script["Welcome"] = [Verdict("no", "not now"), Verdict("yes")]
+    kinds.Shard.script["LetGo"] = [ResizeVerdict("no", "the others are full")]
+    kinds.Shard.script["Welcome"] = [ResizeVerdict("no", "not now"), ResizeVerdict("yes")]
 
     assert "the others are full" in (await operator.up(shards(1)))["shard/1"]
     assert heard() == ["MayGo 1 | 1", "LetGo 1 | 1", "Welcome 1 | 1"]
@@ -77,7 +77,7 @@ async def test_actors_that_are_not_let_go_run_on_and_are_welcomed_again(operator
 async def test_actors_that_went_while_it_was_down_start_once_more_to_be_let_go(operator: Operator) -> None:
     await operator.up(shards(3))
     await operator.down()
-    kinds.Shard.script["MayGo"] = [Verdict("no", "never")]
+    kinds.Shard.script["MayGo"] = [ResizeVerdict("no", "never")]
     with pytest.raises(UserError, match="never"):
         await operator.up(shards(1))
     kinds.Shard.script.clear()

@@ -14,7 +14,7 @@ from zactor.launchers.changes import VALUE_LENGTH_MAX, check_moves, differences,
 from zactor.launchers.state.memory import Consent
 from zactor.live.process import encode_line
 from zactor.message import CLIENT_NUMBER
-from zactor.topology.model import Host, Instance, Node, Process, Restart, Topology
+from zactor.topology.model import Host, Instance, NodeSpec, Process, Restart, Topology
 
 
 def changed(name: str = "a", **fields: Any) -> Instance:
@@ -178,7 +178,7 @@ def test_secrets_and_variables_change_without_their_values() -> None:
     def with_secret(value: str) -> Topology:
         whole = topology(changed(settings={"db": {"password": value}}))
         process = msgspec.structs.replace(whole.processes[0], environment={"TOKEN": value, value.upper(): "1"})
-        node = Node("a", "hello.greeter", None, {}, {}, None, secrets=("db",))
+        node = NodeSpec("a", "hello.greeter", None, {}, {}, None, secrets=("db",))
         return msgspec.structs.replace(whole, nodes={"a": node}, processes=(process,))
 
     assert said(with_secret("old"), with_secret("new")) == [

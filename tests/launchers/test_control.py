@@ -16,9 +16,9 @@ from tests.launchers.story import Story, instance, topology
 from zactor.errors import UserError
 from zactor.home.folders import Late, Unreachable
 from zactor.launchers import control
-from zactor.launchers.changes import Change
-from zactor.launchers.control import Apply, Control, Down, Nodes, Plan, Request, ask_launcher, chosen
-from zactor.launchers.process_state import Outcome
+from zactor.launchers.changes import NodeChange
+from zactor.launchers.control import Apply, ChangePlan, Control, DownRequest, Nodes, Request, ask_launcher, chosen
+from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.processes import LOG
 
 KNOWN = ["greeter", "store/0", "store/1", "stork"]
@@ -43,10 +43,10 @@ def controlled(folder: Path, scenario: Callable[[Story, Control], Awaitable[None
     asyncio.run(main())
 
 
-async def asked(story: Story, request: Request, plans: list[Change] | None = None) -> Outcome:
+async def asked(story: Story, request: Request, plans: list[NodeChange] | None = None) -> RequestOutcome:
     """The launcher's answer to a request, while whatever it starts gets ready."""
 
-    def on_plan(plan: Plan) -> None:
+    def on_plan(plan: ChangePlan) -> None:
         if plans is not None:
             plans.extend(plan.changes)
 
@@ -83,12 +83,12 @@ def test_nodes_are_stopped_started_restarted_and_killed(tmp_path: Path) -> None:
 def test_a_topology_is_shown_and_applied_and_the_lock_names_its_file(tmp_path: Path) -> None:
     async def scenario(story: Story, _server: Control) -> None:
         wanted = msgspec.structs.replace(topology(instance("a"), instance("c")), file="other.yaml", folder="/t")
-        shown: list[Change] = []
-        applied: list[Change] = []
+        shown: list[NodeChange] = []
+        applied: list[NodeChange] = []
 
-        assert await asked(story, Apply(wanted, True, 20.0), shown) == Outcome()
+        assert await asked(story, Apply(wanted, True, 20.0), shown) == RequestOutcome()
         assert set(story.book().nodes) == {"a", "b"}
-        assert await asked(story, Apply(wanted, False, 20.0), applied) == Outcome()
+        assert await asked(story, Apply(wanted, False, 20.0), applied) == RequestOutcome()
 
         assert [str(each) for each in applied] == ["- b", "+ c"]
         assert shown == applied
@@ -115,7 +115,7 @@ def test_an_end_is_asked_for_once_it_is_heard(tmp_path: Path) -> None:
         ends: list[str] = []
         server._on_down = lambda: ends.append("down")
 
-        assert await asked(story, Down()) == Outcome()
+        assert await asked(story, DownRequest()) == RequestOutcome()
         assert ends == ["down"]
 
     controlled(tmp_path, scenario)

@@ -6,19 +6,19 @@ from typing import Any
 
 import pytest
 
-from zactor.launchers.remote.protocol import NEW_S, PROTOCOL, Desk, Greet, Met, Word
-from zactor.live.process import Report
+from zactor.launchers.remote.protocol import NEW_S, PROTOCOL, AgentEvent, AgentHello, AgentState, AgentWelcome
+from zactor.live.process import ProcessReport
 
 
-def desk(take: int = 0) -> Desk:
-    return Desk("hand", "0.1.0", "quick", "c1", take, now_s=100.0)
+def desk(take: int = 0) -> AgentState:
+    return AgentState("hand", "0.1.0", "quick", "c1", take, now_s=100.0)
 
 
-def greet(launcher: str = "one", take: int = 1, **more: Any) -> Greet:
-    return Greet(PROTOCOL, "quick", "c1", launcher, f"the launcher {launcher}", take, **more)
+def greet(launcher: str = "one", take: int = 1, **more: Any) -> AgentHello:
+    return AgentHello(PROTOCOL, "quick", "c1", launcher, f"the launcher {launcher}", take, **more)
 
 
-def met(hand: Desk, said: Greet) -> Met:
+def met(hand: AgentState, said: AgentHello) -> AgentWelcome:
     return hand.greet(said, wall_ns=0)
 
 
@@ -54,12 +54,12 @@ def test_a_number_that_was_taken_before_a_restart_of_the_host_counts() -> None:
 @pytest.mark.parametrize(
     ("said", "why"),
     [
-        (Greet(PROTOCOL + 1, "quick", "c1", "one", take=1), f"speaks protocol {PROTOCOL}"),
-        (Greet(PROTOCOL, "other", "", "one", take=1), "another topology"),
-        (Greet(PROTOCOL, "quick", "c2", "one", take=1), "another topology"),
+        (AgentHello(PROTOCOL + 1, "quick", "c1", "one", take=1), f"speaks protocol {PROTOCOL}"),
+        (AgentHello(PROTOCOL, "other", "", "one", take=1), "another topology"),
+        (AgentHello(PROTOCOL, "quick", "c2", "one", take=1), "another topology"),
     ],
 )
-def test_who_means_something_else_is_refused(said: Greet, why: str) -> None:
+def test_who_means_something_else_is_refused(said: AgentHello, why: str) -> None:
     assert why in met(desk(), said).refused
 
 
@@ -67,9 +67,9 @@ def test_the_same_launcher_goes_on_where_it_was_and_another_one_gets_the_whole()
     hand = desk()
     met(hand, greet("one", 1))
     hand.began("store", "run", 4)
-    hand.say(Word("store", pid=17))
-    hand.say(Word("store", report=Report("life", node="store", state="created")))
-    hand.say(Word("store", report=Report("life", node="store", state="ready")))
+    hand.say(AgentEvent("store", pid=17))
+    hand.say(AgentEvent("store", report=ProcessReport("life", node="store", state="created")))
+    hand.say(AgentEvent("store", report=ProcessReport("life", node="store", state="ready")))
 
     assert len(hand.session.repeat(1)) == 2
     found = met(hand, greet("two", 2))
@@ -83,7 +83,7 @@ def test_the_same_launcher_goes_on_where_it_was_and_another_one_gets_the_whole()
 def test_a_process_that_ended_while_nobody_listened_is_still_told_of() -> None:
     hand = desk()
     hand.began("store", "run", 4)
-    hand.say(Word("store", code=-9))
+    hand.say(AgentEvent("store", code=-9))
 
     found = met(hand, greet())
 

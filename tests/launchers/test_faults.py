@@ -13,7 +13,7 @@ from zactor.errors import UserError
 from zactor.launchers.control import fault_of
 from zactor.launchers.faults import TIME_IS_UP
 from zactor.live.faults import ProcessFault
-from zactor.live.process import Report
+from zactor.live.process import ProcessReport
 
 FULL_S = 20.0
 SOON_S = 0.001
@@ -206,7 +206,7 @@ def test_a_fault_is_on_when_the_process_says_so(tmp_path: Path) -> None:
         await story.turns(lambda: story.engine.last("a").faults)
         assert not asking.done()
 
-        story.engine.last("a").on_report(Report("faults", number=10**6))
+        story.engine.last("a").on_report(ProcessReport("faults", number=10**6))
 
         assert (await asking).done == {"a": "skewed by 2s"}
 

@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from zactor.errors import UserError
-from zactor.launchers.remote.fetch import BLOCK_BYTES, Part, Request, _fetch_from, _here, _keep, answer
+from zactor.launchers.remote.fetch import BLOCK_BYTES, FetchRequest, FilePart, _fetch_from, _here, _keep, answer
 
 RUN = "20261223-060000-0001"
 
@@ -82,14 +82,14 @@ def test_a_block_that_is_known_does_not_come_again(tmp_path: Path) -> None:
     assert [(part.offset, part.length) for part in parts_of(there, {"a.rec": [known, known]})] == [(BLOCK_BYTES, 3)]
 
 
-def parts_of(run: Path, known: dict[str, list[str]]) -> list[Part]:
+def parts_of(run: Path, known: dict[str, list[str]]) -> list[FilePart]:
     """The parts that a host sends."""
     out = io.BytesIO()
-    answer(run.parents[1], msgspec.json.encode(Request(run.name, known)), out)
+    answer(run.parents[1], msgspec.json.encode(FetchRequest(run.name, known)), out)
     out.seek(0)
     found = []
     while line := out.readline():
-        found.append(msgspec.json.decode(line, type=Part))
+        found.append(msgspec.json.decode(line, type=FilePart))
         out.read(found[-1].length)
     return found
 
@@ -98,7 +98,7 @@ def test_a_log_that_was_begun_anew_is_another_file(tmp_path: Path) -> None:
     path = tmp_path / "a.jsonl"
     path.write_bytes(b"long and old\n")
     with path.open("rb") as reader:
-        _keep(path, Part("a.jsonl", 4, 0, 4), b"new\n")
+        _keep(path, FilePart("a.jsonl", 4, 0, 4), b"new\n")
         assert reader.read() == b"long and old\n"
     assert path.read_bytes() == b"new\n"
 
@@ -108,15 +108,15 @@ def test_a_host_writes_into_the_folder_of_the_run_alone(name: str) -> None:
     assert "/" not in _here(name, "b")
 
 
-@pytest.mark.parametrize("part", [Part("book.json", 1, 0, 1), Part("", 1, 0, 1), Part("a.rec", 1, 0, 2)])
-def test_what_is_no_file_of_a_run_is_refused(tmp_path: Path, part: Part) -> None:
+@pytest.mark.parametrize("part", [FilePart("book.json", 1, 0, 1), FilePart("", 1, 0, 1), FilePart("a.rec", 1, 0, 2)])
+def test_what_is_no_file_of_a_run_is_refused(tmp_path: Path, part: FilePart) -> None:
     with pytest.raises(ValueError, match="which is no file of a run"):
         _keep(tmp_path / part.name, part, b"1")
 
 
 def test_a_run_is_a_name_and_no_path(tmp_path: Path) -> None:
     with pytest.raises(UserError, match="is no run"):
-        answer(tmp_path, msgspec.json.encode(Request("../other", {})), io.BytesIO())
+        answer(tmp_path, msgspec.json.encode(FetchRequest("../other", {})), io.BytesIO())
 
 
 def test_a_run_is_not_fetched_from_itself(tmp_path: Path) -> None:

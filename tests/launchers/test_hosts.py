@@ -12,18 +12,18 @@ import pytest
 
 from tests.launchers.story import PATIENCE_S, instance, topology
 from zactor.errors import UserError
-from zactor.home.folders import HandHome
+from zactor.home.folders import AgentHome
 from zactor.launchers.local import HOST_LOST
 from zactor.launchers.remote import connection, engine
-from zactor.launchers.remote.agent import Hand
-from zactor.launchers.remote.connection import Way
-from zactor.launchers.remote.engine import Guest, Hosts
-from zactor.launchers.remote.protocol import PROTOCOL, Greet, Met, Order, Word
+from zactor.launchers.remote.agent import Agent
+from zactor.launchers.remote.connection import AgentConnection
+from zactor.launchers.remote.engine import Hosts, RemoteProcess
+from zactor.launchers.remote.protocol import PROTOCOL, AgentCommand, AgentEvent, AgentHello, AgentWelcome
 from zactor.live.process import Assignment
 from zactor.topology.model import Host, Instance
 from zactor.values.words import encode
 
-GREET, MET = Greet(PROTOCOL, "t"), Met(PROTOCOL, "1", "0", 0)
+GREET, MET = AgentHello(PROTOCOL, "t"), AgentWelcome(PROTOCOL, "1", "0", 0)
 
 
 def assigned(folder: Path, node: Instance) -> Assignment:
@@ -33,21 +33,21 @@ def assigned(folder: Path, node: Instance) -> Assignment:
     return Assignment(**about, transport="tcp", instances=(node,), peer_timeout_ns=1)
 
 
-class Remote(Way):
+class Remote(AgentConnection):
     """A way to another computer, whose hand answers at once."""
 
     def __init__(self, name: str, _words: Any, _greet: Any, hear: Any, _changed: Any) -> None:
         self.name, self.has_sources, self.code = name, False, set()
-        self.orders: list[Order] = []
+        self.orders: list[AgentCommand] = []
         self.broken = ""  # why nothing can be started there
         self._tell = hear
 
-    async def there(self) -> Met:
+    async def there(self) -> AgentWelcome:
         return MET
 
-    def say(self, order: Order) -> None:
+    def say(self, order: AgentCommand) -> None:
         self.orders.append(order)
-        word = Word(order.process, failed=self.broken) if self.broken else Word(order.process, pid=7)
+        word = AgentEvent(order.process, failed=self.broken) if self.broken else AgentEvent(order.process, pid=7)
         asyncio.get_running_loop().call_soon(self._tell, self, word)
 
 
@@ -55,7 +55,7 @@ class Launched:
     """A topology of one process on such a computer, with a kind in a file."""
 
     def __init__(self, folder: Path, patch: pytest.MonkeyPatch) -> None:
-        patch.setattr(engine, "Way", Remote)
+        patch.setattr(engine, "AgentConnection", Remote)
         self._own = folder
         self._instance = msgspec.structs.replace(instance("a"), kind="./mine.py:Mine", folder=str(folder))
         whole = topology(self._instance, hosts={"x": Host("127.0.0.2")})
@@ -113,7 +113,7 @@ class Short:
     def __init__(self, hand: str) -> None:
         self._hand = hand
 
-    async def greet(self, _greet: Greet) -> Met:
+    async def greet(self, _greet: AgentHello) -> AgentWelcome:
         return msgspec.structs.replace(MET, hand=self._hand, code=("old",))
 
     async def line(self, _within_s: float) -> bytes:
@@ -126,9 +126,9 @@ class Short:
 
 def test_a_hand_says_that_it_cannot_keep_the_sources(tmp_path: Path) -> None:
     async def main() -> None:
-        hand = Hand(HandHome(tmp_path, "t"))
+        hand = Agent(AgentHome(tmp_path, "t"))
 
-        hand._carry_out(Order("a", assigned(tmp_path, instance("a")), code="c", files={"../../mine.py": b""}))
+        hand._carry_out(AgentCommand("a", assigned(tmp_path, instance("a")), code="c", files={"../../mine.py": b""}))
         await asyncio.wait(hand._starting.values())
 
         (said,) = hand._desk.session.repeat(0)
@@ -139,11 +139,11 @@ def test_a_hand_says_that_it_cannot_keep_the_sources(tmp_path: Path) -> None:
 
 def test_a_launcher_need_not_wait_for_a_hand_that_cannot_write(tmp_path: Path) -> None:
     async def main() -> None:
-        hand = Hand(HandHome(tmp_path / "removed", "t"))  # as if its disk was full
+        hand = Agent(AgentHome(tmp_path / "removed", "t"))  # as if its disk was full
         here, there = socket.socketpair()
         hand._on_connection(*await asyncio.open_unix_connection(sock=there))
         reader, writer = await asyncio.open_unix_connection(sock=here)
-        writer.write(encode(Greet(PROTOCOL, "t", launcher="l", take=1)) + b"\n")
+        writer.write(encode(AgentHello(PROTOCOL, "t", launcher="l", take=1)) + b"\n")
 
         async with asyncio.timeout(PATIENCE_S):
             assert await reader.read() == b""
@@ -157,7 +157,7 @@ def test_a_hand_that_is_new_has_none_of_the_sources_that_were_sent(monkeypatch: 
     """With the same hand, a connection that breaks is no reason to send them again: what was said is repeated."""
     known: list[set[str]] = []
 
-    def changed(found: Way) -> None:
+    def changed(found: AgentConnection) -> None:
         if not found.away:
             known.append(set(found.code))
             found.code.add("sent")
@@ -168,7 +168,7 @@ def test_a_hand_that_is_new_has_none_of_the_sources_that_were_sent(monkeypatch: 
         return Short("112"[len(known)])
 
     async def main() -> None:
-        found = Way("x", [connection.SSH], GREET, lambda _way, _word: None, changed)
+        found = AgentConnection("x", [connection.SSH], GREET, lambda _way, _word: None, changed)
         await asyncio.wait((found._keeper,))
 
     monkeypatch.setattr(connection.Stream, "open", connect)
@@ -181,8 +181,8 @@ def test_a_hand_that_is_new_has_none_of_the_sources_that_were_sent(monkeypatch: 
 def test_who_starts_a_process_has_it_before_he_hears_that_its_host_was_off() -> None:
     async def main() -> None:
         heard: list[int] = []
-        guest = Guest(None, None, "a", lambda _report: None, heard.append)  # type: ignore[arg-type]
-        guest.hear(Word("a", pid=7))
+        guest = RemoteProcess(None, None, "a", lambda _report: None, heard.append)  # type: ignore[arg-type]
+        guest.hear(AgentEvent("a", pid=7))
         guest.lose()
         assert heard == []
 

@@ -14,7 +14,7 @@ from zactor.errors import UserError
 from zactor.home.folders import Late
 from zactor.launchers.backup import coordinator as images
 from zactor.live.cow_snapshot import IMAGES, ImageStep
-from zactor.live.process import Report
+from zactor.live.process import ProcessReport
 
 FULL_S = 20.0
 
@@ -48,7 +48,7 @@ def test_the_moment_comes_when_the_last_disk_stands_still_and_not_before(tmp_pat
         assert [steps(story, name) for name in "abc"] == [["hold"]] * 3
 
         slow.answers = True
-        slow.on_report(Report("image", number=slow.steps[0].number, state="held"))
+        slow.on_report(ProcessReport("image", number=slow.steps[0].number, state="held"))
         number = await taking
 
         assert [steps(story, name) for name in "abc"] == [["hold", "take"]] * 3
@@ -129,7 +129,7 @@ def test_what_could_not_be_kept_ends_the_image_and_is_said(tmp_path: Path) -> No
         left = story.home.state / "b" / IMAGES / str(number)
         left.mkdir(parents=True)
 
-        story.engine.last("b").on_report(Report("image", number=number, state="lost", because="no room"))
+        story.engine.last("b").on_report(ProcessReport("image", number=number, state="lost", because="no room"))
         await images.until_lost()
 
         assert await images.end() == {"b": "no room"}
@@ -142,7 +142,7 @@ def test_what_could_not_be_kept_ends_the_image_and_is_said(tmp_path: Path) -> No
 
 def test_what_a_process_keeps_for_a_launcher_that_has_gone_is_ended(tmp_path: Path) -> None:
     async def scenario(story: Story) -> None:
-        story.engine.last("a").on_report(Report("image", number=7, state="taken"))
+        story.engine.last("a").on_report(ProcessReport("image", number=7, state="taken"))
         assert story.engine.last("a").steps == [ImageStep("end", 7)]
 
         await story.run.images.take()

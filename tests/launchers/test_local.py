@@ -10,7 +10,7 @@ import pytest
 
 from tests.live.running import PATIENCE_S, alive, eventually_in_loop
 from zactor.launchers.local import Local
-from zactor.live.process import Assignment, Report
+from zactor.live.process import Assignment, ProcessReport
 from zactor.live.world import Book, BookEntry
 from zactor.topology.model import PEER_TIMEOUT_NS, Instance
 
@@ -21,10 +21,10 @@ class Heard:
     """Keeps the reports of a process, and its end."""
 
     def __init__(self) -> None:
-        self.reports: list[Report] = []
+        self.reports: list[ProcessReport] = []
         self.codes: list[int] = []
 
-    def last(self, event: str) -> Report | None:
+    def last(self, event: str) -> ProcessReport | None:
         return next((report for report in reversed(self.reports) if report.event == event), None)
 
 

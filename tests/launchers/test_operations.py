@@ -10,16 +10,16 @@ import pytest
 
 from tests.launchers.story import SLOW, Story, instance, life, pair, topology
 from zactor.errors import UserError
-from zactor.launchers.changes import Change
+from zactor.launchers.changes import NodeChange
 from zactor.launchers.local import HOST_LOST
 from zactor.launchers.run import Busy
-from zactor.live.process import Report
+from zactor.live.process import ProcessReport
 from zactor.topology.model import Host, Restart, Topology
 
 FULL_S = 20.0
 
 
-def unseen(_changes: list[Change]) -> None:
+def unseen(_changes: list[NodeChange]) -> None:
     """For changes that nobody looks at."""
 
 
@@ -214,7 +214,7 @@ def test_what_fails_before_it_was_ready_is_not_tried_again_and_says_why(tmp_path
 
         start = asyncio.ensure_future(story.run.start_nodes(["a"], FULL_S))
         await story.turns(lambda: len(story.engine.started) == 3)
-        story.engine.last("a").on_report(Report("failed", because="there is no kind 'x'"))
+        story.engine.last("a").on_report(ProcessReport("failed", because="there is no kind 'x'"))
         story.engine.last("a").on_exit(2)
 
         assert (await start).failed == {"a": "there is no kind 'x' (exit 2)"}
@@ -309,7 +309,7 @@ def test_a_change_touches_only_what_is_different_and_numbers_stay(tmp_path: Path
         story = Story(tmp_path)
         await story.up()
         wanted = topology(instance("c"), instance("b", greeter=("a",)), instance("a", None))
-        shown: list[Change] = []
+        shown: list[NodeChange] = []
 
         outcome = await story.during(story.run.change(wanted, shown.extend, FULL_S))
 
@@ -358,7 +358,7 @@ def test_a_node_that_keeps_something_is_not_moved_to_another_host(tmp_path: Path
         story = Story(tmp_path, on("x"))
         await story.up()
         b = story.engine.last("b")
-        b.on_report(Report("life", node="b", state="ready", keeps=True))
+        b.on_report(ProcessReport("life", node="b", state="ready", keeps=True))
 
         with pytest.raises(UserError, match=r"does not move with it: b \(x -> y\)"):
             await story.run.change(on("y"), unseen, FULL_S)
@@ -420,7 +420,7 @@ def test_a_changed_node_that_fails_is_told_and_the_rest_goes_on(tmp_path: Path) 
             story.run.change(topology(instance("a", None), instance("b"), instance("c")), unseen, FULL_S)
         )
         await story.turns(lambda: len(story.engine.started) == 5)
-        story.engine.last("a").on_report(Report("failed", because="no such luck"))
+        story.engine.last("a").on_report(ProcessReport("failed", because="no such luck"))
         story.engine.last("a").on_exit(2)
         for process in ("b", "c"):
             story.engine.last(process).bind()

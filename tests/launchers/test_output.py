@@ -5,13 +5,13 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from zactor.debug.runlog import Log
+from zactor.debug.runlog import RunLog
 from zactor.launchers.output import PART_BYTES, Output
 from zactor.live.logs import OUTPUT_BYTES
 
 
 def texts(folder: Path) -> list[str]:
-    with Log(folder) as log:
+    with RunLog(folder) as log:
         return [str(event.get("text", event["event"])) for event in log.read(is_last=True)]
 
 

@@ -9,8 +9,8 @@ import pytest
 
 from tests.launchers.test_saves import NEW, OLD, home_with, kept
 from zactor.errors import UserError
-from zactor.home.folders import HandHome, Home
-from zactor.launchers.backup.transfer import Task, There, places_of
+from zactor.home.folders import AgentHome, Home
+from zactor.launchers.backup.transfer import RemoteState, TransferRequest, places_of
 from zactor.launchers.remote.agent import STATE_MODE
 from zactor.live.cow_snapshot import IMAGES
 from zactor.topology.model import Host, Instance, Process, Topology
@@ -22,17 +22,17 @@ def user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HOME", str(tmp_path / "user"))
 
 
-def there(home: Home, task: Task) -> There:
+def there(home: Home, task: TransferRequest) -> RemoteState:
     """A host that is this computer."""
     words = [sys.executable, "-P", "-m", "zactor.launchers.hand", home.name, str(home.folder.parent), STATE_MODE]
-    return There("b", words, task)
+    return RemoteState("b", words, task)
 
 
-def contents(state: There) -> dict[str, bytes]:
+def contents(state: RemoteState) -> dict[str, bytes]:
     return {path: b"".join(pieces) for path, pieces in state.files()}
 
 
-def replace(state: There, files: dict[str, bytes]) -> None:
+def replace(state: RemoteState, files: dict[str, bytes]) -> None:
     for path, content in files.items():
         state.add(path, [content[:3], content[3:]] if content[3:] else [content] if content else [])
 
@@ -40,7 +40,7 @@ def replace(state: There, files: dict[str, bytes]) -> None:
 def test_a_host_sends_what_its_own_nodes_keep(tmp_path: Path) -> None:
     home = home_with(tmp_path, NEW)
 
-    with there(home, Task(without=("a/0",))) as state:
+    with there(home, TransferRequest(without=("a/0",))) as state:
         found = contents(state)
 
     assert found == {path: content for path, content in NEW.items() if path[0] == "b"}
@@ -49,7 +49,7 @@ def test_a_host_sends_what_its_own_nodes_keep(tmp_path: Path) -> None:
 def test_a_host_sends_the_journals_of_its_own_durable_actors(tmp_path: Path) -> None:
     home = home_with(tmp_path, {"@durable/here/journal.1": b"new", "@durable/there/journal.1": b"old"})
 
-    with there(home, Task(without=("@durable/there",))) as state:
+    with there(home, TransferRequest(without=("@durable/there",))) as state:
         assert contents(state) == {"@durable/here/journal.1": b"new"}
 
 
@@ -59,7 +59,7 @@ def test_what_an_image_left_on_a_host_is_removed_when_it_is_not_needed(tmp_path:
     for folder in (left, next_one):
         folder.mkdir(parents=True)
 
-    with there(home, Task(image=7)) as state:
+    with there(home, TransferRequest(image=7)) as state:
         assert len(contents(state)) == len(NEW) - 1
         assert left.exists()
 
@@ -70,7 +70,7 @@ def test_what_an_image_left_on_a_host_is_removed_when_it_is_not_needed(tmp_path:
 def test_a_host_that_ends_in_the_middle_of_a_file_is_named(tmp_path: Path) -> None:
     home = home_with(tmp_path, {"b/file": bytes(100_000_000)})
 
-    with there(home, Task()) as state:
+    with there(home, TransferRequest()) as state:
         _path, pieces = next(state.files())
         content = iter(pieces)
         assert next(content)
@@ -81,14 +81,14 @@ def test_a_host_that_ends_in_the_middle_of_a_file_is_named(tmp_path: Path) -> No
 
 def test_a_state_that_only_some_hosts_have_is_not_used(tmp_path: Path) -> None:
     home = home_with(tmp_path, OLD)
-    with there(home, Task(replace=True)) as state:
+    with there(home, TransferRequest(replace=True)) as state:
         assert state.has_state
         replace(state, NEW)
         state.commit(is_part=True)
     with pytest.raises(UserError, match="only some hosts of t have what was restored; restore it again"):
         home.make()
 
-    with there(home, Task(replace=True)) as state:
+    with there(home, TransferRequest(replace=True)) as state:
         replace(state, NEW)
         state.commit(is_part=True)
         state.done()
@@ -99,7 +99,7 @@ def test_a_state_that_only_some_hosts_have_is_not_used(tmp_path: Path) -> None:
 
 def test_a_restore_that_ends_before_its_end_replaces_nothing(tmp_path: Path) -> None:
     home = home_with(tmp_path, OLD)
-    with there(home, Task(replace=True)) as state:
+    with there(home, TransferRequest(replace=True)) as state:
         replace(state, NEW)
 
     assert kept(home) == OLD
@@ -111,11 +111,11 @@ def test_what_a_host_says_against_it_is_said_here(tmp_path: Path) -> None:
     words = r"^host b: t is being looked at \(pid \d+\); try again when that is done$"
     with (
         home.at_rest("being looked at"),
-        there(home, Task(replace=True)) as state,
+        there(home, TransferRequest(replace=True)) as state,
         pytest.raises(UserError, match=words),
     ):
         state.add("b/file", [b"x"])
-    assert HandHome(home.folder, "t").running() is None
+    assert AgentHome(home.folder, "t").running() is None
 
 
 def test_each_node_has_its_host_and_what_is_of_no_node_goes_to_all() -> None:

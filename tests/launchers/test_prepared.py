@@ -15,7 +15,7 @@ import pytest
 
 from tests.launchers.test_local import Heard, assignment, book
 from tests.live.running import eventually, eventually_in_loop
-from zactor.launchers.forkserver import Prepared
+from zactor.launchers.forkserver import ForkServer
 from zactor.launchers.local import EXIT_UNKNOWN, Child, Local
 
 pytestmark = pytest.mark.live
@@ -186,7 +186,7 @@ print(answer.value)
 
 
 def test_a_prepared_process_ends_when_nobody_refers_to_it() -> None:
-    prepared = Prepared.spawned()
+    prepared = ForkServer.spawned()
     assert len(prepared_of(os.getpid())) == 1
 
     del prepared
@@ -199,7 +199,7 @@ def test_a_changed_file_of_a_shipped_kind_outdates_the_prepared_process(monkeypa
     from zactor.launchers import forkserver as module
 
     async def main() -> None:
-        prepared = Prepared.spawned()
+        prepared = ForkServer.spawned()
         with open(os.devnull, "r+b") as nothing:
             module.end_child(await prepared.start("p", "mark", [nothing.fileno()] * 3, ["hello.greeter", "./a.py:A"]))
         assert not prepared.is_outdated()

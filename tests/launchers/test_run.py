@@ -13,7 +13,7 @@ import pytest
 from tests.launchers.story import SLOW, Story, instance, life, pair, topology
 from zactor.errors import UserError
 from zactor.launchers.processes import LOG, StartFailed
-from zactor.live.process import Report
+from zactor.live.process import ProcessReport
 from zactor.live.world import Book
 from zactor.topology.model import Restart
 
@@ -75,7 +75,7 @@ def test_a_process_that_fails_too_often_stays_gone_and_the_book_says_why(tmp_pat
             await story.turns(lambda: len(story.engine.started) == count)  # noqa: B023 - it ends here
 
         last = story.engine.last("a")
-        last.on_report(Report("failed", because="no such luck"))
+        last.on_report(ProcessReport("failed", because="no such luck"))
         last.on_exit(70)
 
         gone = story.engine.last("b").books[-1].processes["a"].gone
@@ -109,7 +109,7 @@ def test_a_process_that_ends_before_all_have_bound_fails_the_start_with_its_reas
         story = Story(tmp_path)
         start = asyncio.ensure_future(story.run.start())
         await story.turns(lambda: len(story.engine.started) == 2)
-        story.engine.last("a").on_report(Report("failed", because="there is no kind 'x'"))
+        story.engine.last("a").on_report(ProcessReport("failed", because="there is no kind 'x'"))
         story.engine.last("a").on_exit(2)
 
         with pytest.raises(StartFailed, match=r"a: there is no kind 'x' \(exit 2\)"):
@@ -129,7 +129,7 @@ def test_a_process_that_ends_before_all_are_ready_fails_the_start_and_is_not_tri
             process.bind()
         await story.turns(lambda: story.engine.last("b").books)
         story.engine.last("a").ready()
-        story.engine.last("b").on_report(Report("failed", because="5 restarts in 60 s, the last: no such luck"))
+        story.engine.last("b").on_report(ProcessReport("failed", because="5 restarts in 60 s, the last: no such luck"))
         story.engine.last("b").on_exit(70)
 
         with pytest.raises(StartFailed, match=r"b: 5 restarts in 60 s, the last: no such luck \(exit 70\)"):

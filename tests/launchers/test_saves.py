@@ -21,8 +21,8 @@ from zactor.launchers.backup.archive import (
     ABOUT,
     FORMAT,
     STATE,
-    End,
     Replacement,
+    SaveTrailer,
     content_of,
     has_state,
     head_of,
@@ -56,7 +56,7 @@ def kept(home: Home) -> dict[str, bytes]:
         return {name: b"".join(pieces) for name, pieces in Image(home.state, 0).files()}
 
 
-def save(home: Home, folder: Path) -> End:
+def save(home: Home, folder: Path) -> SaveTrailer:
     with new_save(folder, head_of(topology(instance("a/0"), instance("b")), home)) as writer:
         for path, pieces in Image(home.state, 0).files():
             writer.add(path, pieces)

@@ -6,11 +6,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zactor.launchers.remote.stream import Garbled, Session
+from zactor.launchers.remote.stream import Garbled, ReliableStream
 
 
 def test_a_line_is_kept_until_it_was_heard() -> None:
-    one, other = Session(), Session()
+    one, other = ReliableStream(), ReliableStream()
     line = one.say(b"first")
 
     assert one.repeat(0) == [line]
@@ -21,7 +21,7 @@ def test_a_line_is_kept_until_it_was_heard() -> None:
 
 
 def test_a_line_that_comes_again_is_not_heard_again() -> None:
-    one, other = Session(), Session()
+    one, other = ReliableStream(), ReliableStream()
     line = one.say(b"first")
     other.hear(line)
 
@@ -31,12 +31,12 @@ def test_a_line_that_comes_again_is_not_heard_again() -> None:
 @pytest.mark.parametrize("line", [b"", b"1", b"a b c", b"2 0 too far", b"1 7 never said"])
 def test_what_no_session_says_is_garbled(line: bytes) -> None:
     with pytest.raises(Garbled):
-        Session().hear(line)
+        ReliableStream().hear(line)
 
 
 @given(st.binary(max_size=40))
 def test_whatever_comes_is_heard_or_garbled(line: bytes) -> None:
-    session = Session()
+    session = ReliableStream()
     try:
         session.hear(line)
     except Garbled:
@@ -45,7 +45,7 @@ def test_whatever_comes_is_heard_or_garbled(line: bytes) -> None:
 
 @given(st.lists(st.tuples(st.sampled_from(["say", "answer", "break", "beat"]), st.integers(0, 4)), max_size=60))
 def test_all_arrives_once_and_in_order_wherever_connections_break(story: list[tuple[str, int]]) -> None:
-    ends = [Session(), Session()]
+    ends = [ReliableStream(), ReliableStream()]
     said: list[list[bytes]] = [[], []]
     heard: list[list[bytes]] = [[], []]
     wires: list[list[bytes]] = [[], []]  # from each end, what has not arrived

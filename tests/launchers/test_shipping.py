@@ -16,9 +16,9 @@ from tests.kubernetes.exported import Project
 from tests.launchers.story import instance
 from tests.launchers.test_hosts import Launched, assigned
 from zactor.errors import UserError
-from zactor.home.folders import HandHome
-from zactor.launchers.remote.agent import Hand
-from zactor.launchers.remote.protocol import Order
+from zactor.home.folders import AgentHome
+from zactor.launchers.remote.agent import Agent
+from zactor.launchers.remote.protocol import AgentCommand
 from zactor.launchers.remote.scan import scan
 from zactor.launchers.remote.shipping import check_hosts, for_host
 from zactor.launchers.remote.sources import Shipment, checksum
@@ -146,9 +146,9 @@ def started(folder: Path, **order: object) -> tuple[list[Assignment], bytes]:
         raise UserError("enough")
 
     async def main() -> bytes:
-        hand = Hand(HandHome(folder, "t"), adapt=adapt)
+        hand = Agent(AgentHome(folder, "t"), adapt=adapt)
         assignment = msgspec.structs.replace(assigned(folder, instance("a")), directory="/there")
-        hand._carry_out(Order("a", assignment, code="c", **order))
+        hand._carry_out(AgentCommand("a", assignment, code="c", **order))
         await asyncio.wait(hand._starting.values())
         return b"".join(hand._desk.session.repeat(0))
 

@@ -15,7 +15,7 @@ import pytest
 
 from zactor.errors import UserError
 from zactor.launchers.remote import connection, ssh
-from zactor.launchers.remote.protocol import PROTOCOL, Greet
+from zactor.launchers.remote.protocol import PROTOCOL, AgentHello
 from zactor.launchers.remote.ssh import NoAnswer, Tries
 from zactor.topology.model import Host
 
@@ -45,7 +45,7 @@ def calls() -> list[str]:
 
 
 def look() -> None:
-    asyncio.run(connection.look("b", [ssh.SSH], Greet(PROTOCOL, "t")))
+    asyncio.run(connection.look("b", [ssh.SSH], AgentHello(PROTOCOL, "t")))
 
 
 def connect() -> None:
@@ -166,7 +166,7 @@ def test_few_logins_are_under_way_at_a_time(monkeypatch: pytest.MonkeyPatch) -> 
 
     async def main() -> None:
         await asyncio.gather(
-            *(connection.look("b", [ssh.SSH], Greet(1, "t")) for _ in range(30)), return_exceptions=True
+            *(connection.look("b", [ssh.SSH], AgentHello(1, "t")) for _ in range(30)), return_exceptions=True
         )
 
     monkeypatch.setattr(connection.Stream, "open", login)
@@ -184,7 +184,8 @@ NETWORK = """
 set -e; ip link set lo up; ip link add e0 type veth peer name e1; ip link set e0 up; ip link set e1 up
 ip address add 10.0.0.1/24 dev e0; ip address add 10.0.0.2/24 dev e0; ip address add fd00::1/64 dev e0 nodad
 sysctl -q net.ipv4.ip_nonlocal_bind=1 net.ipv6.ip_nonlocal_bind=1
-exec "$0" -c 'import sys; from zactor.launchers.remote.connection import is_here; print(*filter(is_here, sys.argv[1:]))' "$@"
+exec "$0" -c 'import sys; from zactor.launchers.remote.connection import is_here
+print(*filter(is_here, sys.argv[1:]))' "$@"
 """
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from tests.launchers.keeping import Operator, story
 from zactor.errors import UserError
-from zactor.launchers.state.custodian import Keeper
+from zactor.launchers.state.custodian import StateCustodian
 from zactor.launchers.state.plan import StateRefused
 
 STEPS = 12
@@ -115,7 +115,7 @@ async def test_it_finds_an_up_that_skips_a_step(operator: Operator, how: str) ->
         pass
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Keeper, how, skip)
-        patch.setattr(Keeper, "expected", lambda *_values: {})
+        patch.setattr(StateCustodian, how, skip)
+        patch.setattr(StateCustodian, "expected", lambda *_values: {})
         with pytest.raises((AssertionError, UserError, KeyError)):
             await operate(operator, 0)

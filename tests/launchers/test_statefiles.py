@@ -11,7 +11,7 @@ from zactor.errors import UserError
 from zactor.home.folders import Home
 from zactor.launchers.backup.transfer import Remote
 from zactor.launchers.remote.agent import STATE_MODE
-from zactor.launchers.state.files import ASIDE, Job, StateFiles, note_for
+from zactor.launchers.state.files import ASIDE, StateFiles, StateJob, note_for
 from zactor.live.statenote import prepare_folder
 
 CLUSTER = "0123456789abcdef"
@@ -30,7 +30,7 @@ def home_with(folder: Path, content: bytes) -> Home:
 def test_a_state_that_is_in_the_way_is_put_aside(tmp_path: Path) -> None:
     source, target = home_with(tmp_path / "a", b"new"), home_with(tmp_path / "b", b"old")
 
-    StateFiles(target).do(Job("receive", note=NOTE), StateFiles(source).export(Job("export", ("docs",))))
+    StateFiles(target).do(StateJob("receive", note=NOTE), StateFiles(source).export(StateJob("export", ("docs",))))
 
     assert (target.state / "docs" / "7" / "caf\udce9").read_bytes() == b"new"
     assert [path.read_bytes() for path in (target.folder / ASIDE).glob("*/7/*")] == [b"old"]
@@ -42,11 +42,11 @@ def test_a_state_goes_to_a_host_and_comes_back(tmp_path: Path, monkeypatch: pyte
     source, back = home_with(tmp_path / "a", b"x" * 3_000_000), Home(tmp_path / "c" / "t", "t")
     host = Remote("b", [sys.executable, "-P", "-m", "zactor.launchers.hand", "t", str(tmp_path / "b"), STATE_MODE])
 
-    host.do(Job("receive", note=NOTE), StateFiles(source).export(Job("export", ("docs",))))
-    StateFiles(back).do(Job("receive", note=NOTE), host.export(Job("export", ("docs",))))
+    host.do(StateJob("receive", note=NOTE), StateFiles(source).export(StateJob("export", ("docs",))))
+    StateFiles(back).do(StateJob("receive", note=NOTE), host.export(StateJob("export", ("docs",))))
 
     assert (back.state / "docs" / "7" / "caf\udce9").stat().st_size == 3_000_000
     assert (back.state / "docs" / "empty").exists()
-    assert host.do(Job("survey")).survey.plain["docs"].kind == "filer"
+    assert host.do(StateJob("survey")).survey.plain["docs"].kind == "filer"
     with pytest.raises(UserError, match="host b: the state of shop is missing"):
-        list(host.export(Job("export", ("shop",), is_durable=True)))
+        list(host.export(StateJob("export", ("shop",), is_durable=True)))

@@ -10,7 +10,7 @@ import pytest
 
 from tests.launchers.story import PATIENCE_S, Story, instance, life, topology
 from zactor.cli.common import with_stops
-from zactor.launchers.process_state import STOPPED_FILE, Outcome
+from zactor.launchers.process_state import STOPPED_FILE, RequestOutcome
 from zactor.topology.model import Instance
 from zactor.topology.stopping import ENDING_S, stop_seconds, waves_of
 
@@ -61,7 +61,9 @@ def test_down_finds_the_nodes_that_were_killed_and_those_that_left_work(tmp_path
         tired.on_exit(0)
         await stop
 
-        found = msgspec.json.decode((story.home.run_folder(story.run_id) / STOPPED_FILE).read_bytes(), type=Outcome)
+        found = msgspec.json.decode(
+            (story.home.run_folder(story.run_id) / STOPPED_FILE).read_bytes(), type=RequestOutcome
+        )
         assert list(found.killed()) == list(story.run.killed) == ["late", "cut"]
         assert "more than 10ms, raise its stop_timeout" in found.killed()["late"]
         assert found.unfinished() == {"tired": "unfinished: 4 messages were left"}

@@ -30,10 +30,10 @@ from zactor.plugins import registry
 REQUEST_BYTES_MAX = 1 << 18
 
 LOADED = (
-    "zactor.cli.client zactor.cli.commands.logs zactor.cli.commands.ask zactor.cli.commands.lifecycle zactor.cli.commands.ps zactor.cli.commands.replay"
-    " zactor.cli.commands.save zactor.cli.commands.topology zactor.cli.commands.trace zactor.cli.launch zactor.durability.kinds"
-    " nodes.balancer.cli nodes.files.cli nodes.files.metaserver.namespace nodes.kv.cli nodes.kv.store"
-    " nodes.paxos.cli nodes.raft.cli"
+    "zactor.cli.client zactor.cli.commands.logs zactor.cli.commands.ask zactor.cli.commands.lifecycle"
+    " zactor.cli.commands.ps zactor.cli.commands.replay zactor.cli.commands.save zactor.cli.commands.topology"
+    " zactor.cli.commands.trace zactor.cli.launch zactor.durability.kinds nodes.balancer.cli nodes.files.cli"
+    " nodes.files.metaserver.namespace nodes.kv.cli nodes.kv.store nodes.paxos.cli nodes.raft.cli"
 )
 """Modules that many commands and nodes use. They are imported once, before the first command is forked."""
 

@@ -28,7 +28,7 @@ import pytest
 
 from tests.live.commands import Commands, Started
 from zactor.clients.blocking import AsyncClient
-from zactor.home.folders import Home, Lock
+from zactor.home.folders import Home, LockFile
 from zactor.live.world import Book
 from zactor.plugins import registry
 
@@ -202,7 +202,7 @@ class Launched:
         """Wait for the end of `up`, and return its exit code."""
         return self.process.wait(PATIENCE_S)
 
-    def lock(self) -> Lock:
+    def lock(self) -> LockFile:
         """The lock of the run, which names its launcher."""
         lock = self.home.running()
         assert lock is not None

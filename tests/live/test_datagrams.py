@@ -11,7 +11,7 @@ import pytest
 
 from tests.live.running import PATIENCE_S
 from zactor.context import Datagram, datagrams
-from zactor.live.datagrams import UdpPort
+from zactor.live.datagrams import LiveUdpPort
 from zactor.live.rawclock import clocks, raw_ns
 
 pytestmark = pytest.mark.live
@@ -22,7 +22,7 @@ class Ear:
 
     def __init__(self, *, has_stamps: bool = True) -> None:
         self._heard: asyncio.Queue[Any] = asyncio.Queue()
-        self.port = UdpPort(
+        self.port = LiveUdpPort(
             "udp://127.0.0.1:*", lambda _token, value, _error: self._heard.put_nowait(value), has_stamps=has_stamps
         )
         self.address = self.port.address.removeprefix("udp://")

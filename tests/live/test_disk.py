@@ -18,7 +18,7 @@ import pytest
 
 from tests.live.running import eventually_in_loop
 from zactor.errors import DiskFailed, DiskFull
-from zactor.live.disk import INLINE_BYTES, OPEN_FILES, UNSYNCED_FILES, Disk, Folder
+from zactor.live.disk import INLINE_BYTES, OPEN_FILES, UNSYNCED_FILES, LiveDisk, LiveFolder
 from zactor.sim.disk import MemoryDisk
 from zactor.world import (
     Append,
@@ -77,9 +77,11 @@ class Rig:
         self.disk = self.opened()
         self.begun = 0
 
-    def opened(self) -> Disk:
+    def opened(self) -> LiveDisk:
         """Another disk of the same folders, such as a process that is started again has."""
-        return Disk(self.folder, lambda *completion: self.done.append(completion), self._prepare, self.troubles.append)
+        return LiveDisk(
+            self.folder, lambda *completion: self.done.append(completion), self._prepare, self.troubles.append
+        )
 
     def _prepare(self, name: str, path: Path) -> None:
         self.prepared.append(name)
@@ -240,7 +242,7 @@ class HeldSync:
 
 
 def test_a_sync_that_fails_on_the_short_way_fails_the_next_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    folder, write = Folder(tmp_path, lambda: None), Write("n", "file", 0, b"x")
+    folder, write = LiveFolder(tmp_path, lambda: None), Write("n", "file", 0, b"x")
     assert folder.write_synced(write)
     with monkeypatch.context() as patch:
         patch.setattr(os, "fdatasync", lambda _handle: os.close(-1))

@@ -16,7 +16,7 @@ import pytest
 from tests.live.running import PATIENCE_S, Launched, eventually_in_loop, kind, processes_here, word
 from zactor.errors import ActorFailed, UserError
 from zactor.live import disk
-from zactor.live.process import BECAUSE_LENGTH_MAX, Assignment, NodeProcess, Report
+from zactor.live.process import BECAUSE_LENGTH_MAX, Assignment, NodeProcess, ProcessReport
 from zactor.live.world import Book, BookEntry
 from zactor.recording import file as recording
 from zactor.storage.statefolder import STATE_FORMAT, StateNote
@@ -169,7 +169,7 @@ def test_a_note_is_durable_before_its_node_writes_anything(
         os, "fdatasync", lambda handle: synced.append(Path(os.readlink(f"/proc/self/fd/{handle}")).name)
     )
     monkeypatch.setattr(disk, "sync", lambda path: synced.append(path.name))
-    monkeypatch.setattr(disk.Folder, "_append", lambda _folder, file, _data: synced.append(file))
+    monkeypatch.setattr(disk.LiveFolder, "_append", lambda _folder, file, _data: synced.append(file))
 
     write_state(tmp_path, runtime)
 
@@ -218,7 +218,7 @@ def test_a_name_that_could_leave_the_folder_is_refused_before_anything_is_opened
 
 # --- life
 def test_a_host_tells_how_its_nodes_fare_and_ends_when_all_have_stopped(tmp_path: Path, runtime: Path) -> None:
-    reports: list[Report] = []
+    reports: list[ProcessReport] = []
 
     async def main() -> None:
         host = NodeProcess(assignment(tmp_path, runtime, "Echo"), reports.append)
@@ -230,12 +230,12 @@ def test_a_host_tells_how_its_nodes_fare_and_ends_when_all_have_stopped(tmp_path
 
     asyncio.run(main())
 
-    assert reports[-1] == Report("life", node="node", state="stopped", because="enough")
+    assert reports[-1] == ProcessReport("life", node="node", state="stopped", because="enough")
 
 
 def test_a_node_says_whether_it_keeps_something(tmp_path: Path, runtime: Path) -> None:
     async def reports(*writes: bytes) -> list[bool]:
-        found: list[Report] = []
+        found: list[ProcessReport] = []
         host = NodeProcess(assignment(tmp_path, runtime), found.append)
         start(host)
         writer = host.world.kernel.cells["node"].actor
@@ -270,7 +270,7 @@ def test_a_node_that_fails_beyond_its_policy_ends_its_host(tmp_path: Path, runti
 
 
 def test_a_host_starts_and_stops_single_nodes_and_reports_what_is_wrong_with_one(tmp_path: Path, runtime: Path) -> None:
-    reports: list[Report] = []
+    reports: list[ProcessReport] = []
 
     async def main() -> None:
         host = NodeProcess(assignment(tmp_path, runtime, "Echo"), reports.append)
@@ -324,9 +324,9 @@ def test_a_recording_goes_on_after_one_of_several_nodes_has_stopped(
 
 
 def test_a_report_is_short_enough_for_whoever_reads_it() -> None:
-    line = Report("failed", because="x" * 1_000_000).line()
+    line = ProcessReport("failed", because="x" * 1_000_000).line()
 
-    assert msgspec.json.decode(line, type=Report).because == "x" * BECAUSE_LENGTH_MAX
+    assert msgspec.json.decode(line, type=ProcessReport).because == "x" * BECAUSE_LENGTH_MAX
 
 
 def test_what_is_sent_while_a_host_stops_leaves_before_it_ends(tmp_path: Path, runtime: Path) -> None:

@@ -19,10 +19,10 @@ import pytest
 
 import zactor
 from zactor.cli.main import run
-from zactor.debug.runlog import Log
+from zactor.debug.runlog import RunLog
 from zactor.live import process
 from zactor.plugins import registry
-from zactor.recording.extract import Story
+from zactor.recording.extract import ActorExtract
 from zactor.recording.file import read
 
 pytestmark = pytest.mark.live
@@ -71,7 +71,7 @@ def test_killed_at_random_every_loss_is_counted_and_the_publisher_stays(
 
         def note_fed(node: str) -> None:
             for path in folder.glob(f"{node}.*.rec"):
-                fed[node] |= {mail.id for turn in Story(read(path), node).turns for mail in turn.mail}
+                fed[node] |= {mail.id for turn in ActorExtract(read(path), node).turns for mail in turn.mail}
 
         numbers = []
         for victim in victims:
@@ -91,8 +91,8 @@ def test_killed_at_random_every_loss_is_counted_and_the_publisher_stays(
         assert len(set(numbers)) == len(numbers) == 50 * len(victims)
 
     assert "node alarm ready: it is back" in caplog.messages
-    sent = Story(read(folder / "reader.1.rec"), "reader").sent  # the program got all of them
-    with Log(folder) as log:
+    sent = ActorExtract(read(folder / "reader.1.rec"), "reader").sent  # the program got all of them
+    with RunLog(folder) as log:
         events = list(log.read())
     assert not [event for event in events if event["event"] in ("line_unparsed", "handler_failed")]
     for node, key in (("counter", b""), ("alarm", b"room.")):

@@ -20,7 +20,7 @@ import pytest
 
 from tests.live.running import Launched, alive, command, eventually, zactor
 from zactor.message import format_id
-from zactor.recording.extract import Story
+from zactor.recording.extract import ActorExtract
 from zactor.recording.file import read
 
 pytestmark = pytest.mark.live
@@ -156,7 +156,7 @@ def test_a_flipped_byte_and_a_changed_handler_end_with_4_and_name_the_output(tmp
     run = launched.home.run_folder(launched.home.runs()[-1])
     path = run / "all.1.rec"
     content = path.read_bytes()
-    sent = sorted(Story(read(path), "far-writer").sent.items())[50:100]
+    sent = sorted(ActorExtract(read(path), "far-writer").sent.items())[50:100]
     # What is told in one go is one letter, an array of 13, in which only its first message has an id.
     for number, known in sent:
         begin = rb"\x9d...\xcf" + re.escape(number.to_bytes(8, "big")) + rb".{20,40}" + re.escape(known.body)
@@ -204,7 +204,7 @@ def test_after_kill_9_no_recorded_input_is_lost(tmp_path: Path, number: int) -> 
 
     run = launched.home.run_folder(launched.home.runs()[-1])
     for node, process in (("near", "all"), ("far", "far")):
-        story = Story(read(run / f"{process}.1.rec"), node)
+        story = ActorExtract(read(run / f"{process}.1.rec"), node)
         fed = [each for turn in story.turns for each in turn.mail]
         assert len(fed) >= _lines(launched, node)  # what it did is on the disk, so what led to it is there
         (outcome,) = replay(launched, node)
@@ -219,7 +219,7 @@ def test_the_debugger_stops_in_the_handler_of_a_message(tmp_path: Path, index: i
         launched.ready()
         eventually(lambda: _lines(launched, "far") > 20)
     run = launched.home.run_folder(launched.home.runs()[-1])
-    fed = [each for turn in Story(read(run / "far.1.rec"), "far").turns for each in turn.mail]
+    fed = [each for turn in ActorExtract(read(run / "far.1.rec"), "far").turns for each in turn.mail]
 
     where = [] if index is None else ["--stop-at", format_id(fed[index].id)]  # without one, it is the first
 

@@ -22,7 +22,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from tests.live.running import PATIENCE_S, Launched, eventually, kind, resident_bytes, word
-from zactor.kernel.lane import Batch, frame
+from zactor.kernel.lane import FrameBuilder, frame
 from zactor.kernel.wire import FRAME_SIZE_MAX, PROTOCOL_VERSION, PROTOCOLS, SOCKET_SIZE_MAX, decode_frame
 from zactor.live.net import addresses
 from zactor.live.net.sockets import BESIDE
@@ -118,7 +118,7 @@ class Raw:
 
 
 def framed(session: int, sequence: int, *letters: Letter, ask: Any = None) -> bytes:
-    batch = Batch()
+    batch = FrameBuilder()
     for letter_kind, to, sender, number, body in letters:
         batch.add(letter_kind, to, sender, number, 0, 0, 0, body, ask)
     return frame(session, sequence, (0, 0, 0), batch.close())

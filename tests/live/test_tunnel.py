@@ -13,7 +13,7 @@ import pytest
 
 from tests.live.running import eventually_in_loop
 from zactor.live.net.curve import new_secret
-from zactor.live.net.tunnel import PIECE_BYTES, PIECES_MAX, Caller, Exchange, Tunnel
+from zactor.live.net.tunnel import PIECE_BYTES, PIECES_MAX, Tunnel, TunnelCaller, TunnelExchange
 
 pytestmark = pytest.mark.live
 
@@ -31,12 +31,14 @@ class Ends:
         self.call(self.secret, b"own")
 
     def listen(self, address: str) -> None:
-        self.exchange = Exchange(
+        self.exchange = TunnelExchange(
             address, self.secret, self._greet, lambda _: self.tunnels.clear(), self.strangers.append
         )
 
-    def call(self, secret: str, card: bytes) -> Caller:
-        return self.stack.enter_context(closing(Caller(self.exchange.address, secret, lambda: card, self._provide)))
+    def call(self, secret: str, card: bytes) -> TunnelCaller:
+        return self.stack.enter_context(
+            closing(TunnelCaller(self.exchange.address, secret, lambda: card, self._provide))
+        )
 
     def _greet(self, tunnel: Tunnel, card: bytes) -> bytes:
         self.tunnels[card] = tunnel

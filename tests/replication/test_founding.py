@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from nodes.paxos.actor import Peer as PaxosPeer
-from nodes.raft.actor import Peer as RaftPeer
+from nodes.paxos.actor import PaxosPeer
+from nodes.raft.actor import RaftPeer
 from tests.nodes.raft.ledger import Ledger
 from zactor.actor import Actor
 from zactor.replication.messages import NotLeader, OpenSession

@@ -14,7 +14,7 @@ from zactor.kernel.inspection import early_warnings
 from zactor.replication.identity import renamed
 from zactor.replication.lineage import FLOOR_MAX, floor_above, next_lineage
 from zactor.replication.messages import Recover
-from zactor.replication.resizing import LetGo, MayGo, Verdict, Welcome, decide
+from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome, decide
 from zactor.replication.sessions import SKIPPED
 from zactor.sim.disk import Files
 from zactor.sim.heap import WALL_NS
@@ -88,7 +88,7 @@ def until_whole(peers: Peers) -> None:
         peers.stage.run(0.3)
 
 
-def agree(peers: Peers, message: MayGo | LetGo | Welcome) -> Verdict:
+def agree(peers: Peers, message: MayGo | LetGo | Welcome) -> ResizeVerdict:
     for _ in range(100):
         verdict = decide({name: peers.stage.ask(name, message) for name in peers.here()})
         if verdict.word in ("yes", "no"):

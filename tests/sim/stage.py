@@ -15,7 +15,7 @@ from zactor.errors import Failure
 from zactor.judges.workload import Workload
 from zactor.message import Message, Ref, Refs
 from zactor.sim import runner
-from zactor.sim.runner import Plan, Result
+from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.sim.world import Log
 from zactor.topology.model import Topology
 from zactor.topology.read import read
@@ -234,17 +234,17 @@ def topology(
     return read(text, Path(__file__).parent / "trial.yaml")
 
 
-def run(trial: Topology, seed: int = 1) -> Result:
+def run(trial: Topology, seed: int = 1) -> SeedResult:
     """A seed of it."""
     return runner.run(trial, plan(trial, seed))
 
 
-def run_with_logs(trial: Topology, seed: int = 1) -> tuple[Result, list[Log]]:
+def run_with_logs(trial: Topology, seed: int = 1) -> tuple[SeedResult, list[Log]]:
     """A seed of it, and all log events."""
     logs: list[Log] = []
     return runner.run(trial, plan(trial, seed), logs.append), logs
 
 
-def plan(trial: Topology, seed: int = 1) -> Plan:
+def plan(trial: Topology, seed: int = 1) -> SeedPlan:
     """What a seed draws."""
     return runner.plan_of(trial, seed)

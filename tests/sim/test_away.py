@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.mistakes import mistaken
-from zactor.kernel.life import Life
+from zactor.kernel.life import Lifecycle
 from zactor.sim.runner import plan_of, run
 from zactor.topology.read import load
 
@@ -30,7 +30,7 @@ def test_clients_get_on_without_who_is_away(name: str, seed: int, thorough: bool
 
     if thorough:
         assert run(topology, plan).verdict == "ok"
-    with mistaken(Life, "start_node", "        self._begin(cell)", LINKED_FIRST):
+    with mistaken(Lifecycle, "start_node", "        self._begin(cell)", LINKED_FIRST):
         found = run(topology, plan)
 
     assert found.verdict == "stuck"

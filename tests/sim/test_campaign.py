@@ -8,12 +8,13 @@ import pytest
 
 from tests.sim import stage
 from zactor.cli.commands.sim import MANY_SEEDS, Campaign, never_seen, summary
-from zactor.sim.runner import Result
+from zactor.sim.runner import SeedResult
 
 
-def results(count: int, **marks: int) -> list[Result]:
+def results(count: int, **marks: int) -> list[SeedResult]:
     return [
-        Result(seed=seed, verdict="ok", marks=marks if seed == 1 else dict.fromkeys(marks, 0)) for seed in range(count)
+        SeedResult(seed=seed, verdict="ok", marks=marks if seed == 1 else dict.fromkeys(marks, 0))
+        for seed in range(count)
     ]
 
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as some
 
-from zactor.sim.clock import Clock
+from zactor.sim.clock import SimClock
 from zactor.sim.heap import SECOND_NS, WALL_NS
 from zactor.sim.world import Knobs, Simulation
 
@@ -15,7 +15,7 @@ PPB_MAX = 100_000_000
 
 @given(some.integers(-PPB_MAX, PPB_MAX), some.integers(0, 1 << 60), some.integers(0, 1 << 60))
 def test_an_alarm_rings_when_the_clock_shows_its_time_and_not_before(ppb: int, since_ns: int, local_ns: int) -> None:
-    clock = Clock()
+    clock = SimClock()
     clock.drift(since_ns, ppb)
     wanted_ns = clock.local_ns(since_ns) + local_ns
 
@@ -27,7 +27,7 @@ def test_an_alarm_rings_when_the_clock_shows_its_time_and_not_before(ppb: int, s
 
 @given(some.lists(some.tuples(some.integers(0, SECOND_NS), some.integers(-PPB_MAX, PPB_MAX)), max_size=10))
 def test_the_monotonic_clock_never_goes_back(changes: list[tuple[int, int]]) -> None:
-    clock, now_ns, shown_ns = Clock(), 0, 0
+    clock, now_ns, shown_ns = SimClock(), 0, 0
     for span_ns, ppb in changes:
         now_ns += span_ns
         assert clock.local_ns(now_ns) >= shown_ns
@@ -38,7 +38,7 @@ def test_the_monotonic_clock_never_goes_back(changes: list[tuple[int, int]]) -> 
 
 @pytest.mark.parametrize("offset_ns", [-SECOND_NS, 0, SECOND_NS])
 def test_the_wall_clock_is_wrong_by_its_offset(offset_ns: int) -> None:
-    clock = Clock(offset_ns)
+    clock = SimClock(offset_ns)
 
     assert clock.wall_ns(5) == WALL_NS + offset_ns + 5
     assert clock.is_true

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from zactor.kernel.lane import Batch, frame
+from zactor.kernel.lane import FrameBuilder, frame
 from zactor.kernel.wire import MAIL
 from zactor.sim.world import Knobs, Simulation
 
@@ -14,7 +14,7 @@ def test_a_refused_kind_is_that_of_a_letter_and_not_any_name_of_its_frame() -> N
     way = sim.network.way("near", "far")
     way.refused = (b"Ballot",)
     way.judge()
-    batch = Batch()
+    batch = FrameBuilder()
 
     for sequence, kind in enumerate(["Note", "Ballot", "Note"], 1):
         batch.add(kind, "t", "s", sequence, 0, 0, 0, None)

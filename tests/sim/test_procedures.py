@@ -11,7 +11,7 @@ from tests.nodes.kv.operator_mutants import MUTANTS, TRIALS
 from zactor.errors import UserError
 from zactor.judges.history import History
 from zactor.sim import runner
-from zactor.sim.timelines import Loss, timelines
+from zactor.sim.timelines import LostSpan, timelines
 from zactor.topology.read import load, read
 from zactor.topology.trials import OPERATIONS
 
@@ -28,7 +28,7 @@ nemesis:
 ALL = [pytest.param(name, mutant, id=f"{name}: {mutant.name}") for name in MUTANTS for mutant in MUTANTS[name]]
 
 
-def scheduled(name: str, text: str = EACH) -> tuple[runner.Topology, runner.Plan]:
+def scheduled(name: str, text: str = EACH) -> tuple[runner.Topology, runner.SeedPlan]:
     topology = read(TRIALS[name].read_text() + text, TRIALS[name])
     return topology, msgspec.structs.replace(runner.plan_of(topology, 1), replicas={"kv": 3})
 
@@ -89,7 +89,7 @@ def test_a_timeline_lacks_what_a_command_has_given_up_and_nothing_else() -> None
         else:
             history.complete(calls[name])
 
-    found = timelines(history.operations(), [[Loss(10, 10, 20, is_whole=False)]], beside=["guard"])
+    found = timelines(history.operations(), [[LostSpan(10, 10, 20, is_whole=False)]], beside=["guard"])
 
     before, after = ({each.call.function: each.outcome for each in timeline} for timeline in found)
     assert before == dict.fromkeys(spans, "ok") | {"repeated": "unknown"}

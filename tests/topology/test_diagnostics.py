@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from zactor.topology.diagnostics import Diagnostic, Position, Report, TopologyError
+from zactor.topology.diagnostics import Diagnostic, Diagnostics, Position, TopologyError
 
 
 def test_a_diagnostic_shows_place_path_message_hint_and_the_line_with_a_caret() -> None:
@@ -49,7 +49,7 @@ def test_a_place_behind_the_end_of_its_line_still_gets_a_caret() -> None:
 
 
 def test_a_report_raises_everything_in_the_order_of_the_file() -> None:
-    report = Report("a.yaml", "first: 1\nsecond: 2\n")
+    report = Diagnostics("a.yaml", "first: 1\nsecond: 2\n")
     report.add(Position(2, 9), "second", "wrong")
     report.add(Position(1, 8), "first", "wrong")
 
@@ -63,7 +63,7 @@ def test_a_report_raises_everything_in_the_order_of_the_file() -> None:
 
 
 def test_about_one_place_and_path_only_the_first_complaint_counts() -> None:
-    report = Report("a.yaml", "a: b")
+    report = Diagnostics("a.yaml", "a: b")
     report.add(Position(1, 4), "a", "the cause")
     report.add(Position(1, 4), "a", "its consequence")
 
@@ -73,7 +73,7 @@ def test_about_one_place_and_path_only_the_first_complaint_counts() -> None:
 
 
 def test_a_report_without_complaints_raises_nothing() -> None:
-    report = Report("a.yaml", "a: b")
+    report = Diagnostics("a.yaml", "a: b")
 
     report.raise_if_any()
 

@@ -7,10 +7,10 @@ import pytest
 from zactor.topology import read
 from zactor.topology.diagnostics import TopologyError
 from zactor.topology.links import complaint, expand
-from zactor.topology.model import Node
+from zactor.topology.model import NodeSpec
 
-STORE = Node("store", "k", 3, {}, {}, None)
-ALONE = Node("alone", "k", None, {}, {}, None)
+STORE = NodeSpec("store", "k", 3, {}, {}, None)
+ALONE = NodeSpec("alone", "k", None, {}, {}, None)
 NODES = {"store": STORE, "alone": ALONE}
 
 GREETERS = """

@@ -9,12 +9,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from zactor.topology import source
-from zactor.topology.diagnostics import Report, TopologyError
-from zactor.topology.source import Tree
+from zactor.topology.diagnostics import Diagnostics, TopologyError
+from zactor.topology.source import SourceTree
 
 
-def read(text: str) -> Tree:
-    report = Report("t.yaml", text)
+def read(text: str) -> SourceTree:
+    report = Diagnostics("t.yaml", text)
     tree = source.parse(text, report)
     report.raise_if_any()
     assert tree is not None

@@ -20,7 +20,7 @@ from tests.docs.pages import ROOT
 from tests.nodes.raft.mutants import broken
 from tests.view.browser import MISSING, PHONE, PROGRAM, chromium, hits, opened, picture
 from tests.view.runs import NASTY, Go, record
-from zactor.debug.run import Run
+from zactor.debug.run import RunFolder
 from zactor.message import format_id
 
 pytestmark = pytest.mark.live
@@ -112,7 +112,7 @@ def test_a_failing_seed_shows_two_leaders(browser: Browser, place: Place, tmp_pa
 
 
 def test_counts_ids_and_times_are_those_of_the_recording(browser: Browser, place: Place, tmp_path: Path) -> None:
-    messages = Run(record(tmp_path, Go(count=1500), Go(count=0))).messages
+    messages = RunFolder(record(tmp_path, Go(count=1500), Go(count=0))).messages
     with opened(browser, one_file(place, tmp_path)) as page:
         assert sum(hit["count"] for hit in hits(page)) == len(messages) == 3012
         page.click("#timeline", position=max(hits(page), key=lambda hit: hit["count"])["at"])

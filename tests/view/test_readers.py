@@ -18,15 +18,15 @@ from perfetto.protos.perfetto.trace.perfetto_trace_pb2 import Trace
 from tests.view.runs import NASTY, Go, record
 from zactor.debug import crashes
 from zactor.debug.diff import first_difference
-from zactor.debug.run import Run
+from zactor.debug.run import RunFolder
 from zactor.debug.sim_info import TrialNote
-from zactor.debug.spans import Line, Spans
+from zactor.debug.spans import LogMark, Spans
 from zactor.debug.trace import Traces
 from zactor.message import format_id
 from zactor.recording import scan
-from zactor.recording.extract import Story
+from zactor.recording.extract import ActorExtract
 from zactor.recording.file import read, segments_of
-from zactor.recording.scan import ANSWER, MESSAGE, Scan
+from zactor.recording.scan import ANSWER, MESSAGE, RecordingScan
 from zactor.recording.tape import HEADER, not_compiled
 from zactor.view import diagram, parts, perfetto
 from zactor.view.document import document
@@ -34,7 +34,7 @@ from zactor.view.document import document
 ALWAYS = (0, 2**63 - 1)
 
 
-def rows_of(found: Scan) -> list[Any]:
+def rows_of(found: RecordingScan) -> list[Any]:
     messages = [row for table in (found.came, found.left) for row in MESSAGE.iter_unpack(table)]
     return [
         [(*row[:5], found.body(row[5]), *(found.names[each] for each in row[6:9]), row[9]) for row in messages],
@@ -48,12 +48,12 @@ def rows_of(found: Scan) -> list[Any]:
 def test_c_and_python_find_the_same(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, budget_bytes: int) -> None:
     record(tmp_path, *[Go(count=300)] * 40, Go(count=30, text=NASTY), budget_bytes=budget_bytes)
     assert scan.compiled(), "compile it: python -m zactor.recording.compile"
-    found = {path: rows_of(Scan(path)) for path in tmp_path.glob("*.rec")}
+    found = {path: rows_of(RecordingScan(path)) for path in tmp_path.glob("*.rec")}
 
     monkeypatch.setattr(scan, "compiled", lambda: None)
 
-    assert found == {path: rows_of(Scan(path)) for path in found}
-    assert any("overwritten" in gap for gap in Run(tmp_path).gaps) == bool(budget_bytes)
+    assert found == {path: rows_of(RecordingScan(path)) for path in found}
+    assert any("overwritten" in gap for gap in RunFolder(tmp_path).gaps) == bool(budget_bytes)
 
 
 @pytest.mark.parametrize("budget_bytes", [0, 1 << 16])
@@ -61,8 +61,10 @@ def test_c_and_python_find_the_same(tmp_path: Path, monkeypatch: pytest.MonkeyPa
 def test_each_message_is_handled_in_the_turn_that_a_replay_gives_it(
     tmp_path: Path, node: str, file: str, budget_bytes: int
 ) -> None:
-    messages = Run(record(tmp_path, *[Go(count=200)] * 60, Go(count=30, text="x"), budget_bytes=budget_bytes)).messages
-    fed = {mail.id: turn.when[3] for turn in Story(read(tmp_path / file), node).turns for mail in turn.mail}
+    messages = RunFolder(
+        record(tmp_path, *[Go(count=200)] * 60, Go(count=30, text="x"), budget_bytes=budget_bytes)
+    ).messages
+    fed = {mail.id: turn.when[3] for turn in ActorExtract(read(tmp_path / file), node).turns for mail in turn.mail}
 
     offsets = [messages.handled[row] - at_ns for number, at_ns in fed.items() for row in messages.find(number)]
 
@@ -71,7 +73,7 @@ def test_each_message_is_handled_in_the_turn_that_a_replay_gives_it(
 
 
 def test_causes_answers_and_failures_are_those_of_trace(tmp_path: Path) -> None:
-    run = Run(record(tmp_path, Go(count=20, text="x")))
+    run = RunFolder(record(tmp_path, Go(count=20, text="x")))
     messages, causes = run.messages, run.messages.causes()
     hops = Traces(list(tmp_path.glob("*.rec"))).tree(messages.id.item(0))
 
@@ -101,7 +103,7 @@ def test_any_bytes_in_a_record_give_a_page(
             content[chance.randrange(start, end)] = chance.randrange(256)
             content[start - 8 : start - 4] = array("I", [crc32c.crc32c(content[start:end], 0)]).tobytes()
         path.write_bytes(content[: chance.choice([len(content), chance.randrange(len(content))])])
-        page = parts.Parts(Run(tmp_path), ALWAYS, "zactor")
+        page = parts.Parts(RunFolder(tmp_path), ALWAYS, "zactor")
         assert all(b"".join(page.get(name)) for name in page.names())
 
 
@@ -110,13 +112,13 @@ def test_what_a_page_lacks_is_said(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     path.write_bytes(path.read_bytes()[:-1])
     monkeypatch.setattr(parts, "MESSAGES_MAX", 6)
 
-    damaged, cut = parts.Parts(Run(tmp_path), ALWAYS, "zactor").gaps
+    damaged, cut = parts.Parts(RunFolder(tmp_path), ALWAYS, "zactor").gaps
 
     assert damaged.startswith("q.1.rec is damaged")
     assert cut == "20 earlier messages are left out; see them with --until"
     for each in list(tmp_path.iterdir()):
         each.unlink()
-    assert list(document(parts.Parts(Run(tmp_path), ALWAYS, "zactor")))
+    assert list(document(parts.Parts(RunFolder(tmp_path), ALWAYS, "zactor")))
 
 
 def test_roles_and_faults_last_until_the_log_ends_them() -> None:
@@ -128,7 +130,7 @@ def test_roles_and_faults_last_until_the_log_ends_them() -> None:
         ("p", "process_restarting", {}),
         ("q", "fault_ended", {"fault": "cut off from p"}),
     ]
-    lines = [Line(at_ns, "info", node, event, "", fields) for at_ns, (node, event, fields) in enumerate(events, 1)]
+    lines = [LogMark(at_ns, "info", node, event, "", fields) for at_ns, (node, event, fields) in enumerate(events, 1)]
 
     spans = Spans({"p": ["a"], "q": ["b"]}, {"p": [0, 9]}).read(lines, TrialNote())
 
@@ -142,7 +144,7 @@ def test_roles_and_faults_last_until_the_log_ends_them() -> None:
 
 
 def test_text_stays_text_in_diagrams(tmp_path: Path) -> None:
-    run = Run(record(tmp_path, Go(count=2, text=NASTY), Go(count=2, text=NASTY[-30:] + "\uffff")))
+    run = RunFolder(record(tmp_path, Go(count=2, text=NASTY), Go(count=2, text=NASTY[-30:] + "\uffff")))
     steps = diagram.steps_of(run, range(len(run.messages)))
 
     drawn = ElementTree.fromstring("\n".join(diagram.as_svg(steps)))
@@ -154,7 +156,7 @@ def test_text_stays_text_in_diagrams(tmp_path: Path) -> None:
 
 
 def test_the_schema_of_perfetto_reads_all_of_a_trace(tmp_path: Path) -> None:
-    run = Run(record(tmp_path, Go(count=5, text=NASTY)))
+    run = RunFolder(record(tmp_path, Go(count=5, text=NASTY)))
     written = b"".join(perfetto.trace(run, ALWAYS))
 
     trace = Trace.FromString(written)
@@ -176,7 +178,7 @@ def test_the_schema_of_perfetto_reads_all_of_a_trace(tmp_path: Path) -> None:
 def test_a_diff_names_the_first_difference_and_not_what_follows_from_it(tmp_path: Path) -> None:
     counts = {"a": (3, 4), "b": (3, 4), "c": (3, 5), "d": (3,)}
     one, same, other, short = (
-        Run(record(tmp_path / name, *(Go(count=n) for n in each))) for name, each in counts.items()
+        RunFolder(record(tmp_path / name, *(Go(count=n) for n in each))) for name, each in counts.items()
     )
 
     changed, missing = first_difference(one, other), first_difference(short, one)

@@ -17,10 +17,10 @@ import msgspec
 from zactor.cli.check_messages import check_states, warn
 from zactor.cli.common import DEADLINE, FAILED, OK, say
 from zactor.errors import UserError
-from zactor.home.folders import Home, Lock, Unreachable, command_name
-from zactor.launchers.changes import Change, chosen, listing, new
-from zactor.launchers.control import Apply, Fault, Heal, Nodes, Plan, ask_launcher
-from zactor.launchers.process_state import Outcome
+from zactor.home.folders import Home, LockFile, Unreachable, command_name
+from zactor.launchers.changes import NodeChange, chosen, listing, new
+from zactor.launchers.control import Apply, ChangePlan, FaultRequest, Heal, Nodes, ask_launcher
+from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
@@ -29,17 +29,17 @@ from zactor.values.text import harmless
 
 
 def change_running(
-    topology: Topology, home: Home, lock: Lock, timeout_s: float, *, consent: Consent = NO_CONSENT
+    topology: Topology, home: Home, lock: LockFile, timeout_s: float, *, consent: Consent = NO_CONSENT
 ) -> int:
     """Have a launcher run this topology from here on. Returns an exit code when that is done."""
     started_s = time.monotonic()
-    planned: list[Change] = []
+    planned: list[NodeChange] = []
     wanted = _preview(topology, home, lock, timeout_s, consent).changes
     if wanted:
         warn(home, topology, {change.node for change in wanted if change.sign != "-"})
         _check_states(topology, home, wanted, timeout_s, consent)
 
-    def on_plan(plan: Plan) -> None:
+    def on_plan(plan: ChangePlan) -> None:
         planned.extend((*plan.changes, *plan.following))
         _show(plan)
 
@@ -57,14 +57,16 @@ def change_running(
 
 
 def show_changes(
-    topology: Topology, home: Home, lock: Lock | None, timeout_s: float, *, consent: Consent = NO_CONSENT
+    topology: Topology, home: Home, lock: LockFile | None, timeout_s: float, *, consent: Consent = NO_CONSENT
 ) -> int:
     """Show what `up` would do, and do nothing."""
     if lock is None:
-        from zactor.launchers.state.custodian import Keeper  # slow to import
+        from zactor.launchers.state.custodian import StateCustodian  # slow to import
 
         started = (new(process, each.name) for process in topology.processes for each in process.instances)
-        plan = Plan(tuple(started), notes=tuple(Keeper(home).plan_launch(topology, consent, {}).state.notes))
+        plan = ChangePlan(
+            tuple(started), notes=tuple(StateCustodian(home).plan_launch(topology, consent, {}).state.notes)
+        )
     else:
         plan = _preview(topology, home, lock, timeout_s, consent)
     _show(plan)
@@ -81,9 +83,9 @@ def _apply(topology: Topology, only_show: bool, timeout_s: float, consent: Conse
     return Apply(topology, only_show, timeout_s, msgspec.UNSET if consent == NO_CONSENT else consent)
 
 
-def _preview(topology: Topology, home: Home, lock: Lock, timeout_s: float, consent: Consent) -> Plan:
+def _preview(topology: Topology, home: Home, lock: LockFile, timeout_s: float, consent: Consent) -> ChangePlan:
     """Return what a launcher would do. Raises `UserError` if an older launcher would lose state by it."""
-    plans: list[Plan] = []
+    plans: list[ChangePlan] = []
     try:
         ask_launcher_of(home, lock, _apply(topology, True, timeout_s, consent), plans.append)
     except UserError as problem:
@@ -105,7 +107,7 @@ def _too_old(home: Home, purpose: str) -> UserError:
 
 
 def _check_states(
-    topology: Topology, home: Home, changes: Sequence[Change], timeout_s: float, consent: Consent
+    topology: Topology, home: Home, changes: Sequence[NodeChange], timeout_s: float, consent: Consent
 ) -> None:
     """Try the code of the durable nodes that are restarted on their states, unless those are discarded."""
     restarted = {change.node for change in changes if change.sign == "~"}
@@ -116,8 +118,11 @@ def _check_states(
 
 
 def ask_launcher_of(
-    home: Home, lock: Lock, request: Nodes | Fault | Heal | Apply, on_plan: Callable[[Plan], None] = lambda _plan: None
-) -> Outcome:
+    home: Home,
+    lock: LockFile,
+    request: Nodes | FaultRequest | Heal | Apply,
+    on_plan: Callable[[ChangePlan], None] = lambda _plan: None,
+) -> RequestOutcome:
     """Ask the launcher of a running topology. Raises what `ask_launcher` does, also for a change to or from inline."""
     try:
         inline = is_inline(home.read_run(lock.run))
@@ -131,14 +136,14 @@ def ask_launcher_of(
     return ask_launcher(home, request, on_plan)
 
 
-def exit_code(outcome: Outcome) -> int:
+def exit_code(outcome: RequestOutcome) -> int:
     """The exit code of a command with this outcome."""
     if not outcome.failed:
         return OK
     return DEADLINE if outcome.late else FAILED
 
 
-def _show(plan: Plan) -> None:
+def _show(plan: ChangePlan) -> None:
     for line in (*plan.changes, *plan.following, *plan.notes):
         _say(harmless(str(line)))
 
@@ -148,11 +153,11 @@ def _say(line: str) -> None:
     sys.stdout.flush()  # what follows may take a while
 
 
-def _say_no_change(home: Home, lock: Lock) -> None:
+def _say_no_change(home: Home, lock: LockFile) -> None:
     _say(f"nothing to change: {home.name} runs as the file says (pid {lock.pid}, run {lock.run})")
 
 
-def _counted(changes: Sequence[Change], words: Mapping[str, str], more: str = "") -> str:
+def _counted(changes: Sequence[NodeChange], words: Mapping[str, str], more: str = "") -> str:
     """Count the nodes of each sign; several changes may be about one node."""
     nodes: Counter[str] = Counter({(change.node, change.sign == "="): change.sign for change in changes}.values())
     return ", ".join([word.format(nodes[sign]) for sign, word in words.items() if nodes[sign]] + [more] * bool(more))

@@ -28,7 +28,7 @@ from zactor.errors import (
     UserError,
 )
 from zactor.kernel.describing import Describe, Encoded, Question, Show, Write
-from zactor.kernel.descriptions import KindDescription, MessageDescription, Shown, built, shown
+from zactor.kernel.descriptions import KindDescription, MessageDescription, ShownAnswer, built, shown
 from zactor.kernel.retries import is_passing, pauses_ns
 from zactor.message import Message, Opaque, decoder
 from zactor.plugins.apart import ForeignCode, apart, only_shipped, quietly
@@ -43,7 +43,7 @@ ASKED_MAX = 16
 """Most processes that get the same question at once. Some may be busy, and the first answer counts."""
 
 
-class Found(NamedTuple):
+class FoundMessage(NamedTuple):
     """A message, the instances of the kind that handles it, and the description of that kind."""
 
     message: MessageDescription
@@ -55,7 +55,7 @@ class TooOld(Exception):
     """The process has a zactor that does not describe messages."""
 
 
-class Asking:
+class NodeAsker:
     """Sends messages to one node of a running topology. Each step may take `timeout_s`. Raises `UserError`."""
 
     def __init__(self, client: TopologyClient, node: str, timeout_s: float) -> None:
@@ -74,7 +74,7 @@ class Asking:
         kinds = [kind async for _, kind in self._kinds()]
         return {name: message for kind in reversed(kinds) for name, message in kind.messages.items()}
 
-    async def ask(self, name: str, fields: Sequence[str], body: str | None) -> Shown:
+    async def ask(self, name: str, fields: Sequence[str], body: str | None) -> ShownAnswer:
         """Ask the node, and return its answer."""
         found, message = await self._message(name, fields, body)
         try:
@@ -98,7 +98,7 @@ class Asking:
         await self._client.send(self._node, message, self._timeout_s)
         await self._client.taken(self._client.book.nodes[self._node], self._timeout_s)
 
-    async def _message(self, name: str, fields: Sequence[str], body: str | None) -> tuple[Found, Message[Any]]:
+    async def _message(self, name: str, fields: Sequence[str], body: str | None) -> tuple[FoundMessage, Message[Any]]:
         found = await self._find(name)
         words = words_for(found.message, fields, body)
         if (kind := self._classes.get(found.instances[0].kind)) is not None:
@@ -108,11 +108,11 @@ class Asking:
         raw = msgspec.Raw(made.body)
         return found, Opaque(name=wire, body=raw, blobs=made.blobs, is_idempotent=is_idempotent, layout=made.layout)
 
-    async def _find(self, name: str) -> Found:
+    async def _find(self, name: str) -> FoundMessage:
         seen: list[KindDescription] = []
         async for instances, kind in self._kinds():
             if name in kind.messages:
-                return Found(kind.messages[name], instances, kind)
+                return FoundMessage(kind.messages[name], instances, kind)
             seen.append(kind)
         raise not_handled(seen[0].name, name, {each for kind in seen for each in kind.messages})
 

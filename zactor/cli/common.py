@@ -16,7 +16,7 @@ import typer
 from zactor.cli import terminal
 from zactor.errors import UserError
 from zactor.home import folders
-from zactor.home.folders import AlreadyRunning, Home, Lock, command_name, home_of
+from zactor.home.folders import AlreadyRunning, Home, LockFile, command_name, home_of
 from zactor.topology.model import RECORDS, Topology
 from zactor.units import format_duration, format_size, parse_duration
 from zactor.values.text import harmless
@@ -80,7 +80,7 @@ def what_to_do(problem: AlreadyRunning) -> str:
     return f"{problem}; see it with: {command} ps -t {problem.name}, or stop it with: {command} down -t {problem.name}"
 
 
-def find_running(topology: str | None, folder: Path | None) -> tuple[Home, Lock]:
+def find_running(topology: str | None, folder: Path | None) -> tuple[Home, LockFile]:
     """Return the running topology for `-t` and `--dir`. Raises `NotRunning`, or `UserError` when there are several."""
     if topology == str(STANDARD):
         topology = given_file(STANDARD).named().name

@@ -11,7 +11,7 @@ import msgspec
 
 from zactor.cli.common import say
 from zactor.errors import UserError
-from zactor.home.folders import Home, Lock, command_name
+from zactor.home.folders import Home, LockFile, command_name
 from zactor.launchers.forkserver import MARKS_FILE, marks_of_environment
 from zactor.topology.model import STOP_TIMEOUT_NS, Instance, Process, Topology
 
@@ -77,7 +77,7 @@ def warn_of_shared(topology: Topology, changed: Collection[Process]) -> None:
             )
 
 
-def warn_of_launcher(home: Home, lock: Lock, topology: Topology) -> None:
+def warn_of_launcher(home: Home, lock: LockFile, topology: Topology) -> None:
     """Warn of variables that this command has and the launcher lacks: nodes get the environment of the launcher."""
     try:
         theirs = msgspec.json.decode((home.run_folder(lock.run) / MARKS_FILE).read_bytes(), type=dict[str, int])
@@ -97,7 +97,7 @@ def warn_of_launcher(home: Home, lock: Lock, topology: Topology) -> None:
         )
 
 
-def check_launcher(home: Home, lock: Lock, wanted: Topology) -> None:
+def check_launcher(home: Home, lock: LockFile, wanted: Topology) -> None:
     """Raise `UserError` if the launcher that runs is too old for a topology. It would pass over these keys."""
     has_timeouts = any(node.stop_timeout_ns != STOP_TIMEOUT_NS for node in wanted.nodes.values())
     if not has_timeouts and not any(process.environment for process in wanted.processes):

@@ -21,8 +21,8 @@ from zactor.cli.prometheus import LOOPBACK, PATH, while_serving
 from zactor.cli.takeover import Left
 from zactor.errors import UserError
 from zactor.home.folders import Home, command_name
-from zactor.launchers.changes import Change
-from zactor.launchers.forkserver import Prepared
+from zactor.launchers.changes import NodeChange
+from zactor.launchers.forkserver import ForkServer
 from zactor.launchers.launcher import Launcher, occupied
 from zactor.launchers.processes import StartFailed
 from zactor.launchers.remote.engine import ALONE_S
@@ -75,7 +75,7 @@ def part() -> Apart | int:
 def run_up(
     topology: Topology,
     home: Home,
-    prepared: Prepared | None,
+    prepared: ForkServer | None,
     apart: Apart | None,
     startup_s: float,
     left: Left | None = None,
@@ -150,7 +150,7 @@ def _signals(asked: asyncio.Event, kill: Callable[[], None]) -> list[int]:
 
 
 async def _apply(
-    launcher: Launcher, changes: list[Change], wanted: Topology | None, timeout_s: float, consent: Consent
+    launcher: Launcher, changes: list[NodeChange], wanted: Topology | None, timeout_s: float, consent: Consent
 ) -> None:
     """Change what runs to what the file says, if that is wanted, or else show what it says."""
     for change in changes:
@@ -172,7 +172,7 @@ async def _serve(
     home: Home,
     run: str,
     startup_s: float,
-    prepared: Prepared | None,
+    prepared: ForkServer | None,
     apart: Apart | None,
     left: Left | None,
     wanted: Topology | None,

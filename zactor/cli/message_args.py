@@ -10,7 +10,7 @@ from typing import Any, TypeAlias
 
 from zactor.actor import Actor, describe
 from zactor.errors import UserError
-from zactor.kernel.descriptions import FieldDescription, MessageDescription, Word, built, described, passes_on
+from zactor.kernel.descriptions import FieldArgument, FieldDescription, MessageDescription, built, described, passes_on
 from zactor.message import MESSAGE_SIZE_MAX, Message, Opaque
 from zactor.plugins import registry
 from zactor.topology.model import Instance
@@ -87,7 +87,7 @@ def describe_fields(message: type[Message[Any]]) -> str:
     return described(message).listed()
 
 
-def words_for(message: MessageDescription, fields: Sequence[str], body: str | None) -> tuple[Word, ...]:
+def words_for(message: MessageDescription, fields: Sequence[str], body: str | None) -> tuple[FieldArgument, ...]:
     """Return `--body` and each `FIELD=VALUE` as words, with the contents of the files that they name."""
     known = {field.name: field for field in message.fields}
     if [body, *(word.partition("=")[2] for word in fields)].count("@-") + (body == "-") > 1:
@@ -95,7 +95,7 @@ def words_for(message: MessageDescription, fields: Sequence[str], body: str | No
     found = []
     if body is not None:
         text = _text(body.removeprefix("@"), "--body") if body == "-" or body[:1] == "@" else body
-        found.append(Word.of("", text, is_secret=any(field.holds_secret for field in message.fields)))
+        found.append(FieldArgument.of("", text, is_secret=any(field.holds_secret for field in message.fields)))
     for word in fields:
         name, equals, text = word.partition("=")
         if not equals or not name:
@@ -103,11 +103,11 @@ def words_for(message: MessageDescription, fields: Sequence[str], body: str | No
         if name in known:
             found.append(_word(text, known[name], f"{message.name}.{name}"))
         else:
-            found.append(Word(name))  # its value may be a secret under a misspelt name
+            found.append(FieldArgument(name))  # its value may be a secret under a misspelt name
     return tuple(found)
 
 
-def _word(text: str, field: FieldDescription, where: str) -> Word:
+def _word(text: str, field: FieldDescription, where: str) -> FieldArgument:
     """Return the word for a field. `@FILE` is the content of a file, and `@@` is a plain `@`."""
     if text.startswith("@@"):
         text = text[1:]
@@ -117,8 +117,8 @@ def _word(text: str, field: FieldDescription, where: str) -> Word:
         else:
             text = _text(text[1:], where)
             text = text if field.takes == "text" else text.rstrip("\r\n")
-        return Word.of(field.name, text, is_secret=field.holds_secret, is_content=field.takes != "word")
-    return Word.of(field.name, text, is_secret=field.holds_secret)
+        return FieldArgument.of(field.name, text, is_secret=field.holds_secret, is_content=field.takes != "word")
+    return FieldArgument.of(field.name, text, is_secret=field.holds_secret)
 
 
 def _text(name: str, where: str) -> str:

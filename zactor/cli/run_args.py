@@ -19,7 +19,7 @@ from zactor.storage.atomic import write_output
 from zactor.units import parse_duration
 
 if TYPE_CHECKING:
-    from zactor.debug.run import Run
+    from zactor.debug.run import RunFolder
 
 
 def need_numpy() -> None:
@@ -70,17 +70,17 @@ def _of_bundle(path: Path, folder: Path | None, text: str | None = None) -> Path
     return kept
 
 
-def read_run(where: Path) -> Run:
+def read_run(where: Path) -> RunFolder:
     """Read a run, and say what it lacks."""
-    from zactor.debug.run import Run
+    from zactor.debug.run import RunFolder
 
-    run = Run(where)
+    run = RunFolder(where)
     for gap in run.gaps:
         say(gap)
     return run
 
 
-def times_of(run: Run, since: str | None, until: str | None) -> tuple[int, int]:
+def times_of(run: RunFolder, since: str | None, until: str | None) -> tuple[int, int]:
     """Return the first and the last moment of `--since` and `--until`. In a simulation `5s` counts from its start."""
     if since is None and until is None:
         return 0, sys.maxsize

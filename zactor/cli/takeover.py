@@ -10,7 +10,7 @@ import msgspec
 from zactor.cli.common import say
 from zactor.errors import UserError
 from zactor.home.folders import Home, command_name
-from zactor.launchers.changes import Change, differences
+from zactor.launchers.changes import NodeChange, differences
 from zactor.launchers.remote.engine import Hosts, survey
 from zactor.topology.model import Topology
 
@@ -20,7 +20,7 @@ class Left(NamedTuple):
 
     run: str
     topology: Topology
-    changes: list[Change]
+    changes: list[NodeChange]
 
 
 def find_left(wanted: Topology, home: Home, *, may_start: bool = False) -> Left | None:

@@ -1,6 +1,7 @@
-"""`AsyncClient` talks to a running topology from a program with an event loop; `clients/blocking.py` says what clients promise.
+"""`AsyncClient` talks to a running topology from a program with an event loop. `blocking.py` has the promises.
 
-Each run is a kernel of its own (`clients/connection.py`). The client looks at the topology's book, and moves from one to the next.
+Each run is a kernel of its own (`clients/connection.py`). The client looks at the topology's book, and moves from one
+to the next.
 """
 
 from __future__ import annotations
@@ -19,9 +20,9 @@ from pathlib import Path
 from typing import Any, Self, TypeVar
 
 from zactor.actor import Down, Up
-from zactor.clients.connection import Answer, Joined, Repeated, Shared
+from zactor.clients.connection import AskFuture, RunConnection, SessionAskFuture, SharedAskFuture
 from zactor.clients.subscriptions import AsyncSubscription
-from zactor.durability.session import Calls
+from zactor.durability.session import NumberedAsks
 from zactor.errors import ActorStopped, ConnectionLost, Failure, Forbidden, UserError
 from zactor.home.address_books import BOOK, BookFile, Books
 from zactor.home.folders import FILE_SUFFIXES, KEY_SUFFIX, Home, NotRunning, find_running
@@ -73,15 +74,15 @@ class AsyncClient:
         self._topology = topology
         self._books: Books | None = None
         self._run = ""
-        self._joined: Joined | None = None
+        self._joined: RunConnection | None = None
         self._closed = False
         self._loop: asyncio.AbstractEventLoop | None = None
         self._place = (0, 0)  # the thread of the loop, and its process
         self._pid = 0
         self._follower: asyncio.Task[None] | None = None
         self._retiring: set[asyncio.Task[None]] = set()
-        self._unsettled: set[Answer | Shared] = set()
-        self._sessions: dict[str, Calls] = {}  # by durable node
+        self._unsettled: set[AskFuture | SharedAskFuture] = set()
+        self._sessions: dict[str, NumberedAsks] = {}  # by durable node
         self._watches: dict[str, list[weakref.ref[AsyncWatch]]] = {}
         self._subscriptions: weakref.WeakSet[AsyncSubscription[Any]] = weakref.WeakSet()
 
@@ -145,8 +146,10 @@ class AsyncClient:
         if target.name in joined.durable and not message.wire.startswith(BUILT_IN):
             calls = self._sessions.get(target.name)
             if calls is None:
-                calls = self._sessions[target.name] = Calls(target.name, time.time_ns(), secrets.randbits(64))
-            return Repeated(loop=self._loop).ask(self._here_and_now, calls, message, to_ns(timeout_s), self._unsettled)
+                calls = self._sessions[target.name] = NumberedAsks(target.name, time.time_ns(), secrets.randbits(64))
+            return SessionAskFuture(loop=self._loop).ask(
+                self._here_and_now, calls, message, to_ns(timeout_s), self._unsettled
+            )
         if retry:
             check_repeatable(message)
             first = asyncio.ensure_future(self.ask(target, message, timeout_s))
@@ -183,7 +186,9 @@ class AsyncClient:
             made = make()
             return None if made is None else (joined.ref(made[0].name), made[1])
 
-        return Shared(loop, joined, joined.kernel.ask_soon(joined.cell, aimed, to_ns(timeout_s)), self._unsettled)
+        return SharedAskFuture(
+            loop, joined, joined.kernel.ask_soon(joined.cell, aimed, to_ns(timeout_s)), self._unsettled
+        )
 
     def send(self, node: str | Ref[M], message: M, timeout_s: TimeSpan = 5.0) -> Awaitable[None]:
         """Tell a node something, waiting for room, as `Actor.send` does; `close` lets it leave.
@@ -282,13 +287,13 @@ class AsyncClient:
         return self._here().book
 
     # --- one ask, one send
-    def _here(self) -> Joined:
+    def _here(self) -> RunConnection:
         if self._joined is None:
             raise RuntimeError("the client is not connected; use it as: async with AsyncClient(...) as client")
         check_usable(self._pid, self._closed)
         return self._joined
 
-    def _here_and_now(self) -> Joined:
+    def _here_and_now(self) -> RunConnection:
         joined, loop = self._joined, self._loop
         # Not by asking for the loop that runs here, nor for the process: each of them is a call of the system.
         is_here = loop is not None and self._place == (threading.get_ident(), _forks) and loop.is_running()
@@ -297,7 +302,7 @@ class AsyncClient:
             raise RuntimeError("an AsyncClient is used in the loop in which it was entered; other threads use a Client")
         return joined
 
-    def _aim(self, node: str | Ref[Any], message: object, what: Right) -> tuple[Joined, Ref[Any]]:
+    def _aim(self, node: str | Ref[Any], message: object, what: Right) -> tuple[RunConnection, Ref[Any]]:
         joined = self._here_and_now()
         if not isinstance(message, Message):
             raise TypeError(f"{message!r} is no message; make one, such as Greet(name='world')")
@@ -309,8 +314,8 @@ class AsyncClient:
     def _name(self, node: str | Ref[Any]) -> str:
         return self.ref(node).name if isinstance(node, str) else node.name
 
-    def _answer(self, joined: Joined, wait: Wait) -> Answer:
-        return Answer(loop=self._loop).begin(joined, wait, self._unsettled)
+    def _answer(self, joined: RunConnection, wait: Wait) -> AskFuture:
+        return AskFuture(loop=self._loop).begin(joined, wait, self._unsettled)
 
     # --- the book
     async def _follow(self) -> None:
@@ -346,7 +351,7 @@ class AsyncClient:
             subscription._follow([name for name in names if book.rights is None or book.rights.allow("watch", name)])
 
     def _join(self, book: Book) -> None:
-        old, self._joined = self._joined, Joined(book, self._hear)
+        old, self._joined = self._joined, RunConnection(book, self._hear)
         if old is not None:
             task = asyncio.get_running_loop().create_task(old.close())
             self._retiring.add(task)

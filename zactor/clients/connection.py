@@ -1,6 +1,6 @@
-"""`Joined` is a run that a program outside takes part in, by a kernel of its own with one actor in it.
+"""`RunConnection` is a run that a program outside takes part in, by a kernel of its own with one actor in it.
 
-`Answer` and `Shared` are what the program's tasks await.
+`AskFuture` and `SharedAskFuture` are what the program's tasks await.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Any, Self
 import msgspec
 
 from zactor.actor import Actor, Down, Up, on
-from zactor.durability.session import Call, Calls
+from zactor.durability.session import NumberedAsk, NumberedAsks
 from zactor.errors import Forbidden
 from zactor.kernel.cell import Cell, Wait
 from zactor.kernel.numbered import ask_numbered
@@ -43,7 +43,7 @@ class _Outside(Actor):
         self._heard(message)
 
 
-class Answer(asyncio.Future[Any]):
+class AskFuture(asyncio.Future[Any]):
     """The future of one answer: the kernel fills it in, and need not go on when it is cancelled.
 
     A future of its own, since to be told of a cancellation by a callback costs each answer a step of the loop.
@@ -51,11 +51,11 @@ class Answer(asyncio.Future[Any]):
 
     __slots__ = ("_joined", "_unsettled", "_waiting")
 
-    _joined: Joined
-    _unsettled: set[Answer | Shared]
+    _joined: RunConnection
+    _unsettled: set[AskFuture | SharedAskFuture]
     _waiting: Wait
 
-    def begin(self, joined: Joined, wait: Wait, unsettled: set[Answer | Shared]) -> Self:
+    def begin(self, joined: RunConnection, wait: Wait, unsettled: set[AskFuture | SharedAskFuture]) -> Self:
         """Wait for it, in a set of all that do."""
         if wait.done:
             self._take(wait)
@@ -92,22 +92,22 @@ class Answer(asyncio.Future[Any]):
         return True
 
 
-class Repeated(Answer):
+class SessionAskFuture(AskFuture):
     """The future of an ask to a durable actor. It is repeated in its session, in whatever run `present` returns."""
 
     __slots__ = ("_call", "_message", "_name", "_present")
 
     def ask(
         self,
-        present: Callable[[], Joined],
-        calls: Calls,
+        present: Callable[[], RunConnection],
+        calls: NumberedAsks,
         message: Message[Any],
         timeout_ns: int,
-        unsettled: set[Answer | Shared],
+        unsettled: set[AskFuture | SharedAskFuture],
     ) -> Self:
         """Make the first attempt. Raises `TooLarge`, and TypeError for a message that cannot be sent."""
         self._present, self._name, self._message, self._unsettled = present, calls.target, message, unsettled
-        self._call = Call(calls, time.monotonic_ns() + timeout_ns)
+        self._call = NumberedAsk(calls, time.monotonic_ns() + timeout_ns)
         try:
             self._attempt(timeout_ns)
         except BaseException:
@@ -148,13 +148,17 @@ class Repeated(Answer):
         return super().cancel(msg)
 
 
-class Shared:
+class SharedAskFuture:
     """An answer that several tasks await: each has a future of its own, as each may be cancelled."""
 
     __slots__ = ("_futures", "_joined", "_loop", "_unsettled", "_waiting")
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, joined: Joined, wait: Wait, unsettled: set[Answer | Shared]
+        self,
+        loop: asyncio.AbstractEventLoop,
+        joined: RunConnection,
+        wait: Wait,
+        unsettled: set[AskFuture | SharedAskFuture],
     ) -> None:
         self._loop, self._joined, self._waiting, self._unsettled = loop, joined, wait, unsettled
         self._futures: list[asyncio.Future[Any]] = []
@@ -195,7 +199,7 @@ class Shared:
         self._joined.abandon(self._waiting)
 
 
-class Joined:
+class RunConnection:
     """A run that the program takes part in. Another run is another kernel: none knows the letters of the other."""
 
     def __init__(self, book: Book, heard: Callable[[Down | Up], None]) -> None:
@@ -275,3 +279,10 @@ class Joined:
         """Let what was sent arrive, say goodbye, and free everything."""
         await self._world.leave(CLOSE_S)
         await self._world.close()
+
+
+# Names of 0.1.0.
+Joined = RunConnection
+Answer = AskFuture
+Repeated = SessionAskFuture
+Shared = SharedAskFuture

@@ -4,7 +4,7 @@ It limits the size of a head, silence, and the number of connections. It speaks 
 protocol (`Upgrade`) is passed over, as RFC 9110 7.8 allows, and the request is served with its body.
 
 A gateway gives `HttpServer` an ASGI application, and a function that words a `HttpFault` in its own protocol. The
-application reads and answers each request through an `Exchange`.
+application reads and answers each request through an `HttpExchange`.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ class HttpServer(uvicorn.Server):
         config = uvicorn.Config(
             application,
             interface="asgi3",
-            http=Connection,
+            http=HttpConnection,
             ws="none",
             lifespan="off",
             log_config=None,
@@ -82,7 +82,7 @@ class HttpServer(uvicorn.Server):
         config.ssl = tls
         super().__init__(config)
         self._wording = wording
-        self._idle: dict[Connection, float] = {}
+        self._idle: dict[HttpConnection, float] = {}
 
     async def run_at(self, listener: socket.socket) -> None:
         """Serve. Requests that are under way at the end are broken off, and clients repeat them."""
@@ -117,7 +117,7 @@ class HttpServer(uvicorn.Server):
         return await super().on_tick(counter)
 
 
-class Exchange:
+class HttpExchange:
     """One request and its answer, on top of ASGI. An answer that is not whole never looks whole."""
 
     def __init__(
@@ -197,14 +197,14 @@ class Exchange:
             raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, is_on)
 
 
-class Connection(HttpToolsProtocol):
+class HttpConnection(HttpToolsProtocol):
     """One connection. While it waits for a request it is idle: it ends after `SILENT_S`, or to make room."""
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         """Begin to wait for a request."""
         super().connection_made(transport)
         read_at_most(transport, SMALL_READS)
-        self._idle: dict[Connection, float] = self.app_state["idle"]
+        self._idle: dict[HttpConnection, float] = self.app_state["idle"]
         self._idle[self] = self.loop.time()
         self._plain_bytes = 0  # since the last sign of progress: a head, or some of a body
         self._is_offer = False  # the head that was just read offers another protocol

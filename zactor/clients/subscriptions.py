@@ -18,7 +18,7 @@ from zactor.actor import SYNC, Actor, Handler
 from zactor.errors import UserError
 from zactor.kernel import Kernel
 from zactor.kernel.cell import Cell
-from zactor.kernel.subscribing import Feed
+from zactor.kernel.subscribing import SubscriptionFeed
 from zactor.message import Message, bulk_fields, decoder
 from zactor.topics import PATTERN_LENGTH_MAX, Interest
 
@@ -41,7 +41,7 @@ class AsyncSubscription(Generic[M]):
         self._publishers, self._holder = publishers, _holder_of(given)
         self._node = node  # the name that the program gave: the subscription follows its replicas
         self._interests = (Interest(key=key, message=kind.__name__),)
-        self._feeds: dict[str, Feed] = {}  # by publisher
+        self._feeds: dict[str, SubscriptionFeed] = {}  # by publisher
         self._cell: Any = None
         self._earlier: deque[M] = deque()  # unread messages of the run before
         self._missed_earlier = 0

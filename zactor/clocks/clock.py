@@ -5,7 +5,7 @@ Who reads it gets an interval (Corbett et al. 2012, "Spanner", TrueTime): what i
 process with such a clock, however far apart they are. Without a source the interval is endless; when a source is
 lost, it grows by what a quartz may be off by. Neither end ever goes back, but for a step, which is logged.
 
-`Clock` is what a kernel has; actors read it by `self.clock` (`zactor.context.Time`).
+`Clock` is what a kernel has; actors read it by `self.clock` (`zactor.context.ClusterClock`).
 """
 
 from __future__ import annotations

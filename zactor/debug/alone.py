@@ -16,7 +16,7 @@ from zactor.debug.shown import code_of
 from zactor.kernel import Kernel
 from zactor.kernel.cell import Cell, Wait
 from zactor.message import format_id
-from zactor.recording.values import Unkept, checksum_of
+from zactor.recording.values import ElidedBytes, checksum_of
 from zactor.world import Operation, Read
 
 OnLog = Callable[[str, str, str, dict[str, Any]], None]
@@ -104,7 +104,7 @@ def break_at(debugger: pdb.Pdb, function: Any) -> None:
     sys.settrace(debugger.trace_dispatch)
 
 
-def read_again(state: Path | None, operation: Any, unkept: Unkept) -> bytes | None:
+def read_again(state: Path | None, operation: Any, unkept: ElidedBytes) -> bytes | None:
     """Repeat a read of which only length and checksum were kept: the file may still have the same bytes."""
     if state is not None and isinstance(operation, Read):
         with contextlib.suppress(OSError), (state / operation.folder / operation.file).open("rb") as file:

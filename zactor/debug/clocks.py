@@ -1,7 +1,7 @@
 """The times in all recordings of a run are brought onto one axis: nanoseconds since 1970.
 
-Stamps (`zactor.clocks.hlc`) go in steps of 65 µs, which is too coarse for a picture. So the axis is the monotonic clock of
-each computer, moved by one offset to its wall clock. In a simulation it is the true time.
+Stamps (`zactor.clocks.hlc`) go in steps of 65 µs, which is too coarse for a picture. So the axis is the monotonic clock
+of each computer, moved by one offset to its wall clock. In a simulation it is the true time.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import numpy as np
 
 from zactor.clocks.hlc import WALL_MASK
 from zactor.debug.sim_info import TrialNote
-from zactor.recording.scan import Scan
+from zactor.recording.scan import RecordingScan
 
 Column: TypeAlias = np.ndarray[Any, Any]
 
@@ -25,10 +25,10 @@ SAMPLE = 200
 """Turns from which an offset is estimated."""
 
 
-class Clock:
+class RecordedClock:
     """The clock of one recording. `offsets` are those that its computer is known to have; new ones are added."""
 
-    def __init__(self, scan: Scan, note: TrialNote, offsets: list[int]) -> None:
+    def __init__(self, scan: RecordingScan, note: TrialNote, offsets: list[int]) -> None:
         turns = np.frombuffer(scan.turns, TURNS)
         self.sequences, self.stamps = turns["sequence"].copy(), turns["stamp"].copy()
         if note.seed is None:
@@ -71,3 +71,7 @@ def _pieces(turns: Column, offsets: list[int]) -> list[tuple[int, int, int]]:
         offsets += [offset] * (offset not in offsets)
         pieces.append((int(turns["now"][start - 1]) + 1 if start else 0, offset, 0))
     return pieces
+
+
+# Names of 0.1.0.
+Clock = RecordedClock

@@ -27,7 +27,7 @@ from zactor.debug.trace import events_with
 from zactor.errors import UserError
 from zactor.message import format_id, parse_id
 from zactor.recording.file import RING_BYTES, read
-from zactor.recording.scan import MESSAGE, TIMER, TURN, Head, Recorded, Row, Scan
+from zactor.recording.scan import MESSAGE, TIMER, TURN, MessageRow, RecordedNode, RecordingScan, SegmentHead
 from zactor.storage.atomic import write_output
 from zactor.values.text import harmless, readable
 from zactor.values.words import to_json
@@ -57,7 +57,7 @@ class Reports:
         self._run, self._command = run, command
         self._contents = Contents()
         self._files: dict[str, list[Path]] = {}
-        self._nodes: dict[str, tuple[str, Recorded]] = {}
+        self._nodes: dict[str, tuple[str, RecordedNode]] = {}
         self._scan = functools.lru_cache(3)(functools.partial(_scanned, self._contents))
 
     def path(self, crash: Event) -> Path:
@@ -122,7 +122,7 @@ class Reports:
             "Replay", [f"{self._command} {shlex.join(words)}" if scan else "no recording has this crash"]
         )
 
-    def _inputs(self, crash: Event) -> tuple[Scan | None, list[Row]]:
+    def _inputs(self, crash: Event) -> tuple[RecordingScan | None, list[MessageRow]]:
         """Return the recording of a crash, and the messages that were handled up to it, the last one first."""
         actor, is_handler = crash["node"], "traceback" in crash
         scan, end, until_ns = None, 0, 1 << 64
@@ -139,7 +139,7 @@ class Reports:
             islice((row for row in rows if not is_handler or scan.names[row.target] == actor), INPUTS_MAX)
         )
 
-    def _before(self, process: str, stamp: int) -> tuple[Scan | None, int]:
+    def _before(self, process: str, stamp: int) -> tuple[RecordingScan | None, int]:
         """Return the recording with the last turn of a process before a stamp, and the time of that turn."""
         for scan in self._scans(process):
             turns = memoryview(scan.turns).cast("Q")
@@ -147,7 +147,7 @@ class Reports:
                 return scan, TURN.unpack_from(scan.turns, (count - 1) * TURN.size)[2]
         return None, 0
 
-    def _find(self, number: int, actor: str) -> tuple[Scan | None, int]:
+    def _find(self, number: int, actor: str) -> tuple[RecordingScan | None, int]:
         """Return the recording in which a message came to an actor, and the index after its row."""
         for scan in self._scans(self._process_of(actor)):
             at = len(scan.came)
@@ -157,7 +157,7 @@ class Reports:
                     return scan, end
         return None, 0
 
-    def _causes(self, scan: Scan, row: Row) -> Iterator[str]:
+    def _causes(self, scan: RecordingScan, row: MessageRow) -> Iterator[str]:
         while row.cause:
             found, end = self._find(row.cause, scan.names[row.sender])
             if found is None:
@@ -169,7 +169,7 @@ class Reports:
                 return
             yield self._line(scan, row)
 
-    def _line(self, scan: Scan, row: Row) -> str:
+    def _line(self, scan: RecordingScan, row: MessageRow) -> str:
         sender = "a timer" if row.flags & TIMER else scan.names[row.sender] or "nobody"
         text = self._contents.text(scan.names[row.kind], scan.body(row.body))
         return f"{format_id(row.id)}  {sender} -> {scan.names[row.target]}  {text}"
@@ -200,7 +200,7 @@ class Reports:
             with contextlib.suppress(FileNotFoundError):  # it has just been put aside
                 yield path.read_bytes()
 
-    def _scans(self, process: str) -> Iterator[Scan]:
+    def _scans(self, process: str) -> Iterator[RecordingScan]:
         return filter(None, map(self._scan, self._files.get(process, ())))
 
     def _process_of(self, actor: str) -> str:
@@ -215,7 +215,7 @@ class Reports:
         heads = []
         for path in sorted(self._run.glob("*.rec")):
             with contextlib.suppress(UserError, msgspec.ValidationError):
-                heads.append((msgspec.convert(read(path, head_only=True).head, Head), path))
+                heads.append((msgspec.convert(read(path, head_only=True).head, SegmentHead), path))
         for head, path in sorted(heads, key=lambda pair: -pair[0].incarnation):
             self._files.setdefault(head.process, []).append(path)
             if head.about is not None:
@@ -223,9 +223,9 @@ class Reports:
                 self._contents.add(head.about)
 
 
-def _scanned(contents: Contents, path: Path) -> Scan | None:
+def _scanned(contents: Contents, path: Path) -> RecordingScan | None:
     try:
-        scan = Scan(path, RING_BYTES)
+        scan = RecordingScan(path, RING_BYTES)
     except UserError:
         return None
     contents.add(scan.about)
@@ -246,7 +246,7 @@ def _logged(event: Event) -> str:
     return f"{event.get('node') or event.get('process')}  {event.get('level')}  {event.get('event')}  {fields}"
 
 
-def _versions(scan: Scan | None) -> Iterator[str]:
+def _versions(scan: RecordingScan | None) -> Iterator[str]:
     if scan is not None:
         yield f"the process: zactor {scan.head.version or 'unknown'}, Python {scan.about.python or 'unknown'}"
     libraries = []

@@ -17,7 +17,7 @@ from zactor.debug.runlog import Event, time_ns
 from zactor.kernel.mailroom import TAKEN_BACK
 
 
-class Loss(msgspec.Struct, frozen=True):
+class DeadLetter(msgspec.Struct, frozen=True):
     """A dead letter: a message that has no `target` any more, finds it full, or was under way when a process died."""
 
     at_ns: int
@@ -42,20 +42,20 @@ class Losses:
         """Messages that had left for a process which died: so many may not have arrived."""
         self._counts: dict[tuple[str, str], int] = {}
 
-    def __iter__(self) -> Iterator[Loss]:
+    def __iter__(self) -> Iterator[DeadLetter]:
         for event in self._events:
             with contextlib.suppress(KeyError, TypeError, AttributeError):  # an actor's own event of that name
                 loss = self._take(event)
                 if loss is not None:
                     yield loss
 
-    def _take(self, event: Event) -> Loss | None:
+    def _take(self, event: Event) -> DeadLetter | None:
         name, process = event.get("event"), str(event.get("process", ""))
         if name in ("dead_letter", "dead_letters"):
             fields: dict[str, Any] = {key: str(event[key]) for key in ("reason", "message", "id", "sender", "target")}
             fields["count"] = event["more"] if name == "dead_letters" else 1
             self._count(process, fields["reason"], event["count"], is_new=fields["count"])
-            return Loss(at_ns=time_ns(event), process=process, **fields)
+            return DeadLetter(at_ns=time_ns(event), process=process, **fields)
         if name == "books":
             for reason, count in event["dead_letters"].items():
                 self._count(process, reason, count, is_new=0)
@@ -70,3 +70,7 @@ class Losses:
         before = self._counts.get((process, reason), 0)
         self.reasons[reason] += count - before if count - is_new >= before else count
         self._counts[process, reason] = count
+
+
+# Names of 0.1.0.
+Loss = DeadLetter

@@ -17,8 +17,8 @@ import msgspec
 import numpy as np
 
 from zactor.debug.formatting import Fields, call_of, short_name
-from zactor.debug.run import PROGRAMS, Run
-from zactor.debug.spans import Line
+from zactor.debug.run import PROGRAMS, RunFolder
+from zactor.debug.spans import LogMark
 from zactor.errors import UserError
 from zactor.message import format_id, parse_id
 from zactor.recording.scan import TIMER
@@ -67,7 +67,7 @@ class Divergence(msgspec.Struct, frozen=True):
         return found
 
 
-def first_difference(one: Run, other: Run) -> Divergence | None:
+def first_difference(one: RunFolder, other: RunFolder) -> Divergence | None:
     """Compare two runs."""
     runs, streams = (one, other), (_streams(one), _streams(other))
     found: list[Divergence] = []
@@ -83,7 +83,7 @@ def first_difference(one: Run, other: Run) -> Divergence | None:
     return min(filter(None, firsts), key=lambda each: bool(each.first and each.second), default=None)
 
 
-def _earliest(run: Run, found: list[Divergence], name: str) -> Divergence | None:
+def _earliest(run: RunFolder, found: list[Divergence], name: str) -> Divergence | None:
     messages = run.messages
 
     def place(each: Divergence) -> tuple[int, int]:
@@ -98,7 +98,7 @@ def _earliest(run: Run, found: list[Divergence], name: str) -> Divergence | None
     return min((each for each in found if getattr(each, name)), key=place, default=None)
 
 
-def _streams(run: Run) -> dict[tuple[int, str], Sequence[Any]]:
+def _streams(run: RunFolder) -> dict[tuple[int, str], Sequence[Any]]:
     """Return rows of messages and lines of the log, by their sort and their actor."""
     messages = run.messages
     found: dict[tuple[int, str], Any] = {}
@@ -114,10 +114,10 @@ def _streams(run: Run) -> dict[tuple[int, str], Sequence[Any]]:
     return found
 
 
-def _side(run: Run, sort: int, item: int | Line | None) -> Side | None:
+def _side(run: RunFolder, sort: int, item: int | LogMark | None) -> Side | None:
     if item is None:
         return None
-    if isinstance(item, Line):
+    if isinstance(item, LogMark):
         fields = {key: to_json(value) for key, value in item.fields.items() if not _MEASURED.fullmatch(key)}
         return Side(item.at_ns, item.message, f"logs {call_of(item.event, fields)}", fields)
     messages = run.messages

@@ -14,7 +14,7 @@ CAUSES_SHOWN = 20
 """Rows between the first cause and the message that was asked for. Earlier ones are left out."""
 
 
-class Row(NamedTuple):
+class FoldedRow(NamedTuple):
     """A message at its depth. It is the last of `times` timers in a chain; `skipped` rows before it are left out."""
 
     depth: int
@@ -23,7 +23,7 @@ class Row(NamedTuple):
     skipped: int = 0
 
 
-def rows_of(top: Hop, number: int) -> list[Row]:
+def rows_of(top: Hop, number: int) -> list[FoldedRow]:
     """Return the rows of a tree that has only the causes of the message `number` above it."""
     rows = list(_folded(top, number))
     skipped = next(index for index, row in enumerate(rows) if row.hop.id == number) - CAUSES_SHOWN - 1
@@ -33,7 +33,7 @@ def rows_of(top: Hop, number: int) -> list[Row]:
     return [rows[0], first._replace(skipped=skipped), *rest]
 
 
-def _folded(top: Hop, number: int) -> Iterator[Row]:
+def _folded(top: Hop, number: int) -> Iterator[FoldedRow]:
     waiting = [(0, top)]
     while waiting:
         depth, hop = waiting.pop()
@@ -42,7 +42,7 @@ def _folded(top: Hop, number: int) -> Iterator[Row]:
             last, times = following, times + 1 + following.earlier
         if times < CHAIN_MIN:
             last, times = hop, 1 + hop.earlier
-        yield Row(depth, last, times)
+        yield FoldedRow(depth, last, times)
         waiting += [(depth + 1, each) for each in reversed(last.effects)]
 
 
@@ -60,3 +60,7 @@ def _next_tick(hop: Hop, number: int) -> Hop | None:
             return None
         others += other.effects
     return again[0]
+
+
+# Names of 0.1.0.
+Row = FoldedRow

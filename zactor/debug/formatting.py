@@ -14,8 +14,8 @@ import msgspec
 from zactor.kernel.layouts import MARK
 from zactor.message import BUILT_IN, UNDECODABLE, Opaque
 from zactor.recording.handlers import Handling
-from zactor.recording.scan import About
-from zactor.recording.values import UNKEPT, VALUE, Lost
+from zactor.recording.scan import RecordingFacts
+from zactor.recording.values import UNKEPT, VALUE, LostValue
 from zactor.values import codec, stored
 from zactor.values.secret import BLANK, hidden
 
@@ -35,7 +35,7 @@ class Contents:
         self._layouts: dict[str, bytes] = {}
         self._answers: dict[str, bytes] = {}
 
-    def add(self, about: About) -> None:
+    def add(self, about: RecordingFacts) -> None:
         """Learn what the head of one more recording says."""
         for wire, (mark, text) in about.layouts.items():
             self._layouts[wire] = self._layouts[wire + mark] = text
@@ -115,7 +115,7 @@ _MISFITS = (LookupError, TypeError, ValueError, RecursionError, ArithmeticError)
 
 def _extension(code: int, content: memoryview) -> Any:
     if code == UNKEPT:
-        return Lost(bytes(content).decode(errors="replace"))
+        return LostValue(bytes(content).decode(errors="replace"))
     if code in codec.OBJECTS:
         return stored.loads(bytes(content), lambda plain: plain, for_people=True)
     return _decode(content) if code == VALUE else codec.extension(code, content)
@@ -128,7 +128,7 @@ def _decoded(body: bytes) -> Any:
     try:
         return _decode(body)
     except (*UNDECODABLE, TypeError, ValueError):
-        return Lost("it cannot be read")
+        return LostValue("it cannot be read")
 
 
 _layout = functools.lru_cache(4096)(_decoded)
@@ -210,7 +210,7 @@ def _text(value: Any, layout: Any) -> str:
         text = "(bulk)" if layout == "Bulk" else repr(value[:LENGTH_MAX])
     elif isinstance(value, list | dict | tuple | set | frozenset):
         text = _parts(value, layout)
-    elif kind is Lost:
+    elif kind is LostValue:
         text = f"(not recorded: {value.because})"
     else:
         text = _quoted(value) if value is None or kind is bool else str(value)

@@ -13,7 +13,7 @@ from zactor.kernel.wire import TOLD, Frame, Letter, decode_frame, targets_of, un
 from zactor.message import BUILT_IN, UNDECODABLE, Opaque
 from zactor.recording.extract import TIMER_FIELDS, each_row
 from zactor.recording.file import CHECKPOINT, INPUT, MAIL, RECEIVED, SENT
-from zactor.recording.values import Lost, unkept
+from zactor.recording.values import LostValue, unkept
 from zactor.values.codec import encoded, exactly
 
 DUE = f"{BUILT_IN}Due"
@@ -54,7 +54,7 @@ class Hop(msgspec.Struct):
 
     def encoded_body(self) -> bytes:
         """Return the body as `zactor.debug.formatting` reads it."""
-        if isinstance(self.body, Lost):
+        if isinstance(self.body, LostValue):
             return encoded(unkept(ValueError(self.body.because)))
         return bytes(self.body) if isinstance(self.body, msgspec.Raw) else encoded(exactly(self.body))
 
@@ -81,7 +81,7 @@ def gather(
     elif entry[0] == INPUT and entry[3] == "timer" and len(entry[4]) >= TIMER_FIELDS:
         cause, of, _, wire, body, number = entry[4][:TIMER_FIELDS]
         if belongs(number, of):
-            wire, body = (body[0], Lost("an older zactor recorded only its type")) if wire == DUE else (wire, body)
+            wire, body = (body[0], LostValue("an older zactor recorded only its type")) if wire == DUE else (wire, body)
             hop = hop_of(hops, number, cause, of or number, wire, entry[1], entry[1])
             hop.body, hop.came, hop.process, hop.is_timer = body, True, process, True
             hop.handled_ns = turn_time(entry)

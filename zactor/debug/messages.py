@@ -12,10 +12,10 @@ from concurrent.futures import ThreadPoolExecutor
 import numpy as np
 
 from zactor.clocks.hlc import WALL_MASK
-from zactor.debug.clocks import Clock, Column
+from zactor.debug.clocks import Column, RecordedClock
 from zactor.debug.formatting import Contents, Fields, call_of, short_name
 from zactor.message import SEQUENCE_BITS
-from zactor.recording.scan import ASK, FAILED, FAR, LEFT, TIMER, Scan
+from zactor.recording.scan import ASK, FAILED, FAR, LEFT, TIMER, RecordingScan
 
 ROWS = np.dtype(
     [("id", "u8"), ("cause", "u8"), ("stamp", "i8"), ("came", "i8"), ("handled", "i8"), ("body", "u8")]
@@ -37,7 +37,7 @@ class Messages:
     `sender`, `target` and `kind` are indices into `names`. `answered` is when the answer left, `settled` when it came.
     """
 
-    def __init__(self, scans: list[Scan], clocks: list[Clock]) -> None:
+    def __init__(self, scans: list[RecordingScan], clocks: list[RecordedClock]) -> None:
         self._scans = scans
         self.contents = Contents()
         self.numbers: dict[str, int] = {}
@@ -97,7 +97,7 @@ class Messages:
         body = self._scans[self._table["answer_file"].item(row)].body(self._table["answer"].item(row))
         return self.contents.answer(self.names[self.kind.item(row)], body, is_error=bool(self.flags[row] & REFUSED))
 
-    def _joined(self, clocks: list[Clock]) -> Table:
+    def _joined(self, clocks: list[RecordedClock]) -> Table:
         """Return the messages that came, and those that only left, in the order of their ids."""
         parts = [(file, np.frombuffer(scan.came, ROWS)) for file, scan in enumerate(self._scans)]
 
@@ -125,7 +125,7 @@ class Messages:
         table = _each(list(ROWS.names or ()), lambda name: field(name)[order])
         return table | {"file": column(lambda file, rows: np.full(len(rows), file, "u4"), "u4")[order]}
 
-    def _answer(self, table: Table, clocks: list[Clock]) -> None:
+    def _answer(self, table: Table, clocks: list[RecordedClock]) -> None:
         ids, flags = table["id"], table["flags"]
         for name, kind in (("answered", "i8"), ("settled", "i8"), ("answer", "u8"), ("answer_file", "u4")):
             table[name] = np.zeros(len(ids), kind)
@@ -161,7 +161,7 @@ def _search(ids: Column, wanted: Column) -> Column:
     return found
 
 
-def _time(table: Table, clocks: list[Clock]) -> None:
+def _time(table: Table, clocks: list[RecordedClock]) -> None:
     """Find when each message was sent: in the turn that gave its id, or else by its stamp."""
     ids, came, handled, flags = table["id"], table["came"], table["handled"], table["flags"]
     sent = table["sent"] = table.pop("stamp") & WALL_MASK

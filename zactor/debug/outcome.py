@@ -24,7 +24,7 @@ class Difference(msgspec.Struct, frozen=True):
     """File, line and name of the code that did it, or of the handler; empty when neither is known."""
 
 
-class Outcome(msgspec.Struct, frozen=True):
+class ReplayOutcome(msgspec.Struct, frozen=True):
     """The result of a replay: how much was fed and compared, and the first difference."""
 
     node: str

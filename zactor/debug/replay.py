@@ -26,7 +26,7 @@ from zactor.debug.alone import RecordedInputs, ReplayWorld, break_at, place_belo
 from zactor.debug.outcome import Difference as Difference
 from zactor.debug.outcome import Differs as Differs
 from zactor.debug.outcome import Failures
-from zactor.debug.outcome import Outcome as Outcome
+from zactor.debug.outcome import ReplayOutcome as ReplayOutcome
 from zactor.debug.shown import code_of, output_after, own_message, place_of, recorded_text, same_value
 from zactor.debug.shown import text_of as text_of
 from zactor.errors import ActorFailed, Failure, UserError
@@ -39,10 +39,28 @@ from zactor.kernel.versions import read_answer
 from zactor.kernel.wire import split, split_answer, unsplit, unwrap
 from zactor.message import BUILT_IN, MESSAGE_SIZE_MAX, Load, Opaque, Ref, format_id
 from zactor.recording.boundlogs import with_cell
-from zactor.recording.extract import ANSWERS, TIMER_FIELDS, Doubt, Fed, Known, Story, Turn, body_of
+from zactor.recording.extract import (
+    ANSWERS,
+    TIMER_FIELDS,
+    ActorExtract,
+    Damage,
+    RecordedInput,
+    RecordedOutput,
+    Turn,
+    body_of,
+)
 from zactor.recording.file import NothingRecorded, Recording
-from zactor.recording.objects import Absent, Needed
-from zactor.recording.values import FUNCTIONS, Lost, Unfrozen, Unkept, checksum_of, find_class, operation_digest, thaw
+from zactor.recording.objects import Needed, Placeholder
+from zactor.recording.values import (
+    FUNCTIONS,
+    ElidedBytes,
+    LostValue,
+    NotRecordable,
+    checksum_of,
+    find_class,
+    operation_digest,
+    thaw,
+)
 from zactor.supervision import Supervision
 from zactor.values.codec import encoded, exactly, read
 from zactor.values.secret import Secret, blanked, has_blank
@@ -80,7 +98,7 @@ class Replay:
         debugger: pdb.Pdb | None = None,
         state: Path | None = None,
     ) -> None:
-        self._story = story = Story(recording, name)
+        self._story = story = ActorExtract(recording, name)
         about, self._version, *_ = *recording.head[4:], ""
         self._layouts: dict[str, Any] = about.get("layouts", {}) if isinstance(about, dict) else {}
         if not story.seen:
@@ -103,7 +121,7 @@ class Replay:
         self._due = deque(sorted(story.sent))
         self._caught: Differs | None = None
         self._logged: tuple[str, str, dict[str, Any]] = ("", "", {})
-        self._timers: dict[int, Known] = {}
+        self._timers: dict[int, RecordedOutput] = {}
         self._failures = Failures()
         self._world = ReplayWorld(on_log)
         self._kernel = kernel = Kernel(self._world, process="replay")
@@ -126,7 +144,7 @@ class Replay:
             return Actor
         try:
             kind: type[Actor] = find_class(module, name)
-        except Unfrozen as problem:
+        except NotRecordable as problem:
             if story.doubts:
                 self._unread = f"its class: {problem}"
                 return Actor
@@ -134,12 +152,12 @@ class Replay:
         return kind
 
     def _given(self, given: Any) -> dict[str, Any]:
-        if isinstance(given, Lost):
+        if isinstance(given, LostValue):
             name = self._story.name
             raise UserError(f"{name} was given {given.because}, which no recording can hold; replay its parent instead")
         try:
             values: dict[str, Any] = thaw(given)
-        except Unfrozen as problem:
+        except NotRecordable as problem:
             raise UserError(f"{self._story.name}: {problem}") from None
         return values
 
@@ -219,7 +237,7 @@ class Replay:
         return 0
 
     # --- running
-    def run(self) -> Outcome:
+    def run(self) -> ReplayOutcome:
         """Feed it all that was recorded, until something differs."""
         difference = None
         stopped_at = ""
@@ -267,7 +285,7 @@ class Replay:
             difference, stopped_at = None, "the debugger was left"
         counts = self._inputs, self._compared, self._unknown
         failures = tuple(self._failures.first), self._failures.count, self._failures.has_new
-        return Outcome(self._story.name, *counts, difference, self._unkept, stopped_at, *failures)
+        return ReplayOutcome(self._story.name, *counts, difference, self._unkept, stopped_at, *failures)
 
     # --- where the recording is damaged
     def _is_in_doubt(self) -> bool:
@@ -280,7 +298,7 @@ class Replay:
         recorded = f"the record at offset {self._story.doubts[0].offset} is damaged"
         return Differs(output_after(self._story, self._turn, self._outputs), recorded, replayed)
 
-    def _doubted(self, doubt: Doubt) -> Differs:
+    def _doubted(self, doubt: Damage) -> Differs:
         """Nothing differs, as far as can be seen: then it is the first output after the damage that is in doubt."""
         turns = self._story.turns
         self._turn = turns[min(doubt.next, len(turns) - 1)] if turns else None
@@ -359,10 +377,10 @@ class Replay:
     def _queue(self, what: str, values: list[Any]) -> None:
         cell = self._cell
         if what == "timer" and len(values) > TIMER_FIELDS:  # of a durable actor, which has its message in its state
-            self._timers[values[5]] = Known(cell.name, values[3], body_of(values[4]))
+            self._timers[values[5]] = RecordedOutput(cell.name, values[3], body_of(values[4]))
             values = [*values[:3], *values[TIMER_FIELDS], values[5]]
         for value in values:
-            if isinstance(value, Lost):
+            if isinstance(value, LostValue):
                 if self._is_in_doubt():
                     raise self._missed(f"a {what} is not there: {value.because}")
                 if cell.durable is not None and cell.state == "starting":
@@ -373,7 +391,7 @@ class Replay:
                     raise Differs("an input", what, "nothing")
         if what == "timer":
             cause, root, sender, wire, body, _ = values
-            message = self._message(Fed(0, cause, root, sender, wire, encoded(exactly(body))))
+            message = self._message(RecordedInput(0, cause, root, sender, wire, encoded(exactly(body))))
             if cell.due is None:
                 cell.due = deque()
             cell.due.append(Mail(message, 0, cause, root, 0, sender))
@@ -391,23 +409,23 @@ class Replay:
         else:
             assert what == "start", what  # the boot has asked for it
 
-    def _mail(self, fed: Fed) -> Mail:
+    def _mail(self, fed: RecordedInput) -> Mail:
         ask = None if fed.ask is None else RemoteAsk("recorded", fed.id, *fed.ask)
         message = self._message(fed)
         if ask is not None and message.__class__ is not Opaque:
             ask.message = message.__class__
         return Mail(message, fed.id, fed.cause, fed.root, 0, fed.sender, ask)
 
-    def _message(self, fed: Fed) -> Any:
+    def _message(self, fed: RecordedInput) -> Any:
         """Decode a message that the actor was fed. Raises `Differs` when its class does not take it any more."""
-        if isinstance(fed.body, Lost):
+        if isinstance(fed.body, LostValue):
             if self._is_in_doubt():
                 raise self._missed("a message is not there")
             self._unkept = self._unkept or f"a message is not there: {fed.body.because}"
             raise Differs("an input", "a message", "nothing")
         handlers = self._cell.kind._wires
         for blob in fed.blobs:
-            if isinstance(blob, Unkept):
+            if isinstance(blob, ElidedBytes):
                 self._note_unkept(f"{fed.wire} {format_id(fed.id)} brought {len(blob)} bytes of bulk")
         handler = handlers.get(fed.wire)
         try:
@@ -435,7 +453,7 @@ class Replay:
             return None, self._thawed(value)
         if how == "value":
             found = self._thawed(value)
-            if isinstance(found, Unkept):
+            if isinstance(found, ElidedBytes):
                 content = read_again(self._state_folder, wait.operation, found)
                 if content is None:
                     self._note_unkept(f"a read of {len(found)} bytes")
@@ -452,7 +470,7 @@ class Replay:
             body = encoded(exactly(value))
         else:
             body, load = encoded(exactly(value[1])), None if value[2] is None else Load(*value[2])
-        if any(isinstance(blob, Unkept) for blob in blobs):
+        if any(isinstance(blob, ElidedBytes) for blob in blobs):
             self._note_unkept(f"the answer to {format_id(wait.id)} brought bulk")
         if kind is Opaque:
             return Opaque(name="", body=Raw(body), blobs=tuple(blobs), load=load), None
@@ -464,7 +482,7 @@ class Replay:
     def _thawed(self, value: Any) -> Any:
         try:
             return thaw(value)
-        except Unfrozen as problem:
+        except NotRecordable as problem:
             self._unkept = self._unkept or f"the result of a call cannot be made again: {problem}"
             raise Differs("an input", "the result of a call", "nothing") from None
 
@@ -516,7 +534,7 @@ class Replay:
             self._missing(self._due.popleft())
         if self._due:
             self._due.popleft()
-        if isinstance(known.body, Lost):
+        if isinstance(known.body, LostValue):
             self._unknown += 1
             return
         output = f"{known.wire} {format_id(mail.id)} to {known.to}"
@@ -532,8 +550,10 @@ class Replay:
             text = f"while it handled {format_id(known.cause)}"
             raise Differs(output, text, f"while it handles {format_id(current.id)}")
 
-    def _compare(self, output: str, known: Known, body: Any, blobs: tuple[bytes, ...], value: Any, kind: Any) -> None:
-        if isinstance(known.body, Lost):
+    def _compare(
+        self, output: str, known: RecordedOutput, body: Any, blobs: tuple[bytes, ...], value: Any, kind: Any
+    ) -> None:
+        if isinstance(known.body, LostValue):
             self._unknown += 1
             return
         pieces = [(len(blob), checksum_of(blob)) for blob in blobs]
@@ -545,7 +565,7 @@ class Replay:
             raise Differs(output, recorded_text(known, kind), text_of(value, kind))
         self._compared += 1
 
-    def _compare_timer(self, known: Known, mail: Mail) -> None:
+    def _compare_timer(self, known: RecordedOutput, mail: Mail) -> None:
         """Compare the message of a durable actor's timer when it is due. Of setting it, a recording has no fields."""
         kept = self._cell.durable.timers.message_of(mail.message)
         kind = self._cell.wires.get(known.wire)
@@ -613,7 +633,7 @@ class Replay:
         except Differs as problem:
             # Values of a call or a write cannot be as they were if the recording lacks one of them.
             if isinstance(operation, FUNCTIONS):
-                lacks = Secret.blanks_used > self._blanks_used or Absent.TEXT in repr(operation)
+                lacks = Secret.blanks_used > self._blanks_used or Placeholder.TEXT in repr(operation)
             else:
                 lacks = has_blank(getattr(operation, "data", b""))
             if not (lacks and problem.parts[1].startswith("operation")):

@@ -10,20 +10,20 @@ import contextlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from zactor.debug.runlog import Event, Log
+from zactor.debug.runlog import Event, RunLog
 from zactor.debug.trace import CAUSES_MAX, Traces
 from zactor.errors import UserError
 from zactor.message import format_id, parse_id
 
 
-class Request:
+class RequestMessages:
     """The messages around one. Raises `UserError` if neither the log nor a recording has its id."""
 
     def __init__(self, folder: Path, number: int) -> None:
         self._id = format_id(number)
         recordings = list(folder.glob("*.rec"))
         traces = Traces(recordings) if recordings else None
-        with Log(folder) as log:
+        with RunLog(folder) as log:
             mentions = log.read(is_last=True, may_fit=_naming(self._id))
             logged = next((root for event in mentions for *ids, root in _links(event) if number in (*ids, root)), 0)
         root = logged or (traces and traces.root_of(number))
@@ -35,7 +35,7 @@ class Request:
         self._causes: set[str] = set()
         self._effects = {self._id}
         causes = {} if traces is None else traces.causes(root)
-        with Log(folder) as log:
+        with RunLog(folder) as log:
             for event in log.read(is_last=True, may_fit=_naming(self.root)):
                 causes |= {each: cause for each, cause, of in _links(event) if of == root}
         self._follow(causes, number)

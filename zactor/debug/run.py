@@ -12,17 +12,17 @@ import msgspec
 import numpy as np
 
 from zactor.debug import sim_info
-from zactor.debug.clocks import Clock
+from zactor.debug.clocks import RecordedClock
 from zactor.debug.formatting import short_name, wire_of
 from zactor.debug.messages import Messages
-from zactor.debug.runlog import Log, stamp_of, time_ns
-from zactor.debug.sim_info import TRUE_NS, Placed, TrialNote
-from zactor.debug.spans import Line, Spans
+from zactor.debug.runlog import RunLog, stamp_of, time_ns
+from zactor.debug.sim_info import TRUE_NS, SimProcessInfo, TrialNote
+from zactor.debug.spans import LogMark, Spans
 from zactor.errors import UserError
 from zactor.message import parse_id
 from zactor.recording.file import NothingRecorded
 from zactor.recording.firstfailure import is_first
-from zactor.recording.scan import ASK, FAILED, LOST, Scan
+from zactor.recording.scan import ASK, FAILED, LOST, RecordingScan
 from zactor.values.text import did_you_mean
 
 PROGRAMS = "@programs"
@@ -38,7 +38,7 @@ _OWN = ("level", "node", "process", "event", "message_id", "hlc", "cause", "root
 """The fields that zactor adds to a log event."""
 
 
-class Node(msgspec.Struct):
+class RunNode(msgspec.Struct):
     """A node of a run. `group` is the name that it shares with its replicas; `links` are nodes."""
 
     name: str
@@ -50,7 +50,7 @@ class Node(msgspec.Struct):
     is_recorded: bool = False
 
 
-class Run:
+class RunFolder:
     """The files in the folder of a run, as they are now. `gaps` says in words what they lack."""
 
     def __init__(self, folder: Path) -> None:
@@ -64,8 +64,8 @@ class Run:
         self._durable = {each.name for scan in scans for each in scan.about.instances if each.durable}
         hosts = {node.process: node.host for node in self.nodes.values()}
         offsets: defaultdict[str, list[int]] = defaultdict(list)
-        clocks = [Clock(scan, self.note, offsets[hosts.get(scan.head.process, "")]) for scan in scans]
-        self._clocks: dict[str, list[Clock]] = {}
+        clocks = [RecordedClock(scan, self.note, offsets[hosts.get(scan.head.process, "")]) for scan in scans]
+        self._clocks: dict[str, list[RecordedClock]] = {}
         timed = [(scan, clock) for scan, clock in zip(scans, clocks, strict=True) if len(clock.times)]
         for scan, clock in sorted(timed, key=lambda pair: pair[1].times.item(0)):
             self._clocks.setdefault(scan.head.process, []).append(clock)
@@ -135,9 +135,9 @@ class Run:
                 self.gaps.append(f"{name} cannot be read: {problem}")
         return TrialNote(self.folder.name)
 
-    def _scan(self, path: Path) -> Scan | None:
+    def _scan(self, path: Path) -> RecordingScan | None:
         try:
-            scan = Scan(path)
+            scan = RecordingScan(path)
         except NothingRecorded:
             return None
         except UserError as problem:
@@ -149,29 +149,32 @@ class Run:
             self.gaps.append(f"{path.name} has overwritten its oldest messages; `record: full` keeps all")
         return scan
 
-    def _nodes(self, scans: list[Scan]) -> dict[str, Node]:
+    def _nodes(self, scans: list[RecordingScan]) -> dict[str, RunNode]:
         recorded = {each.name for scan in scans for each in scan.about.instances if each.record != "off"}
-        nodes: dict[str, Node] = {}
-        for process in (*self.note.processes, *(Placed(scan.head.process, scan.about.instances) for scan in scans)):
+        nodes: dict[str, RunNode] = {}
+        for process in (
+            *self.note.processes,
+            *(SimProcessInfo(scan.head.process, scan.about.instances) for scan in scans),
+        ):
             for each in process.instances:
                 links = each.targets()
                 is_recorded = each.name in recorded or self.note.seed is not None
                 place = (process.name, process.host, links, is_recorded)
-                nodes.setdefault(each.name, Node(each.name, each.node or each.name, each.kind, *place))
+                nodes.setdefault(each.name, RunNode(each.name, each.node or each.name, each.kind, *place))
         if silent := [name for name, node in nodes.items() if not node.is_recorded]:
             self.gaps.append(f"there is no recording of {', '.join(silent)}: only what others saw of them is shown")
         return nodes
 
-    def _lines(self) -> list[Line]:
-        lines: list[Line] = []
-        stamped: defaultdict[str, list[tuple[int, Line]]] = defaultdict(list)
-        with Log(self.folder) as log:
+    def _lines(self) -> list[LogMark]:
+        lines: list[LogMark] = []
+        stamped: defaultdict[str, list[tuple[int, LogMark]]] = defaultdict(list)
+        with RunLog(self.folder) as log:
             for event in log.read(is_last=True):
                 stamp, at_ns, true_ns = stamp_of(event), time_ns(event), event.pop(TRUE_NS, None)
                 level, node, process, name, message, *_ = (str(event.pop(key, None) or "") for key in _OWN)
                 if not 0 < stamp < 2**63:
                     continue
-                lines.append(line := Line(at_ns, level, node or process, name, message, event))
+                lines.append(line := LogMark(at_ns, level, node or process, name, message, event))
                 if type(true_ns) is int and self.note.seed is not None:
                     line.at_ns = self.note.wall_ns + true_ns
                 else:
@@ -204,14 +207,14 @@ class Run:
                 line.message = str(line.fields.get("id"))
                 self._end(line, LOST, f"LOST: {line.fields.get('reason')}")
 
-    def _end(self, line: Line, flag: int, text: str) -> None:
+    def _end(self, line: LogMark, flag: int, text: str) -> None:
         with contextlib.suppress(UserError):  # no message was being handled, or it is an actor's own event
             for row in self.messages.find(parse_id(line.message), line.node):
                 self.messages.flags[row] |= flag
                 self.endings[row] = text
 
 
-def _watched(timed: list[tuple[Scan, Clock]]) -> dict[str, list[tuple[int, int]]]:
+def _watched(timed: list[tuple[RecordingScan, RecordedClock]]) -> dict[str, list[tuple[int, int]]]:
     """Return the times of each process in which a message that arrives is sure to be in a recording."""
     starts = {
         (scan.head.process, scan.head.incarnation): clock.times.item(0) for scan, clock in timed if scan.from_start
@@ -222,3 +225,8 @@ def _watched(timed: list[tuple[Scan, Clock]]) -> dict[str, list[tuple[int, int]]
         span = clock.times.item(0), next_ns or clock.times.item(-1) - UNDER_WAY_NS
         found.setdefault(scan.head.process, []).append(span)
     return found
+
+
+# Names of 0.1.0.
+Node = RunNode
+Run = RunFolder

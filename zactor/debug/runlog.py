@@ -32,7 +32,7 @@ def time_ns(event: Event) -> int:
     return stamp_of(event) & ~COUNTER_MASK
 
 
-class Log:
+class RunLog:
     """All files of a run's folder, within a `with`. A file that is put aside for a new one is read to its end."""
 
     def __init__(self, folder: Path) -> None:
@@ -112,3 +112,7 @@ def _event(line: bytes) -> Event | None:
         return _decode(line.rstrip(b"\n") + b'"}')
     except (msgspec.MsgspecError, UnicodeError):
         return None
+
+
+# Names of 0.1.0.
+Log = RunLog

@@ -19,8 +19,8 @@ from zactor.kernel.layouts import layout_of
 from zactor.kernel.versions import read_message
 from zactor.kernel.wire import unsplit
 from zactor.message import UNDECODABLE, Message, Opaque, decoder, format_id
-from zactor.recording.extract import Known, Story, Turn
-from zactor.recording.values import Lost
+from zactor.recording.extract import ActorExtract, RecordedOutput, Turn
+from zactor.recording.values import LostValue
 from zactor.values.codec import decode_any, read
 from zactor.values.secret import hidden
 
@@ -46,11 +46,11 @@ def text_of(value: Any, answer: Any = Any) -> str:
     return (f"{value.name}({plain.removeprefix('[').removesuffix(']')})" if value.name else plain)[:TEXT_LENGTH_MAX]
 
 
-def recorded_text(known: Known, answer: Any = Any) -> str:
+def recorded_text(known: RecordedOutput, answer: Any = Any) -> str:
     """Return a message or an answer of a recording as a replay shows it."""
     if known.wire == "error":
         return f"{known.body[0]}: {known.body[1]}"[:TEXT_LENGTH_MAX]
-    if isinstance(known.body, Lost):
+    if isinstance(known.body, LostValue):
         return known.body.because
     return text_of(Opaque(name=known.wire, body=known.body, blobs=known.blobs), answer)
 
@@ -99,7 +99,7 @@ def place_of(problem: BaseException) -> str:
     return ""
 
 
-def output_after(story: Story, turn: Turn | None, count: int) -> str:
+def output_after(story: ActorExtract, turn: Turn | None, count: int) -> str:
     """Name the first output that is known from a turn on. If there is none, that is the last of `count` so far."""
     since = 0 if turn is None else turn.when[0]
     number = min((each for each in story.sent if each > since), default=None)

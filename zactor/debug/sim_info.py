@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from zactor.recording.scan import Recorded
+from zactor.recording.scan import RecordedNode
 
 FILE = "trial.json"
 
@@ -12,11 +12,11 @@ TRUE_NS = "true_ns"
 """The field of a simulated log event with its true time. Its stamp is by a clock that may be wrong."""
 
 
-class Placed(msgspec.Struct):
+class SimProcessInfo(msgspec.Struct):
     """A process of a topology, as far as pictures need it."""
 
     name: str
-    instances: list[Recorded]
+    instances: list[RecordedNode]
     host: str = ""
 
 
@@ -35,7 +35,7 @@ class TrialNote(msgspec.Struct):
     """A simulated run. Times count from its start at `wall_ns`. The topology of a real run reads as one, too."""
 
     name: str = ""
-    processes: list[Placed] = []
+    processes: list[SimProcessInfo] = []
     seed: int | None = None
     verdict: str = ""
     because: str = ""
@@ -46,3 +46,7 @@ class TrialNote(msgspec.Struct):
     wrong_ns: int | None = None
     """The time at which an invariant was first broken."""
     trace: str = ""
+
+
+# Names of 0.1.0.
+Placed = SimProcessInfo

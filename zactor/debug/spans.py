@@ -22,7 +22,7 @@ _SORTS |= dict.fromkeys(("slow", "slow_disk", "slowed", "pause", "paused"), "slo
 """The sorts of faults, by their names in a simulation and by their first words in the log of a real run."""
 
 
-class Line(msgspec.Struct, gc=False):
+class LogMark(msgspec.Struct, gc=False):
     """A log event on the time axis of its run. `node` may be a process; `message` is the id being handled."""
 
     at_ns: int
@@ -52,7 +52,7 @@ class Spans:
         self._found: list[Span] = []
         self._open: dict[tuple[str, str], Span] = {}
 
-    def read(self, lines: Iterable[Line], note: TrialNote) -> list[Span]:
+    def read(self, lines: Iterable[LogMark], note: TrialNote) -> list[Span]:
         """Return all spans, in the order in which they began."""
         for line in lines:
             self._take(line)
@@ -69,7 +69,7 @@ class Spans:
                 role.until_ns = min(role.until_ns or span.at_ns, span.at_ns)
         return self._found
 
-    def _take(self, line: Line) -> None:
+    def _take(self, line: LogMark) -> None:
         event, fields = line.event, line.fields
         if event.startswith("became_") or event == "port_state":
             role = (str(fields.get("state")) if event == "port_state" else event.removeprefix("became_")).lower()
@@ -89,7 +89,7 @@ class Spans:
         elif event in ENDINGS:
             self._down(line, line.node, self._of([line.node]), event.removeprefix("process_"))
 
-    def _down(self, line: Line, process: str, nodes: list[str], state: str) -> None:
+    def _down(self, line: LogMark, process: str, nodes: list[str], state: str) -> None:
         starts = self._starts.get(process, [])
         back_ns = next(iter(starts[bisect.bisect(starts, line.at_ns) :]), None)
         if state == "restarting" and not starts:  # it is not recorded, so only the plan is known
@@ -97,7 +97,7 @@ class Spans:
         for node in nodes:
             self._begin("down", Span(node, "down", state, line.at_ns, back_ns))
 
-    def _fault(self, line: Line, text: str) -> None:
+    def _fault(self, line: LogMark, text: str) -> None:
         words = text.replace(",", "").split() or [""]
         others = self._of(self._nodes if text.endswith("all others") else words[3:])
         for node in self._of([line.node]):
@@ -117,3 +117,7 @@ class Spans:
     def _end(self, node: str, key: str, at_ns: int) -> None:
         if (span := self._open.pop((node, key), None)) is not None:
             span.until_ns = min(span.until_ns or at_ns, at_ns)
+
+
+# Names of 0.1.0.
+Line = LogMark

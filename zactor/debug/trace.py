@@ -21,12 +21,12 @@ from zactor.clocks.hlc import WALL_MASK
 from zactor.debug.formatting import Contents, short_name
 from zactor.debug.hops import Hop as Hop
 from zactor.debug.hops import gather, hop_of, letters_of, turn_time
-from zactor.debug.where import Condition, check_fields, paths_in
+from zactor.debug.where import WhereCondition, check_fields, paths_in
 from zactor.errors import UserError
 from zactor.kernel.wire import targets_of
 from zactor.message import SEQUENCE_BITS, encode, format_id, parse_id
-from zactor.recording.file import DROPPED, HEAD, INPUT, MAIL, RECEIVED, SETTLED, NothingRecorded, Search, read
-from zactor.recording.scan import About
+from zactor.recording.file import DROPPED, HEAD, INPUT, MAIL, RECEIVED, SETTLED, EntrySearch, NothingRecorded, read
+from zactor.recording.scan import RecordingFacts
 
 MESSAGES_MAX = 10_000
 """Messages of a tree that are shown; nobody reads more."""
@@ -60,10 +60,10 @@ class Traces:
             except UserError as problem:
                 self.problems.append(str(problem))
 
-    def _files(self) -> Iterator[Search]:
+    def _files(self) -> Iterator[EntrySearch]:
         """Each recording, one after the other: together they may be larger than the memory."""
         for path, _ in self._heads:
-            yield Search(path)
+            yield EntrySearch(path)
 
     def instances(self) -> Iterator[dict[str, Any]]:
         """The nodes that were recorded, as their processes were told of them."""
@@ -77,7 +77,7 @@ class Traces:
         for file in self._files():
             for entry in (file.head, *(entry for _, entry in file.find(encode("instances")) if entry[0] == HEAD)):
                 with contextlib.suppress(msgspec.MsgspecError):  # damaged: its messages have no names of fields
-                    contents.add(msgspec.convert(entry[4], About))
+                    contents.add(msgspec.convert(entry[4], RecordingFacts))
         return contents
 
     def root_of(self, number: int) -> int | None:
@@ -98,7 +98,7 @@ class Traces:
                     return parse_id(event["root"])
         return None
 
-    def last_of(self, name: str, conditions: Sequence[Condition] = ()) -> int | None:
+    def last_of(self, name: str, conditions: Sequence[WhereCondition] = ()) -> int | None:
         """The id of the last message of a type, by its wire name or the end of it; None when there is none.
 
         With `conditions`, the last one whose fields fit them. Raises `UserError` for a field that none of them has.
@@ -207,7 +207,7 @@ class Traces:
                 hop.lost = hop.failure = ""
                 hop.came = False
 
-    def _last_hops(self, name: str, conditions: Sequence[Condition], paths: set[str]) -> Iterator[Hop]:
+    def _last_hops(self, name: str, conditions: Sequence[WhereCondition], paths: set[str]) -> Iterator[Hop]:
         """The fitting messages of a type in the last record that has any, of each file.
 
         Fields within fields that are looked for, and are met on the way, are added to `paths`.
@@ -232,7 +232,7 @@ class Traces:
                 if found:
                     break
 
-    def _settle(self, file: Search, hops: dict[int, Hop]) -> None:
+    def _settle(self, file: EntrySearch, hops: dict[int, Hop]) -> None:
         """When asks within a process were answered."""
         for hop in hops.values():
             if not hop.is_ask or hop.sent_ns is not None or hop.process != file.head[2]:
@@ -280,7 +280,7 @@ def _with_copies(hops: dict[int, Hop]) -> list[Hop]:
     return [each for hop in hops.values() for each in (hop, *hop.copies.values())]
 
 
-def _follow(file: Search, places: list[tuple[int, int]], hops: dict[int, Hop]) -> None:
+def _follow(file: EntrySearch, places: list[tuple[int, int]], hops: dict[int, Hop]) -> None:
     """Find out when the messages were fed that came in the frames at these places."""
     feeds: dict[str, _Feed] = {}
     reached: tuple[int, int] | None = None

@@ -12,19 +12,19 @@ from typing import Any
 
 import msgspec
 
-from zactor.debug.replay import Differs, Outcome, Replay, Stopped, text_of
+from zactor.debug.replay import Differs, Replay, ReplayOutcome, Stopped, text_of
 from zactor.debug.shown import own_message
 from zactor.errors import UserError
 from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait
 from zactor.kernel.events import STAMPS
 from zactor.kernel.wire import IsDurable
 from zactor.message import Opaque, Ref, format_id
-from zactor.recording.extract import Fed, Known, Turn
+from zactor.recording.extract import RecordedInput, RecordedOutput, Turn
 from zactor.recording.values import FUNCTIONS, operation_digest
 from zactor.world import Operation
 
 
-class Deed(msgspec.Struct, frozen=True):
+class WhatIfEffect(msgspec.Struct, frozen=True):
     """An output of the actor after the change. `recorded` is what the run had in its place, if that differs."""
 
     handling: str
@@ -43,11 +43,11 @@ class WhatIf(Replay):
         self._on_log, self._world.log = self._world.log, self._log
         self.changed = ""
         """The message as the actor got it; empty if it was not reached."""
-        self.deeds: list[Deed] = []
+        self.deeds: list[WhatIfEffect] = []
         self.ended = ""
         """The reason why the rest of the recording no longer fits, if it does not."""
 
-    def run(self) -> Outcome:
+    def run(self) -> ReplayOutcome:
         """Run to the end. `stopped_at` of the outcome is the state that the actor has then."""
         outcome = super().run()
         if not self.changed:
@@ -60,7 +60,7 @@ class WhatIf(Replay):
         state = outcome.stopped_at or ("" if self._cell.actor is None else self._state())
         return msgspec.structs.replace(outcome, difference=None, stopped_at=state)
 
-    def _mail(self, fed: Fed) -> Mail:
+    def _mail(self, fed: RecordedInput) -> Mail:
         mail = super()._mail(fed)
         if fed.id == self.number:
             mail.message = self._replaced(mail.message)
@@ -81,7 +81,7 @@ class WhatIf(Replay):
             else:
                 cell.durable.timers.replace(mail.message, self._replaced(own))
 
-    def _compare_timer(self, known: Known, mail: Mail) -> None:
+    def _compare_timer(self, known: RecordedOutput, mail: Mail) -> None:
         if not self.changed:
             super()._compare_timer(known, mail)
 
@@ -132,7 +132,7 @@ class WhatIf(Replay):
         mail = self._kernel.current
         message = own_message(self._cell, mail.message)
         handling = "" if message is None else f"{type(message).__name__} {format_id(mail.id)}"
-        self.deeds.append(Deed(handling, does, recorded))
+        self.deeds.append(WhatIfEffect(handling, does, recorded))
 
     def _compare_message(self, target: Ref[Any], mail: Mail) -> None:
         known = self._story.sent.get(mail.id)
@@ -188,3 +188,7 @@ class WhatIf(Replay):
 
 
 _UNSHOWN = STAMPS | {"traceback"}
+
+
+# Names of 0.1.0.
+Deed = WhatIfEffect

@@ -28,7 +28,7 @@ _WORDS = {"true": True, "false": False, "null": None, "none": None}
 _NOTHING = object()
 
 
-class Condition:
+class WhereCondition:
     """One `FIELD=VALUE`. Raises `UserError` for a text of another form."""
 
     def __init__(self, written: str) -> None:
@@ -106,7 +106,7 @@ def paths_in(value: Any, above: str = "") -> Iterator[str]:
                 yield from paths_in(item, f"{above}{key}.")
 
 
-def check_fields(conditions: Sequence[Condition], known: Collection[str], owner: str) -> None:
+def check_fields(conditions: Sequence[WhereCondition], known: Collection[str], owner: str) -> None:
     """Raise `UserError` for a condition whose field is not known. `owner` begins the sentence: `no event has a`."""
     for each in conditions:
         if each.field not in known:

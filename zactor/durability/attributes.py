@@ -17,7 +17,7 @@ from zactor.errors import TooLarge, UserError
 from zactor.table import Row, Table, changed_rows, rows_of, settle, undo
 from zactor.values.comparing import same
 from zactor.values.copying import copied
-from zactor.values.stored import Unkeepable, Writer, dumps, loads, refuse
+from zactor.values.stored import Unkeepable, ValueWriter, dumps, loads, refuse
 
 STATE_SIZE_MAX = 64 << 10
 """Bytes of all attributes without the rows of tables. They are encoded after each message, and written whole."""
@@ -56,7 +56,7 @@ class Attributes:
         self._found: dict[int, Table[Any, Any]] = {}  # as the attributes have them now
         self._numbers: dict[int, int] = {}  # by identity
         self._last = 0
-        self._writer, self._row_writer = Writer(self._number), Writer()
+        self._writer, self._row_writer = ValueWriter(self._number), ValueWriter()
         self._row_writer.classes = self._writer.classes
         self._shaped = -1  # how many of these classes have their shapes in the entries; -1: there is no such entry
 

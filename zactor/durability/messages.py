@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from zactor.durability.parked import SetAside
+from zactor.durability.parked import ParkedMessage
 from zactor.message import BUILT_IN, Message
 
 
@@ -27,7 +27,7 @@ class PutCopy(Message[None], wire=f"{BUILT_IN}PutCopy"):
     piece: bytes
 
 
-class ListAside(Message[tuple[SetAside, ...]], wire=f"{BUILT_IN}ListAside", idempotent=True):
+class ListAside(Message[tuple[ParkedMessage, ...]], wire=f"{BUILT_IN}ListAside", idempotent=True):
     """Asks for the messages that are set aside."""
 
 

@@ -15,7 +15,7 @@ from zactor.kernel.versions import read_body
 from zactor.message import encode
 from zactor.table import Row, Table, table_by_keys, table_of
 from zactor.values.changes import Migration, Shapes, are_current, check_members, enums_in, shapes_of
-from zactor.values.stored import Unkeepable, Writer, dumps, has_objects, loads, refuse
+from zactor.values.stored import Unkeepable, ValueWriter, dumps, has_objects, loads, refuse
 
 
 def rows_by_table(entries: Entries) -> dict[int, list[Row]]:
@@ -36,7 +36,7 @@ class OpenedState:
     def __init__(self, entries: Entries, handlers: Mapping[str, Handler], how: str, *, is_upgrade: bool) -> None:
         self._entries, self._rows = entries, rows_by_table(entries)
         self._keys: list[tuple[int, Any]] = []  # that only the upgrade can replace, each with its table
-        self._writer = Writer(self._number)
+        self._writer = ValueWriter(self._number)
         self.tables: dict[int, Table[Any, Any]] = {}
         shapes = entries.shapes()
         self.migration = migration = Migration(shapes, how, is_upgrade=is_upgrade)

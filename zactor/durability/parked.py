@@ -31,7 +31,7 @@ ASIDE_MAX = 1000
 TEXT_LENGTH_MAX = 300
 
 
-class SetAside(msgspec.Struct, frozen=True, array_like=True):
+class ParkedMessage(msgspec.Struct, frozen=True, array_like=True):
     """A message that was set aside, as people see it."""
 
     id: str
@@ -64,10 +64,10 @@ class Aside:
         kernel.log("error", self._cell, "message_set_aside", msgspec.structs.asdict(about))
         return about.id
 
-    def about(self, number: int) -> SetAside:
+    def about(self, number: int) -> ParkedMessage:
         """Describe a message."""
         kept, at_ns, *rest = self._entries.values[f"{ASIDE}{number}"]
-        return SetAside(f"{self._cell.name}:{number}", at_ns, name_of(kept), *rest)
+        return ParkedMessage(f"{self._cell.name}:{number}", at_ns, name_of(kept), *rest)
 
     def kept(self, number: int) -> Any:
         """Return a message."""
@@ -78,3 +78,7 @@ class Aside:
         self._cell.kernel.log("info", self._cell, event, {"id": self.about(number).id})
         self._entries.drop(f"{ASIDE}{number}")
         self.numbers.remove(number)
+
+
+# Names of 0.1.0.
+SetAside = ParkedMessage

@@ -1,6 +1,7 @@
 """A session numbers the asks to durable actors, so that they can be repeated and still take effect at most once.
 
-`Calls` and `Call` decide, and are pure. `Session` does it for an actor; `zactor.clients.connection.Repeated` does it for a client.
+`NumberedAsks` and `NumberedAsk` decide, and are pure. `Session` does it for an actor;
+`zactor.clients.connection.SessionAskFuture` does it for a client.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from zactor.units import TimeSpan, to_ns
 A = TypeVar("A")
 
 
-class Calls:
+class NumberedAsks:
     """The session with one actor. `lot` has 64 random bits."""
 
     __slots__ = ("ended", "last", "lowest", "name", "target")
@@ -29,12 +30,12 @@ class Calls:
         self.ended: set[int] = set()  # those above it
 
 
-class Call:
+class NumberedAsk:
     """One ask, over all its attempts. The first one has to leave before another call is made."""
 
     __slots__ = ("_calls", "_may_be_done", "_number", "_pause_ns", "deadline_ns")
 
-    def __init__(self, calls: Calls, deadline_ns: int) -> None:
+    def __init__(self, calls: NumberedAsks, deadline_ns: int) -> None:
         self._calls, self.deadline_ns = calls, deadline_ns
         self._number = calls.last = calls.last + 1
         self._pause_ns = 0
@@ -69,7 +70,7 @@ class Session:
 
     def __init__(self, actor: Actor) -> None:
         self._actor = actor
-        self._calls: dict[str, Calls] = {}
+        self._calls: dict[str, NumberedAsks] = {}
 
     async def ask(self, target: Ref[Any], message: Message[A], timeout_s: TimeSpan = 5.0) -> A:
         """Ask until the answer comes. Raises what `Actor.ask` does, or `OutcomeUnknown` if it may have been done."""
@@ -80,8 +81,8 @@ class Session:
             deadline_ns = min(deadline_ns, serving.deadline_ns)
         if target.name not in self._calls:
             await actor.ask(Ref(target.name), IsDurable(), timeout_s, retry=True)
-            self._calls.setdefault(target.name, Calls(target.name, actor.wall_ns(), actor.rng.getrandbits(64)))
-        call = Call(self._calls[target.name], deadline_ns)
+            self._calls.setdefault(target.name, NumberedAsks(target.name, actor.wall_ns(), actor.rng.getrandbits(64)))
+        call = NumberedAsk(self._calls[target.name], deadline_ns)
         try:
             while True:
                 try:
@@ -97,3 +98,8 @@ class Session:
                 await actor.sleep(verdict / 1e9)
         finally:
             call.end()
+
+
+# Names of 0.1.0.
+Call = NumberedAsk
+Calls = NumberedAsks

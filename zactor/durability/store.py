@@ -27,7 +27,7 @@ SNAPSHOT_BYTES, SNAPSHOT_BYTES_MIN = 16 << 20, 1 << 10
 """Bytes of records after which a snapshot begins, unless the last snapshot is larger."""
 
 
-class Store(Actor):
+class DurableStore(Actor):
     """The store of one process. `slate` is for the message whose handler runs; see `parked.py`."""
 
     def __init__(self) -> None:
@@ -128,16 +128,20 @@ class Store(Actor):
             kernel.settle(wait, bytearray(encode(self.journals.states.get(wait.cell.name))), None)
 
 
-def store_of(kernel: Kernel, snapshot_bytes: int) -> Store:
+def store_of(kernel: Kernel, snapshot_bytes: int) -> DurableStore:
     """Return the store of a process. The first call starts it. The lowest `snapshot_bytes` counts."""
     name = durable_folder(kernel.process)
     is_new = name not in kernel.cells
     if is_new:
-        cell = kernel.cells[name] = Cell(kernel, name, Store, {})
-        cell.recorded, cell.state, cell.actor = False, "starting", assemble(Store, cell, {})
+        cell = kernel.cells[name] = Cell(kernel, name, DurableStore, {})
+        cell.recorded, cell.state, cell.actor = False, "starting", assemble(DurableStore, cell, {})
         kernel.direct(cell, "start", None)
     store = kernel.cells[name].actor
-    assert isinstance(store, Store)
+    assert isinstance(store, DurableStore)
     if is_new or snapshot_bytes < store.journals.snapshot_bytes:
         store.journals.snapshot_bytes = snapshot_bytes
     return store
+
+
+# Names of 0.1.0.
+Store = DurableStore

@@ -60,7 +60,7 @@ ATTEMPTS, ATTEMPT_S = 10, 0.01
 _CLUSTER = re.compile(r"[0-9a-f]{16}")
 
 
-class Lock(msgspec.Struct, frozen=True):
+class LockFile(msgspec.Struct, frozen=True):
     """The content of a running topology's lock file. `sockets` is their folder, relative to that of the topology.
 
     `is_program`: it was launched by a program that has other work, and goes on when the topology is stopped. `is_hand`:
@@ -82,7 +82,7 @@ class Lock(msgspec.Struct, frozen=True):
 class AlreadyRunning(UserError):
     """The topology runs already. `lock` names its launcher, unless that cannot be read yet; `mend` ends the message."""
 
-    def __init__(self, name: str, lock: Lock | None, mend: str = "") -> None:
+    def __init__(self, name: str, lock: LockFile | None, mend: str = "") -> None:
         if lock is not None and lock.doing:
             super().__init__(f"{name} is {lock.doing} (pid {lock.pid}); try again when that is done")
         else:
@@ -161,7 +161,7 @@ class Home:
             return problem.errno not in (errno.ENOSPC, errno.EDQUOT)
         return True
 
-    def running(self) -> Lock | None:
+    def running(self) -> LockFile | None:
         """Return the lock of the launcher that runs this topology, or else of its hand on this host; or None."""
         launcher = _holder(self.folder / LOCK)
         if launcher is not None:
@@ -213,7 +213,7 @@ class Home:
         try:
             for name in (LOCK, HAND_LOCK):
                 handles.append(self._locked(name))
-                os.pwrite(handles[-1], msgspec.json.encode(Lock(os.getpid(), "", self.name, "", doing=doing)), 0)
+                os.pwrite(handles[-1], msgspec.json.encode(LockFile(os.getpid(), "", self.name, "", doing=doing)), 0)
             yield
         finally:
             for handle in handles:
@@ -247,7 +247,7 @@ class Home:
         assert self._handle is not None, "only who has acquired it says so"
         is_hand = self._lock_name == HAND_LOCK
         about = (self._is_program, self._sockets, is_hand, launcher)
-        line = msgspec.json.encode(Lock(os.getpid(), run, self.name, file, *about))
+        line = msgspec.json.encode(LockFile(os.getpid(), run, self.name, file, *about))
         # A single write, padded with blanks to the old length: a reader finds the old text or the new one.
         os.pwrite(self._handle, line.ljust(os.fstat(self._handle).st_size), 0)
 
@@ -332,13 +332,13 @@ class Home:
         return known[chosen]
 
 
-class HandHome(Home):
+class AgentHome(Home):
     """The folder of a topology on the host of a hand."""
 
     _lock_name = HAND_LOCK
     _sockets_name = "hand"
 
-    def running(self) -> Lock | None:
+    def running(self) -> LockFile | None:
         """Return the lock of the hand."""
         return _holder(self.folder / HAND_LOCK)
 
@@ -347,7 +347,7 @@ class HandHome(Home):
         return _holder(self.folder / LOCK) is not None
 
 
-def _holder(path: Path) -> Lock | None:
+def _holder(path: Path) -> LockFile | None:
     """Return the content of a lock that is held, or None."""
     try:
         handle = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
@@ -385,7 +385,7 @@ def command_name() -> str:
     return os.environ.get("ZACTOR_COMMAND", "zactor")
 
 
-def find_running(topology: str | None, folder: Path | None, mend: str) -> tuple[Home, Lock]:
+def find_running(topology: str | None, folder: Path | None, mend: str) -> tuple[Home, LockFile]:
     """Find the running topology of that name or file, or the only one.
 
     `folder` is where its home must be, if that matters. Raises `NotRunning`, or UserError when there are several;
@@ -423,7 +423,7 @@ def file_of(topology: Topology) -> str:
     return str((Path(topology.folder) / Path(topology.file).name).resolve())
 
 
-def running(*places: Path | None) -> list[tuple[Home, Lock]]:
+def running(*places: Path | None) -> list[tuple[Home, LockFile]]:
     """Return all topologies that this user runs, sorted by name, and those in `.zactor` and in `places`, of any user.
 
     A topology with a launcher and hands on this computer is listed once.
@@ -432,7 +432,7 @@ def running(*places: Path | None) -> list[tuple[Home, Lock]]:
     for place in (Path(".zactor"), *places):
         if place is not None:
             folders |= {path.parent.resolve() for path in place.glob("*/*lock") if path.name in (LOCK, HAND_LOCK)}
-    found: dict[tuple[str, str], tuple[Home, Lock]] = {}
+    found: dict[tuple[str, str], tuple[Home, LockFile]] = {}
     for folder in sorted(folders):
         home = Home(folder, folder.name)
         lock = home.running()
@@ -516,8 +516,13 @@ def _lock(handle: int) -> bool:
     return False
 
 
-def _read_lock(handle: int) -> Lock | None:
+def _read_lock(handle: int) -> LockFile | None:
     try:
-        return msgspec.json.decode(os.pread(handle, 1 << 16, 0), type=Lock)
+        return msgspec.json.decode(os.pread(handle, 1 << 16, 0), type=LockFile)
     except msgspec.MsgspecError:
         return None  # it is being written, or was just released
+
+
+# Names of 0.1.0.
+HandHome = AgentHome
+Lock = LockFile

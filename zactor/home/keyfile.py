@@ -14,7 +14,7 @@ from typing import Annotated, Any
 import msgspec
 
 from zactor.errors import UserError
-from zactor.home.folders import Home, Lock, NotRunning
+from zactor.home.folders import Home, LockFile, NotRunning
 from zactor.live.net.book_client import Inquiry
 from zactor.live.net.curve import KeyPair
 from zactor.live.net.sockets import BESIDE
@@ -69,9 +69,9 @@ class KeyHome(Home):
             f"{self._path}: a key lets programs ask, tell and watch nodes; this takes the topology's own folder"
         )
 
-    def running(self) -> Lock:
+    def running(self) -> LockFile:
         """Return a lock without a launcher. Only a question to the processes shows whether the topology runs."""
-        return Lock(0, "", self.name, str(self._path))
+        return LockFile(0, "", self.name, str(self._path))
 
     def books(self) -> ReceivedBooks:
         """Return the books that its processes send."""

@@ -16,22 +16,22 @@ from typing import Any
 from msgspec import structs
 
 from zactor.judges.history import Call
-from zactor.judges.search import NEVER, Guard, Item, Shown, after
+from zactor.judges.search import NEVER, CallFacts, Guard, SearchItem, after
 
 
 # --- a value that is overwritten
-def shown_of_writes(writes: Mapping[int, Any], values: Iterable[Any], optional: Collection[int]) -> Shown:
+def shown_of_writes(writes: Mapping[int, Any], values: Iterable[Any], optional: Collection[int]) -> CallFacts:
     """Return facts about calls (by id) that write their argument. Optional ones can be left out if nobody read their
     value.
     """
     seen = set(values)
-    return Shown(absent={number for number in optional if number in writes and writes[number] not in seen})
+    return CallFacts(absent={number for number in optional if number in writes and writes[number] not in seen})
 
 
 # --- a value that grows
 def shown_of_appends(
     appends: Mapping[int, Any], puts: Mapping[int, Any], values: Iterable[Any], optional: Collection[int]
-) -> Shown:
+) -> CallFacts:
     """Return facts about calls (by id) that append their argument to a text or a sequence, and about those that replace
     it.
 
@@ -45,7 +45,7 @@ def shown_of_appends(
     for value in dict.fromkeys(values):
         places = [] if value is None else _places(value, wholes, pieces)
         if places is None or any(value[begin:end] not in ids for begin, end in places):
-            return Shown(needs=needs)
+            return CallFacts(needs=needs)
         for begin, end in places:
             number = ids[value[begin:end]]
             needs[number] = value[:begin] or None
@@ -54,7 +54,7 @@ def shown_of_appends(
     unseen = {number for number, value in puts.items() if value not in seen} | {
         each for each in makes if not makes[each]
     }
-    return Shown(absent=unseen & set(optional), needs=needs, makes=makes)
+    return CallFacts(absent=unseen & set(optional), needs=needs, makes=makes)
 
 
 def _places(value: Any, wholes: Collection[Any], pieces: Collection[Any]) -> list[tuple[int, int]] | None:
@@ -83,7 +83,7 @@ def _places(value: Any, wholes: Collection[Any], pieces: Collection[Any]) -> lis
 
 
 # --- first in, first out
-def shown_of_queue(items: Sequence[Item], ordered: bool) -> Shown:
+def shown_of_queue(items: Sequence[SearchItem], ordered: bool) -> CallFacts:
     """Return facts about `enqueue value` and `dequeue`, where no value was enqueued twice.
 
     A value is dequeued once, after it was enqueued. If one value was certainly dequeued before another, it was enqueued
@@ -95,7 +95,7 @@ def shown_of_queue(items: Sequence[Item], ordered: bool) -> Shown:
     taken, contrary = _taken(items, {item.call.arguments[0] for item in enqueues})
     unsure = [item for item in items if item.call.function == "dequeue" and not item.call.known]
     if len({item.call.arguments for item in enqueues}) < len(enqueues):
-        return Shown()
+        return CallFacts()
     guards: dict[int, Guard] = {item.id: partial(_head_is_free, frozenset(taken)) for item in unsure}
     ids = {item.call.arguments[0]: item.id for item in enqueues}
     takers = [item._replace(id=ids[value]) for value, item in taken.items() if value in ids]
@@ -106,12 +106,12 @@ def shown_of_queue(items: Sequence[Item], ordered: bool) -> Shown:
         before = [each for each in takers if each.end < (NEVER if taker is None else taker.start)]
         guards[enqueue.id] = after(before)  # values are dequeued in the order in which they were enqueued
     absent = {item.id for item in enqueues if item.end == NEVER and item.call.arguments[0] not in taken}
-    return Shown(contrary, absent, guards)
+    return CallFacts(contrary, absent, guards)
 
 
-def _taken(items: Sequence[Item], values: Collection[Any]) -> tuple[dict[Any, Item], list[int]]:
+def _taken(items: Sequence[SearchItem], values: Collection[Any]) -> tuple[dict[Any, SearchItem], list[int]]:
     """Return the dequeue of each value, and contradictory ones: two of one value, or one of a value never enqueued."""
-    taken: dict[Any, Item] = {}
+    taken: dict[Any, SearchItem] = {}
     contrary: list[int] = []
     for item in items:
         value = item.call.result
@@ -127,7 +127,7 @@ def _head_is_free(taken: AbstractSet[Any], state: Any, _done: AbstractSet[int]) 
 
 
 # --- values that have names
-def shown_of_names(items: Sequence[Item]) -> Shown:
+def shown_of_names(items: Sequence[SearchItem]) -> CallFacts:
     """Return facts about `put`, `create`, `delete` and `rename`, where no value is written twice.
 
     A value that is gone never comes back. So its name is not changed before all calls that saw the value are done.
@@ -135,7 +135,7 @@ def shown_of_names(items: Sequence[Item]) -> Shown:
     """
     written = Counter(item.call.arguments[1] for item in items if item.call.function in ("put", "create"))
     if any(count > 1 for count in written.values()):
-        return Shown()
+        return CallFacts()
     readers: dict[Any, set[int]] = {}
     for item in items:
         for value in _values_seen(item):
@@ -147,10 +147,10 @@ def shown_of_names(items: Sequence[Item]) -> Shown:
         for item in items
         if item.call.function in ("put", "create") and item.call.arguments[1] not in readers
     }
-    return Shown(guards=guards, alike=alike)
+    return CallFacts(guards=guards, alike=alike)
 
 
-def _values_seen(item: Item) -> Iterable[Any]:
+def _values_seen(item: SearchItem) -> Iterable[Any]:
     if item.call.function == "get":
         return (item.call.result,)
     is_listing = item.call.function == "list" and isinstance(item.call.result, tuple)

@@ -203,7 +203,7 @@ class History:
             self._write(_encode(line).decode() + "\n")
 
 
-class Recorded(msgspec.Struct, frozen=True):
+class HistoryFile(msgspec.Struct, frozen=True):
     """A history that was read. `damage` is the problem of the line at which reading stopped."""
 
     model: str
@@ -212,7 +212,7 @@ class Recorded(msgspec.Struct, frozen=True):
     damage: str | None = None
 
 
-def read(lines: Iterable[bytes], name: str) -> Recorded:
+def read(lines: Iterable[bytes], name: str) -> HistoryFile:
     """Read a history up to its end or its first damaged line. `name` is its name in messages.
 
     Raises `UserError` when the first line is not that of a history.
@@ -229,7 +229,7 @@ def read(lines: Iterable[bytes], name: str) -> Recorded:
         if problem is not None:
             damage = f"{name}:{number}: {problem}"
             break
-    return Recorded(header.model, list(story.operations.values()), story.events, damage)
+    return HistoryFile(header.model, list(story.operations.values()), story.events, damage)
 
 
 def _header(line: bytes, name: str) -> _Header:
@@ -330,3 +330,7 @@ def _leaves(value: Any) -> Iterator[Any]:
 def _shown(value: object) -> str:
     text = repr(list(value)) if isinstance(value, tuple) else repr(value)
     return text if len(text) <= SHOWN_LENGTH_MAX else f"{text[: SHOWN_LENGTH_MAX - 3]}..."
+
+
+# Names of 0.1.0.
+Recorded = HistoryFile

@@ -29,7 +29,18 @@ from zactor.errors import UserError
 from zactor.judges.counterexample import GaveUp, smallest
 from zactor.judges.history import Call, Operation, are_mixed, told_apart
 from zactor.judges.models import Model, Overwriting, Showing
-from zactor.judges.search import NEVER, NOTHING_SHOWN, Guard, Item, Search, Shown, blame, chains, take_turns, waiting
+from zactor.judges.search import (
+    NEVER,
+    NOTHING_SHOWN,
+    CallFacts,
+    Guard,
+    LinearizationSearch,
+    SearchItem,
+    blame,
+    chains,
+    take_turns,
+    waiting,
+)
 from zactor.judges.verdict import Verdict
 
 STEPS_MAX = 1_000_000
@@ -124,7 +135,7 @@ class _Case:
             parts[ALL] = happened
         return parts
 
-    def search(self, operations: Sequence[Operation], demanded: Collection[int] | None = None) -> Search:
+    def search(self, operations: Sequence[Operation], demanded: Collection[int] | None = None) -> LinearizationSearch:
         """Return a search for an order. Operations that are not `demanded` may happen at any time, or never."""
         items = self._items(operations, demanded)
         ordered = self._criterion.real_time
@@ -142,10 +153,14 @@ class _Case:
                 ],
                 ordered=ordered,
             )
-            return Search(found, self._model.initial, self._model.step, ordered=ordered, states=states, shown=shown)
+            return LinearizationSearch(
+                found, self._model.initial, self._model.step, ordered=ordered, states=states, shown=shown
+            )
         together = _Together(self._model, list(names))
         found = chains(items, ordered=ordered)
-        return Search(found, together.initial, together.step, ordered=ordered, shown=Shown(guards=waits))
+        return LinearizationSearch(
+            found, together.initial, together.step, ordered=ordered, shown=CallFacts(guards=waits)
+        )
 
     def evidence(
         self, operations: Sequence[Operation], blocked: Sequence[int], steps_max: int
@@ -164,11 +179,13 @@ class _Case:
 
         return smallest(operations, blocked, attempt)
 
-    def _items(self, operations: Sequence[Operation], demanded: Collection[int] | None) -> list[tuple[Hashable, Item]]:
+    def _items(
+        self, operations: Sequence[Operation], demanded: Collection[int] | None
+    ) -> list[tuple[Hashable, SearchItem]]:
         moments = [self._start(operation) for operation in operations]
         moments += [_end(operation) for operation in operations if operation.completed is not None]
         rank = {moment: index for index, moment in enumerate(sorted(moments))}
-        items: list[tuple[Hashable, Item]] = []
+        items: list[tuple[Hashable, SearchItem]] = []
         for operation in operations:
             free = demanded is not None and operation.id not in demanded
             optional = free or operation.completed is None
@@ -180,7 +197,7 @@ class _Case:
                 call = msgspec.structs.replace(call, result=None, known=False)
             start = -1 if free else rank[self._start(operation)]
             end = NEVER if optional else rank[_end(operation)]
-            items.append((operation.client, Item(operation.id, call, start, end, only_reads)))
+            items.append((operation.client, SearchItem(operation.id, call, start, end, only_reads)))
         items.sort(key=lambda each: each[1].start)
         return items
 
@@ -207,7 +224,7 @@ def _both(some: Mapping[int, Guard], others: Mapping[int, Guard]) -> dict[int, G
     return found
 
 
-def _shown(model: Model, items: Sequence[Item], ordered: bool) -> Shown:
+def _shown(model: Model, items: Sequence[SearchItem], ordered: bool) -> CallFacts:
     if not isinstance(model, Showing):
         return NOTHING_SHOWN
     try:

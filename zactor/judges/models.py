@@ -13,7 +13,7 @@ from typing import Any, Protocol, runtime_checkable
 
 from zactor.judges.deductions import shown_of_appends, shown_of_names, shown_of_queue, shown_of_writes
 from zactor.judges.history import Call
-from zactor.judges.search import NEVER, NOTHING_SHOWN, Item, Shown
+from zactor.judges.search import NEVER, NOTHING_SHOWN, CallFacts, SearchItem
 
 
 class Model(Protocol):
@@ -59,12 +59,12 @@ class Overwriting(Protocol):
 class Showing(Protocol):
     """An optional part of a model: facts about calls from all answers of a history; see `zactor.judges.deductions`."""
 
-    def shown(self, items: Sequence[Item], ordered: bool) -> Shown:
+    def shown(self, items: Sequence[SearchItem], ordered: bool) -> CallFacts:
         """Return the facts about calls. `ordered`: a call that ends before another starts takes effect before it."""
         ...
 
 
-def _optional(items: Sequence[Item]) -> list[int]:
+def _optional(items: Sequence[SearchItem]) -> list[int]:
     return [item.id for item in items if item.end == NEVER]
 
 
@@ -91,13 +91,13 @@ class Register(Keyed):
     def states(self, call: Call) -> tuple[Any, ...] | None:
         return (call.result if call.function == "read" else call.arguments[-1],)
 
-    def shown(self, items: Sequence[Item], ordered: bool) -> Shown:  # noqa: ARG002 - in any order
+    def shown(self, items: Sequence[SearchItem], ordered: bool) -> CallFacts:  # noqa: ARG002 - in any order
         writes = {item.id: item.call.arguments[0] for item in items if item.call.function == "write"}
         values = [item.call.result for item in items if item.call.function == "read"]
         return shown_of_writes(writes, values, _optional(items))
 
 
-class CompareAndSet(Register):
+class CasRegister(Register):
     """A register with `cas expected value`, which answers whether the value was as expected, and so was set."""
 
     writes = frozenset({"write", "cas"})
@@ -108,7 +108,7 @@ class CompareAndSet(Register):
         expected, value = call.arguments
         return call.answered(state == expected), value if state == expected else state
 
-    def shown(self, items: Sequence[Item], ordered: bool) -> Shown:  # noqa: ARG002
+    def shown(self, items: Sequence[SearchItem], ordered: bool) -> CallFacts:  # noqa: ARG002
         return NOTHING_SHOWN  # a value that nobody read may have made another comparison fail
 
 
@@ -139,7 +139,7 @@ class KeyValue(Keyed):
                 return (None,)
         return None
 
-    def shown(self, items: Sequence[Item], ordered: bool) -> Shown:  # noqa: ARG002 - in any order
+    def shown(self, items: Sequence[SearchItem], ordered: bool) -> CallFacts:  # noqa: ARG002 - in any order
         calls = [(item.id, item.call) for item in items]
         appends = {number: call.arguments[0] for number, call in calls if call.function == "append"}
         puts = {number: call.arguments[0] for number, call in calls if call.function == "put"}
@@ -161,7 +161,7 @@ class Counter(Keyed):
         return call.result is None or call.answered(after), after
 
 
-class Lock(Keyed):
+class LockModel(Keyed):
     """A mutex with an owner: `acquire owner`, `release owner`.
 
     Both answer whether they succeeded; None counts as yes. A lock that is held cannot be acquired, not even by its
@@ -179,7 +179,7 @@ class Lock(Keyed):
         return call.answered(succeeds) or (succeeds and call.result is None), after if succeeds else state
 
 
-class Queue(Keyed):
+class QueueModel(Keyed):
     """A first-in, first-out queue: `enqueue value`, and `dequeue`, which answers None when the queue is empty."""
 
     reads: frozenset[str] = frozenset()
@@ -193,11 +193,11 @@ class Queue(Keyed):
             return call.answered(None), state
         return call.answered(state[0]), state[1:]
 
-    def shown(self, items: Sequence[Item], ordered: bool) -> Shown:
+    def shown(self, items: Sequence[SearchItem], ordered: bool) -> CallFacts:
         return shown_of_queue(items, ordered)
 
 
-class Names(Keyed):
+class NamesModel(Keyed):
     """Names for values, as in a folder: `get name`, `list`, `put name value`, `create name value`, `delete name`,
     `rename name to`.
 
@@ -228,7 +228,7 @@ class Names(Keyed):
         value = names.pop(name)
         return call.answered(True), _listed(names if call.function == "delete" else names | {call.arguments[1]: value})
 
-    def shown(self, items: Sequence[Item], ordered: bool) -> Shown:  # noqa: ARG002 - in any order
+    def shown(self, items: Sequence[SearchItem], ordered: bool) -> CallFacts:  # noqa: ARG002 - in any order
         return shown_of_names(items)
 
 
@@ -238,11 +238,18 @@ def _listed(names: dict[Any, Any]) -> tuple[tuple[Any, Any], ...]:
 
 BUILT_IN: dict[str, Model] = {
     "register": Register(),
-    "cas": CompareAndSet(),
+    "cas": CasRegister(),
     "kv": KeyValue(),
     "counter": Counter(),
-    "lock": Lock(),
-    "queue": Queue(),
-    "names": Names(),
+    "lock": LockModel(),
+    "queue": QueueModel(),
+    "names": NamesModel(),
 }
 """The models that come with zactor, by the names that a history or a command gives."""
+
+
+# Names of 0.1.0.
+Lock = LockModel
+Names = NamesModel
+Queue = QueueModel
+CompareAndSet = CasRegister

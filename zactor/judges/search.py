@@ -49,7 +49,7 @@ Guard = Callable[[Any, AbstractSet[int]], bool]
 """Returns whether the answers of other calls allow a call in a state, after the calls with these ids."""
 
 
-class Shown(NamedTuple):
+class CallFacts(NamedTuple):
     """Facts about single calls, by their ids, that follow from the answers of all calls together.
 
     `needs`: the only state in which a call that changes it can have been done. `makes`: the states to which it can lead
@@ -66,10 +66,10 @@ class Shown(NamedTuple):
     alike: Mapping[int, Call] = {}
 
 
-NOTHING_SHOWN = Shown()
+NOTHING_SHOWN = CallFacts()
 
 
-class Item(NamedTuple):
+class SearchItem(NamedTuple):
     """A call, with the id of its operation, and the earliest and latest time at which it can take effect.
 
     A call without an end is optional. A read changes no state, wherever it is done. No two starts or ends are equal,
@@ -83,16 +83,16 @@ class Item(NamedTuple):
     only_reads: bool = False
 
 
-_AFTER_THE_LAST = Item(-1, Call(""), NEVER, NEVER)
+_AFTER_THE_LAST = SearchItem(-1, Call(""), NEVER, NEVER)
 
 
-def chains(items: Iterable[tuple[Hashable, Item]], *, ordered: bool) -> list[list[Item]]:
+def chains(items: Iterable[tuple[Hashable, SearchItem]], *, ordered: bool) -> list[list[SearchItem]]:
     """Put items into chains. Items with the same name follow one another in a chain if they do not overlap.
 
     `items` are sorted by their starts. Optional ones that do the same are one chain; when only the order of each client
     counts (not `ordered`), one for each client, since the call of another client may have to wait.
     """
-    found: dict[Hashable, list[list[Item]]] = {}
+    found: dict[Hashable, list[list[SearchItem]]] = {}
     for name, item in items:
         if item.end == NEVER:
             found.setdefault((item.call,) if ordered or item.start < 0 else (item.call, name), [[]])[0].append(item)
@@ -106,12 +106,12 @@ def chains(items: Iterable[tuple[Hashable, Item]], *, ordered: bool) -> list[lis
     return [chain for begun in found.values() for chain in begun]
 
 
-def waiting(items: Iterable[tuple[Hashable, Item]]) -> dict[int, Guard]:
+def waiting(items: Iterable[tuple[Hashable, SearchItem]]) -> dict[int, Guard]:
     """Return guards that keep each client's order: a call waits for all that its client had finished before it.
 
     Calls that have an end and do not overlap with others of their client need none: their chain keeps the order.
     """
-    by_name: dict[Hashable, list[Item]] = {}
+    by_name: dict[Hashable, list[SearchItem]] = {}
     for name, item in items:
         by_name.setdefault(name, []).append(item)
     guards: dict[int, Guard] = {}
@@ -125,7 +125,7 @@ def waiting(items: Iterable[tuple[Hashable, Item]]) -> dict[int, Guard]:
     return guards
 
 
-def after(items: Collection[Item]) -> Guard:
+def after(items: Collection[SearchItem]) -> Guard:
     """Return the guard of a call that is done after all these items."""
     latest = max((each.start for each in items), default=-1)
     # Items that ended before the latest one began are done before that one anyway.
@@ -136,7 +136,7 @@ def _are_done(wanted: AbstractSet[int], _state: Any, done: AbstractSet[int]) -> 
     return wanted <= done
 
 
-class Search:
+class LinearizationSearch:
     """One search, which `run` carries out.
 
     If it is `ordered`, a call that ends before another starts is done before it; else only chains have an order.
@@ -147,13 +147,13 @@ class Search:
 
     def __init__(
         self,
-        chains: Sequence[Sequence[Item]],
+        chains: Sequence[Sequence[SearchItem]],
         initial: Any,
         step: Callable[[Any, Call], tuple[bool, Any]],
         *,
         ordered: bool,
         states: States | None = None,
-        shown: Shown = NOTHING_SHOWN,
+        shown: CallFacts = NOTHING_SHOWN,
     ) -> None:
         self._chains = [(*chain, _AFTER_THE_LAST) for chain in chains]
         self._step = step
@@ -334,7 +334,7 @@ class Search:
         return moves
 
 
-def _weights(chains: Sequence[Sequence[Item]]) -> list[int]:
+def _weights(chains: Sequence[Sequence[SearchItem]]) -> list[int]:
     """Return the weight of each chain's place in the single number for all places."""
     weights, weight = [], 1
     for chain in chains:
@@ -343,7 +343,7 @@ def _weights(chains: Sequence[Sequence[Item]]) -> list[int]:
     return weights
 
 
-def _bits(chains: Sequence[Sequence[Item]]) -> list[int]:
+def _bits(chains: Sequence[Sequence[SearchItem]]) -> list[int]:
     """Return the bit of the first call of each optional chain, and 0 for the others."""
     bits, bit = [], 1
     for chain in chains:
@@ -374,7 +374,7 @@ class Turns(NamedTuple):
     steps: int
 
 
-def take_turns(searches: Mapping[Hashable, Search], steps_max: int) -> Turns:
+def take_turns(searches: Mapping[Hashable, LinearizationSearch], steps_max: int) -> Turns:
     """Run searches in turn, a slice each, until one finds no order, all have found one, or `steps_max` is reached."""
     waiting = {name: search.run() for name, search in searches.items()}
     refuted = None
@@ -390,5 +390,11 @@ def take_turns(searches: Mapping[Hashable, Search], steps_max: int) -> Turns:
     return Turns(refuted, list(waiting), _steps(searches))
 
 
-def _steps(searches: Mapping[Hashable, Search]) -> int:
+def _steps(searches: Mapping[Hashable, LinearizationSearch]) -> int:
     return sum(search.steps for search in searches.values())
+
+
+# Names of 0.1.0.
+Item = SearchItem
+Search = LinearizationSearch
+Shown = CallFacts

@@ -16,9 +16,9 @@ import msgspec
 from zactor.actor import Actor, describe
 from zactor.errors import ActorStopped, Failure, Forbidden, Refused, UserError
 from zactor.kernel.cell import RemoteAsk
-from zactor.kernel.descriptions import KindDescription, Shown, Word, built, description_of, shown
+from zactor.kernel.descriptions import FieldArgument, KindDescription, ShownAnswer, built, description_of, shown
 from zactor.kernel.layouts import Layout, layout_of
-from zactor.kernel.link import Link
+from zactor.kernel.link import PeerLink
 from zactor.kernel.versions import read_answer
 from zactor.kernel.wire import Letter, split
 from zactor.message import Message, Opaque, decoder
@@ -51,7 +51,7 @@ class Write(Message[Encoded], wire="$write"):
 
     node: str
     message: str
-    words: tuple[Word, ...]
+    words: tuple[FieldArgument, ...]
 
     def answered(self, kind: type[Actor]) -> Encoded:
         """Return the answer for a node of this kind. Raises `UserError`."""
@@ -60,14 +60,14 @@ class Write(Message[Encoded], wire="$write"):
         return Encoded(encoded(body), blobs, layout_of(type(message)))
 
 
-class Show(Message[Shown], wire="$show"):
+class Show(Message[ShownAnswer], wire="$show"):
     """Asks for the answer to a message of a node, as people see it."""
 
     node: str
     message: str
     result: Encoded
 
-    def answered(self, kind: type[Actor]) -> Shown:
+    def answered(self, kind: type[Actor]) -> ShownAnswer:
         """Return the answer for a node of this kind."""
         body, blobs, layout = msgspec.structs.astuple(self.result)
         mark = "" if layout is None else layout.mark
@@ -84,12 +84,14 @@ def _message(kind: type[Actor], name: str) -> type[Message[Any]]:
     return found
 
 
-def controls(kernel: Kernel) -> dict[str, Callable[[Link, str, str, Letter], None]]:
+def controls(kernel: Kernel) -> dict[str, Callable[[PeerLink, str, str, Letter], None]]:
     """Return the handlers of these questions, by their wire names."""
     return {kind.wire: partial(_on_question, kernel, kind) for kind in (Describe, Write, Show)}
 
 
-def _on_question(kernel: Kernel, kind: type[Question], link: Link, _target: str, _sender: str, letter: Letter) -> None:
+def _on_question(
+    kernel: Kernel, kind: type[Question], link: PeerLink, _target: str, _sender: str, letter: Letter
+) -> None:
     question: Question = decoder(kind)(letter.body)
     cell = kernel.cells.get(question.node)
     value = None

@@ -68,7 +68,7 @@ class KindDescription(msgspec.Struct, frozen=True):
     refusals: tuple[str, ...]
 
 
-class Word(msgspec.Struct, frozen=True):
+class FieldArgument(msgspec.Struct, frozen=True):
     """The text for one field; without a name, JSON for all. Recordings blank it if it comes as `secret`."""
 
     field: str
@@ -78,7 +78,7 @@ class Word(msgspec.Struct, frozen=True):
     """Whether it is the content of a file for a field that takes texts or bytes, so that `null` is no special word."""
 
     @classmethod
-    def of(cls, field: str, text: str, *, is_secret: bool, is_content: bool = False) -> Word:
+    def of(cls, field: str, text: str, *, is_secret: bool, is_content: bool = False) -> FieldArgument:
         """Return the word for a text. Bytes that are no UTF-8 are escaped in it, as Python does for arguments."""
         if is_secret:
             return cls(field, b"", Secret(text), is_content)
@@ -89,7 +89,7 @@ class Word(msgspec.Struct, frozen=True):
         return self.content.decode("utf-8", "surrogateescape") if self.secret is None else self.secret.reveal()
 
 
-class Shown(msgspec.Struct, frozen=True):
+class ShownAnswer(msgspec.Struct, frozen=True):
     """An answer for people: as JSON, and as it is if it is a text."""
 
     json: str
@@ -142,7 +142,7 @@ def _takes(annotation: Any) -> Takes:
     return "text" if str in kinds else "word"
 
 
-def built(message: type[Message[Any]], given: tuple[Word, ...], start: Any = None) -> Message[Any]:
+def built(message: type[Message[Any]], given: tuple[FieldArgument, ...], start: Any = None) -> Message[Any]:
     """Make a message from words; a later one wins. `start` is a message with the other fields. Raises `UserError`."""
     known = _fields(message)
     written: dict[str, Any] = {}
@@ -169,9 +169,9 @@ def built(message: type[Message[Any]], given: tuple[Word, ...], start: Any = Non
         raise UserError(f"{message.__name__} refuses these values: {refusal}") from None
 
 
-def shown(answer: Any) -> Shown:
+def shown(answer: Any) -> ShownAnswer:
     """Return an answer as people see it."""
-    return Shown(words.to_json(words.plain(answer)), str.__str__(answer) if isinstance(answer, str) else None)
+    return ShownAnswer(words.to_json(words.plain(answer)), str.__str__(answer) if isinstance(answer, str) else None)
 
 
 def _fields(message: type[Message[Any]]) -> dict[str, msgspec.structs.FieldInfo]:
@@ -191,7 +191,7 @@ def _object(text: str) -> dict[str, Any]:
     return found
 
 
-def _read(word: Word, field: msgspec.structs.FieldInfo, message: type[Message[Any]]) -> Any:
+def _read(word: FieldArgument, field: msgspec.structs.FieldInfo, message: type[Message[Any]]) -> Any:
     """Return the plain value of a word for a field."""
     if word.is_content:
         return word.text().encode("utf-8", "surrogateescape") if _takes(field.type) == "bytes" else word.text()

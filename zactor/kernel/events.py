@@ -29,7 +29,7 @@ _origin = functools.lru_cache(1024)(lambda origin: format_id(origin << SEQUENCE_
 _SEQUENCE = (1 << SEQUENCE_BITS) - 1
 
 
-class Outlet(Protocol):
+class LogOutlet(Protocol):
     """The part of `self.log` that a kernel cannot know: threads, and the processors that users give to structlog."""
 
     has_processors: bool
@@ -42,7 +42,7 @@ class Outlet(Protocol):
         """Return name and fields of an event after the processors, or None if one of them drops it."""
 
 
-outlet: Outlet | None = None
+outlet: LogOutlet | None = None
 """The outlet of this process, while events of libraries are captured (`zactor.debug.capture`)."""
 
 

@@ -166,7 +166,7 @@ class _ShutDoor:
 _SHUT = _ShutDoor()
 
 
-class Slow:
+class SlowHandlers:
     """Logs the handlers that make turns too long, each one once in a while."""
 
     def __init__(self, kernel: Kernel) -> None:
@@ -196,3 +196,7 @@ class Slow:
         if mail.id:
             fields["message_id"] = format_id(mail.id)
         self._kernel.world.log("warning", cell.name, "slow_handler", fields)
+
+
+# Names of 0.1.0.
+Slow = SlowHandlers

@@ -57,7 +57,7 @@ _COUNTS = tuple(b"\xdd" + count.to_bytes(4, "big") for count in range(FRAME_LETT
 """The first bytes of an array of so many elements: msgpack's array 32."""
 
 
-class Batch:
+class FrameBuilder:
     """Collects letters for one frame after another. Names that several letters use are written once.
 
     Consecutive messages of one kind from an actor to another become one letter: the link's `tell` adds their bodies.
@@ -160,7 +160,7 @@ class Batch:
         return whole
 
 
-EMPTY = Batch().close()
+EMPTY = FrameBuilder().close()
 
 
 def frame(
@@ -173,7 +173,7 @@ def frame(
 
 def greeting(session: int, kind: str, body: Any, protocol: int = PROTOCOL_VERSION) -> bytes:
     """A frame with one letter that opens or refuses a connection. It is read whatever its protocol is."""
-    batch = Batch()
+    batch = FrameBuilder()
     batch.add(kind, "", "", 0, 0, 0, 0, body)
     return frame(session, 0, (0, 0, 0), batch.close(), protocol)
 
@@ -211,7 +211,7 @@ class Lane:
         self.weight = WINDOW_BYTES // self.window.bytes  # the cost of one of its bytes, relative to the smallest window
         self.letters_max = LETTERS_FIRST
         self.waiters: deque[Any] = deque()  # senders that wait for room
-        self.batch = Batch()
+        self.batch = FrameBuilder()
         self.controls = 0  # letters of the open batch that are not messages
         self.kinds: set[str] = set()  # kinds of messages already sent on this lane in this session
         self.room = 0  # the number of letters up to which `Link.tell` fills the open batch; 0: each uses `post`
@@ -374,3 +374,7 @@ class Lane:
         while unacknowledged and unacknowledged[0][0] <= sequence:
             _, size, _, self.arrived = unacknowledged.popleft()
             self.unacknowledged_bytes -= size
+
+
+# Names of 0.1.0.
+Batch = FrameBuilder

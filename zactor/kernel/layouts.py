@@ -38,7 +38,7 @@ Node: TypeAlias = Any
 Mapper: TypeAlias = Callable[[Any], Any]
 
 
-class Misfit(Exception):
+class LayoutMismatch(Exception):
     """A message of another version cannot be read. The text has the fields that each side knows."""
 
 
@@ -145,7 +145,7 @@ def misfit(writer: Layout, reader: Layout) -> str:
     """The reason why a reader with one layout cannot read messages of another; empty if it can."""
     try:
         _check(msgspec.msgpack.decode(writer.text), msgspec.msgpack.decode(reader.text))
-    except Misfit as problem:
+    except LayoutMismatch as problem:
         return str(problem)
     return ""
 
@@ -164,14 +164,14 @@ def _check(writer: Node, reader: Node) -> None:
 
 @functools.lru_cache(maxsize=4096)
 def reading(kind: Any, layout: bytes) -> Reading:
-    """How a value of that layout becomes one of `kind`. Raises `Misfit`."""
+    """How a value of that layout becomes one of `kind`. Raises `LayoutMismatch`."""
     try:
         writer = msgspec.msgpack.decode(layout)
         return Reading(_plan(writer, kind, ()), _blobs(writer, kind))
-    except Misfit:
+    except LayoutMismatch:
         raise
     except Exception as problem:
-        raise Misfit(f"its layout cannot be read: {problem}") from None
+        raise LayoutMismatch(f"its layout cannot be read: {problem}") from None
 
 
 def _shown(node: Node) -> str:
@@ -195,7 +195,7 @@ def _blobs(writer: Node, kind: Any) -> tuple[int | None, ...]:
 
 
 def _matched(writer: Node, reader: Node) -> list[int | None]:
-    """Where the writer has each field of the reader. Raises `Misfit` if a name may have changed, or one is missed."""
+    """Find each field of the reader among the writer's. Raises `LayoutMismatch` for a renamed or missing one."""
     theirs = {field[0]: place for place, field in enumerate(writer[2])}
     renamed = {field[2]: place for place, field in enumerate(writer[2]) if field[2]}
     places: list[int | None] = []
@@ -215,9 +215,9 @@ def _matched(writer: Node, reader: Node) -> list[int | None]:
     left = [field[0] for place, field in enumerate(writer[2]) if place not in places and field[2] != ""]
     if unknown and left:
         mend = f'say which of them was which: {unknown[0]} = field(was="{left[0]}"), or was="" for a new one'
-        raise Misfit(f"{_shown(writer)} was sent, and {_shown(reader)} is known here: {mend}")
+        raise LayoutMismatch(f"{_shown(writer)} was sent, and {_shown(reader)} is known here: {mend}")
     if missed:
-        raise Misfit(f"{_shown(writer)} was sent, without {missed[0]}, which {_shown(reader)} needs here")
+        raise LayoutMismatch(f"{_shown(writer)} was sent, without {missed[0]}, which {_shown(reader)} needs here")
     return places
 
 
@@ -262,7 +262,7 @@ def _plan_union(writer: Node, kinds: tuple[Any, ...], within: tuple[Any, ...]) -
     if len(theirs) > 1 or len(ours) > 1:
         if sorted(repr(_bare(each)) for each in theirs) == sorted(repr(_bare(_node(kind, ()))) for kind in ours):
             return None
-        raise Misfit("one of several types in it has changed, and which one was sent cannot be known")
+        raise LayoutMismatch("one of several types in it has changed, and which one was sent cannot be known")
     plan = _plan(theirs[0], ours[0], within)
     if plan is None:
         return None
@@ -271,9 +271,9 @@ def _plan_union(writer: Node, kinds: tuple[Any, ...], within: tuple[Any, ...]) -
 
 def _plan_struct(writer: Node, kind: Any, within: tuple[Any, ...]) -> Mapper:
     if (writer[0] == "array") != _is_array(kind):
-        raise Misfit(f"{writer[1]} was written as an {writer[0]}, and is none here")
+        raise LayoutMismatch(f"{writer[1]} was written as an {writer[0]}, and is none here")
     if getattr(getattr(kind, "__struct_config__", None), "tag", None) is not None:
-        raise Misfit(f"{writer[1]} has a tag, and is the same in all versions or nothing")
+        raise LayoutMismatch(f"{writer[1]} has a tag, and is the same in all versions or nothing")
     places = _matched(writer, _node(kind, ()))
     fields = fields_of(kind)
     defaults = _defaults(kind)
@@ -322,3 +322,7 @@ def _defaults(kind: Any) -> dict[str, Callable[[], Any]]:
         elif factory is not missing:
             found[name] = factory
     return found
+
+
+# Names of 0.1.0.
+Misfit = LayoutMismatch

@@ -52,7 +52,7 @@ def sent_again(asks: Iterable[Wait], lanes: Sequence[Lane]) -> int:
     return count
 
 
-class Ledger:
+class DeadLetterCounts:
     """The dead letters of one kernel that are counted, and not logged yet."""
 
     def __init__(self, kernel: Kernel) -> None:
@@ -117,3 +117,7 @@ class Ledger:
             numbers = {"id": format_id(number), "more": count, "count": totals[reason]}
             kernel.world.log(self.level(reason, target), target, "dead_letters", {"reason": reason, **names, **numbers})
         self.logged()
+
+
+# Names of 0.1.0.
+Ledger = DeadLetterCounts

@@ -40,7 +40,7 @@ CHILDREN_NS = 10_000_000
 NAME = re.compile(r"[a-z0-9@][a-z0-9_-]*")
 
 
-class Life:
+class Lifecycle:
     """Starts, restarts and stops the actors of one kernel."""
 
     def __init__(self, kernel: Kernel) -> None:
@@ -520,3 +520,7 @@ def _advice(error: BaseException) -> str:
 
 def _rendered(error: BaseException) -> str:
     return readable("".join(traceback.format_exception(error)))
+
+
+# Names of 0.1.0.
+Life = Lifecycle

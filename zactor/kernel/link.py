@@ -8,8 +8,8 @@ A **session** is one connection. Both sides increase its number when they lose t
 with a gap before them, are never delivered. HELLO names the sender and the expected receiver. WELCOME says that the
 mailboxes exist, GOAWAY why not, and BYE that no more messages follow.
 
-`OURS` and `THEIRS` have all states of a link, and the events that lead from one to the next. Only `Link._step` changes
-the state.
+`OURS` and `THEIRS` have all states of a link, and the events that lead from one to the next. Only `PeerLink._step`
+changes the state.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ Send = Callable[[str, int, bytes, "list[bytes]"], bool]
 """`World.send`: process, lane, frame, blobs."""
 
 
-class Us(msgspec.Struct):
+class LocalIdentity(msgspec.Struct):
     """This process, as its HELLO describes it. Only members of the run know the `key`."""
 
     run: str
@@ -88,20 +88,20 @@ class Us(msgspec.Struct):
     protocols: tuple[int, int] = PROTOCOLS
 
 
-class Say(NamedTuple):
+class ControlFrame(NamedTuple):
     """A frame to send at once on control, before all waiting ones. `to`: a source; "" is the process itself."""
 
     frame: bytes
     to: str = ""
 
 
-class Met(NamedTuple):
+class SessionBegun(NamedTuple):
     """Tells from which connection of the other side frames may come. `is_open`: letters can be sent, too."""
 
     is_open: bool
 
 
-class Lost(NamedTuple):
+class SessionLost(NamedTuple):
     """A session is over.
 
     `stays`: the process never greeted, so nothing was sent, and its messages are still here. `lanes` show which asks
@@ -118,10 +118,10 @@ class Lost(NamedTuple):
     under_way: int
 
 
-Event: TypeAlias = Say | Met | Lost
+Event: TypeAlias = ControlFrame | SessionBegun | SessionLost
 
 
-class Link:
+class PeerLink:
     """The link with one other process, seen from this one."""
 
     __slots__ = (
@@ -154,7 +154,13 @@ class Link:
     )
 
     def __init__(
-        self, us: Us, process: str, incarnation: int, session: int = 1, life: int = 0, rights: Rights | None = None
+        self,
+        us: LocalIdentity,
+        process: str,
+        incarnation: int,
+        session: int = 1,
+        life: int = 0,
+        rights: Rights | None = None,
     ) -> None:
         self.us = us
         self.process = process
@@ -247,7 +253,7 @@ class Link:
         """Agree on a session and welcome the other side. Return None if another connection is used instead."""
         if session < self.session and not self.is_client:  # this side has the newer session
             hello = self.greet(now_ns) if self.ours in (CLOSED, GONE) else self.hello()
-            return [] if hello is None else [Say(hello)]
+            return [] if hello is None else [ControlFrame(hello)]
         events: list[Event] = []
         if session > self.session:
             if self.is_welcome or self.is_open:
@@ -263,9 +269,9 @@ class Link:
         self.sources.add(source)
         key = self.us.key if self.rights is None else ""
         welcome = greeting(self.session, "$welcome", Welcome(key, self.life, protocol, reads_objects))
-        events += [Met(self.is_client), Say(welcome, source if self.is_client else "")]
+        events += [SessionBegun(self.is_client), ControlFrame(welcome, source if self.is_client else "")]
         hello = self.greet(now_ns)  # acknowledgements will be sent back, at least
-        return events if hello is None else [*events, Say(hello)]
+        return events if hello is None else [*events, ControlFrame(hello)]
 
     def hear_answer(
         self, source: str, kind: str, session: int, welcome: Welcome | None, because: str, now_ns: int
@@ -291,7 +297,7 @@ class Link:
             self._step("it says WELCOME")
             self.heard_ns = now_ns
             self.sources.add(source)
-            return [Met(is_open=True)]
+            return [SessionBegun(is_open=True)]
         if source in self.sources:  # the answer to the second of two HELLOs
             if welcome.life != self.life and self.is_open:
                 return [self._end("lost", f"{self.process} had lost its connection to us")]
@@ -299,7 +305,7 @@ class Link:
         return [] if session < self.session else None
 
     # --- the end of a session
-    def _end(self, event: str, because: str, *, stays: bool | None = None) -> Lost:
+    def _end(self, event: str, because: str, *, stays: bool | None = None) -> SessionLost:
         """End the session by that event. Messages for a process that never greeted stay, unless `stays` is False."""
         stays = self.theirs == NEW if stays is None else stays
         lanes, sources, waiters = self._counted(), self.sources, []
@@ -313,15 +319,15 @@ class Link:
         self.session += 1
         self.because = because
         self._step(event)
-        return Lost(because, stays, lanes, sources, waiters, waiting, under_way)
+        return SessionLost(because, stays, lanes, sources, waiters, waiting, under_way)
 
-    def lose(self, because: str) -> Lost | None:
+    def lose(self, because: str) -> SessionLost | None:
         """Handle the loss of the connection. The next greeting begins a new session. None: nothing was lost."""
         if self.ours in (CLOSED, GONE) and not (self.is_welcome or self.outbox_messages):
             return None
         return self._end("over" if self.is_client else "lost", because)
 
-    def close(self, because: str, *, is_over: bool = True) -> Lost:
+    def close(self, because: str, *, is_over: bool = True) -> SessionLost:
         """Drop all that waits for the process, until it greets again, or for good."""
         return self._end("over" if is_over else "lost", because, stays=False)
 
@@ -670,3 +676,11 @@ class Link:
             "silent_ms": (now_ns - self.heard_ns) // 1_000_000 if self.is_welcome else None,
             "late_ms": self.late_ns / 1e6,
         }
+
+
+# Names of 0.1.0.
+Us = LocalIdentity
+Link = PeerLink
+Lost = SessionLost
+Met = SessionBegun
+Say = ControlFrame

@@ -30,7 +30,7 @@ from zactor.kernel.asks import asking, unsendable_answer
 from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait
 from zactor.kernel.lane import OUTBOX_BYTES
 from zactor.kernel.layouts import MARK, answer_layout, layout_of, signed
-from zactor.kernel.link import Link
+from zactor.kernel.link import PeerLink
 from zactor.kernel.numbered import answered_here, unless_durable
 from zactor.kernel.rights import Rights
 from zactor.kernel.versions import arranged, decoder_of_several, find_handler, layouts_of, read_answer
@@ -106,7 +106,7 @@ class Mailroom:
 
     def __init__(self, kernel: Kernel) -> None:
         self._kernel = kernel
-        self._controls: dict[str, Callable[[Link, str, str, Letter], None]] = {
+        self._controls: dict[str, Callable[[PeerLink, str, str, Letter], None]] = {
             "$error": self._on_error,
             "$pause": self._on_pause,
             "$resume": self._on_resume,
@@ -215,10 +215,10 @@ class Mailroom:
             kernel.shipped += link.flush(kernel.ship, kernel.now_ns, whole_frames=True)
         return None
 
-    def _find_peer(self, target: Ref[Any]) -> Link | None:
+    def _find_peer(self, target: Ref[Any]) -> PeerLink | None:
         if len(target.name) <= NAME_LENGTH_MAX:  # no actor has a longer name, and a frame with it would be refused
             target.peer = self._kernel.peers.link_to(target.name)
-        link: Link | None = target.peer
+        link: PeerLink | None = target.peer
         return link
 
     def control(self, target: str, kind: str, sender: str, body: Any, number: int = 0) -> None:
@@ -227,7 +227,7 @@ class Mailroom:
         if link is not None and not link.is_over:
             self.post_control(link, kind, target, sender, body, number)
 
-    def post_control(self, link: Link, kind: str, target: str, sender: str, body: Any, number: int = 0) -> None:
+    def post_control(self, link: PeerLink, kind: str, target: str, sender: str, body: Any, number: int = 0) -> None:
         """Send a letter between kernels by a link."""
         link.control(kind, target, sender, self._kernel.hlc, body, number)
         self._kernel.peers.touch(link)
@@ -263,7 +263,7 @@ class Mailroom:
         else:
             kernel.peers.touch(link)
 
-    def let_in(self, link: Link) -> None:
+    def let_in(self, link: PeerLink) -> None:
         """Give the new room on a lane to the senders that wait for it, if frames were sent."""
         for lane in link.lanes:
             if lane.waiters and not lane.full():
@@ -344,7 +344,7 @@ class Mailroom:
                 kernel.arm()
 
     # --- in
-    def take(self, link: Link, frame: Frame, size: int, blobs: Sequence[bytes]) -> None:
+    def take(self, link: PeerLink, frame: Frame, size: int, blobs: Sequence[bytes]) -> None:
         """Deliver the letters of a frame of `size` bytes. A bad letter does not affect the others."""
         names, letters = frame.names, frame.letters
         if len(letters) == 1 and not (blobs or letters[0].count):
@@ -365,7 +365,7 @@ class Mailroom:
         if pieces < len(blobs):
             self._kernel.peers.stranger(link.name, "wrong parts", f"{len(blobs) - pieces} are no letter's")
 
-    def take_allowed(self, link: Link, rights: Rights, frame: Frame, size: int, blobs: Sequence[bytes]) -> None:
+    def take_allowed(self, link: PeerLink, rights: Rights, frame: Frame, size: int, blobs: Sequence[bytes]) -> None:
         """Deliver the letters of a program that its rights allow, and refuse all others."""
         names, allowed, pieces = frame.names, [], list(blobs)
         if len(frame.letters) + sum(letter.count for letter in frame.letters) > FRAME_LETTERS:
@@ -389,7 +389,7 @@ class Mailroom:
             self.take(link, frame, size, pieces)
 
     def _forbid(
-        self, link: Link, rights: Rights, names: tuple[str, str, str], letter: Letter, size: int, because: str
+        self, link: PeerLink, rights: Rights, names: tuple[str, str, str], letter: Letter, size: int, because: str
     ) -> None:
         """Refuse a letter beyond its program's rights: tell the program, and count the letter by its reason."""
         kernel, (kind, target, sender), key = self._kernel, names, f"key {rights.name}"
@@ -411,7 +411,7 @@ class Mailroom:
             mail = Mail(_unread(kind, each), each.id, each.cause, each.root, each.hlc, key, ask, size)
             kernel.dead_letter("forbidden", mail, target, Forbidden(because))
 
-    def _take_alike(self, link: Link, names: list[str], letter: Letter, size: int) -> bool:
+    def _take_alike(self, link: PeerLink, names: list[str], letter: Letter, size: int) -> bool:
         """Deliver the further messages of a letter, if none of them needs further checks.
 
         This is the main cost of a message from another process for its receiver, so the code is written out for speed.
@@ -446,7 +446,7 @@ class Mailroom:
         cell.bytes += size * count
         return True
 
-    def _take_each(self, link: Link, names: list[str], letter: Letter, size: int) -> None:
+    def _take_each(self, link: PeerLink, names: list[str], letter: Letter, size: int) -> None:
         try:
             alike = list(unfolded([letter]))[1:]
         except UNDECODABLE as problem:
@@ -456,7 +456,7 @@ class Mailroom:
             self._take_letter(link, names, each, size, ())
 
     def _take_control(
-        self, link: Link, kind: str, target: str, sender: str, letter: Letter, bulk: tuple[bytes, ...]
+        self, link: PeerLink, kind: str, target: str, sender: str, letter: Letter, bulk: tuple[bytes, ...]
     ) -> None:
         if kind[:6] == "$reply":
             self._on_reply(link, kind, letter, bulk)
@@ -470,7 +470,9 @@ class Mailroom:
         except UNDECODABLE as problem:
             self._kernel.peers.stranger(link.name, "bad control", f"{kind}: {problem}")
 
-    def _take_letter(self, link: Link, names: list[str], letter: Letter, size: int, bulk: tuple[bytes, ...]) -> bool:
+    def _take_letter(
+        self, link: PeerLink, names: list[str], letter: Letter, size: int, bulk: tuple[bytes, ...]
+    ) -> bool:
         """Deliver one letter. Return whether it was a message for an actor."""
         kernel = self._kernel
         try:
@@ -540,14 +542,14 @@ class Mailroom:
         self.push(cell, mail)
         return True
 
-    def _asked(self, link: Link, sender: str, number: int, asked: Asked) -> RemoteAsk:
+    def _asked(self, link: PeerLink, sender: str, number: int, asked: Asked) -> RemoteAsk:
         left_ns = asked.left_ns
         if not 0 <= left_ns <= LEFT_NS_MAX:
             left_ns = 0 if left_ns < 0 else LEFT_NS_MAX
         deadline_ns = link.heard_ns + left_ns
         return RemoteAsk(link.process, number, deadline_ns, (*asked.chain, (sender, number)), asked.wants_load)
 
-    def _pause(self, cell: Cell, link: Link) -> None:
+    def _pause(self, cell: Cell, link: PeerLink) -> None:
         """Have a process hold its messages for an actor whose mailbox is full. Tells under way are still accepted."""
         if cell.paused is None:
             cell.paused = set()
@@ -556,24 +558,24 @@ class Mailroom:
             self.post_control(link, "$pause", cell.name, "", None)
 
     # --- letters between kernels
-    def _pending(self, link: Link, letter: Letter) -> Wait | None:
+    def _pending(self, link: PeerLink, letter: Letter) -> Wait | None:
         """Return the ask that a letter answers. A process can only answer what it was asked."""
         wait = self._kernel.pending.get(letter.id)
         if wait is None or wait.target is None or wait.target.peer is not link:
             return None
         return wait
 
-    def _on_layouts(self, link: Link, _target: str, _sender: str, letter: Letter) -> None:
+    def _on_layouts(self, link: PeerLink, _target: str, _sender: str, letter: Letter) -> None:
         nodes = [cell for cell in self._kernel.cells.values() if cell.linked is not None]
         if link.rights is not None:
             nodes = [cell for cell in nodes if link.rights.concern(cell.name)]
         found = {wire: layout.text for cell in nodes for wire, layout in layouts_of(cell.kind).items()}
         self.answer(None, RemoteAsk(link.process, letter.id, 0, ()), found, None)
 
-    def _on_layout(self, link: Link, _target: str, _sender: str, letter: Letter) -> None:
+    def _on_layout(self, link: PeerLink, _target: str, _sender: str, letter: Letter) -> None:
         link.learn(*_layout(letter.body))
 
-    def _on_reply(self, link: Link, name: str, letter: Letter, bulk: tuple[bytes, ...]) -> None:
+    def _on_reply(self, link: PeerLink, name: str, letter: Letter, bulk: tuple[bytes, ...]) -> None:
         wait = self._pending(link, letter)
         if wait is None:
             return
@@ -590,7 +592,7 @@ class Mailroom:
         else:
             self._kernel.settle(wait, value, None)
 
-    def _on_error(self, link: Link, _target: str, _sender: str, letter: Letter) -> None:
+    def _on_error(self, link: PeerLink, _target: str, _sender: str, letter: Letter) -> None:
         wait = self._pending(link, letter)
         if wait is not None:
             wire, text, detail = _error(letter.body)
@@ -600,25 +602,25 @@ class Mailroom:
                 failure = Refused(f"{wire}: {text}", detail)
             self._kernel.settle(wait, None, failure)
 
-    def _on_pause(self, link: Link, target: str, _sender: str, _letter: Letter) -> None:
+    def _on_pause(self, link: PeerLink, target: str, _sender: str, _letter: Letter) -> None:
         if self._kernel.peers.process_of(target) == link.process:
             link.pause(target)
 
-    def _on_resume(self, link: Link, target: str, _sender: str, _letter: Letter) -> None:
+    def _on_resume(self, link: PeerLink, target: str, _sender: str, _letter: Letter) -> None:
         waiters = link.paused.pop(target, None)
         if waiters:
             self._release(waiters)
 
-    def _on_probe(self, _link: Link, target: str, _sender: str, letter: Letter) -> None:
+    def _on_probe(self, _link: PeerLink, target: str, _sender: str, letter: Letter) -> None:
         cell = self._kernel.cells.get(target)
         path = _chain(letter.body)
         if cell is not None and 0 < len(path) <= CHAIN_LENGTH_MAX:
             self._kernel.cycles.arrive(cell, path)
 
-    def _on_break(self, _link: Link, _target: str, _sender: str, letter: Letter) -> None:
+    def _on_break(self, _link: PeerLink, _target: str, _sender: str, letter: Letter) -> None:
         self._kernel.cycles.broken(*_break(letter.body))
 
-    def _on_cancel(self, link: Link, target: str, _sender: str, letter: Letter) -> None:
+    def _on_cancel(self, link: PeerLink, target: str, _sender: str, letter: Letter) -> None:
         self._kernel.given_up(target, letter.id, link.process)
 
     def cancel_ask(self, wait: Wait) -> None:
@@ -640,7 +642,7 @@ class Mailroom:
         elif wait.target.peer is not None:
             self.post_control(wait.target.peer, "$take_back", wait.target.name, asker.name, None, wait.id)
 
-    def _on_take_back(self, link: Link, target: str, _sender: str, letter: Letter) -> None:
+    def _on_take_back(self, link: PeerLink, target: str, _sender: str, letter: Letter) -> None:
         cell = self._kernel.cells.get(target)
         if cell is not None:
             self._let_go(cell, letter.id, link.process)
@@ -658,11 +660,11 @@ class Mailroom:
                 self._kernel.dead_letter(TAKEN_BACK, mail, cell.name, NotBegun(text))
                 return
 
-    def _on_inspect(self, link: Link, _target: str, _sender: str, letter: Letter) -> None:
+    def _on_inspect(self, link: PeerLink, _target: str, _sender: str, letter: Letter) -> None:
         self.answer(None, RemoteAsk(link.process, letter.id, 0, ()), self._kernel.inspect(link.rights), None)
 
-    def _on_durable(self, link: Link, target: str, _sender: str, letter: Letter) -> None:
+    def _on_durable(self, link: PeerLink, target: str, _sender: str, letter: Letter) -> None:
         self.answer(None, RemoteAsk(link.process, letter.id, 0, ()), None, unless_durable(self._kernel, target))
 
-    def _on_taken(self, link: Link, _target: str, _sender: str, letter: Letter) -> None:
+    def _on_taken(self, link: PeerLink, _target: str, _sender: str, letter: Letter) -> None:
         self.answer(None, RemoteAsk(link.process, letter.id, 0, ()), None, None)

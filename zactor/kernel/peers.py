@@ -24,7 +24,7 @@ from zactor.errors import ActorStopped, ConnectionLost
 from zactor.kernel.cell import Mail, Wait
 from zactor.kernel.lane import Lane, greeting
 from zactor.kernel.ledger import reason_of, sent_again
-from zactor.kernel.link import CLOSED, GAP, GREETING, OLD, Event, Link, Lost, Say, Us
+from zactor.kernel.link import CLOSED, GAP, GREETING, OLD, ControlFrame, Event, LocalIdentity, PeerLink, SessionLost
 from zactor.kernel.mailroom import PROCESS_BYTES
 from zactor.kernel.rights import Rights
 from zactor.kernel.wire import (
@@ -34,10 +34,10 @@ from zactor.kernel.wire import (
     FRAME_SIZE_MAX,
     LANES,
     MAIL,
+    ConnectionRoute,
     Frame,
     Hello,
     Letter,
-    Route,
     Welcome,
     decode_frame,
     lane_of,
@@ -72,7 +72,7 @@ _bye = decoder(tuple[int, int])
 _late_ns = decoder(int)
 
 
-class Entry(msgspec.Struct, frozen=True):
+class ProcessEntry(msgspec.Struct, frozen=True):
     """A process in the book. `reachable` is False while it is being restarted; `gone` says why it never comes back."""
 
     incarnation: int
@@ -87,16 +87,16 @@ class Peers:
     virtual world.
     """
 
-    def __init__(self, kernel: Kernel, us: Us, timeout_ns: int) -> None:
+    def __init__(self, kernel: Kernel, us: LocalIdentity, timeout_ns: int) -> None:
         self._kernel = kernel
         self.us = us
         self.nodes: dict[str, str] = {}  # the process of each node
-        self._entries: dict[str, Entry] = {}
+        self._entries: dict[str, ProcessEntry] = {}
         self._early: dict[str, tuple[str, Frame]] = {}  # HELLOs of incarnations that the present book does not have
         self._lives = 0  # of clients: one that was forgotten and greets again begins another life in its old session
-        self.links: dict[str, Link] = {}
-        self.sources: dict[str, tuple[Link, Lane]] = {}  # the connections from which frames are accepted
-        self.due: dict[Link, None] = {}  # links with something to send at the end of this pass
+        self.links: dict[str, PeerLink] = {}
+        self.sources: dict[str, tuple[PeerLink, Lane]] = {}  # the connections from which frames are accepted
+        self.due: dict[PeerLink, None] = {}  # links with something to send at the end of this pass
         self.leaving = False
         self.crowded: Callable[[], str] = str  # returns why the world has no room for another client, or ""
         self.rights_of: Callable[[str], Rights | None] = lambda _source: None  # of a program with its own key
@@ -110,7 +110,9 @@ class Peers:
         self._late_ns = 0  # how late the last one was
 
     # --- the book
-    def on_book(self, nodes: dict[str, str], entries: dict[str, Entry], links: FollowedLinks | None = None) -> None:
+    def on_book(
+        self, nodes: dict[str, str], entries: dict[str, ProcessEntry], links: FollowedLinks | None = None
+    ) -> None:
         """Use the launcher's book: the process of each node, the state of each process, and the links that follow."""
         for process in [name for name in self.links if name not in entries and not name.startswith("@")]:
             self.lose(self.links[process], f"{process} is no part of the topology any more", final=True)
@@ -135,10 +137,10 @@ class Peers:
         for source, hello in early.values():
             self._on_hello(source, hello, is_late=True)
 
-    def _read_entry(self, process: str, entry: Entry, was: Entry | None) -> None:
+    def _read_entry(self, process: str, entry: ProcessEntry, was: ProcessEntry | None) -> None:
         link = self.links.get(process)
         if link is None:
-            link = self.links[process] = Link(self.us, process, entry.incarnation)
+            link = self.links[process] = PeerLink(self.us, process, entry.incarnation)
         elif link.incarnation != entry.incarnation:
             if link.has_greeted or was is None or was.reachable:
                 self.lose(link, f"{process} was replaced", again=False)
@@ -168,7 +170,7 @@ class Peers:
         entry = self._entries.get(process)
         return None if entry is None else entry.gone
 
-    def link_to(self, name: str) -> Link | None:
+    def link_to(self, name: str) -> PeerLink | None:
         """Return the link with the process in which an actor runs."""
         return self.links.get(self.process_of(name))
 
@@ -224,7 +226,7 @@ class Peers:
                 kernel.mailroom.take_allowed(link, link.rights, frame, size, blobs)
         return True
 
-    def _not_taken(self, link: Link, lane: Lane, frame: Frame, problem: str) -> None:
+    def _not_taken(self, link: PeerLink, lane: Lane, frame: Frame, problem: str) -> None:
         if problem == OLD:
             if frame.letters:
                 self.stranger(link.name, problem, f"session {frame.session}, this is {link.session}")
@@ -243,7 +245,7 @@ class Peers:
             self._kernel.world.log("warning", "", "frame_refused", fields)
 
     # --- frames out
-    def touch(self, link: Link) -> None:
+    def touch(self, link: PeerLink) -> None:
         """Have a link's letters sent at the end of this pass."""
         if link.ours == CLOSED:
             self.greet(link.process)
@@ -304,7 +306,7 @@ class Peers:
         kind = frame.names[letter.kind] if letter.kind < len(frame.names) else ""
         if kind == "$hello":
             return self._on_hello(source, frame)
-        route = Route.parse(source)
+        route = ConnectionRoute.parse(source)
         if kind == BOOK and route is not None and route.process not in self.links and self.tell_book(source):
             return True
         link = None if route is None else self.links.get(route.process)
@@ -336,7 +338,7 @@ class Peers:
             self.stranger(source, "bad HELLO", str(problem))
             return False
         process, incarnation, expected = hello.process, hello.incarnation, hello.expected
-        route = Route.parse(source)
+        route = ConnectionRoute.parse(source)
         if route is None or (process, incarnation, CONTROL) != route[:3] or not route.token:
             self.stranger(source, "false name", f"calls itself {process!r} {incarnation}")
             return False
@@ -394,7 +396,7 @@ class Peers:
 
     def _new_client(
         self, source: str, frame: Frame, process: str, incarnation: int, rights: Rights | None
-    ) -> Link | None:
+    ) -> PeerLink | None:
         because = self.crowded()
         clients = len(self.links) - len(self._entries) + 1  # the book also has this process
         if not because and clients >= CLIENTS_MAX:
@@ -404,19 +406,19 @@ class Peers:
             self._refuse(source, frame, f"there is no room for more clients now: {because}")
             return None
         self._lives += 1
-        link = self.links[process] = Link(self.us, process, incarnation, frame.session, self._lives, rights)
+        link = self.links[process] = PeerLink(self.us, process, incarnation, frame.session, self._lives, rights)
         return link
 
     def _refuse(self, source: str, hello: Frame, because: str, *, superseded: bool = False) -> None:
         """Send GOAWAY to the sender of that HELLO, by the connection from which it came."""
         self._say(source, greeting(hello.session, "$goaway", (because, superseded), hello.version))
 
-    def _follow(self, source: str, link: Link, events: list[Event], *, again: bool) -> None:
+    def _follow(self, source: str, link: PeerLink, events: list[Event], *, again: bool) -> None:
         """Carry out the events of a greeting. `again`: greet anew after a loss."""
         for event in events:
-            if isinstance(event, Say):
+            if isinstance(event, ControlFrame):
                 self._say(event.to or link.process, event.frame)
-            elif isinstance(event, Lost):
+            elif isinstance(event, SessionLost):
                 self._lost(link, event, again=again)
             else:
                 self.links[link.process] = link  # a lost client is back
@@ -424,7 +426,7 @@ class Peers:
                 if event.is_open:
                     self._opened(link)
 
-    def _opened(self, link: Link) -> None:
+    def _opened(self, link: PeerLink) -> None:
         """Begin to send messages by a link that has opened."""
         kernel = self._kernel
         self.renew(link)
@@ -435,15 +437,15 @@ class Peers:
         kernel.subscribing.renew()
         self.touch(link)
 
-    def _further_lane(self, source: str) -> tuple[Link, Lane] | None:
+    def _further_lane(self, source: str) -> tuple[PeerLink, Lane] | None:
         """Return the link and lane of a new connection: a further lane of a welcomed process, or None."""
-        route = Route.parse(source)
+        route = ConnectionRoute.parse(source)
         link = None if route is None else self.links.get(route.process)
         if route is None or link is None or str(route._replace(lane=CONTROL)) not in link.sources:
             return None
         return self._introduce(source, link, route.lane)
 
-    def _introduce(self, source: str, link: Link, lane: int) -> tuple[Link, Lane]:
+    def _introduce(self, source: str, link: PeerLink, lane: int) -> tuple[PeerLink, Lane]:
         link.sources.add(source)
         entry = self.sources[source] = (link, link.lanes[lane])
         if link.is_open:
@@ -463,14 +465,16 @@ class Peers:
         if link is not None:  # in a new session the other side greets at once, too
             self.lose(link, because)
 
-    def lose(self, link: Link, because: str, *, final: bool = False, again: bool = True) -> None:
+    def lose(self, link: PeerLink, because: str, *, final: bool = False, again: bool = True) -> None:
         """Handle the loss of a connection, for ever if `final`. All waits for it fail now, and a new session begins."""
         is_parting = self.leaving or link.is_leaving
         lost = link.close(because) if final else link.lose(because)
         if lost is not None:
             self._lost(link, lost, final=final, again=again and not final, is_parting=is_parting)
 
-    def _lost(self, link: Link, lost: Lost, *, again: bool, final: bool = False, is_parting: bool = False) -> None:
+    def _lost(
+        self, link: PeerLink, lost: SessionLost, *, again: bool, final: bool = False, is_parting: bool = False
+    ) -> None:
         kernel, process, because = self._kernel, link.process, lost.because
         asks = self._asks_of(link)
         if not lost.stays:
@@ -497,7 +501,9 @@ class Peers:
         if again:
             self.greet(process)
 
-    def _forget(self, link: Link, lost: Lost, reason: str, error: ActorStopped | ConnectionLost) -> dict[str, int]:
+    def _forget(
+        self, link: PeerLink, lost: SessionLost, reason: str, error: ActorStopped | ConnectionLost
+    ) -> dict[str, int]:
         """Drop the content of a session: messages become dead letters, and senders that wait for room fail.
 
         Returns how many published messages each subscriber there may not have handled.
@@ -519,7 +525,7 @@ class Peers:
             self._kernel.dead_letter(reason, mail, target.name)
             self._kernel.settle(wait, None, error)
 
-    def renew(self, link: Link, reason: str = "expired") -> None:
+    def renew(self, link: PeerLink, reason: str = "expired") -> None:
         """Update the remaining time of asks that were not sent. Those that nobody waits for become dead letters."""
         kernel = self._kernel
         now_ns = kernel.world.now_ns()
@@ -537,7 +543,7 @@ class Peers:
                 mail = Mail(message, letter.id, letter.cause, letter.root, 0, sender)
                 kernel.dead_letter(reason_of(reason, kind, letter), mail, target)
 
-    def _asks_of(self, link: Link) -> list[Wait]:
+    def _asks_of(self, link: PeerLink) -> list[Wait]:
         """Return the asks that wait for an answer from that process."""
         pending = self._kernel.pending.values()
         return [wait for wait in pending if wait.target is not None and wait.target.peer is link]
@@ -570,14 +576,14 @@ class Peers:
             if not link.is_open:
                 self._let_go(link, f"{self.us.process} stops")
 
-    def _let_go(self, link: Link, because: str, *, is_over: bool = False) -> None:
+    def _let_go(self, link: PeerLink, because: str, *, is_over: bool = False) -> None:
         self._forget(link, link.close(because, is_over=is_over), "stopped", ActorStopped(because))
 
     def left(self) -> bool:
         """Return whether no frame is under way in either direction any more."""
         return not any(map(_remains, self.links.values()))
 
-    def _part(self, link: Link) -> None:
+    def _part(self, link: PeerLink) -> None:
         """End a link when one side stops: say BYE in time, and close it when all frames have arrived."""
         kernel = self._kernel
         if link.say_bye(kernel.hlc):
@@ -590,7 +596,7 @@ class Peers:
             self._end_service(link.process)
             kernel.watching.lost(link.process, stops, final=False)
 
-    def on_bye(self, link: Link, _target: str, _sender: str, letter: Letter) -> None:
+    def on_bye(self, link: PeerLink, _target: str, _sender: str, letter: Letter) -> None:
         """Handle a BYE of the other side."""
         link.hear_bye(_bye(letter.body))
         self._turn_away(link.turn_away(), "stopped", ActorStopped(f"{link.process} stops"))
@@ -630,7 +636,7 @@ class Peers:
                     kernel.watching.lost(link.process, because, final=False)
         self._next_beat(now_ns)
 
-    def on_beat(self, link: Link, _target: str, _sender: str, letter: Letter) -> None:
+    def on_beat(self, link: PeerLink, _target: str, _sender: str, letter: Letter) -> None:
         """Handle a heartbeat."""
         link.late_ns = _late_ns(letter.body)
 
@@ -644,6 +650,10 @@ def _refusal(letter: Letter) -> tuple[str, bool]:
     return because, superseded
 
 
-def _remains(link: Link) -> bool:
+def _remains(link: PeerLink) -> bool:
     """Return whether a goodbye is needed: the process was greeted, and there is or was something to send."""
     return link.is_open or (link.ours == GREETING and not all(lane.empty() for lane in link.lanes))
+
+
+# Names of 0.1.0.
+Entry = ProcessEntry

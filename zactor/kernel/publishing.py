@@ -18,7 +18,7 @@ from zactor.kernel.audience import Audience
 from zactor.kernel.cell import Cell, Mail, Published
 from zactor.kernel.lane import OUTBOX_BYTES, OUTBOX_MESSAGES, Lane
 from zactor.kernel.layouts import layout_of, signed
-from zactor.kernel.link import ENVELOPE_BYTES, Link
+from zactor.kernel.link import ENVELOPE_BYTES, PeerLink
 from zactor.kernel.wire import AND, FRAME_BYTES, Letter, audiences, lane_of, split, targets_of
 from zactor.message import (
     MESSAGE_SIZE_MAX,
@@ -31,7 +31,7 @@ from zactor.message import (
     decoder,
     detached,
 )
-from zactor.topics import PATTERN_LENGTH_MAX, Interests, Keep, Kept, Topic, key_of, wants
+from zactor.topics import PATTERN_LENGTH_MAX, Interests, Keep, RetainedMessages, Topic, key_of, wants
 from zactor.values.codec import encoded, packer
 
 if TYPE_CHECKING:
@@ -60,7 +60,7 @@ class _Way(msgspec.Struct, eq=False):
     sender: str
     kind: str
     audience: str
-    link: Link | None
+    link: PeerLink | None
     lane: Lane
     sent: int = 0
     dropped: int = 0
@@ -82,7 +82,7 @@ class _Outlet(Audience):
 
     def __init__(self) -> None:
         super().__init__()
-        self.kept: dict[str, Kept[tuple[Mail, bytes, tuple[bytes, ...]]]] = {}
+        self.kept: dict[str, RetainedMessages[tuple[Mail, bytes, tuple[bytes, ...]]]] = {}
         self.fans: dict[tuple[str, type, str], _Fan] = {}
         self.ways: dict[tuple[type, str], _Way] = {}
 
@@ -107,7 +107,7 @@ class Publishing:
         self._outlets: dict[str, _Outlet] = {}
         self._is_due = False
 
-    def controls(self) -> dict[str, Callable[[Link, str, str, Letter], None]]:
+    def controls(self) -> dict[str, Callable[[PeerLink, str, str, Letter], None]]:
         """Return the handlers of letters from the kernels of subscribers."""
         return {"$subscribe": self._on_subscribe, "$progress": self._on_progress}
 
@@ -151,7 +151,7 @@ class Publishing:
             lane = way.lane
             batch = lane.batch
             if number == batch.next and batch.like == (way, mail.hlc, mail.cause, mail.root):
-                batch.bodies.append(body)  # as in `Link.tell`: only id and body differ from the letter before
+                batch.bodies.append(body)  # as in `PeerLink.tell`: only id and body differ from the letter before
                 batch.next += 1
                 batch.count += 1
                 batch.size += len(body)
@@ -207,7 +207,7 @@ class Publishing:
     def _fan(self, publisher: str, outlet: _Outlet, names: Iterable[str], message: Message[Any]) -> _Fan:
         kernel, kind = self._kernel, message.__class__
         fan = _Fan([], [], not bulk_fields(kind) and packer(kind) is None)
-        far: dict[Link | None, list[str]] = {}
+        far: dict[PeerLink | None, list[str]] = {}
         for name in names:
             if name in kernel.cells:
                 fan.cells.append(kernel.cells[name])
@@ -263,7 +263,7 @@ class Publishing:
     def set_up(self, publisher: str, keep: Mapping[str, Keep], announced: Mapping[str, Interests]) -> None:
         """Begin with what the topology says. Messages for announced subscribers wait, so they miss none at first."""
         outlet = self._outlets.setdefault(publisher, _Outlet())
-        outlet.kept = {topic: Kept(how) for topic, how in keep.items()}
+        outlet.kept = {topic: RetainedMessages(how) for topic, how in keep.items()}
         for name, interests in announced.items():
             if name not in outlet.subscribers:
                 self.subscribe(publisher, name, "", interests, 0)
@@ -316,7 +316,7 @@ class Publishing:
                 if peers.gone(process) or (each.is_away and not process):
                     outlet.remove(name)
 
-    def _on_subscribe(self, link: Link, publisher: str, name: str, letter: Letter) -> None:
+    def _on_subscribe(self, link: PeerLink, publisher: str, name: str, letter: Letter) -> None:
         kernel = self._kernel
         interests, after = _subscribe(letter.body)
         if AND in name or len(name) >= NAME_LENGTH_MAX or not self._may_speak(link, name):
@@ -333,11 +333,11 @@ class Publishing:
         if link.is_client:
             kernel.mailroom.post_control(link, "$subscribed", name, publisher, because)
 
-    def _may_speak(self, link: Link, name: str) -> bool:
+    def _may_speak(self, link: PeerLink, name: str) -> bool:
         """Return whether a subscriber can be in that process. A node may be newer than the book here."""
         return name.partition("/")[0] == link.process if link.is_client else name[:1] != "@"
 
-    def _objection(self, link: Link, publisher: str, name: str, interests: Interests) -> str:
+    def _objection(self, link: PeerLink, publisher: str, name: str, interests: Interests) -> str:
         """Return why a program cannot subscribe, or "". The subscriptions of nodes were checked with the topology."""
         if publisher not in self._kernel.peers.nodes:
             return f"there is no node {publisher}"
@@ -352,7 +352,7 @@ class Publishing:
                 return f"{publisher} publishes {', '.join(names) or 'nothing'}, not {each.message}"
         return ""
 
-    def _on_progress(self, link: Link, publisher: str, name: str, letter: Letter) -> None:
+    def _on_progress(self, link: PeerLink, publisher: str, name: str, letter: Letter) -> None:
         done, dropped = _progress(letter.body)
         outlet = self._outlets.get(publisher)
         subscriber = None if outlet is None else outlet.subscribers.get(name)

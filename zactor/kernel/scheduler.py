@@ -30,11 +30,11 @@ from zactor.kernel import asks, events, retries
 from zactor.kernel.cell import FAILURES, NOTHING, Cell, Mail, RemoteAsk, Task, Wait, sender_name, without_ask
 from zactor.kernel.cycles import Cycles
 from zactor.kernel.following import Following
-from zactor.kernel.inspection import SLOW_NS, Slow, inspect, inspect_for
+from zactor.kernel.inspection import SLOW_NS, SlowHandlers, inspect, inspect_for
 from zactor.kernel.layouts import layout_of
-from zactor.kernel.ledger import Ledger, reason_of
-from zactor.kernel.life import Life
-from zactor.kernel.link import Us
+from zactor.kernel.ledger import DeadLetterCounts, reason_of
+from zactor.kernel.life import Lifecycle
+from zactor.kernel.link import LocalIdentity
 from zactor.kernel.mailroom import PROCESS_BYTES, TAKEN_BACK, Mailroom
 from zactor.kernel.metrics import Measures
 from zactor.kernel.peers import Peers
@@ -163,18 +163,18 @@ class Kernel:
         self.fatal: str | None = None
         self.measures: dict[str, Measures] = {}  # by node
         self.warnings: dict[str, dict[str, str]] = {}  # by node; a live process fills them in
-        self.ledger = Ledger(self)
+        self.ledger = DeadLetterCounts(self)
         self.publishing = Publishing(self)
         self.subscribing = Subscribing(self)
-        self.life = Life(self)
+        self.life = Lifecycle(self)
         self.stopping = Stopping(self)
         self.following = Following(self)
         self.waits = Waits(self)
         self.cycles = Cycles(self)
         self.watching = Watching(self)
-        self.peers = Peers(self, Us(run, key, process, incarnation), peer_timeout_ns)
+        self.peers = Peers(self, LocalIdentity(run, key, process, incarnation), peer_timeout_ns)
         self.mailroom = Mailroom(self)
-        self.slow = Slow(self)
+        self.slow = SlowHandlers(self)
         # The functions that a world calls; with `run` they are `zactor.world.Driven`.
         self.receive = self.peers.receive
         self.writable = self.peers.writable

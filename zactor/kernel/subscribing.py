@@ -15,7 +15,7 @@ import msgspec
 from zactor.actor import Handler
 from zactor.kernel.cell import Cell, Mail, Published
 from zactor.kernel.layouts import MARK, Layout
-from zactor.kernel.link import Link
+from zactor.kernel.link import PeerLink
 from zactor.kernel.mailroom import MAILBOX_BYTES
 from zactor.kernel.publishing import REPORT_NS
 from zactor.kernel.versions import arranged, decoder_of_several, find_handler
@@ -34,7 +34,7 @@ bring their process to the limit at which it holds up all senders."""
 _because = decoder(str)
 
 
-class Feed(msgspec.Struct):
+class SubscriptionFeed(msgspec.Struct):
     """One subscriber's side of its subscription at one publisher. `news` tells a program that something came."""
 
     cell: Cell
@@ -53,15 +53,15 @@ class Subscribing:
 
     def __init__(self, kernel: Kernel) -> None:
         self._kernel = kernel
-        self.feeds: dict[tuple[str, str], Feed] = {}  # by publisher and subscriber
+        self.feeds: dict[tuple[str, str], SubscriptionFeed] = {}  # by publisher and subscriber
         self._publishers: dict[str, dict[str, None]] = {}  # by subscriber
-        self._subscribers: dict[str, dict[str, Feed]] = {}  # by publisher
+        self._subscribers: dict[str, dict[str, SubscriptionFeed]] = {}  # by publisher
         self._is_due = False
 
-    def subscribe(self, cell: Cell, publisher: str, interests: Interests) -> Feed:
+    def subscribe(self, cell: Cell, publisher: str, interests: Interests) -> SubscriptionFeed:
         """Subscribe an actor here until it stops, wherever the publisher runs now or later."""
         self._kernel.ledger.is_on = True
-        feed = self.feeds.setdefault((publisher, cell.name), Feed(cell, interests))
+        feed = self.feeds.setdefault((publisher, cell.name), SubscriptionFeed(cell, interests))
         feed.interests, feed.process = interests, ""
         self._publishers.setdefault(cell.name, {})[publisher] = None
         self._subscribers.setdefault(publisher, {})[cell.name] = feed
@@ -98,7 +98,7 @@ class Subscribing:
             if feed.process == process:
                 feed.process = ""
 
-    def _announce(self, publisher: str, feed: Feed) -> None:
+    def _announce(self, publisher: str, feed: SubscriptionFeed) -> None:
         process = self._kernel.peers.process_of(publisher)
         if process != feed.process and self._tell(process, publisher, feed.cell.name, feed.interests, feed.last):
             feed.process, feed.came, feed.reported = process, 0, (0, feed.reported[1])
@@ -116,7 +116,7 @@ class Subscribing:
         kernel.peers.touch(link)
         return True
 
-    def on_subscribed(self, link: Link, name: str, publisher: str, letter: Letter) -> None:
+    def on_subscribed(self, link: PeerLink, name: str, publisher: str, letter: Letter) -> None:
         """Handle a publisher's answer."""
         feed = self.feeds.get((publisher, name))
         if feed is not None and feed.news is not None and feed.process == link.process:
@@ -124,7 +124,7 @@ class Subscribing:
             feed.news()
 
     # --- messages
-    def take(self, link: Link, names: list[str], letter: Letter, size: int, bulk: tuple[bytes, ...]) -> None:
+    def take(self, link: PeerLink, names: list[str], letter: Letter, size: int, bulk: tuple[bytes, ...]) -> None:
         """Deliver all messages of a letter, each of `size` bytes, to all subscribers that it names."""
         kernel, kind, publisher = self._kernel, names[letter.kind], names[letter.sender]
         count, targets, layout = 1 + letter.count, targets_of(names[letter.target]), link.layouts.get(kind)
@@ -165,7 +165,7 @@ class Subscribing:
             return 0
         return max(0, min(cell.capacity - len(cell.mailbox), (MAILBOX_BYTES - cell.bytes) // size))
 
-    def _deliver(self, feed: Feed, mail: list[Mail], size: int) -> None:
+    def _deliver(self, feed: SubscriptionFeed, mail: list[Mail], size: int) -> None:
         cell = feed.cell
         if cell.mailbox.__class__ is tuple:  # its first message
             cell.mailbox, cell.limit = deque(), cell.capacity
@@ -177,7 +177,7 @@ class Subscribing:
         if feed.news is not None:
             feed.news()
 
-    def _miss(self, feed: Feed, reason: str, kind: str, publisher: str, first: int, count: int) -> None:
+    def _miss(self, feed: SubscriptionFeed, reason: str, kind: str, publisher: str, first: int, count: int) -> None:
         feed.dropped += count
         self._drop(reason, kind, publisher, feed.cell.name, first, count)
         if feed.news is not None and reason != "full":
@@ -203,7 +203,7 @@ class Subscribing:
             if feed.process and feed.reported[0] < feed.came:
                 self._report_soon()
 
-    def _report(self, publisher: str, feed: Feed) -> None:
+    def _report(self, publisher: str, feed: SubscriptionFeed) -> None:
         cell, link = feed.cell, self._kernel.peers.links.get(feed.process)
         waiting = len(cell.mailbox) + sum(task.mail.sender == publisher for task in cell.tasks or ())
         done = feed.came - waiting
@@ -254,3 +254,7 @@ def _one(handler: Handler | None, kind: str, layout: Layout | None, body: msgspe
     except Exception:  # a message may check itself, with its own code and errors
         return None
     return message
+
+
+# Names of 0.1.0.
+Feed = SubscriptionFeed

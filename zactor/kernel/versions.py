@@ -1,7 +1,7 @@
 """Messages and answers from another version of their class: finding their handlers, and decoding them.
 
-A kind in a frame is a wire name with the mark of its layout (`zactor.kernel.layouts`). An actor finds its handler by it. The
-first message of each layout is handled here; from then on the actor knows that kind, too.
+A kind in a frame is a wire name with the mark of its layout (`zactor.kernel.layouts`). An actor finds its handler by
+it. The first message of each layout is handled here; from then on the actor knows that kind, too.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import msgspec
 
 from zactor.actor import Actor, Handler, describe
 from zactor.kernel.cell import Cell
-from zactor.kernel.layouts import MARK, Layout, Misfit, Reading, answer_layout, layout_of, reading, signed
+from zactor.kernel.layouts import MARK, Layout, LayoutMismatch, Reading, answer_layout, layout_of, reading, signed
 from zactor.kernel.wire import Several, unsplit
 from zactor.message import Message, Opaque, answer_decoder, bulk_fields, decoder
 from zactor.values.codec import encoded, read
@@ -46,7 +46,7 @@ def layouts_of(kind: type[Actor]) -> dict[str, Layout]:
 
 
 def read_message(cell: Cell, message: Opaque) -> Message[Any]:
-    """Decode the message in an `Opaque` for its actor. Raises `Misfit`, `msgspec.MsgspecError`, ValueError."""
+    """Decode the message in an `Opaque` for its actor. Raises `LayoutMismatch`, `msgspec.MsgspecError`, ValueError."""
     layout = message.layout
     kind = message.name if layout is None else message.name + layout.mark
     handler = cell.wires.get(kind) or find_handler(cell, kind, layout)
@@ -67,16 +67,16 @@ def _other(own: Handler, layout: Layout | None) -> Handler:
     """Return a handler for messages that another version of its class wrote."""
     try:
         if layout is None:
-            raise Misfit(f"it is another version of {layout_of(own.message)}, whose fields nobody has told")
+            raise LayoutMismatch(f"it is another version of {layout_of(own.message)}, whose fields nobody has told")
         how = reading(own.message, layout.text)
         decode = _decoder(own.message, how)
-    except Misfit as problem:
+    except LayoutMismatch as problem:
         how, decode = Reading(None, ()), functools.partial(_refuse, str(problem))
     return Handler(own.function, own.mode, own.message, decode, own.is_bulk, how.blobs)
 
 
 def _refuse(because: str, _body: Any) -> Any:
-    raise Misfit(because)
+    raise LayoutMismatch(because)
 
 
 def _decoder(kind: Any, how: Reading) -> Callable[[Any], Any]:
@@ -90,7 +90,7 @@ def _decoder(kind: Any, how: Reading) -> Callable[[Any], Any]:
             return read(decode, kind, encoded(how.map(msgspec.msgpack.decode(body))))
         except msgspec.ValidationError as problem:
             if is_beyond_c(problem):  # else `read` would try the body without its mapping
-                raise Misfit(str(problem)) from None
+                raise LayoutMismatch(str(problem)) from None
             raise
 
     return decode_mapped
@@ -108,10 +108,10 @@ def arranged(blobs: tuple[bytes, ...], places: tuple[int | None, ...]) -> tuple[
 
 
 def read_answer(kind: type[Message[Any]], body: msgspec.Raw, blobs: tuple[bytes, ...], mark: str, layout: Any) -> Any:
-    """Decode the answer to a message of that kind. Raises `Misfit`, `msgspec.MsgspecError`, ValueError."""
+    """Decode the answer to a message of that kind. Raises `LayoutMismatch`, `msgspec.MsgspecError`, ValueError."""
     if mark and mark != ((own := answer_layout(kind)) and own.mark):
         if layout is None:
-            raise Misfit(f"it is another version of {own}, whose fields nobody has told")
+            raise LayoutMismatch(f"it is another version of {own}, whose fields nobody has told")
         how = reading(kind.answer, layout.text)
         value = _decoder(kind.answer, how)(body)
         blobs = arranged(blobs, how.blobs) if how.blobs else blobs

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from zactor.actor import Down, Up
 from zactor.kernel.cell import Cell
-from zactor.kernel.link import Link
+from zactor.kernel.link import PeerLink
 from zactor.kernel.wire import Letter
 from zactor.message import Ref, decoder
 
@@ -30,7 +30,7 @@ class Watching:
         self._far: dict[str, set[str]] = {}  # by actor elsewhere: its watchers here
         self._downs: dict[tuple[str, str], bool] = {}  # (watcher, watched): got Down, for good?, and no Up yet
 
-    def controls(self) -> dict[str, Callable[[Link, str, str, Letter], None]]:
+    def controls(self) -> dict[str, Callable[[PeerLink, str, str, Letter], None]]:
         """Return the handlers of letters between kernels about watching."""
         return {"$watch": self._on_watch, "$unwatch": self._on_unwatch, "$down": self._on_down, "$up": self._on_up}
 
@@ -76,7 +76,7 @@ class Watching:
         """Return whether an actor here watches one of that process."""
         return any(self._kernel.peers.process_of(name) == process for name in self._far)
 
-    def opened(self, link: Link) -> None:
+    def opened(self, link: PeerLink) -> None:
         """Tell a process that can be reached now which of its actors are watched from here."""
         for name in self._far:
             if self._kernel.peers.process_of(name) == link.process:
@@ -133,7 +133,7 @@ class Watching:
             self._kernel.mailroom.post_control(link, kind, "", notice.ref.name, body)
 
     # --- letters from other kernels
-    def _on_watch(self, link: Link, target: str, sender: str, _letter: Letter) -> None:
+    def _on_watch(self, link: PeerLink, target: str, sender: str, _letter: Letter) -> None:
         if not self._is_here(target):
             self._kernel.mailroom.post_control(link, "$down", sender, target, ("there is no such actor", True))
             return
@@ -144,16 +144,16 @@ class Watching:
         elif cell.state == "ready":
             self._kernel.mailroom.post_control(link, "$up", "", target, None)
 
-    def _on_unwatch(self, link: Link, target: str, _sender: str, _letter: Letter) -> None:
+    def _on_unwatch(self, link: PeerLink, target: str, _sender: str, _letter: Letter) -> None:
         self.watchers.get(target, {}).pop(link.process, None)
 
-    def _on_down(self, link: Link, _target: str, sender: str, letter: Letter) -> None:
+    def _on_down(self, link: PeerLink, _target: str, sender: str, letter: Letter) -> None:
         if self._kernel.peers.process_of(sender) == link.process:
             reason, final = _down(letter.body)
             for watcher in sorted(self._far.get(sender, ())):
                 self.notice(watcher, Down(ref=Ref(sender), reason=reason, final=final))
 
-    def _on_up(self, link: Link, _target: str, sender: str, _letter: Letter) -> None:
+    def _on_up(self, link: PeerLink, _target: str, sender: str, _letter: Letter) -> None:
         if self._kernel.peers.process_of(sender) == link.process:
             for watcher in sorted(self._far.get(sender, ())):
                 self.notice(watcher, Up(ref=Ref(sender)))

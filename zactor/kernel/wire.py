@@ -63,7 +63,7 @@ LANES = ("control", "mail", "bulk")
 """The streams of a connection: kernels and answers, messages, and messages with a `Bulk` field."""
 
 
-class Route(NamedTuple):
+class ConnectionRoute(NamedTuple):
     """The sender and the lane of a connection. Its random `token` keeps others from taking its place."""
 
     process: str
@@ -75,7 +75,7 @@ class Route(NamedTuple):
         return f"{self.process}#{self.incarnation}#{LANES[self.lane]}#{self.token}"
 
     @classmethod
-    def parse(cls, text: str) -> Route | None:
+    def parse(cls, text: str) -> ConnectionRoute | None:
         """Parse a route from its text. Return None if it has another form."""
         parts = text.rsplit("#", 3)
         if len(parts) != 4 or not parts[0] or len(text) > 255 or not parts[1].isdecimal() or parts[2] not in LANES:
@@ -289,3 +289,7 @@ def unfolded(letters: list[Letter]) -> Iterator[Letter]:
         if letter.count:
             for number, body in enumerate(_bodies(letter.more), letter.id + 1):
                 yield msgspec.structs.replace(letter, id=number, body=body, count=0, more=NO_MORE)
+
+
+# Names of 0.1.0.
+Route = ConnectionRoute

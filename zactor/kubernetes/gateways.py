@@ -14,7 +14,7 @@ _ADDRESS = re.compile(r"(?:(\w+)://)?\[?([\w.:*-]*?)\]?:0*([1-9][0-9]{0,4})/?")
 _ANYWHERE = ("", "*", "0.0.0.0", "::")  # noqa: S104 - compared, not bound
 
 
-class Gateway(NamedTuple):
+class GatewayPort(NamedTuple):
     """A node that listens at a fixed port."""
 
     node: str
@@ -38,13 +38,13 @@ class Gateway(NamedTuple):
         return self.protocol == "UDP" or self.port not in (MAIL_PORT, BULK_PORT, STATUS_PORT)
 
 
-def gateways_of(pods: PodSet, topology: Topology) -> list[Gateway]:
+def gateways_of(pods: PodSet, topology: Topology) -> list[GatewayPort]:
     """Return the gateways in the pods of a set."""
     found = {
         node.name: _ADDRESS.fullmatch(node.listen.strip()) for node in nodes_of(pods.processes[0].instances, topology)
     }
     return [
-        Gateway(node, "UDP" if address[1] == "udp" else "TCP", address[2], int(address[3]))
+        GatewayPort(node, "UDP" if address[1] == "udp" else "TCP", address[2], int(address[3]))
         for node, address in found.items()
         if address is not None
     ]

@@ -12,7 +12,7 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.kubernetes import layout
-from zactor.kubernetes.gateways import Gateway, gateways_of, unreachable
+from zactor.kubernetes.gateways import GatewayPort, gateways_of, unreachable
 from zactor.kubernetes.inside import CODE, FILE, KEYS, SECRETS, Keys, Speaks
 from zactor.kubernetes.layout import LAUNCHER, PodSet, Quorum, name_of
 from zactor.kubernetes.mounts import Mounts
@@ -174,7 +174,7 @@ class Manifests:
         spec = {"maxUnavailable": min(1, quorum.spare), "selector": self._selector(*quorum.components)}
         return self._object("policy/v1", "PodDisruptionBudget", quorum.components[0], spec=spec)
 
-    def _service(self, component: str, ports: dict[str, int], doors: Sequence[Gateway] = (), **rest: Any) -> Object:
+    def _service(self, component: str, ports: dict[str, int], doors: Sequence[GatewayPort] = (), **rest: Any) -> Object:
         listed = _ports("port", ports, doors)
         return self._object(
             "v1", "Service", component, spec={**rest, "selector": self._labels(component), "ports": listed}
@@ -339,7 +339,7 @@ class Manifests:
         ]
 
 
-def _ports(key: str, ports: Mapping[str, int], doors: Sequence[Gateway] = ()) -> list[Object]:
+def _ports(key: str, ports: Mapping[str, int], doors: Sequence[GatewayPort] = ()) -> list[Object]:
     listed: list[Object] = [{"name": name, key: port} for name, port in ports.items()]
     named = {each.name: {"name": each.name, key: each.port, "protocol": each.protocol} for each in doors}
     return [*listed, *named.values()]

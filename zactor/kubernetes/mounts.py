@@ -19,9 +19,9 @@ from zactor.launchers.remote.shipping import Gap, named_files, texts_in
 from zactor.launchers.remote.sources import Shipment, gathered_in, origin_of
 from zactor.topology import source
 from zactor.topology.compose import as_text, escaped
-from zactor.topology.diagnostics import Report
+from zactor.topology.diagnostics import Diagnostics
 from zactor.topology.environment import Environments
-from zactor.topology.model import Node, Topology
+from zactor.topology.model import NodeSpec, Topology
 
 INCLUDED = ".secrets.yaml"
 
@@ -103,7 +103,7 @@ class Mounts:
             hide(("try",), public["try"])
         return public, private
 
-    def _keys_of(self, node: Node, shipment: Shipment, public: dict[str, Any]) -> Iterator[Path]:
+    def _keys_of(self, node: NodeSpec, shipment: Shipment, public: dict[str, Any]) -> Iterator[Path]:
         """Add the secret files of a gateway. A setting with an absolute path gets a relative one, which pods have."""
         for setting, name in named_files(node, node.secret_files):
             path = place = Path(os.path.abspath(shipment.folder / os.path.expanduser(name)))
@@ -173,7 +173,7 @@ def _in_order(public: dict[str, Any], private: dict[str, Any]) -> dict[str, Any]
 
 
 def _parsed(topology: Topology) -> dict[str, Any]:
-    tree = source.parse(topology.text, Report(topology.file, topology.text))
+    tree = source.parse(topology.text, Diagnostics(topology.file, topology.text))
     assert tree is not None, "it was read before"
     found: dict[str, Any] = tree.plain()
     return found

@@ -22,18 +22,18 @@ from pathlib import Path
 import msgspec
 
 from zactor.errors import UserError
-from zactor.home.folders import HandHome
+from zactor.home.folders import AgentHome
 from zactor.kubernetes.inside import Card, Inside, Speaks, inside
 from zactor.kubernetes.layout import HANDS_PORT, STATUS_PORT
-from zactor.launchers.forkserver import Prepared
+from zactor.launchers.forkserver import ForkServer
 from zactor.launchers.local import HOST_LOST
-from zactor.launchers.remote.agent import FILES, STATE_MODE, Hand
-from zactor.launchers.remote.protocol import Kept
+from zactor.launchers.remote.agent import FILES, STATE_MODE, Agent
+from zactor.launchers.remote.protocol import ProcessRecord
 from zactor.live import http as status
 from zactor.live.exit import end_after
 from zactor.live.logs import OLDER
 from zactor.live.net import addresses
-from zactor.live.net.tunnel import Caller
+from zactor.live.net.tunnel import TunnelCaller
 from zactor.live.process import Assignment
 from zactor.storage.atomic import write_whole
 
@@ -46,7 +46,7 @@ SHOW_S = 0.25
 class Pod:
     """The hand of one pod."""
 
-    def __init__(self, given: Inside, home: HandHome, prepared: Prepared) -> None:
+    def __init__(self, given: Inside, home: AgentHome, prepared: ForkServer) -> None:
         process = next((each for each in given.topology.processes if each.host == given.pod), None)
         if process is None:
             raise UserError(
@@ -54,15 +54,15 @@ class Pod:
             )
         self._given, self._home, self._process = given, home, process
         self._began_ns = time.time_ns()
-        self._hand = Hand(home, prepared, self._own, first_s=None)
+        self._hand = Agent(home, prepared, self._own, first_s=None)
         last = home.folder / INCARNATION
         if last.exists():
-            self._hand.processes[process.name] = Kept(given.keys.run, int(last.read_text()), code=HOST_LOST)
+            self._hand.processes[process.name] = ProcessRecord(given.keys.run, int(last.read_text()), code=HOST_LOST)
         self._logs = home.run_folder(given.keys.run)
         self._shown = {each.st_ino: each.st_size for each in map(Path.stat, self._logs.glob("*.jsonl"))}
         self._said = ""
         launcher = addresses.join(given.launcher, HANDS_PORT)
-        self._caller = Caller(launcher, given.keys.key, self._card, self._provide, ipv6=":" in given.address)
+        self._caller = TunnelCaller(launcher, given.keys.key, self._card, self._provide, ipv6=":" in given.address)
 
     async def serve(self) -> None:
         """Run until SIGTERM."""
@@ -151,11 +151,11 @@ class Pod:
 
 def main() -> None:
     """Run the pod that the environment describes."""
-    prepared = Prepared.forked()  # before any code of users is loaded
+    prepared = ForkServer.forked()  # before any code of users is loaded
 
     async def serve() -> None:
         given = inside(Path(sys.argv[1]))
-        home = HandHome(given.folder, given.topology.name)
+        home = AgentHome(given.folder, given.topology.name)
         home.make()
         home.acquire("", "")
         await Pod(given, home, prepared).serve()

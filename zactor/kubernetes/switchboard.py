@@ -18,7 +18,7 @@ from zactor.kubernetes.layout import HANDS_PORT
 from zactor.launchers.remote.agent import FILES, STATE_MODE
 from zactor.launchers.remote.connection import PODS, socket_of
 from zactor.live.net import addresses
-from zactor.live.net.tunnel import Exchange, Tunnel
+from zactor.live.net.tunnel import Tunnel, TunnelExchange
 from zactor.live.net.unixpath import reachable
 
 PURPOSES = ("", FILES, STATE_MODE)
@@ -37,7 +37,7 @@ class Switchboard:
         shutil.rmtree(self._home / PODS, ignore_errors=True)
         (self._home / PODS).mkdir(mode=0o700)
         address = addresses.join(given.address, HANDS_PORT)
-        self._exchange = Exchange(
+        self._exchange = TunnelExchange(
             address, given.keys.key, self._greet, self._part, lambda who: warn(f"{who} called with another key")
         )
 

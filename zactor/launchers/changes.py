@@ -28,7 +28,7 @@ NAMES_MAX = 8
 """Most names in one line, and most lines of one sort."""
 
 
-class Change(msgspec.Struct, frozen=True):
+class NodeChange(msgspec.Struct, frozen=True):
     """A change to a node: it is started (`+`), stopped (`-`), restarted (`~`), or goes on (`=`). `text` says why."""
 
     sign: Literal["+", "-", "~", "="]
@@ -39,10 +39,10 @@ class Change(msgspec.Struct, frozen=True):
         return f"{self.sign} {self.node}" + (f": {self.text}" if self.text else "")
 
 
-def differences(running: Topology, wanted: Topology, idle: Mapping[str, str]) -> list[Change]:
+def differences(running: Topology, wanted: Topology, idle: Mapping[str, str]) -> list[NodeChange]:
     """Return the changes from one topology to another. `idle` nodes should run but do not: they are started."""
     before, after = placed(running), placed(wanted)
-    changes = [Change("-", name) for name in before if name not in after]
+    changes = [NodeChange("-", name) for name in before if name not in after]
     reloaded = {  # only a new process has new code
         process.name: [f"its process loads the new code of {name}"]
         for name, (process, instance) in after.items()
@@ -52,7 +52,7 @@ def differences(running: Topology, wanted: Topology, idle: Mapping[str, str]) ->
     of_processes = {
         pair: _of_processes(before[name][0], after[name][0], running, wanted) for pair, name in pairs.items()
     }
-    following: dict[Change, None] = {}
+    following: dict[NodeChange, None] = {}
     for name, (process, instance) in after.items():
         if name not in before:
             changes.append(new(process, name))
@@ -66,11 +66,11 @@ def differences(running: Topology, wanted: Topology, idle: Mapping[str, str]) ->
         if running.peer_timeout_ns != wanted.peer_timeout_ns:
             ends = (format_duration(each.peer_timeout_ns) for each in (running, wanted))
             texts.append(f"peer_timeout {' -> '.join(ends)}")
-        changes += [Change("~", name, text) for text in texts]
+        changes += [NodeChange("~", name, text) for text in texts]
         if not texts and name in idle:
-            changes.append(Change("+", name, idle[name]))
+            changes.append(NodeChange("+", name, idle[name]))
         elif not texts and old.links != instance.links:
-            following |= dict.fromkeys(Change("=", instance.node, text) for text in _followed(old, instance))
+            following |= dict.fromkeys(NodeChange("=", instance.node, text) for text in _followed(old, instance))
     return [*changes, *following]
 
 
@@ -131,9 +131,9 @@ def _is_elsewhere(before: Process, after: Process, running: Topology, wanted: To
     return old.folder != new.folder or (before.host != after.host and old.address != new.address)
 
 
-def new(process: Process, node: str) -> Change:
+def new(process: Process, node: str) -> NodeChange:
     """Return the start of a new node, with its host if it has one."""
-    return Change("+", node, f"on {process.host}" if process.host else "")
+    return NodeChange("+", node, f"on {process.host}" if process.host else "")
 
 
 def renumbered(topology: Topology, numbers: Mapping[str, int]) -> Topology:
@@ -278,3 +278,7 @@ def _policy(restart: Restart | None) -> str:
     policy: Supervision = restart.supervision()
     backoff = f"{format_duration(policy.backoff_min_ns)}..{format_duration(policy.backoff_max_ns)}"
     return f"{policy.when} {backoff} {policy.limit_count} in {format_duration(policy.limit_window_ns)}"
+
+
+# Names of 0.1.0.
+Change = NodeChange

@@ -10,9 +10,9 @@ from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, NamedTuple, Self
 
 from zactor.home.folders import command_name
-from zactor.launchers.changes import Change
-from zactor.launchers.process_state import Outcome
-from zactor.launchers.resizer import STOPPED, Asking
+from zactor.launchers.changes import NodeChange
+from zactor.launchers.process_state import RequestOutcome
+from zactor.launchers.resizer import STOPPED, Resizer
 from zactor.launchers.state.memory import Consent
 from zactor.launchers.state.plan import StatePlan, Wish
 from zactor.topology.model import Topology
@@ -22,11 +22,11 @@ if TYPE_CHECKING:
     from zactor.launchers.run import Run
 
 
-class Step(NamedTuple):
+class ChangeStep(NamedTuple):
     """The way from the running topology to another one. The nodes `stops` must not run while `state` is carried out."""
 
     topology: Topology
-    changes: list[Change]
+    changes: list[NodeChange]
     state: StatePlan
     stops: dict[str, str]
 
@@ -50,7 +50,7 @@ class Changing:
             self._discard = run.keeper.named(consent.discard, wanted, run.topology)
             self._adopt = run.keeper.named(consent.adopt, wanted)
             self._up = run.keeper.command(wanted)
-        self._asking = Asking(lambda: run.book, self._replicas, note, timeout_s, {*forced, *self._discard})
+        self._asking = Resizer(lambda: run.book, self._replicas, note, timeout_s, {*forced, *self._discard})
         self._resizes: Mapping[str, Resize] = {}
         self._going: list[str] = []
 
@@ -60,7 +60,7 @@ class Changing:
     async def __aexit__(self, *_error: object) -> None:
         await self._asking.close()
 
-    async def prepare(self, known: Mapping[str, Resize] | None = None) -> Step:
+    async def prepare(self, known: Mapping[str, Resize] | None = None) -> ChangeStep:
         """Plan the change and ask the kinds, without changing anything. Raises `UserError` if state would be lost.
 
         `known`: the actors that come and go, if the run has them all already.
@@ -73,7 +73,7 @@ class Changing:
         await self._asking.may_go(self._resizes, self._up)
         return step
 
-    async def carry_out(self, step: Step) -> Outcome:
+    async def carry_out(self, step: ChangeStep) -> RequestOutcome:
         """Make the change that `prepare` has returned."""
         coming = {node: resize.coming for node, resize in self._resizes.items()}
         if self._going:
@@ -82,14 +82,14 @@ class Changing:
                 outcome = await self._let_go()
             if outcome.failed:
                 stay = dict.fromkeys(self._going, "it goes on, since the actors that take over are not there")
-                return Outcome(failed=stay | outcome.failed, late=outcome.late)
+                return RequestOutcome(failed=stay | outcome.failed, late=outcome.late)
             step = await self._step(self._wanted, self._run.plan(self._wanted))
         outcome = await self._run.take_step(step, self._timeout_s, self._going)
         self._note_leaving(self._going, are_leaving=False)
         started = {node: [name for name in names if name not in outcome.failed] for node, names in coming.items()}
         return outcome.and_then(await self._welcome(started))
 
-    async def _bring_in(self, coming: dict[str, tuple[str, ...]]) -> Outcome:
+    async def _bring_in(self, coming: dict[str, tuple[str, ...]]) -> RequestOutcome:
         """Start the new nodes beside those that go, and have them taken in. Remove these from `coming`."""
         run, wanted = self._run, self._wanted
         running, there = placed(run.topology), placed(wanted)
@@ -98,7 +98,7 @@ class Changing:
         guests = {name for name, (_, instance) in there.items() if name not in running and instance.node not in heirs}
         early = {node: [each for each in names if each in running or each in guests] for node, names in coming.items()}
         if not any(early.values()):
-            return Outcome()
+            return RequestOutcome()
         between = widened(run.topology, wanted, guests, self._resizes.keys() & run.topology.nodes.keys())
         if changes := [each for each in run.plan(between) if each.sign != "+" or each.node in guests]:
             outcome = await run.take_step(await self._step(between, changes, guests), self._timeout_s)
@@ -109,7 +109,7 @@ class Changing:
         coming |= {node: tuple(each for each in coming[node] if each not in early[node]) for node in early}
         return await self._welcome(early)
 
-    async def _let_go(self) -> Outcome:
+    async def _let_go(self) -> RequestOutcome:
         """Have the kinds let go. If one does not, all take their actors back."""
         self._note_leaving(self._going, are_leaving=True)
         outcome = await self._asking.let_go(self._resizes)
@@ -117,7 +117,7 @@ class Changing:
             await self._welcome({node: resize.going for node, resize in self._resizes.items()})
         return outcome
 
-    async def _welcome(self, coming: Mapping[str, Collection[str]]) -> Outcome:
+    async def _welcome(self, coming: Mapping[str, Collection[str]]) -> RequestOutcome:
         outcome = await self._asking.welcome(coming)
         taken = {name for names in coming.values() for name in names if name not in outcome.failed}
         self._note_leaving(taken, are_leaving=False)
@@ -127,11 +127,11 @@ class Changing:
         if self._run.keeper is not None:
             self._run.keeper.let_go(names, are_leaving=are_leaving)
 
-    async def _step(self, topology: Topology, changes: list[Change], only: set[str] | None = None) -> Step:
+    async def _step(self, topology: Topology, changes: list[NodeChange], only: set[str] | None = None) -> ChangeStep:
         """Add the plan for the states to the changes. The operator's consent counts `only` for these nodes."""
         run, keeper = self._run, self._run.keeper
         if keeper is None:
-            return Step(topology, changes, StatePlan(), {})
+            return ChangeStep(topology, changes, StatePlan(), {})
         known = keeper.memory.records.keys() if only is None else keeper.memory.records.keys() & only
         adopt = self._adopt if only is None else self._adopt & only
         consent = Consent(tuple(sorted(self._discard & known)), tuple(sorted(adopt)))
@@ -146,10 +146,10 @@ class Changing:
             process = running[name][0].name
             if name in there and node.runs and name not in starting:
                 if name in stops:
-                    changes.append(Change("~", name, stops[name]))
+                    changes.append(NodeChange("~", name, stops[name]))
                 elif process in ending:
-                    changes.append(Change("~", name, f"its process ends for the state of {ending[process]}"))
-        return Step(topology, changes, state, stops)
+                    changes.append(NodeChange("~", name, f"its process ends for the state of {ending[process]}"))
+        return ChangeStep(topology, changes, state, stops)
 
     def _replicas(self, node: str) -> dict[str, str]:
         """Return the replicas of a node, each with the reason why it cannot be asked."""

@@ -24,10 +24,10 @@ from zactor.home import client_keys
 from zactor.home.folders import Busy, Home, Late, Unreachable, command_name, file_of
 from zactor.kernel.rights import Rights
 from zactor.launchers.backup.coordinator import TAKE_S
-from zactor.launchers.changes import Change
+from zactor.launchers.changes import NodeChange
 from zactor.launchers.changes import chosen as chosen
 from zactor.launchers.faults import between
-from zactor.launchers.process_state import Outcome
+from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.live.faults import Kind, ProcessFault
 from zactor.live.net.unixpath import reachable
@@ -71,7 +71,7 @@ class Nodes(msgspec.Struct, frozen=True, tag="nodes", forbid_unknown_fields=True
     """The processes of the nodes, with only those instances, if their `env_file`s or secrets have changed."""
 
 
-class Fault(msgspec.Struct, frozen=True, tag="fault", forbid_unknown_fields=True, omit_defaults=True):
+class FaultRequest(msgspec.Struct, frozen=True, tag="fault", forbid_unknown_fields=True, omit_defaults=True):
     """Cause a fault in the processes of nodes: cut them off from `others`, or with `*` from all, pause them, and so on.
 
     With `for_s` of 0 it lasts until it is undone. `by_ns` is the delay, or the offset of the clock.
@@ -118,7 +118,7 @@ class Admit(msgspec.Struct, frozen=True, tag="admit", forbid_unknown_fields=True
         return client_keys.admitted(known, self.public, self.rights)
 
 
-class Revoke(msgspec.Struct, frozen=True, tag="revoke", forbid_unknown_fields=True, omit_defaults=True):
+class RevokeRequest(msgspec.Struct, frozen=True, tag="revoke", forbid_unknown_fields=True, omit_defaults=True):
     """Revoke the key of that name, so that no program can join with it."""
 
     name: str
@@ -128,36 +128,36 @@ class Revoke(msgspec.Struct, frozen=True, tag="revoke", forbid_unknown_fields=Tr
         return client_keys.revoked(known, self.name)
 
 
-class Down(msgspec.Struct, frozen=True, tag="down", forbid_unknown_fields=True, omit_defaults=True):
+class DownRequest(msgspec.Struct, frozen=True, tag="down", forbid_unknown_fields=True, omit_defaults=True):
     """Stop the topology. The reply comes at the beginning; the stop is complete when the lock is free."""
 
 
-Request = Nodes | Fault | Heal | Apply | TakeImage | Admit | Revoke | Down
+Request = Nodes | FaultRequest | Heal | Apply | TakeImage | Admit | RevokeRequest | DownRequest
 
 
-class Plan(msgspec.Struct, frozen=True, tag="plan"):
+class ChangePlan(msgspec.Struct, frozen=True, tag="plan"):
     """The changes by which a topology is applied; this reply comes before they are made. Later ones have only notes.
 
     `following` are the changes with `=`, which an older command does not know. `keeps_state` is False from an older
     launcher, which neither asks kinds nor moves state.
     """
 
-    changes: tuple[Change, ...]
-    following: tuple[Change, ...] = ()
+    changes: tuple[NodeChange, ...]
+    following: tuple[NodeChange, ...] = ()
     notes: tuple[str, ...] = ()
     keeps_state: bool = False
 
 
-class Taken(msgspec.Struct, frozen=True, tag="taken"):
+class SnapshotNumber(msgspec.Struct, frozen=True, tag="taken"):
     """The number of an image, which can be read from now on (`zactor.live.cow_snapshot`)."""
 
     number: int
 
 
-class Done(msgspec.Struct, frozen=True, tag="done"):
+class ControlDone(msgspec.Struct, frozen=True, tag="done"):
     """The outcome of a request, for each of its nodes."""
 
-    outcome: Outcome
+    outcome: RequestOutcome
 
 
 class Refusal(msgspec.Struct, frozen=True, tag="refusal"):
@@ -170,7 +170,7 @@ class Refusal(msgspec.Struct, frozen=True, tag="refusal"):
 _peer_credentials = struct.Struct("3i")  # struct ucred of unix(7)
 
 _decode_request = msgspec.json.Decoder(Request).decode
-_decode_reply = msgspec.json.Decoder(Plan | Taken | Done | Refusal).decode
+_decode_reply = msgspec.json.Decoder(ChangePlan | SnapshotNumber | ControlDone | Refusal).decode
 
 
 class Control:
@@ -207,7 +207,7 @@ class Control:
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await _send(writer, await self._reply(reader, writer))
 
-    async def _reply(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> Done | Refusal:
+    async def _reply(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> ControlDone | Refusal:
         if len(self._tasks) > CONNECTIONS_MAX:
             return self._refuse(f"there are {CONNECTIONS_MAX} requests already; try again")
         try:
@@ -221,17 +221,17 @@ class Control:
             return self._refuse("the connection ended within the request")
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as problem:
             return self._refuse(f"this is no request: {problem}")
-        if isinstance(request, Down):
+        if isinstance(request, DownRequest):
             self._on_down()
-            return Done(Outcome())
+            return ControlDone(RequestOutcome())
         try:
             if isinstance(request, Apply):
                 return await self._apply(request, writer)
             if isinstance(request, TakeImage):
                 return await self._take_image(reader, writer)
-            if isinstance(request, Admit | Revoke):
+            if isinstance(request, Admit | RevokeRequest):
                 return await self._change_programs(request)
-            return Done(await self._operate(request))
+            return ControlDone(await self._operate(request))
         except (Busy, Late) as problem:
             return Refusal(str(problem), late=True)
         except (UserError, OSError) as problem:
@@ -242,10 +242,10 @@ class Control:
         self._run.say("request", "@launcher", "refused", because, count=self.refused)
         return Refusal(because)
 
-    async def _operate(self, request: Nodes | Fault | Heal) -> Outcome:
+    async def _operate(self, request: Nodes | FaultRequest | Heal) -> RequestOutcome:
         run, timeout_s = self._run, request.timeout_s
         names = chosen(request.nodes, run.nodes)
-        if isinstance(request, Fault):
+        if isinstance(request, FaultRequest):
             fault = fault_of(run, request.do, names, request.others, request.by_ns)
             return await run.begin_fault(fault, names, request.for_s, timeout_s, f"zactor fault {_VERB[request.do]}")
         if isinstance(request, Heal):
@@ -262,15 +262,15 @@ class Control:
             return await run.restart_nodes(names, because, timeout_s, request.renewed)
         return await run.kill_nodes(names, because, timeout_s)
 
-    async def _apply(self, request: Apply, writer: asyncio.StreamWriter) -> Done:
+    async def _apply(self, request: Apply, writer: asyncio.StreamWriter) -> ControlDone:
         run, wanted, consent = self._run, request.topology, request.consent or NO_CONSENT
         if wanted.name != run.topology.name:
             raise UserError(f"this launcher runs {run.topology.name}, not {wanted.name}")
 
-        def show(changes: Sequence[Change], notes: Sequence[str] = ()) -> None:
+        def show(changes: Sequence[NodeChange], notes: Sequence[str] = ()) -> None:
             if not writer.is_closing():
                 parts = (tuple(each for each in changes if (each.sign == "=") == goes_on) for goes_on in (False, True))
-                writer.write(encode_line(Plan(next(parts), next(parts), tuple(notes), keeps_state=True)))
+                writer.write(encode_line(ChangePlan(next(parts), next(parts), tuple(notes), keeps_state=True)))
 
         async def show_life() -> None:
             """Keep the client waiting while state is moved or drained, which may take longer than its timeout."""
@@ -282,36 +282,36 @@ class Control:
         try:
             if request.only_show:
                 show(*await run.preview(wanted, request.timeout_s, consent))
-                return Done(Outcome())
+                return ControlDone(RequestOutcome())
             outcome = await run.change(wanted, show, request.timeout_s, consent, lambda text: show((), [text]))
         finally:
             alive.cancel()
         self._home.note(run.id, file_of(wanted))
-        return Done(outcome)
+        return ControlDone(outcome)
 
-    async def _change_programs(self, request: Admit | Revoke) -> Done:
+    async def _change_programs(self, request: Admit | RevokeRequest) -> ControlDone:
         if not self._run.curve:
             raise UserError(f"{self._home.name} runs on this computer alone, where nobody needs a key")
         known = request.applied(self._run.programs)
         client_keys.write(self._home, known)
         await self._run.use_programs(known)
-        return Done(Outcome())
+        return ControlDone(RequestOutcome())
 
-    async def _take_image(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> Done:
+    async def _take_image(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> ControlDone:
         if self._run.is_moving_state:
             raise UserError("the state of a node is being moved; try again when `up` has ended")
         images = self._run.images
         number = await images.take()
         waits: list[asyncio.Task[Any]] = []
         try:
-            writer.write(encode_line(Taken(number)))
+            writer.write(encode_line(SnapshotNumber(number)))
             waits = [asyncio.create_task(reader.read(1)), asyncio.create_task(images.until_lost())]
             await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
         finally:
             for wait in waits:
                 wait.cancel()
             lost = await images.end()
-        return Done(Outcome(failed=lost))
+        return ControlDone(RequestOutcome(failed=lost))
 
 
 _VERB: dict[Kind, str] = {"cut": "cut", "slow": "slow", "slow_disk": "slow", "skew": "skew", "pause": "pause"}
@@ -341,13 +341,15 @@ def fault_of(
     return between(fault, run.processes_of(names), [*far, *run.processes_of(chosen(nodes, run.nodes))])
 
 
-async def _send(writer: asyncio.StreamWriter, reply: Done | Refusal) -> None:
+async def _send(writer: asyncio.StreamWriter, reply: ControlDone | Refusal) -> None:
     with contextlib.suppress(ConnectionError):  # the client has gone
         writer.write(encode_line(reply))
         await writer.drain()
 
 
-def ask_launcher(home: Home, request: Request, on_plan: Callable[[Plan], None] = lambda _plan: None) -> Outcome:
+def ask_launcher(
+    home: Home, request: Request, on_plan: Callable[[ChangePlan], None] = lambda _plan: None
+) -> RequestOutcome:
     """Send a request to the launcher of a running topology, and wait for its outcome.
 
     Raises `UserError` for a request that is wrong, `Late` when its turn did not come in time, and `Unreachable`.
@@ -372,7 +374,7 @@ def with_image(home: Home, work: Callable[[int, IsThere], None]) -> None:
     with _connected(home) as connection:
         connection.settimeout(GRACE_S + TAKE_S)
 
-        def on_taken(reply: Taken) -> None:
+        def on_taken(reply: SnapshotNumber) -> None:
             work(reply.number, lambda wait_s: not select.select([connection], [], [], wait_s)[0])
             connection.shutdown(socket.SHUT_WR)
 
@@ -396,11 +398,11 @@ def ask_down(home: Home) -> Pidfd | None:
             with contextlib.suppress(OSError):
                 launcher = Pidfd(peer)
         connection.settimeout(GRACE_S)
-        _answer(connection, home, encode_line(Down()), lambda _plan: None)
+        _answer(connection, home, encode_line(DownRequest()), lambda _plan: None)
         return launcher
 
 
-def _answer(connection: socket.socket, home: Home, line: bytes, on_reply: Callable[[Any], None]) -> Outcome:
+def _answer(connection: socket.socket, home: Home, line: bytes, on_reply: Callable[[Any], None]) -> RequestOutcome:
     """Send a request, and wait for its outcome. `on_reply` gets earlier replies."""
     try:
         with contextlib.suppress(BrokenPipeError):  # refused before it was read; the reason is there to be read
@@ -408,7 +410,7 @@ def _answer(connection: socket.socket, home: Home, line: bytes, on_reply: Callab
         with connection.makefile("rb") as lines:
             for reply in lines:
                 answer = _decode_reply(reply)
-                if isinstance(answer, Done):
+                if isinstance(answer, ControlDone):
                     return answer.outcome
                 if isinstance(answer, Refusal):
                     raise Late(answer.because) if answer.late else UserError(answer.because)
@@ -442,3 +444,12 @@ def _connected(home: Home) -> socket.socket:
             raise Unreachable(f"the launcher of {home.name} does not listen: {problem}") from problem
         else:
             return connection
+
+
+# Names of 0.1.0.
+Done = ControlDone
+Down = DownRequest
+Fault = FaultRequest
+Plan = ChangePlan
+Revoke = RevokeRequest
+Taken = SnapshotNumber

@@ -13,23 +13,25 @@ from typing import Protocol
 import msgspec
 
 from zactor.errors import UserError
-from zactor.launchers.process_state import LaunchedProcess, Outcome
+from zactor.launchers.process_state import LaunchedProcess, RequestOutcome
 from zactor.live.faults import ProcessFault
 from zactor.units import format_duration
 
 TIME_IS_UP = "its time is up"
 
 
-class Say(Protocol):
+class FaultReporter(Protocol):
     """A function of a run that logs and prints what happens to a process."""
 
     def __call__(self, event: str, name: str, state: str, because: str) -> None: ...
 
 
-class Faults:
+class RunFaults:
     """The faults of one run. `until` waits for a report of a process."""
 
-    def __init__(self, until: Callable[[Callable[[], object]], Awaitable[None]], tell: Say, say: Say) -> None:
+    def __init__(
+        self, until: Callable[[Callable[[], object]], Awaitable[None]], tell: FaultReporter, say: FaultReporter
+    ) -> None:
         self._until = until
         self._tell = tell
         self._say = say
@@ -37,7 +39,7 @@ class Faults:
 
     async def begin(
         self, fault: ProcessFault, homes: Mapping[str, LaunchedProcess], for_s: float, timeout_s: float, because: str
-    ) -> Outcome:
+    ) -> RequestOutcome:
         """Cause a fault in the processes of these nodes for `for_s`, 0: until it is undone. Wait until it has begun."""
         self._number += 1
         fault = msgspec.structs.replace(fault, number=self._number)
@@ -72,7 +74,7 @@ class Faults:
 
     async def end(
         self, homes: Mapping[str, LaunchedProcess], only: str | None, timeout_s: float, because: str
-    ) -> Outcome:
+    ) -> RequestOutcome:
         """Undo all faults of the processes of these nodes, or `only` one kind of them. Wait until they have ended."""
         words = {}
         found = {
@@ -117,9 +119,9 @@ class Faults:
 
     async def _outcome(
         self, words: dict[str, str], failed: dict[str, str], homes: Mapping[str, LaunchedProcess], timeout_s: float
-    ) -> Outcome:
+    ) -> RequestOutcome:
         """Wait until the processes of these nodes have done their commands. Return the outcome for each node."""
-        outcome = Outcome(failed=failed)
+        outcome = RequestOutcome(failed=failed)
         try:
             async with asyncio.timeout(timeout_s):
                 await self._until(lambda: all(member.did >= member.told for member in homes.values()))
@@ -147,3 +149,8 @@ def between(fault: ProcessFault, processes: Iterable[str], others: Iterable[str]
     if not names:
         raise UserError(f"nothing goes over a network there: all of them live in {', '.join(own)}")
     return msgspec.structs.replace(fault, others=names)
+
+
+# Names of 0.1.0.
+Faults = RunFaults
+Say = FaultReporter

@@ -42,7 +42,7 @@ class Gone(Exception):
     """The prepared process does not answer: it was killed, or this system cannot have one."""
 
 
-class Prepared:
+class ForkServer:
     """A prepared process. It ends when it is closed or no longer referenced, and with its launcher."""
 
     def __init__(self, channel: socket.socket, pid: int, source: Mapping[str, object]) -> None:
@@ -57,7 +57,7 @@ class Prepared:
         self.close.atexit = False  # it notices the end by itself
 
     @classmethod
-    def forked(cls) -> Prepared:
+    def forked(cls) -> ForkServer:
         """Fork it from this process, which must have one thread, no loop, and no code of users yet."""
         here, there = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         launcher, source = os.getpid(), _source()
@@ -69,7 +69,7 @@ class Prepared:
         return cls(here, pid, source)
 
     @classmethod
-    def spawned(cls, variables: Iterable[tuple[str, str]] = ()) -> Prepared:
+    def spawned(cls, variables: Iterable[tuple[str, str]] = ()) -> ForkServer:
         """Start a new Python for it: for a program with threads or code of its own, or with these variables."""
         here, there = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         source = _source()  # taken before the import, so that later changes count as outdated
@@ -218,3 +218,7 @@ def _adopt(change: int) -> None:
         if _prctl is None or _prctl(_SET_CHILD_SUBREAPER, int(_adopting > 0), 0, 0, 0) != 0:
             _adopting -= change
             raise OSError(ctypes.get_errno(), "this system lets no process adopt others")
+
+
+# Names of 0.1.0.
+Prepared = ForkServer

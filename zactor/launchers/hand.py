@@ -19,13 +19,13 @@ from pathlib import Path
 
 from zactor import moved
 from zactor.errors import UserError
-from zactor.home.folders import AlreadyRunning, HandHome
-from zactor.launchers.remote.agent import FILES, PLACES, SERVE, SOCKET, START_S, STATE_MODE, Hand, _now_s
+from zactor.home.folders import AgentHome, AlreadyRunning
+from zactor.launchers.remote.agent import FILES, PLACES, SERVE, SOCKET, START_S, STATE_MODE, Agent, _now_s
 from zactor.live.net.unixpath import reachable
 from zactor.storage.atomic import make_folders, write_whole
 
 
-def _home_of(name: str, folder: str) -> HandHome:
+def _home_of(name: str, folder: str) -> AgentHome:
     """Return the folder of a topology here: the named one, or the last one of its hand, or one in `~/.zactor`."""
     usual = Path("~/.zactor").expanduser()
     last = usual / PLACES / name
@@ -36,10 +36,10 @@ def _home_of(name: str, folder: str) -> HandHome:
         with contextlib.suppress(OSError):  # the home is read-only, or another host on this computer was quicker
             make_folders(last.parent)
             write_whole(last, str(chosen.absolute()).encode(), durable=False)
-    return HandHome(chosen / name, name)
+    return AgentHome(chosen / name, name)
 
 
-def _connected(home: HandHome) -> socket.socket:
+def _connected(home: AgentHome) -> socket.socket:
     """Connect to the hand, and start it if there is none. Raises `UserError`."""
     deadline_s = _now_s() + START_S
     is_started = False
@@ -85,13 +85,13 @@ def _join(connection: socket.socket) -> None:
     os._exit(0)
 
 
-def _serve(home: HandHome) -> None:
+def _serve(home: AgentHome) -> None:
     try:
         home.acquire("", "")
     except AlreadyRunning:  # another process was quicker
         return
     try:
-        asyncio.run(Hand(home).serve())
+        asyncio.run(Agent(home).serve())
     finally:
         home.release()
 

@@ -18,7 +18,7 @@ from zactor.launchers.local import Engine, Handle, OnExit, OnReport
 from zactor.live.cow_snapshot import ImageStep
 from zactor.live.faults import ProcessFault
 from zactor.live.main import EXIT_ENDED, EXIT_USAGE
-from zactor.live.process import Assignment, NodeProcess, Report
+from zactor.live.process import Assignment, NodeProcess, ProcessReport
 from zactor.live.stamps import Expected
 from zactor.live.world import Book
 from zactor.topology.model import Instance
@@ -53,14 +53,14 @@ class InlineProcess:
         self._host: NodeProcess | None = None
         try:
             self._host = NodeProcess(assignment, self._report)
-            self._report(Report("bound", endpoint=self._host.bind()))
+            self._report(ProcessReport("bound", endpoint=self._host.bind()))
         except (UserError, TypeError, OSError) as problem:
-            self._report(Report("failed", because=str(problem)))
+            self._report(ProcessReport("failed", because=str(problem)))
             self._told.set()
         self._task = self._loop.create_task(self._live())
         self._task.add_done_callback(self._ended)
 
-    def _report(self, report: Report) -> None:
+    def _report(self, report: ProcessReport) -> None:
         told = msgspec.structs.replace(report, because=readable(report.because))
         self._loop.call_soon(self._on_report, told)
 
@@ -80,7 +80,7 @@ class InlineProcess:
             for wait in waits:
                 wait.cancel()
         if host.failure is not None:
-            self._report(Report("failed", because=host.failure))
+            self._report(ProcessReport("failed", because=host.failure))
             return EXIT_ENDED
         return 0
 
@@ -88,7 +88,7 @@ class InlineProcess:
         if task.cancelled():
             self._on_exit(-signal.SIGKILL)
         elif (problem := task.exception()) is not None:
-            self._on_report(Report("failed", because=f"zactor itself failed: {problem!r}"))
+            self._on_report(ProcessReport("failed", because=f"zactor itself failed: {problem!r}"))
             self._on_exit(EXIT_ENDED)
         else:
             self._on_exit(task.result())

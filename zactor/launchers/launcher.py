@@ -17,14 +17,14 @@ from zactor.errors import UserError
 from zactor.home import client_keys
 from zactor.home.folders import AlreadyRunning, Home, file_of
 from zactor.launchers.control import Control
-from zactor.launchers.forkserver import Prepared
+from zactor.launchers.forkserver import ForkServer
 from zactor.launchers.inline import Inline
 from zactor.launchers.local import Engine, Local
 from zactor.launchers.processes import StartFailed, Tell
 from zactor.launchers.remote.engine import ALONE_S, TAKE_BITS, Hosts
 from zactor.launchers.run import Run
-from zactor.launchers.state.custodian import Keeper, StateUnreadable
-from zactor.launchers.state.memory import NO_CONSENT, Consent, Place
+from zactor.launchers.state.custodian import StateCustodian, StateUnreadable
+from zactor.launchers.state.memory import NO_CONSENT, Consent, StatePlace
 from zactor.live.world import Book
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
@@ -68,7 +68,7 @@ class Launcher:
         run: str,
         tell: Tell,
         asked: asyncio.Event,
-        prepared: Prepared | None = None,
+        prepared: ForkServer | None = None,
         *,
         alone_s: float | None = ALONE_S,
         take: bool = False,
@@ -78,7 +78,7 @@ class Launcher:
         engine: Engine = Inline() if is_inline(topology) else Local(prepared)
         if topology.hosts and not is_inline(topology):
             engine = self._hosts = Hosts(topology, home.folder.parent, self._on_hosts, self._warn)
-        self._keeper = Keeper(home)
+        self._keeper = StateCustodian(home)
         self.run = Run(topology, home, run, engine, tell, self._keeper)
         self._consent = consent
         self._alone_s = alone_s
@@ -112,7 +112,9 @@ class Launcher:
         if newest is None or newest.book is None:
             self.run.curve, self.run.programs = self._home.curve(), client_keys.read(self._home)
             hosts_of = self.run.topology.hosts
-            await self._launch(startup_s, {Place(name, hosts_of[name]).key: why for name, why in found.away.items()})
+            await self._launch(
+                startup_s, {StatePlace(name, hosts_of[name]).key: why for name, why in found.away.items()}
+            )
         else:
             self.run.curve, self.run.programs = self._home.curve(newest.book.curve), newest.book.programs
             client_keys.write(self._home, newest.book.programs)

@@ -16,14 +16,14 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
-from zactor.launchers.forkserver import Gone, Prepared, Variables, end_child, read_at_start, spawn
+from zactor.launchers.forkserver import ForkServer, Gone, Variables, end_child, read_at_start, spawn
 from zactor.launchers.output import Output
 from zactor.live.cow_snapshot import ImageStep
 from zactor.live.faults import ProcessFault
 from zactor.live.listeners import Listeners
 from zactor.live.net.openfiles import first_limit
 from zactor.live.orphans import MARK, Pidfd, end_leftovers
-from zactor.live.process import Assignment, Command, Report, encode_line
+from zactor.live.process import Assignment, Command, ProcessReport, encode_line
 from zactor.live.stamps import Expected
 from zactor.live.world import Book
 from zactor.topology.model import Instance, Topology
@@ -37,7 +37,7 @@ HOST_LOST = -1000
 LOOK_S = 0.5
 """Seconds between two moves of the processes' output into the log."""
 
-OnReport = Callable[[Report], None]
+OnReport = Callable[[ProcessReport], None]
 OnExit = Callable[[int], None]
 """Callbacks of an engine: for each report of a process, and for its exit code."""
 
@@ -75,7 +75,7 @@ class Handle(Protocol):
         """End it now."""
 
 
-class Told(Handle, Protocol):
+class SignalledProcess(Handle, Protocol):
     """A process that is controlled by commands and signals."""
 
     def tell(self, command: Command) -> None:
@@ -168,8 +168,8 @@ class Local(Engine):
     environment has other variables for the start of Python have another prepared process.
     """
 
-    def __init__(self, prepared: Prepared | None = None) -> None:
-        self._prepared: dict[Variables, Prepared] = {} if prepared is None else {frozenset(): prepared}
+    def __init__(self, prepared: ForkServer | None = None) -> None:
+        self._prepared: dict[Variables, ForkServer] = {} if prepared is None else {frozenset(): prepared}
         self._listeners: Listeners | None = None
         self._turn = asyncio.Lock()
         self._marks = (f"{secrets.token_hex(8)}.{number}." for number in itertools.count(1))
@@ -225,7 +225,7 @@ class Local(Engine):
         # An import may depend on the environment, so a process that has its own imports its kinds itself.
         kinds = () if assignment.environment else {each.kind for each in assignment.instances}
         if variables not in self._prepared or self._prepared[variables].is_outdated():
-            self._prepared[variables] = Prepared.spawned(variables)
+            self._prepared[variables] = ForkServer.spawned(variables)
         try:
             return await self._prepared[variables].start(process, mark, streams, kinds)
         except Gone:
@@ -272,7 +272,7 @@ async def until_ended(pid: int) -> None:
         process.close()
 
 
-class Child(Told):
+class Child(SignalledProcess):
     """A process that was started here, and the task that reads its reports."""
 
     def __init__(
@@ -307,7 +307,7 @@ class Child(Told):
             return False
         *lines, self._rest = (self._rest + part).split(b"\n")
         for line in lines:
-            self._on_report(msgspec.json.decode(line, type=Report))
+            self._on_report(msgspec.json.decode(line, type=ProcessReport))
         return True
 
     async def _watch(self) -> None:
@@ -352,3 +352,7 @@ class Child(Told):
         if not self._has_ended:
             with suppress(ProcessLookupError):  # the program has waited for all its children
                 os.kill(self.pid, number)
+
+
+# Names of 0.1.0.
+Told = SignalledProcess

@@ -14,7 +14,7 @@ import msgspec
 from zactor.kernel.stopping import KILLED, UNFINISHED
 from zactor.launchers.local import Handle
 from zactor.live.faults import ProcessFault
-from zactor.live.process import Report
+from zactor.live.process import ProcessReport
 from zactor.live.world import BookEntry
 from zactor.supervision import Restarts, Supervision
 from zactor.topology.model import Instance, Process
@@ -25,10 +25,10 @@ STOP_S = 1.5
 """Seconds for a process to stop before it is killed, if none of its nodes has begun."""
 
 STOPPED_FILE = "stopped.json"
-"""A file in a run's folder, for `down`: the `Outcome` of the run's end, if the stop of a node was cut short."""
+"""A file in a run's folder, for `down`: the `RequestOutcome` of the run's end, if the stop of a node was cut short."""
 
 
-class Outcome(msgspec.Struct):
+class RequestOutcome(msgspec.Struct):
     """The outcome of a request for nodes: for each a word such as `stopped`, or the reason of the failure.
 
     `late`: something failed because the time was over. `cut_short`: the nodes that did not stop in time, and how. A
@@ -48,11 +48,11 @@ class Outcome(msgspec.Struct):
         """Return the nodes that stopped by themselves with work left, and what that was."""
         return {name: text for name, text in self.cut_short.items() if text.startswith(UNFINISHED)}
 
-    def and_then(self, other: Outcome) -> Outcome:
+    def and_then(self, other: RequestOutcome) -> RequestOutcome:
         """Combine the failures of two steps."""
-        return Outcome({}, self.killed() | self.failed | other.failed, self.late or other.late, self.cut_short)
+        return RequestOutcome({}, self.killed() | self.failed | other.failed, self.late or other.late, self.cut_short)
 
-    def with_words(self, words: Mapping[str, str]) -> Outcome:
+    def with_words(self, words: Mapping[str, str]) -> RequestOutcome:
         """Set the word for each node that did not fail, or only had to be killed."""
         killed = self.killed()
         self.failed = killed | self.failed
@@ -107,7 +107,7 @@ class LaunchedProcess:
         self.told = self.did = 0  # numbers of the last faults that it was sent, and that it has
         self.failed: tuple[int, ...] = ()  # the last two incarnations with a failure
         self.has_crashed = False  # the last incarnation ended without a command
-        self.losses = Report("losses")  # of the present incarnation
+        self.losses = ProcessReport("losses")  # of the present incarnation
 
     def policy(self) -> Supervision:
         """The restart policy of the process, which restarts as a whole: the first one that its nodes have."""
@@ -265,3 +265,7 @@ def _too_late(instance: Instance) -> str:
 
 
 Member = LaunchedProcess  # the former name, which programs may import
+
+
+# Names of 0.1.0.
+Outcome = RequestOutcome

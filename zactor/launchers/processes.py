@@ -27,14 +27,14 @@ from zactor.home.folders import Home
 from zactor.home.runfiles import RunFiles
 from zactor.launchers.backup.coordinator import Images
 from zactor.launchers.crash_reports import Reporter
-from zactor.launchers.faults import Faults
+from zactor.launchers.faults import RunFaults
 from zactor.launchers.forkserver import MARKS_FILE, marks_of_environment
 from zactor.launchers.local import HOST_LOST, Engine
 from zactor.launchers.process_state import STOP_S as STOP_S
-from zactor.launchers.process_state import STOPPED_FILE, LaunchedProcess, NodeState, Outcome, how
+from zactor.launchers.process_state import STOPPED_FILE, LaunchedProcess, NodeState, RequestOutcome, how
 from zactor.launchers.stops import Stops
 from zactor.live.logs import Lines
-from zactor.live.process import Assignment, Report
+from zactor.live.process import Assignment, ProcessReport
 from zactor.live.world import Book, BookEntry
 from zactor.supervision import Restarts
 from zactor.topology.following import followed_links
@@ -106,7 +106,7 @@ class Processes:
         self._turn = asyncio.Lock()
         self._members = {process.name: LaunchedProcess(process) for process in topology.processes}
         self._rng = random.Random()  # noqa: S311 - jitter
-        self._faults = Faults(self._until, self._tell, self.say)
+        self._faults = RunFaults(self._until, self._tell, self.say)
         self._stops = Stops(self._until, self._is_away, self._kill)
         self.images = Images(home.state, lambda: self._members.values(), self._until, lambda: self._away)
 
@@ -223,7 +223,7 @@ class Processes:
             self._tell_to_stop(member, "the topology goes down")
         await self._gone()
         await self._stops.close()
-        outcome = Outcome(cut_short=self._cut_short(running))
+        outcome = RequestOutcome(cut_short=self._cut_short(running))
         self.killed = outcome.killed()
         for name, because in outcome.cut_short.items():
             self._tell("node", name, "stopped", because)
@@ -413,7 +413,7 @@ class Processes:
             member.launching.cancel()
             await asyncio.wait((member.launching,))
 
-    def _on_report(self, member: LaunchedProcess, incarnation: int, report: Report) -> None:
+    def _on_report(self, member: LaunchedProcess, incarnation: int, report: ProcessReport) -> None:
         if incarnation != member.incarnation:
             return
         if report.event == "bound":
@@ -434,7 +434,7 @@ class Processes:
             self._on_life(member, report)
         self._changed.set()
 
-    def _on_life(self, member: LaunchedProcess, report: Report) -> None:
+    def _on_life(self, member: LaunchedProcess, report: ProcessReport) -> None:
         before = member.nodes[report.node].state
         member.nodes[report.node].keeps = report.keeps
         if before == report.state == "ready":
@@ -468,7 +468,7 @@ class Processes:
         if incarnation == member.incarnation:
             self._dead_letters.update(member.losses.dead_letters)
             self._lost.update(member.losses.lost)
-            member.losses = Report("losses")
+            member.losses = ProcessReport("losses")
         if incarnation != member.incarnation or member.handle is None:
             pass  # the start was given up
         elif code == HOST_LOST:

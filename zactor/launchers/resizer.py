@@ -1,4 +1,4 @@
-"""The launcher asks the kinds of a run about actors that come and go, as a client of that run (`zactor.replication.resizing`)."""
+"""The launcher asks the kinds of a run about actors that come and go, as a client of that run."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from zactor.errors import Refused, Unhandled, UserError
 from zactor.home.folders import command_name
 from zactor.kernel.cell import Wait
 from zactor.launchers.changes import listing
-from zactor.launchers.process_state import Outcome
+from zactor.launchers.process_state import RequestOutcome
 from zactor.live.world import Book, LiveWorld
 from zactor.message import CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS, Message, Ref
-from zactor.replication.resizing import ROUND_S, LetGo, MayGo, Verdict, Welcome, decide
+from zactor.replication.resizing import ROUND_S, LetGo, MayGo, ResizeVerdict, Welcome, decide
 from zactor.topology.resizes import Resize
 
 ANSWER_NS = 2_000_000_000
@@ -35,7 +35,7 @@ class _Asker(Actor):
     """Represents the launcher in its kernel."""
 
 
-class Asking:
+class Resizer:
     """Asks the kinds of one run. `book` returns the newest book; `note` gets warnings and progress. Call `close`.
 
     It gives up when nothing new was said for `patience_s`. The actors `forced` go even if their kinds do not agree.
@@ -71,7 +71,7 @@ class Asking:
             if verdict.text:
                 self._note(verdict.text)
 
-    async def let_go(self, resizes: Mapping[str, Resize]) -> Outcome:
+    async def let_go(self, resizes: Mapping[str, Resize]) -> RequestOutcome:
         """Have kinds remove or drain the actors that go. After a failure all of them count as failed."""
         for node, (going, _) in resizes.items():
             if not going or node in self._unwilling:
@@ -82,14 +82,14 @@ class Asking:
             elif not self._is_forced(node, going, verdict):
                 because = f"it goes on, since {node} has not let {listing(going)} go: {verdict.text}"
                 failed = {name: because for resize in resizes.values() for name in resize.going}
-                return Outcome(failed=failed, late=verdict.word != "no")
-        return Outcome()
+                return RequestOutcome(failed=failed, late=verdict.word != "no")
+        return RequestOutcome()
 
-    async def welcome(self, coming: Mapping[str, Collection[str]]) -> Outcome:
+    async def welcome(self, coming: Mapping[str, Collection[str]]) -> RequestOutcome:
         """Have the kinds of these nodes take in actors. One that is not taken in counts as failed."""
-        outcome = Outcome()
+        outcome = RequestOutcome()
         for node, names in coming.items():
-            verdict = await self._poll(node, Welcome(coming=tuple(names))) if names else Verdict("yes")
+            verdict = await self._poll(node, Welcome(coming=tuple(names))) if names else ResizeVerdict("yes")
             if verdict.word != "yes":
                 outcome.failed |= dict.fromkeys(names, f"it runs, and {node} has not taken it in: {verdict.text}")
                 outcome.late |= verdict.word != "no"
@@ -97,14 +97,14 @@ class Asking:
                 self._note(verdict.text)
         return outcome
 
-    def _is_forced(self, node: str, going: Collection[str], verdict: Verdict) -> bool:
+    def _is_forced(self, node: str, going: Collection[str], verdict: ResizeVerdict) -> bool:
         if not all(name in self._forced for name in going):
             return False
         self._unwilling.add(node)
         self._note(f"{listing(going)}: discarded, though {node} does not agree: {verdict.text}")
         return True
 
-    async def _poll(self, node: str, message: Message[Verdict]) -> Verdict:
+    async def _poll(self, node: str, message: Message[ResizeVerdict]) -> ResizeVerdict:
         """Ask the replicas of a node until they agree or refuse. Returns `wait` or `pass` when the patience is over."""
         loop = asyncio.get_running_loop()
         heard: set[str] = set()
@@ -112,7 +112,7 @@ class Asking:
         while True:
             replicas = self._replicas(node)
             if all(because == STOPPED for because in replicas.values()):
-                return Verdict("pass", f"{node} does not run; start it with: {command_name()} start {node}")
+                return ResizeVerdict("pass", f"{node} does not run; start it with: {command_name()} start {node}")
             answers = await asyncio.gather(*(self._ask(name, because, message) for name, because in replicas.items()))
             verdict = decide(dict(zip(replicas, answers, strict=True)))
             if verdict.word == "wait" and verdict.text not in heard:
@@ -125,9 +125,9 @@ class Asking:
                 return verdict
             await asyncio.sleep(ROUND_S)
 
-    async def _ask(self, name: str, because: str, message: Message[Verdict]) -> Verdict:
+    async def _ask(self, name: str, because: str, message: Message[ResizeVerdict]) -> ResizeVerdict:
         if because:
-            return Verdict("pass", because)
+            return ResizeVerdict("pass", because)
         kernel = self._joined().kernel
         answered = asyncio.Event()
         wait: Wait = kernel.ask(kernel.cells[self._name], Ref(name), message, ANSWER_NS)
@@ -136,11 +136,11 @@ class Asking:
             await answered.wait()
         answer: Any = wait.value
         if wait.error is None:
-            return answer if isinstance(answer, Verdict) else Verdict("no", f"it answers {answer!r}")
+            return answer if isinstance(answer, ResizeVerdict) else ResizeVerdict("no", f"it answers {answer!r}")
         if isinstance(wait.error, Unhandled):
             mend = f"if its code is older than its file, call: {command_name()} restart {name}"
-            return Verdict("no", f"it has no handler for {type(message).__name__}; {mend}")
-        return Verdict("no" if isinstance(wait.error, Refused) else "pass", str(wait.error))
+            return ResizeVerdict("no", f"it has no handler for {type(message).__name__}; {mend}")
+        return ResizeVerdict("no" if isinstance(wait.error, Refused) else "pass", str(wait.error))
 
     def _joined(self) -> LiveWorld:
         book = self._book()

@@ -16,10 +16,10 @@ import msgspec
 from zactor.errors import UserError
 from zactor.home.folders import Busy as Busy
 from zactor.home.folders import Home, command_name
-from zactor.launchers.changes import Change, check_hosts, check_moves, differences, renumbered
-from zactor.launchers.changing import Changing, Step
+from zactor.launchers.changes import NodeChange, check_hosts, check_moves, differences, renumbered
+from zactor.launchers.changing import ChangeStep, Changing
 from zactor.launchers.local import Engine
-from zactor.launchers.process_state import LaunchedProcess, Outcome
+from zactor.launchers.process_state import LaunchedProcess, RequestOutcome
 from zactor.launchers.processes import LAUNCHER as LAUNCHER
 from zactor.launchers.processes import LOG as LOG
 from zactor.launchers.processes import STARTUP_S as STARTUP_S
@@ -28,10 +28,10 @@ from zactor.launchers.processes import Processes
 from zactor.launchers.processes import StartFailed as StartFailed
 from zactor.launchers.processes import Tell as Tell
 from zactor.launchers.processes import file_stem as file_stem
-from zactor.launchers.state.custodian import Keeper
-from zactor.launchers.state.memory import NO_CONSENT, Consent, Place
+from zactor.launchers.state.custodian import StateCustodian
+from zactor.launchers.state.memory import NO_CONSENT, Consent, StatePlace
 from zactor.live.faults import ProcessFault
-from zactor.live.process import Assignment, Report
+from zactor.live.process import Assignment, ProcessReport
 from zactor.live.world import Book
 from zactor.supervision import Restarts
 from zactor.topology.model import Process, Topology
@@ -48,7 +48,7 @@ class Run(Processes):
     """
 
     def __init__(
-        self, topology: Topology, home: Home, run: str, engine: Engine, tell: Tell, keeper: Keeper | None = None
+        self, topology: Topology, home: Home, run: str, engine: Engine, tell: Tell, keeper: StateCustodian | None = None
     ) -> None:
         super().__init__(topology, home, run, engine, tell)
         self.keeper = keeper
@@ -68,9 +68,13 @@ class Run(Processes):
     def away(self) -> dict[str, str]:
         """The places whose hosts do not answer, by their keys, each with the reason."""
         hosts = self._topology.hosts
-        return {Place(name, hosts[name]).key: f"host {name} does not answer" for name in self._away if name in hosts}
+        return {
+            StatePlace(name, hosts[name]).key: f"host {name} does not answer" for name in self._away if name in hosts
+        }
 
-    async def start_nodes(self, names: Collection[str], timeout_s: float, renewed: Collection[Process] = ()) -> Outcome:
+    async def start_nodes(
+        self, names: Collection[str], timeout_s: float, renewed: Collection[Process] = ()
+    ) -> RequestOutcome:
         """Start nodes that do not run, and wait until they are ready. Their processes' restarts count from 0 again."""
         async with self._one_at_a_time(timeout_s) as deadline_s:
             self._check_held_back(names)
@@ -79,7 +83,7 @@ class Run(Processes):
             words = {name: "runs already" if nodes[name].runs else "started" for name in names}
             return (await self._start(names, deadline_s)).with_words(words)
 
-    async def stop_nodes(self, names: Collection[str], because: str, timeout_s: float) -> Outcome:
+    async def stop_nodes(self, names: Collection[str], because: str, timeout_s: float) -> RequestOutcome:
         """Stop nodes in order. They stay stopped until somebody starts them."""
         async with self._one_at_a_time(timeout_s) as deadline_s:
             stopped = await self._stop(dict.fromkeys(names, because), (), deadline_s)
@@ -87,7 +91,7 @@ class Run(Processes):
 
     async def restart_nodes(
         self, names: Collection[str], because: str, timeout_s: float, renewed: Collection[Process] = ()
-    ) -> Outcome:
+    ) -> RequestOutcome:
         """Stop nodes in order, and start their next incarnations."""
         async with self._one_at_a_time(timeout_s) as deadline_s:
             self._check_held_back(names)
@@ -96,13 +100,13 @@ class Run(Processes):
             started = await self._start([name for name in names if name not in stopped.failed], deadline_s)
             return stopped.and_then(started).with_words(dict.fromkeys(names, "restarted"))
 
-    async def kill_nodes(self, names: Collection[str], because: str, timeout_s: float) -> Outcome:
+    async def kill_nodes(self, names: Collection[str], because: str, timeout_s: float) -> RequestOutcome:
         """Kill the processes of nodes, and wait until they have ended. Their policies decide about restarts."""
         async with self._one_at_a_time(timeout_s) as deadline_s:
             homes = self._homes(names)
             killed = {member: member.handle for member in homes.values() if member.handle is not None}
             words = {name: member.killed(name) for name, member in homes.items() if member in killed}
-            outcome = Outcome(failed={name: homes[name].not_killed() for name in names if name not in words})
+            outcome = RequestOutcome(failed={name: homes[name].not_killed() for name in names if name not in words})
             for member, handle in killed.items():
                 member.because = because
                 handle.kill()
@@ -116,11 +120,13 @@ class Run(Processes):
 
     async def begin_fault(
         self, fault: ProcessFault, names: Collection[str], for_s: float, timeout_s: float, because: str
-    ) -> Outcome:
+    ) -> RequestOutcome:
         """Cause a fault in the processes of nodes for `for_s`, or with 0 until it is undone."""
         return await self._faults.begin(fault, self._homes(names), for_s, timeout_s, because)
 
-    async def end_faults(self, names: Collection[str], only: str | None, timeout_s: float, because: str) -> Outcome:
+    async def end_faults(
+        self, names: Collection[str], only: str | None, timeout_s: float, because: str
+    ) -> RequestOutcome:
         """Undo all faults of the processes of nodes, or `only` one kind of them."""
         return await self._faults.end(self._homes(names), only, timeout_s, because)
 
@@ -138,7 +144,7 @@ class Run(Processes):
         ]
 
     # --- changes of the topology
-    def plan(self, wanted: Topology) -> list[Change]:
+    def plan(self, wanted: Topology) -> list[NodeChange]:
         """Return the differences of another topology. Raises `UserError` for one that this run cannot become."""
         if self.keeper is None:
             check_moves(self._topology, wanted, [name for name, node in self.nodes.items() if node.keeps])
@@ -153,7 +159,7 @@ class Run(Processes):
 
     async def preview(
         self, wanted: Topology, timeout_s: float, consent: Consent = NO_CONSENT
-    ) -> tuple[list[Change], list[str]]:
+    ) -> tuple[list[NodeChange], list[str]]:
         """Return the changes that `change` would make, and notes about state. Raises what that would."""
         notes: list[str] = []
         async with Changing(self, wanted, consent, timeout_s, notes.append) as changing:
@@ -163,11 +169,11 @@ class Run(Processes):
     async def change(
         self,
         wanted: Topology,
-        show: Callable[[list[Change]], None],
+        show: Callable[[list[NodeChange]], None],
         timeout_s: float,
         consent: Consent = NO_CONSENT,
         note: Callable[[str], None] = lambda _text: None,
-    ) -> Outcome:
+    ) -> RequestOutcome:
         """Change to another topology: nodes are started, stopped and restarted as needed, all others go on.
 
         `show` is called with the changes before they are made, `note` with what happens to state. Raises `UserError`
@@ -188,7 +194,7 @@ class Run(Processes):
 
     async def finish_launch(
         self, wanted: Topology, resizes: Mapping[str, Resize], forced: Collection[str], timeout_s: float
-    ) -> Outcome:
+    ) -> RequestOutcome:
         """Tell kinds of the actors that come and go since the last run. Raises `UserError` if they refuse."""
         changing = Changing(self, wanted, NO_CONSENT, timeout_s, self.note, forced)
         async with self._one_at_a_time(timeout_s), changing:
@@ -202,7 +208,7 @@ class Run(Processes):
         """Use another topology from the start. Nothing runs yet."""
         self._install(self._renumbered(topology))
 
-    async def take_step(self, step: Step, timeout_s: float, released: Collection[str] = ()) -> Outcome:
+    async def take_step(self, step: ChangeStep, timeout_s: float, released: Collection[str] = ()) -> RequestOutcome:
         """Stop nodes, move their states, and start nodes, while this change has the turn. Raises `UserError`."""
         loop, wanted = asyncio.get_running_loop(), self._renumbered(step.topology)
         if step.stops and self.images.is_busy:
@@ -229,7 +235,9 @@ class Run(Processes):
             self.keeper.flush()
         return stopped.and_then(started)
 
-    async def _move_state(self, step: Step, stopped: Outcome, ran: Collection[str], timeout_s: float) -> None:
+    async def _move_state(
+        self, step: ChangeStep, stopped: RequestOutcome, ran: Collection[str], timeout_s: float
+    ) -> None:
         """Carry out the plan for the states. If that fails, start those nodes again whose state is where it was."""
         if self.keeper is None:
             return
@@ -264,7 +272,7 @@ class Run(Processes):
         expected = self.keeper.expected(member.process, assignment.instances, self._topology)
         return msgspec.structs.replace(assignment, expected=expected)
 
-    def _on_report(self, member: LaunchedProcess, incarnation: int, report: Report) -> None:
+    def _on_report(self, member: LaunchedProcess, incarnation: int, report: ProcessReport) -> None:
         if self.keeper is not None and incarnation == member.incarnation:
             if (stamped := report.stamped) is not None:
                 owner = member.nodes[stamped.folder].instance if stamped.folder in member.nodes else None
@@ -291,10 +299,10 @@ class Run(Processes):
         finally:
             self._turn.release()
 
-    async def _start(self, names: Iterable[str], deadline_s: float) -> Outcome:
+    async def _start(self, names: Iterable[str], deadline_s: float) -> RequestOutcome:
         """Start nodes that do not run, and wait until each is ready or has failed."""
         homes = self._homes(names)
-        outcome = Outcome()
+        outcome = RequestOutcome()
         try:
             async with asyncio.timeout_at(deadline_s):
                 await self._until(
@@ -332,11 +340,11 @@ class Run(Processes):
             else:
                 member.handle.start_node(instance, self.keeper.expected(member.process, [instance], self._topology))
 
-    async def _stop(self, reasons: Mapping[str, str], returning: Collection[str], deadline_s: float) -> Outcome:
+    async def _stop(self, reasons: Mapping[str, str], returning: Collection[str], deadline_s: float) -> RequestOutcome:
         """Stop nodes, each for its reason. For others, `returning` nodes have crashed, and so will come back."""
         homes = self._homes(reasons)
         running = [name for name, member in homes.items() if member.nodes[name].state != "stopped"]
-        outcome = Outcome()
+        outcome = RequestOutcome()
         try:
             async with asyncio.timeout_at(deadline_s):
                 for member in filter(self._is_away, homes.values()):

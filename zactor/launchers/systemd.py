@@ -75,7 +75,7 @@ def environment_of(topology: Topology) -> str:
     return f"zactor-{topology.name}.env"
 
 
-class Service:
+class SystemdService:
     """The service of a topology whose state is below `folder`. `user` is "" for a unit of the user's own.
 
     `variables` are those that the topology and its code take from this environment. They may be secret, so they go into

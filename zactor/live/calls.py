@@ -22,7 +22,7 @@ class CallCancelled(ZactorError):
     """A coroutine of `self.call` was cancelled by its library."""
 
 
-class Calls:
+class LibraryCalls:
     """The coroutines and threads of one world. `complete(token, value, error)` gets their results."""
 
     def __init__(self, complete: Callable[[int, Any, BaseException | None], None]) -> None:

@@ -1,10 +1,10 @@
 """Images of a state folder: its files as they were at one moment, read while nodes go on changing them.
 
 The moment itself costs nothing, whatever the size of the state. From then on the process keeps the old content of a
-file before it changes it (`Keeper`): the file gets a second name, a hard link, and bytes that are overwritten go into a
-log. The reader of the image (`Image`) reads a file as it is now, and that log afterwards: a file that is not in the log
-has not changed. The log and the links are in a folder beside the files, which is removed when the image is not needed
-any more.
+file before it changes it (`FolderSnapshot`): the file gets a second name, a hard link, and bytes that are overwritten
+go into a log. The reader of the image (`Image`) reads a file as it is now, and that log afterwards: a file that is not
+in the log has not changed. The log and the links are in a folder beside the files, which is removed when the image is
+not needed any more.
 """
 
 from __future__ import annotations
@@ -116,7 +116,7 @@ class _Log:
             os.close(self._handle)
 
 
-class Keeper:
+class FolderSnapshot:
     """Keeps the old content of the files of one folder, as of the moment of an image, before each change.
 
     A restarted process continues the log of the last one. `trouble` is called once with the reason if that is
@@ -302,3 +302,7 @@ def forget_all_images(state: Path, before: int = sys.maxsize) -> None:
         if IMAGES in folders:
             folders.remove(IMAGES)
             forget_images(Path(folder), before)
+
+
+# Names of 0.1.0.
+Keeper = FolderSnapshot

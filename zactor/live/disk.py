@@ -26,7 +26,7 @@ from time import monotonic
 from typing import Any
 
 from zactor.errors import DiskFailed, DiskFull
-from zactor.live.cow_snapshot import Keeper, forget_images
+from zactor.live.cow_snapshot import FolderSnapshot, forget_images
 from zactor.storage.atomic import make_folders, sync
 from zactor.world import (
     Append,
@@ -69,10 +69,10 @@ READ = os.O_RDONLY | os.O_CLOEXEC
 THREADS = 4
 
 Complete = Callable[[int, Any, BaseException | None], None]
-Job = tuple["Folder", int, DiskOperation, Callable[[], Any]]
+Job = tuple["LiveFolder", int, DiskOperation, Callable[[], Any]]
 
 
-class Disk:
+class LiveDisk:
     """The folders below `root`. `prepare(folder, path)` is called once before a folder is first used.
 
     `trouble` is called with the reason if the present image of them is lost.
@@ -90,7 +90,7 @@ class Disk:
         self._prepare = prepare
         self._trouble = trouble
         self._loop = asyncio.get_running_loop()
-        self._folders: dict[str, Folder] = {}
+        self._folders: dict[str, LiveFolder] = {}
         self._closed = False
         self.late_s = 0.0  # a fault: each sync takes this much longer
         self._wary_until_s = float("inf")  # until then every sync goes to a thread, as the first one does
@@ -100,7 +100,7 @@ class Disk:
         self._threads: list[Thread] = []
         self._image = 0  # the number of the present one
         self._held: asyncio.TimerHandle | None = None  # while the disk stands still
-        self._unsettled: set[Folder] = set()  # folders with operations under way at the moment of the image
+        self._unsettled: set[LiveFolder] = set()  # folders with operations under way at the moment of the image
         self._settled: Callable[[], None] = lambda: None
 
     def begin(self, token: int, operation: DiskOperation) -> None:
@@ -108,7 +108,7 @@ class Disk:
         folder = self._folders.get(operation.folder)
         if folder is None:
             path = self._root / operation.folder
-            folder = self._folders[operation.folder] = Folder(path, partial(self._open, operation.folder, path))
+            folder = self._folders[operation.folder] = LiveFolder(path, partial(self._open, operation.folder, path))
             folder.keeper = self._keeper(path)
         is_quick = self._is_quick(operation, folder.unsynced_bytes)
         if isinstance(operation, Append | Write):
@@ -150,7 +150,7 @@ class Disk:
         is_small = isinstance(operation, Sync) and unsynced_bytes <= INLINE_SYNC_BYTES
         return is_small and not self.late_s and monotonic() >= self._wary_until_s
 
-    def _work_of(self, folder: Folder, operation: DiskOperation) -> Callable[[], Any]:
+    def _work_of(self, folder: LiveFolder, operation: DiskOperation) -> Callable[[], Any]:
         if isinstance(operation, Sync):
             return partial(self._sync, folder.begin_sync(operation))
         return partial(folder.perform, operation)
@@ -164,7 +164,7 @@ class Disk:
         ended_s = monotonic()
         self._wary_until_s = ended_s + WARY * (ended_s - began_s) ** 2
 
-    def _advance(self, folder: Folder) -> None:
+    def _advance(self, folder: LiveFolder) -> None:
         while folder.queue and not folder.busy and not self._closed and self._held is None:
             token, operation = folder.queue.popleft()
             folder.busy = not isinstance(operation, Sync)
@@ -188,7 +188,7 @@ class Disk:
                 self._loop.call_soon_threadsafe(self._done, folder, token, operation, result)
 
     def _done(
-        self, folder: Folder, token: int, operation: DiskOperation, result: tuple[Any, BaseException | None]
+        self, folder: LiveFolder, token: int, operation: DiskOperation, result: tuple[Any, BaseException | None]
     ) -> None:
         if self._closed:
             return
@@ -231,14 +231,14 @@ class Disk:
         if not self._unsettled:
             settled()
 
-    def _keeper(self, path: Path) -> Keeper | None:
-        return Keeper(path, self._image, self._lose_image) if self._image and self._held is None else None
+    def _keeper(self, path: Path) -> FolderSnapshot | None:
+        return FolderSnapshot(path, self._image, self._lose_image) if self._image and self._held is None else None
 
     def _lose_image(self, because: str) -> None:
         """Report, from any thread, that the image is lost. The change that caused it completes after this report."""
         self._loop.call_soon_threadsafe(self._trouble, because)
 
-    def _settle(self, folder: Folder) -> None:
+    def _settle(self, folder: LiveFolder) -> None:
         if folder in self._unsettled:
             self._unsettled.remove(folder)
             if not self._unsettled:
@@ -259,7 +259,7 @@ class Disk:
             folder.close()
 
 
-def _attempt(folder: Folder, operation: DiskOperation, work: Callable[[], Any]) -> tuple[Any, BaseException | None]:
+def _attempt(folder: LiveFolder, operation: DiskOperation, work: Callable[[], Any]) -> tuple[Any, BaseException | None]:
     try:
         return work(), None
     except OSError as error:
@@ -274,14 +274,14 @@ def _attempt(folder: Folder, operation: DiskOperation, work: Callable[[], Any]) 
         return None, error
 
 
-class Folder:
+class LiveFolder:
     """One node's folder. Its files stay open while they are used. All operations except `Sync` run one at a time."""
 
     def __init__(self, path: Path, prepare: Callable[[], None]) -> None:
         self.path = path
         self.busy = False
         self.queue: deque[tuple[int, DiskOperation]] = deque()
-        self.keeper: Keeper | None = None  # while there is an image of the folder
+        self.keeper: FolderSnapshot | None = None  # while there is an image of the folder
         self._prepare: Callable[[], None] | None = prepare
         self._files: OrderedDict[str, int] = OrderedDict()
         self.unsynced_bytes = 0
@@ -540,3 +540,8 @@ def _close_all(handles: list[int]) -> None:
 
 def _raise(error: OSError) -> None:
     raise error
+
+
+# Names of 0.1.0.
+Disk = LiveDisk
+Folder = LiveFolder

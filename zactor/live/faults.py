@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Literal
 
 import msgspec
 
-from zactor.kernel.wire import Route
+from zactor.kernel.wire import ConnectionRoute
 from zactor.live.net.sockets import RETRY_S
 from zactor.units import format_duration
 
@@ -66,7 +66,7 @@ class ProcessFault(msgspec.Struct, frozen=True, omit_defaults=True):
         return (process in self.others) != self.all_but
 
 
-class Faults:
+class ProcessFaults:
     """The present faults of one process."""
 
     def __init__(self, world: LiveWorld) -> None:
@@ -167,5 +167,9 @@ class Faults:
 
 def _process_of(name: str) -> str:
     """Return the process of a source. `name` may also be that of a process."""
-    route = Route.parse(name)
+    route = ConnectionRoute.parse(name)
     return name if route is None else route.process
+
+
+# Names of 0.1.0.
+Faults = ProcessFaults

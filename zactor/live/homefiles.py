@@ -1,8 +1,8 @@
 """The homes of durable actors as files on this computer, for commands that move, rename and discard their states.
 
-Nothing here changes a home that exists (`zactor.durability.migration`). A change is a new home that no process has, which
-lists its actors with a higher generation, and appears by one rename. The actor's process then takes the state from
-there, as it does from another process. A home lists an actor that has left with an empty state.
+Nothing here changes a home that exists (`zactor.durability.migration`). A change is a new home that no process has,
+which lists its actors with a higher generation, and appears by one rename. The actor's process then takes the state
+from there, as it does from another process. A home lists an actor that has left with an empty state.
 """
 
 from __future__ import annotations

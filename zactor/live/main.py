@@ -27,7 +27,7 @@ from zactor.live.exit import NodeEnding
 from zactor.live.loop import NodeLoop
 from zactor.live.net.openfiles import first_limit
 from zactor.live.orphans import MARK, end_leftovers
-from zactor.live.process import Assignment, Command, NodeProcess, Report, calm_allocator, die_with_parent
+from zactor.live.process import Assignment, Command, NodeProcess, ProcessReport, calm_allocator, die_with_parent
 from zactor.live.subprocesses import ScriptLimit, ignore_interrupts
 
 EXIT_FAILED = 1
@@ -62,7 +62,7 @@ class Pipes:
         self._rest = b""
         self._stopped = asyncio.Event()
 
-    def report(self, report: Report) -> None:
+    def report(self, report: ProcessReport) -> None:
         """Send a report to the launcher, if it still listens."""
         with contextlib.suppress(BrokenPipeError):
             os.write(self._reports, report.line())
@@ -142,7 +142,7 @@ async def _serve(pipes: Pipes, host: NodeProcess, loop: NodeLoop) -> int:
     ended.cancel()
     await _end_tasks()
     if host.failure is not None:
-        pipes.report(Report("failed", because=host.failure))
+        pipes.report(ProcessReport("failed", because=host.failure))
         return EXIT_ENDED
     return 0
 
@@ -166,7 +166,7 @@ async def _run(pipes: Pipes, assignment: Assignment, loop: NodeLoop, ending: Nod
         host = NodeProcess(assignment, pipes.report)
         endpoint = host.bind()
     except (UserError, TypeError, OSError) as error:
-        pipes.report(Report("failed", because=str(error)))
+        pipes.report(ProcessReport("failed", because=str(error)))
         return EXIT_USAGE, _print
     kernel = host.world.kernel
     collector = Collector(lambda: kernel.sequence + kernel.received + kernel.waits.token + len(kernel.cells))
@@ -174,7 +174,7 @@ async def _run(pipes: Pipes, assignment: Assignment, loop: NodeLoop, ending: Nod
     ending.remember()
     collector.begin()
     host.looked = collector.look
-    pipes.report(Report("bound", endpoint=endpoint))
+    pipes.report(ProcessReport("bound", endpoint=endpoint))
     code = await _serve(pipes, host, loop)
     return code, _print if code else host.report_unfinished
 

@@ -20,8 +20,8 @@ from typing import Any
 import zmq
 
 from zactor.errors import Refused, UserError
-from zactor.live.datagrams import UdpPort
-from zactor.live.net.openfiles import PLENTY, Door, is_full, listen, raise_limit
+from zactor.live.datagrams import LiveUdpPort
+from zactor.live.net.openfiles import PLENTY, AcceptLimiter, is_full, listen, raise_limit
 from zactor.live.net.tcp import BORROWED_BYTES, MORE, NOBLOCK, SNDMORE, Socket
 from zactor.live.net.tcp_monitor import EVENTS, POLLIN, Bare, Monitor
 from zactor.message import MESSAGE_SIZE_MAX
@@ -55,7 +55,7 @@ class Ports:
     def __init__(self, complete: Complete) -> None:
         self._complete = complete
         self._context: zmq.Context[Socket] | None = None
-        self._ports: dict[str, _Port | UdpPort] = {}
+        self._ports: dict[str, _Port | LiveUdpPort] = {}
         self._opening: dict[int, asyncio.TimerHandle] = {}
 
     def begin(self, token: int, operation: PortOperation) -> None:
@@ -92,9 +92,9 @@ class Ports:
             self._ports[operation.folder] = port
             self._complete(token, port.address, None)
 
-    def _opened(self, operation: Listen) -> _Port | UdpPort:
+    def _opened(self, operation: Listen) -> _Port | LiveUdpPort:
         if operation.address.startswith("udp://"):
-            return UdpPort(operation.address, self._complete, has_stamps=operation.has_stamps)
+            return LiveUdpPort(operation.address, self._complete, has_stamps=operation.has_stamps)
         self._context = self._context or zmq.Context(1)
         if isinstance(operation, ListenAs):
             kind = zmq.PUB if operation.socket == "PUB" else zmq.SUB
@@ -260,7 +260,7 @@ class _Place:
     def __init__(self, path: str) -> None:
         self._path = Path(path)
         self._file: tuple[int, int] | None = None
-        self._door: Door | None = None
+        self._door: AcceptLimiter | None = None
         if path[0] == "@":  # an abstract name, which is no file, as libzmq writes it
             self.descriptor = listen(f"\0{path[1:]}").detach()
             return
@@ -269,7 +269,7 @@ class _Place:
         listening = listen(path)
         self._file = _identity(path)
         if raise_limit() < PLENTY:
-            self._door = Door(is_full)
+            self._door = AcceptLimiter(is_full)
             self.descriptor = self._door.guard(self._path, listening)
             self._door.start()
         else:

@@ -7,8 +7,8 @@ thread, no loop and no socket of ZeroMQ, so a fork can break nothing.
 
 A new process is a child of the launcher, which adopts it: the launcher waits for it, it dies with the launcher, and it
 does not notice when the prepared process ends. When the launcher was killed, no other process is there to end the
-programs that those processes had started: the prepared process does that last. See `zactor.launchers.forkserver` for the
-launcher's side.
+programs that those processes had started: the prepared process does that last. See `zactor.launchers.forkserver` for
+the launcher's side.
 """
 
 from __future__ import annotations

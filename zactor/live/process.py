@@ -110,7 +110,7 @@ class Command(msgspec.Struct, frozen=True, omit_defaults=True):
     expected: dict[str, Expected] = {}  # with `start_node`
 
 
-class Report(msgspec.Struct, frozen=True, omit_defaults=True):
+class ProcessReport(msgspec.Struct, frozen=True, omit_defaults=True):
     """A line to the launcher: `bound` with the endpoint, `life` of a node, `failed`, `faults` are set, or a step of an
     `image`.
 
@@ -138,7 +138,7 @@ class Report(msgspec.Struct, frozen=True, omit_defaults=True):
 class NodeProcess:
     """The nodes of one process. Raises UserError for a kind, a setting or a state folder that is wrong."""
 
-    def __init__(self, assignment: Assignment, report: Callable[[Report], None]) -> None:
+    def __init__(self, assignment: Assignment, report: Callable[[ProcessReport], None]) -> None:
         os.environ.update(assignment.environment)  # before a kind is imported
         if assignment.directory:
             os.chdir(assignment.directory)
@@ -149,7 +149,7 @@ class NodeProcess:
         self._ended = asyncio.Event()
         self._all_stopped = asyncio.Event()
         self._running: set[str] = set()
-        self._last_report: list[Report] | None = None  # a list from the start of `stop` on
+        self._last_report: list[ProcessReport] | None = None  # a list from the start of `stop` on
         self.looked: Callable[[], None] = lambda: None  # called each second
         self.progressed: Callable[[], None] = lambda: None  # called when a node has stopped
         self._recorder: Recorder | None = None
@@ -192,7 +192,7 @@ class NodeProcess:
         for instance in instances:
             self._add(instance)
         self._record()
-        self._losses = Report("losses")
+        self._losses = ProcessReport("losses")
         self.world.kernel.ledger.is_on, self.world.kernel.ledger.logged = True, self._report_losses
         self._lookout = Lookout(self.world.kernel, Path(assignment.state))
         self._looking = self._loop.call_later(LOOK_S, self._look)
@@ -210,13 +210,13 @@ class NodeProcess:
         """Tell the launcher that a crash report is due."""
         if self.world.has_crash:
             self.world.has_crash = False
-            self._report(Report("crash"))
+            self._report(ProcessReport("crash"))
 
     def _report_losses(self) -> None:
         """Tell the launcher what the log has, so that `ps` still counts it when this process has ended."""
         kernel = self.world.kernel
         dead = {reason: count for reason, count in kernel.dead.items() if reason != TAKEN_BACK}
-        losses = Report("losses", dead_letters=dead, lost=dict(kernel.peers.lost_messages))
+        losses = ProcessReport("losses", dead_letters=dead, lost=dict(kernel.peers.lost_messages))
         if losses != self._losses:
             self._losses = losses
             self._report(losses)
@@ -269,14 +269,14 @@ class NodeProcess:
         except StateMissing as problem:
             self._missing = self._missing or str(problem)
             if len(self._assignment.instances) > 1:
-                self._report(Report("life", node=instance.name, state="stopped", because=str(problem)))
+                self._report(ProcessReport("life", node=instance.name, state="stopped", because=str(problem)))
             return False
         return True
 
     def _stamped(self, stamped: Stamped) -> None:
         """Report a stamp, from any thread."""
         if threading.get_ident() == self._thread:
-            self._report(Report("stamp", stamped=stamped))
+            self._report(ProcessReport("stamp", stamped=stamped))
             return
         with contextlib.suppress(RuntimeError):  # the loop is closed: the process ends
             self._loop.call_soon_threadsafe(self._stamped, stamped)
@@ -311,7 +311,7 @@ class NodeProcess:
         self._keeping.add(node)
         cell = self.world.kernel.cells.get(node)
         if cell is not None and cell.state == "ready":
-            self._report(Report("life", node=node, state="ready", keeps=True))
+            self._report(ProcessReport("life", node=node, state="ready", keeps=True))
 
     def _observe(self, node: str, state: str, because: str) -> None:
         if state == "failed":
@@ -319,7 +319,7 @@ class NodeProcess:
             self._ended.set()
         if node not in self._instances:
             return
-        report = Report("life", node=node, state=state, because=because, keeps=node in self._keeping)
+        report = ProcessReport("life", node=node, state=state, because=because, keeps=node in self._keeping)
         if state == "stopped":
             self._stamps.release(node)
             self._running.discard(node)
@@ -356,7 +356,7 @@ class NodeProcess:
             self._check_state(instance)
             self._add(instance)
         except (UserError, TypeError, ValueError, OSError) as problem:
-            self._report(Report("life", node=instance.name, state="stopped", because=str(problem), keeps=True))
+            self._report(ProcessReport("life", node=instance.name, state="stopped", because=str(problem), keeps=True))
             return
         if self._started:
             self.world.kernel.life.start_node(self.world.kernel.cells[instance.name])
@@ -368,7 +368,7 @@ class NodeProcess:
     def use_faults(self, faults: tuple[ProcessFault, ...], number: int, because: str) -> None:
         """Set the faults, and report that."""
         self.world.use_faults(faults, because)
-        self._report(Report("faults", number=number))
+        self._report(ProcessReport("faults", number=number))
 
     def use_image(self, step: ImageStep) -> None:
         """Do a step of an image of the state: see `zactor.live.cow_snapshot`."""
@@ -377,19 +377,19 @@ class NodeProcess:
         if step.do == "end":
             if number == self._image:
                 disk.use_image(0)
-            self._report(Report("image", number=number, state="ended"))
+            self._report(ProcessReport("image", number=number, state="ended"))
             return
         self._image = number
         if step.do == "hold":
             disk.hold(number)
-            self._report(Report("image", number=number, state="held"))
+            self._report(ProcessReport("image", number=number, state="held"))
         elif step.do == "take" and not disk.is_held(number):
             self._lose_image("its disk could not stand still for so long")
         else:
-            disk.use_image(number, lambda: self._report(Report("image", number=number, state="taken")))
+            disk.use_image(number, lambda: self._report(ProcessReport("image", number=number, state="taken")))
 
     def _lose_image(self, because: str) -> None:
-        self._report(Report("image", number=self._image, state="lost", because=because))
+        self._report(ProcessReport("image", number=self._image, state="lost", because=because))
 
     @property
     def stop_timeout_s(self) -> float:
@@ -400,7 +400,9 @@ class NodeProcess:
         """Report work that the end of the process has cut short, under the name of its first node."""
         for node in list(self._instances)[:1]:
             self._report(
-                Report("life", node=node, state="stopped", because=UNFINISHED + what, keeps=node in self._keeping)
+                ProcessReport(
+                    "life", node=node, state="stopped", because=UNFINISHED + what, keeps=node in self._keeping
+                )
             )
 
     async def ended(self) -> None:
@@ -478,3 +480,7 @@ def encode_line(value: Any) -> bytes:
 
 
 Host = NodeProcess  # the former name, which programs may import
+
+
+# Names of 0.1.0.
+Report = ProcessReport

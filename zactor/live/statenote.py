@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 
 from zactor.errors import UserError
-from zactor.live.disk import Folder
+from zactor.live.disk import LiveFolder
 from zactor.storage.atomic import make_folders, sync, write_whole
 from zactor.storage.setbacks import SETBACK, Setback
 from zactor.storage.statefolder import STATE_FORMAT, STATE_NOTE, StateNote, carry_out, noting, parse_note
@@ -71,7 +71,7 @@ def _is_of_a_replica(path: Path) -> bool:
 def prepare_folder(folder: Path, node: str, kind: str, cluster: str) -> None:
     """Create a node's state folder with its note, before anything else is written there. Raises OSError."""
     make_folders(folder)
-    files = Folder(folder, lambda: None)
+    files = LiveFolder(folder, lambda: None)
     try:
         carry_out(noting(node, StateNote(STATE_FORMAT, node, kind, cluster)), files.perform)
     finally:

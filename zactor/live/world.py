@@ -17,14 +17,14 @@ import msgspec
 
 from zactor.clocks import hlc
 from zactor.kernel import Kernel
-from zactor.kernel.peers import Entry
+from zactor.kernel.peers import ProcessEntry
 from zactor.kernel.rights import Rights
 from zactor.live import stdout
 from zactor.live.book_server import Reception
 from zactor.live.calls import CallCancelled as CallCancelled
-from zactor.live.calls import Calls
-from zactor.live.disk import Disk
-from zactor.live.faults import Faults, ProcessFault
+from zactor.live.calls import LibraryCalls
+from zactor.live.disk import LiveDisk
+from zactor.live.faults import ProcessFault, ProcessFaults
 from zactor.live.logs import Lines
 from zactor.live.net.sockets import Sockets
 from zactor.live.ports import Ports
@@ -129,7 +129,7 @@ class LiveWorld:
         self.book: Book | None = None
         self.listeners, self.folder = "", Path()  # for `zactor.clients.sidecar`
         self._timer: asyncio.TimerHandle | None = None
-        self._calls = Calls(self._call_done)
+        self._calls = LibraryCalls(self._call_done)
         self._operations: set[int] = set()
         self._lines = None if log is None else Lines(log)
         self.thread = threading.get_ident()
@@ -152,7 +152,7 @@ class LiveWorld:
         )
         if state is not None:
             self.kernel.boot = _boot()
-        self.disk = None if state is None else Disk(state, self._disk_done, prepare, image_lost)
+        self.disk = None if state is None else LiveDisk(state, self._disk_done, prepare, image_lost)
         self.sockets = Sockets(
             process,
             incarnation,
@@ -170,7 +170,7 @@ class LiveWorld:
         self.sockets.refused = self.kernel.peers.mend
         self._ports = Ports(self._port_done)
         self.send: Callable[[str, int, bytes, list[bytes]], bool] = self.sockets.send
-        self._faults: Faults | None = None
+        self._faults: ProcessFaults | None = None
         if log is not None:
             stdout.listen(self)
 
@@ -196,7 +196,7 @@ class LiveWorld:
             else:
                 self.sockets.connect(process, entry.incarnation, entry.endpoint)
         entries = {
-            process: Entry(entry.incarnation, entry.endpoint is not None, entry.gone)
+            process: ProcessEntry(entry.incarnation, entry.endpoint is not None, entry.gone)
             for process, entry in book.processes.items()
         }
         self.kernel.peers.on_book(book.nodes, entries, book.links)
@@ -206,7 +206,7 @@ class LiveWorld:
     def use_faults(self, faults: tuple[ProcessFault, ...], because: str) -> None:
         """Set the faults, in place of the ones before."""
         if self._faults is None:
-            self._faults = Faults(self)
+            self._faults = ProcessFaults(self)
         self._ring()  # so that the log has the present time, and not that of the last turn
         self._faults.use(faults, because)
 

@@ -307,6 +307,16 @@ def _from_plugins(kind: str) -> type[Actor]:
 
 
 # --- files
+def readme_of(kind: type) -> tuple[str, Path] | None:
+    """Return the README nearest to a kind's module within its packages, with the package as a path."""
+    file = sys.modules[kind.__module__].__file__
+    packages = kind.__module__.split(".")[:-1]
+    for up, folder in enumerate(Path(file).parents[: max(1, len(packages) - 1)] if file else ()):
+        if (folder / "README.md").is_file():
+            return "/".join(packages[: len(packages) - up]), folder / "README.md"
+    return None
+
+
 def is_file(name: str) -> bool:
     """Whether a name means something in a plain file."""
     return names_class(name) or name.startswith((".", "/"))

@@ -30,7 +30,7 @@ from zactor.recording.file import (
     TAKEN,
     Recording,
 )
-from zactor.recording.values import Lost, thaw
+from zactor.recording.values import LostValue, thaw
 from zactor.values.codec import encoded, exactly
 
 ANSWERS = ("full", "unsent", "timer_cancelled", "spawned", "chance", "clock")
@@ -51,8 +51,8 @@ OF_ONE = (MAIL, TAKEN, SETTLED, INPUT, CHECKPOINT)
 """Kinds of entries that belong to one actor, and name it."""
 
 
-class Fed(msgspec.Struct, gc=False):
-    """A message that an actor was fed. `body` is encoded, or `Lost`."""
+class RecordedInput(msgspec.Struct, gc=False):
+    """A message that an actor was fed. `body` is encoded, or `LostValue`."""
 
     id: int
     cause: int
@@ -67,7 +67,7 @@ class Fed(msgspec.Struct, gc=False):
     """The mark of the layout in which the message was written, if that is known."""
 
 
-class Known(NamedTuple):
+class RecordedOutput(NamedTuple):
     """A message or an answer of an actor, as it arrived. An error has a `body` of its wire name and its text."""
 
     to: str
@@ -86,13 +86,13 @@ class Turn(msgspec.Struct, gc=False):
 
     when: tuple[int, int, int, int]
     inputs: list[tuple[str, list[Any]]] = []
-    mail: list[Fed] = []
+    mail: list[RecordedInput] = []
     offered: int = 0
     taken: int | None = None
     ends: int | None = None
 
 
-class Doubt(NamedTuple):
+class Damage(NamedTuple):
     """A damaged record at an offset. What was done in `turn` may have been due to it, what in `next` is for sure."""
 
     turn: int
@@ -111,15 +111,15 @@ class Start(msgspec.Struct):
     chance: Any
 
 
-class Story:
+class ActorExtract:
     """One actor's part of a recording. `start` is None when it begins with the actor's own start."""
 
     def __init__(self, recording: Recording, name: str) -> None:
         self.name = name
         self.start: Start | None = None
         self.turns: list[Turn] = []
-        self.sent: dict[int, Known] = {}
-        self.answers: dict[int, list[Known]] = {}
+        self.sent: dict[int, RecordedOutput] = {}
+        self.answers: dict[int, list[RecordedOutput]] = {}
         """By the id of the ask. A second one is possible, and reaches nobody."""
         self.replies: dict[int, tuple[Letter, str, tuple[bytes, ...]]] = {}
         """Answers from other processes, by the id of the ask: letter, mark of its layout, and pieces of bulk."""
@@ -132,12 +132,12 @@ class Story:
         self.seen = False
         self.is_cut = False
         """Whether the recording ends before anything shows that its last turn did."""
-        self._frames: OrderedDict[int, Fed] = OrderedDict()
-        self._box: deque[Fed] = deque()
+        self._frames: OrderedDict[int, RecordedInput] = OrderedDict()
+        self._box: deque[RecordedInput] = deque()
         self._dropped: set[int] = set()
         self._offered: Turn | None = None
         self._open: Turn | None = None
-        self.doubts: list[Doubt] = []
+        self.doubts: list[Damage] = []
         """Where something else was written than can be read, that may have been of this actor."""
         self._read(recording)
         self._deal()
@@ -168,7 +168,7 @@ class Story:
     def _doubt(self, offset: int, is_known: Any) -> None:
         """The record at that offset may be of the last turn; one that could not be read may have begun another."""
         turn = max(0, len(self.turns) - 1)
-        self.doubts.append(Doubt(turn, turn if is_known else turn + 1, offset))
+        self.doubts.append(Damage(turn, turn if is_known else turn + 1, offset))
 
     def _take(self, record: list[Any]) -> None:
         kind = record[0]
@@ -249,7 +249,7 @@ class Story:
             return
         self._box.extend(self._from_frames(row) if row.__class__ is int else _fed(row) for row in each_row(rows))
 
-    def _from_frames(self, number: int) -> Fed:
+    def _from_frames(self, number: int) -> RecordedInput:
         if number not in self._frames:
             return _lost(number)
         while True:
@@ -257,7 +257,7 @@ class Story:
             if found == number:
                 return fed
 
-    def _next_from_frames(self) -> Fed:
+    def _next_from_frames(self) -> RecordedInput:
         while self._frames:
             number, fed = self._frames.popitem(last=False)
             if number not in self._dropped:
@@ -270,9 +270,9 @@ class Story:
             if row.__class__ is list and row[3] == self.name:
                 fed = _fed(row)
                 wire, body = fed.wire, fed.body
-                if wire == Opaque.wire and not isinstance(body, Lost):
+                if wire == Opaque.wire and not isinstance(body, LostValue):
                     wire, body = row[5][0], body_of(row[5][1])
-                self.sent[fed.id] = Known(name, wire, body, fed.blobs, fed.cause, fed.root)
+                self.sent[fed.id] = RecordedOutput(name, wire, body, fed.blobs, fed.cause, fed.root)
 
     def _input(self, name: str, when: list[int] | None, kind: str, values: list[Any]) -> None:
         turn = self._turn(name, when, kind in NESTED)
@@ -304,7 +304,7 @@ class Story:
     def _fed_input(self, turn: Turn, row: Any) -> None:
         if row.__class__ is int:
             turn.inputs.append(("settle", [row, "reply", None]))
-        elif isinstance(row, Lost):
+        elif isinstance(row, LostValue):
             turn.inputs.append(("settle", [row]))
         else:
             turn.inputs.append(("synced", row[1:]) if row[0] is None else ("settle", row))
@@ -312,15 +312,15 @@ class Story:
     def _their_answer(self, to: str, number: int, how: str, value: Any, blobs: Iterable[bytes] = ()) -> None:
         """An ask of another actor was answered, perhaps by this one."""
         if how == "answer":
-            self._answered(number, Known(to, "", body_of(value), tuple(blobs)))
+            self._answered(number, RecordedOutput(to, "", body_of(value), tuple(blobs)))
         elif how == "opaque":
-            self._answered(number, Known(to, "", body_of(value[1]), tuple(blobs)))
+            self._answered(number, RecordedOutput(to, "", body_of(value[1]), tuple(blobs)))
         elif how == "error" and value[0] == "error":  # other exceptions are results of calls, and no answers
             error = thaw(value)
             if isinstance(error, ActorFailed | Refused):  # others may come from a kernel
-                self._answered(number, Known(to, "error", (error.wire, str(error))))
+                self._answered(number, RecordedOutput(to, "error", (error.wire, str(error))))
 
-    def _answered(self, number: int, known: Known) -> None:
+    def _answered(self, number: int, known: RecordedOutput) -> None:
         self.answers.setdefault(number, []).append(known)
 
     def _received(self, blobs: list[bytes], heard_ns: int, data: bytes | None) -> None:
@@ -353,18 +353,18 @@ class Story:
                 continue
             kind, target = intern(frame.names[letter.kind].partition(MARK)[0]), intern(frame.names[letter.target])
             if kind == "$reply":
-                self._answered(letter.id, Known(target, "", bytes(letter.body), pieces))
+                self._answered(letter.id, RecordedOutput(target, "", bytes(letter.body), pieces))
             elif kind == "$error":
                 wire, text, _ = msgspec.msgpack.decode(letter.body)
-                self._answered(letter.id, Known(target, "error", (wire, text)))
+                self._answered(letter.id, RecordedOutput(target, "error", (wire, text)))
             elif kind[:1] != "$":
                 body = bytes(letter.body)
-                self.sent[letter.id] = Known(target, kind, body, pieces, letter.cause, letter.root)
+                self.sent[letter.id] = RecordedOutput(target, kind, body, pieces, letter.cause, letter.root)
 
 
 def body_of(value: Any) -> Any:
-    """Return a body of a record in its encoded form, or as `Lost`."""
-    return value if isinstance(value, Lost) else encoded(exactly(value))
+    """Return a body of a record in its encoded form, or as `LostValue`."""
+    return value if isinstance(value, LostValue) else encoded(exactly(value))
 
 
 def _names(recording: Recording, damaged: Container[int]) -> set[str]:
@@ -399,23 +399,25 @@ def each_row(rows: Iterable[Any], sender: str | None = None) -> Iterator[Any]:
                 yield [first + index, cause, root, name, wire, message]
 
 
-def _lost(number: int) -> Fed:
-    return Fed(number, 0, 0, None, "", Lost("the frame that brought it was overwritten or was too large to be kept"))
+def _lost(number: int) -> RecordedInput:
+    return RecordedInput(
+        number, 0, 0, None, "", LostValue("the frame that brought it was overwritten or was too large to be kept")
+    )
 
 
-def _fed(row: list[Any]) -> Fed:
+def _fed(row: list[Any]) -> RecordedInput:
     number, cause, root, sender, wire, body, *more = row
     ask, blobs = more or (None, ())
     is_idempotent = False
     if ask is not None:
         is_idempotent = ask[2:] == [True]
         ask = ask[0], tuple((name, link) for name, link in ask[1])
-    return Fed(
+    return RecordedInput(
         number, cause, root, sender and intern(sender), intern(wire), body_of(body), ask, tuple(blobs), is_idempotent
     )
 
 
-def _fed_by(frame: Frame, letter: Letter, heard_ns: int, blobs: tuple[bytes, ...]) -> Fed:
+def _fed_by(frame: Frame, letter: Letter, heard_ns: int, blobs: tuple[bytes, ...]) -> RecordedInput:
     sender = intern(frame.names[letter.sender])  # a million messages have a few names
     ask, is_idempotent = None, False
     if letter.ask is not None:
@@ -424,4 +426,11 @@ def _fed_by(frame: Frame, letter: Letter, heard_ns: int, blobs: tuple[bytes, ...
         ask = heard_ns + left_ns, (*letter.ask.chain, (sender, letter.id))
     wire, _, mark = frame.names[letter.kind].partition(MARK)
     body, numbers = bytes(letter.body), (letter.id, letter.cause, letter.root)
-    return Fed(*numbers, sender, intern(wire), body, ask, blobs, is_idempotent, intern(mark))
+    return RecordedInput(*numbers, sender, intern(wire), body, ask, blobs, is_idempotent, intern(mark))
+
+
+# Names of 0.1.0.
+Story = ActorExtract
+Fed = RecordedInput
+Known = RecordedOutput
+Doubt = Damage

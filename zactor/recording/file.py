@@ -93,7 +93,7 @@ class Sink(Protocol):
         """Nothing follows."""
 
 
-class Memory:
+class MemoryRecording:
     """A recording of all that happens that is kept in memory: actors of simulations must not see files come and go."""
 
     full = True
@@ -512,7 +512,7 @@ class _Reader:
             self._damaged(at, "a record does not match its checksum", len(entries))
 
 
-class Search:
+class EntrySearch:
     """Finds entries of a file by some bytes in them, and reads no others: for recordings of any length.
 
     Raises what `read` does for a file that is no recording.
@@ -586,3 +586,8 @@ class Search:
         with contextlib.suppress(msgspec.MsgspecError):  # damaged: `replay` says so
             for entry in decode_entries(payload):
                 yield (number, index), entry
+
+
+# Names of 0.1.0.
+Memory = MemoryRecording
+Search = EntrySearch

@@ -12,15 +12,15 @@ import sys
 from typing import Any, NoReturn
 
 
-class Unfrozen(TypeError):
+class NotRecordable(TypeError):
     """A value that no recording can hold."""
 
 
 class Needed(BaseException):
-    """A replayed handler has used an `Absent`. No handler catches this."""
+    """A replayed handler has used an `Placeholder`. No handler catches this."""
 
 
-class Absent:
+class Placeholder:
     """A stand-in for a value that no recording can hold, such as a connection.
 
     A handler may keep it, and give it or its methods to `call` and `in_thread`, which do not run in a replay.
@@ -31,7 +31,7 @@ class Absent:
     def __init__(self, because: str) -> None:
         self.__because = because
 
-    def __getattr__(self, name: str) -> Absent:
+    def __getattr__(self, name: str) -> Placeholder:
         if name.startswith("__"):
             raise AttributeError(name)
         return self
@@ -46,16 +46,16 @@ class Absent:
 
 
 def find_class(module: str, name: str) -> Any:
-    """Return a class by its module and qualified name. Raises `Unfrozen` when there is none."""
+    """Return a class by its module and qualified name. Raises `NotRecordable` when there is none."""
     try:
         # To import a package's `__main__` would run it as a program.
         found: Any = sys.modules[module] if module.endswith("__main__") else importlib.import_module(module)
         for part in name.partition("[")[0].split("."):  # pydantic names a generic model `Page[Item]`
             found = getattr(found, part)
     except (ImportError, AttributeError, KeyError):
-        raise Unfrozen(f"there is no {name} in {module} any more") from None
+        raise NotRecordable(f"there is no {name} in {module} any more") from None
     if not isinstance(found, type):
-        raise Unfrozen(f"{name} in {module} is no class")
+        raise NotRecordable(f"{name} in {module} is no class")
     return found
 
 
@@ -93,7 +93,7 @@ def error_of(kind: Any, values: list[Any], text: str, attributes: dict[str, Any]
     try:  # its text comes from something that was not recorded
         return _made(type(kind.__name__, (kind,), {"__str__": lambda _self: text}), values, attributes)
     except Exception as problem:
-        raise Unfrozen(f"a {kind.__name__} cannot be made again: {problem}") from None
+        raise NotRecordable(f"a {kind.__name__} cannot be made again: {problem}") from None
 
 
 def _made(kind: Any, values: list[Any], attributes: dict[str, Any]) -> BaseException:
@@ -112,3 +112,8 @@ def _complaint(about: dict[str, Any]) -> dict[str, Any]:
 
     # Only pydantic's own errors have a link, and can be made by their name.
     return about if "url" in about else about | {"type": PydanticCustomError(about["type"], about["msg"])}
+
+
+# Names of 0.1.0.
+Unfrozen = NotRecordable
+Absent = Placeholder

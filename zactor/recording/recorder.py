@@ -43,7 +43,7 @@ from zactor.recording.file import (
     Sink,
 )
 from zactor.recording.handlers import Code, handlers_of, without_secrets
-from zactor.recording.values import FUNCTIONS, PIECE_BYTES, Unfrozen, freeze, keep, operation_digest, unkept
+from zactor.recording.values import FUNCTIONS, PIECE_BYTES, NotRecordable, freeze, keep, operation_digest, unkept
 from zactor.values.codec import encoded, packed, packer, widened
 from zactor.version import VERSION
 from zactor.world import Operation
@@ -393,7 +393,7 @@ class Recorder:
         return kernel.sequence, kernel.waits.token, kernel.hlc, kernel.now_ns
 
     def _write(self, entry: Entry) -> None:
-        """Write an entry, after what waits for it. Raises `Unfrozen` or others when it cannot be, or is too long."""
+        """Write an entry, after what waits for it. Raises `NotRecordable` or others if it is unfit or too long."""
         if self._outputs:
             self._digest()
         pending = self._pending
@@ -402,7 +402,7 @@ class Recorder:
             payload = encode(entries)
             if len(payload) > self._payload_max:
                 if not pending:
-                    raise Unfrozen(f"{len(payload)} bytes")
+                    raise NotRecordable(f"{len(payload)} bytes")
                 self._write_pending()
                 self._write(entry)
                 return
@@ -509,7 +509,7 @@ class Recorder:
                 self._append(self._head())
         try:
             given: Any = freeze(cell.given)
-        except Unfrozen as problem:
+        except NotRecordable as problem:
             given = unkept(problem)
         kind, stream = cell.kind, None if cell.stream is None else chance(cell.stream)
         return kind.__module__, kind.__qualname__, cell.generation, given, stream, self._mailbox(cell)
@@ -567,7 +567,7 @@ class Recorder:
     def _value(self, value: Any) -> Any:
         try:
             return freeze(value, self._sink.full, may_share=True)
-        except (Unfrozen, RecursionError) as problem:
+        except (NotRecordable, RecursionError) as problem:
             return unkept(problem)
 
     def _synced(self, cell: Cell, write_id: int | None, error: BaseException | None) -> tuple[Any, ...]:

@@ -1,8 +1,8 @@
 """A scan lists all messages, answers and turns of one recording, as rows of numbers.
 
 `_scan.c` does that where it was compiled, and `Scanner` elsewhere; both give the same rows. Names are indices into
-`Scan.names`. Times are those of the process's monotonic clock, and 0 where there is none. A body stays encoded: a row
-has its place in `Scan.content`.
+`RecordingScan.names`. Times are those of the process's monotonic clock, and 0 where there is none. A body stays
+encoded: a row has its place in `RecordingScan.content`.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ ASK, TIMER, FAR, LOST, FAILED, LEFT = 1, 2, 4, 8, 16, 32
 """Flags of a row. `FAR`: it was in a frame. `LEFT`: an answer that left this process, and did not come to it."""
 
 MESSAGE = struct.Struct("=6Q4I")
-"""The fields of `Row`."""
+"""The fields of `MessageRow`."""
 ANSWER = struct.Struct("=4Q")
 """The id of its ask, time, body, flags."""
 TURN = struct.Struct("=3Q")
@@ -47,7 +47,7 @@ DROPS_BACK = 256
 """A message that is dropped when it comes is among so many of the last ones: a frame has fewer."""
 
 
-class Row(msgspec.Struct, gc=False):
+class MessageRow(msgspec.Struct, gc=False):
     """A message that came to a process, or left it. Only one in a frame has a `stamp`, and a time when it `came`."""
 
     id: int
@@ -62,13 +62,13 @@ class Row(msgspec.Struct, gc=False):
     flags: int
 
 
-class Published(msgspec.Struct):
+class PublishedTo(msgspec.Struct):
     """The subscribers of a node."""
 
     subscribers: dict[str, Any] = {}
 
 
-class Recorded(msgspec.Struct):
+class RecordedNode(msgspec.Struct):
     """A node in the head of a recording, or in the topology of a run. Its settings are never read."""
 
     name: str
@@ -76,7 +76,7 @@ class Recorded(msgspec.Struct):
     kind: str = ""
     links: dict[str, list[str]] = {}
     record: str = "ring"
-    pubsub: Published | None = None
+    pubsub: PublishedTo | None = None
     durable: int = 0
 
     def targets(self) -> list[str]:
@@ -85,27 +85,27 @@ class Recorded(msgspec.Struct):
         return sorted(linked.union(self.pubsub.subscribers if self.pubsub else ()) - {self.name})
 
 
-class About(msgspec.Struct):
+class RecordingFacts(msgspec.Struct):
     """The facts in the head of a recording. Older ones have no `code`."""
 
-    instances: list[Recorded] = []
+    instances: list[RecordedNode] = []
     layouts: dict[str, tuple[str, bytes]] = {}
     code: list[Code] = []
     python: str = ""
 
 
-class Head(msgspec.Struct, array_like=True):
+class SegmentHead(msgspec.Struct, array_like=True):
     """The entry with which each segment begins."""
 
     entry: int
     format: int
     process: str
     incarnation: int
-    about: About | None
+    about: RecordingFacts | None
     version: str = ""
 
 
-class Scan:
+class RecordingScan:
     """The rows of one recording, or of its last `size_max` bytes. Raises what `recording.read` does."""
 
     def __init__(self, path: Path, size_max: int = 1 << 62) -> None:
@@ -123,20 +123,20 @@ class Scan:
             self.content = scanner.bodies
         self.names = [self.body(place).decode(errors="replace") for place in array("Q", names)]
         try:
-            self.head = msgspec.msgpack.decode(self.body(head), type=Head)
+            self.head = msgspec.msgpack.decode(self.body(head), type=SegmentHead)
         except UNDECODABLE as problem:
             raise UserError(f"{path}: does not say which nodes it is of: {problem}") from None
-        self.about = self.head.about or About()
+        self.about = self.head.about or RecordingFacts()
 
     def body(self, place: int) -> bytes:
         """Return the encoded value at a place."""
         offset, size = divmod(place, 1 << SIZE_BITS)
         return bytes(self.content[offset : offset + size])
 
-    def back_from(self, index: int) -> Iterator[Row]:
+    def back_from(self, index: int) -> Iterator[MessageRow]:
         """Yield the messages that came before the one with that index, the last one first."""
         for each in reversed(range(index)):
-            yield Row(*MESSAGE.unpack_from(self.came, each * MESSAGE.size))
+            yield MessageRow(*MESSAGE.unpack_from(self.came, each * MESSAGE.size))
 
 
 @functools.cache
@@ -152,8 +152,8 @@ class _Mailbox:
 
     def __init__(self) -> None:
         self.frames: deque[Any] = deque()
-        self.box: deque[Row | None] = deque()
-        self.offered: list[Row | None] = []
+        self.box: deque[MessageRow | None] = deque()
+        self.offered: list[MessageRow | None] = []
 
 
 class Scanner:
@@ -162,7 +162,7 @@ class Scanner:
     def __init__(self, *tables: bytearray) -> None:
         self._came, self._left, self._answers, self._turns, self._places = tables
         self.bodies = bytearray()
-        self._rows: list[Row] = []
+        self._rows: list[MessageRow] = []
         self._names: dict[str, int] = {}
         self._boxes: defaultdict[str, _Mailbox] = defaultdict(_Mailbox)
         self._now = self._head = 0
@@ -239,7 +239,7 @@ class Scanner:
                     count -= 1
         actor.offered = [_handled(actor.box.popleft(), self._now) for _ in range(min(offered, len(actor.box)))]
 
-    def _row(self, target: str, row: list[Any]) -> Row:
+    def _row(self, target: str, row: list[Any]) -> MessageRow:
         number, cause, _, sender, wire, body, *more = row
         if wire == Opaque.wire and body.__class__ is list:
             wire, body = body
@@ -268,8 +268,8 @@ class Scanner:
                 body = self._body(row[2][1] if row[1] == "opaque" else row[2])
                 self._answers += ANSWER.pack(row[0], self._now, body, FAILED * (row[1] == "error"))
 
-    def _add(self, *fields: int) -> Row:
-        self._rows.append(Row(*fields))
+    def _add(self, *fields: int) -> MessageRow:
+        self._rows.append(MessageRow(*fields))
         return self._rows[-1]
 
     def _name(self, name: str) -> int:
@@ -294,7 +294,7 @@ def _records(content: bytes, segments: list[tuple[int, int, int]]) -> Iterator[b
             yield payload if crc32c.crc32c(payload, ordinal) == header[0] else b""
 
 
-def _pop_until(queue: deque[Row | None], number: int) -> Row | None:
+def _pop_until(queue: deque[MessageRow | None], number: int) -> MessageRow | None:
     """Take a message out of a queue, with all before it. If it is not there, the queue stays as it is."""
     for index, row in enumerate(queue):
         if row is not None and row.id == number and not row.flags & LOST:
@@ -304,7 +304,16 @@ def _pop_until(queue: deque[Row | None], number: int) -> Row | None:
     return None
 
 
-def _handled(row: Row | None, at_ns: int) -> Row | None:
+def _handled(row: MessageRow | None, at_ns: int) -> MessageRow | None:
     if row is not None:
         row.handled = at_ns
     return row
+
+
+# Names of 0.1.0.
+About = RecordingFacts
+Head = SegmentHead
+Published = PublishedTo
+Recorded = RecordedNode
+Row = MessageRow
+Scan = RecordingScan

@@ -21,8 +21,8 @@ import msgspec
 from zactor.errors import Failure
 from zactor.kernel.tap import digest_of
 from zactor.message import Ref, encode
-from zactor.recording.objects import Absent, attributes_of, error_of, with_attributes
-from zactor.recording.objects import Unfrozen as Unfrozen
+from zactor.recording.objects import NotRecordable as NotRecordable
+from zactor.recording.objects import Placeholder, attributes_of, error_of, with_attributes
 from zactor.recording.objects import find_class as find_class
 from zactor.values import classes, codec, models, stored
 from zactor.values.shapes import is_model, is_struct, names_of
@@ -38,13 +38,13 @@ PIECE_BYTES_MAX = 1 << 32
 Payload = list[Any]
 
 
-class Unkept(bytes):
+class ElidedBytes(bytes):
     """Bytes of which only length and checksum were kept; whoever looks into them sees zeros."""
 
     checksum: int
 
     @classmethod
-    def of(cls, length: int, checksum: int) -> Unkept:
+    def of(cls, length: int, checksum: int) -> ElidedBytes:
         """Make as many zeros as there were bytes, with the checksum of those."""
         zeros = cls(length)
         zeros.checksum = checksum
@@ -72,7 +72,7 @@ def unkept(problem: Exception) -> Any:
     return msgspec.msgpack.Ext(UNKEPT, str(problem).encode()[:1000])
 
 
-class Lost(msgspec.Struct, frozen=True):
+class LostValue(msgspec.Struct, frozen=True):
     """A value that could not be kept, and why."""
 
     because: str
@@ -119,7 +119,7 @@ def checksum_of(value: bytes) -> int:
     found = _recent.get(id(value))
     if found is not None:  # it is held, so nothing else can have its identity
         return found[1]
-    checksum = value.checksum if isinstance(value, Unkept) else crc32c.crc32c(value)
+    checksum = value.checksum if isinstance(value, ElidedBytes) else crc32c.crc32c(value)
     if len(_recent) >= RECENT:
         del _recent[next(iter(_recent))]
     _recent[id(value)] = value, checksum
@@ -129,7 +129,7 @@ def checksum_of(value: bytes) -> int:
 def freeze(value: Any, full: bool = True, items_max: int = 1 << 62, *, may_share: bool = False) -> Any:
     """A value as it is recorded: types that msgpack does not tell apart are written beside it.
 
-    Raises `Unfrozen` for what cannot be, what has more than `items_max` items, and what is held in two places.
+    Raises `NotRecordable` for what cannot be, what has more than `items_max` items, and what is held in two places.
     With `may_share` such a part is written twice.
     """
     if value is None or (value.__class__ is str and value.isascii()):
@@ -166,7 +166,7 @@ class _Freezer:
             return codec.widened(value)
         if kind is bytes:
             return keep(value, self._full)
-        if kind is Unkept:
+        if kind is ElidedBytes:
             return keep(value, False)
         if kind is Ref:
             return _tagged("ref", value.name, value.drop)
@@ -189,7 +189,7 @@ class _Freezer:
             return _tagged("row", kind.__module__, kind.__qualname__, self._items((), value), value._fields)  # type: ignore[attr-defined]
         is_generic = classes.generic_of(kind) is not kind or getattr(kind, "__pydantic_root_model__", False)
         if self._takes_attributes and (dataclasses.is_dataclass(kind) or is_model(kind)) and not is_generic:
-            with contextlib.suppress(Unfrozen):  # else its class makes the rest from its fields
+            with contextlib.suppress(NotRecordable):  # else its class makes the rest from its fields
                 return self._object(value)
         if is_struct(kind):
             fields = [getattr(value, name) for name, _ in names_of(kind)]
@@ -197,16 +197,16 @@ class _Freezer:
         if self._may_share or is_model(kind) or kind.__hash__ is not None:  # else its parts may be held twice
             with contextlib.suppress(stored.Unkeepable):
                 return _tagged("stored", stored.dumps(value))
-        raise Unfrozen(f"a {kind.__name__}")
+        raise NotRecordable(f"a {kind.__name__}")
 
     def _items(self, holder: Any, items: Collection[Any]) -> list[Any]:
         is_mutable = holder.__class__ not in (tuple, frozenset)
         if is_mutable and not self._may_share and id(holder) in self._seen:
-            raise Unfrozen(f"a {type(holder).__name__} that is held twice")
+            raise NotRecordable(f"a {type(holder).__name__} that is held twice")
         self._seen[id(holder)] = None
         self._left -= len(items)
         if self._left < 0:
-            raise Unfrozen("too many items")
+            raise NotRecordable("too many items")
         if holder.__class__ is list and {*map(type, items)} == BYTES and max(map(len, items)) <= PIECE_BYTES:
             return holder  # frames: they are many, and stand there as they are
         if isinstance(holder, dict):
@@ -220,7 +220,7 @@ class _Freezer:
         attributes = {name: getattr(value, name) for name in names if hasattr(value, name)}
         try:
             items = self._items(value, attributes.values())
-        except Unfrozen:
+        except NotRecordable:
             self._takes_attributes = False
             while len(self._seen) > seen:
                 self._seen.popitem()
@@ -229,18 +229,18 @@ class _Freezer:
 
     def _attribute(self, value: Any) -> Any:
         if self._is_in_error:
-            return unkept(Unfrozen("an attribute of an exception within another"))
+            return unkept(NotRecordable("an attribute of an exception within another"))
         inner = _Freezer(False, ATTRIBUTE_ITEMS_MAX, may_share=True)
         inner._is_in_error = True
         try:
             return inner.freeze(value)
-        except (Unfrozen, RecursionError) as problem:
+        except (NotRecordable, RecursionError) as problem:
             return unkept(problem)
 
     def _error(self, error: BaseException) -> Any:
         try:
             fields = [self.freeze(item) for item in error.args]
-        except Unfrozen:
+        except NotRecordable:
             fields = [str(error)]
         kind = type(error)
         detail, wire = (error.detail, error.wire) if isinstance(error, Failure) else ("", "")
@@ -274,9 +274,9 @@ def extension(code: int, content: Any) -> Any:
         if length > PIECE_BYTES_MAX:
             raise ValueError(f"a piece of {length} bytes")
         beginning = bytes(content[PIECE_FORMAT.size :])
-        return beginning.ljust(length, b"\0") if beginning else Unkept.of(length, checksum)
+        return beginning.ljust(length, b"\0") if beginning else ElidedBytes.of(length, checksum)
     if code == UNKEPT:
-        return Lost(bytes(content).decode(errors="replace"))
+        return LostValue(bytes(content).decode(errors="replace"))
     if code != VALUE:
         return codec.extension(code, content)
     return _Tagged(decode_entries(bytes(content)))
@@ -304,11 +304,11 @@ _PLAIN: dict[str, Callable[..., Any]] = {
 
 
 def thaw(value: Any) -> Any:
-    """The value that `freeze` was given. Raises `Unfrozen` when a class of it is gone."""
+    """The value that `freeze` was given. Raises `NotRecordable` when a class of it is gone."""
     if value.__class__ is list:
         return [thaw(item) for item in value]
-    if value.__class__ is Lost:
-        return Absent(value.because)
+    if value.__class__ is LostValue:
+        return Placeholder(value.because)
     if value.__class__ is not _Tagged:
         return value
     tag, *parts = value
@@ -318,7 +318,7 @@ def thaw(value: Any) -> Any:
         try:
             return stored.loads(*parts)
         except ValueError as problem:
-            raise Unfrozen(str(problem)) from None
+            raise NotRecordable(str(problem)) from None
     if tag == "zoned":
         return _zoned(*parts)
     module, name, frozen, *more = parts
@@ -343,7 +343,7 @@ def _instance(tag: str, kind: Any, items: list[Any], more: list[Any]) -> Any:
     if tag == "struct" and is_struct(kind):
         fields = dict(zip([name for name, _ in names_of(kind)], items, strict=True))
         return classes.with_attributes(kind(**fields), fields)  # whatever its `__post_init__` makes of them
-    raise Unfrozen(f"{kind.__qualname__} is another sort of class than it was in the run")
+    raise NotRecordable(f"{kind.__qualname__} is another sort of class than it was in the run")
 
 
 def _zoned(text: str, zone: str, fold: int) -> datetime.datetime:
@@ -368,3 +368,8 @@ def _error(kind: Any, items: list[Any], detail: str, wire: str, text: str) -> Ba
         error = kind.__new__(kind)
         error.args = tuple(items)
     return error
+
+
+# Names of 0.1.0.
+Unkept = ElidedBytes
+Lost = LostValue

@@ -16,33 +16,33 @@ from zactor.errors import Corrupt
 from zactor.message import UNDECODABLE, decoder, encode
 
 if TYPE_CHECKING:
-    from .replica import Change
+    from .replica import PendingChange
 
 
-class Batch(msgspec.Struct, frozen=True, array_like=True):
+class CommandBatch(msgspec.Struct, frozen=True, array_like=True):
     """The body of a command: records of sessions, all at one time."""
 
     time_ns: int
     records: tuple[bytes, ...]
 
 
-_decode = decoder(Batch)
+_decode = decoder(CommandBatch)
 
 
-def encode_batch(time_ns: int, changes: Sequence[Change]) -> bytes:
+def encode_batch(time_ns: int, changes: Sequence[PendingChange]) -> bytes:
     """Return the body of the entry for these changes."""
     return encode_records(time_ns, tuple([change.record for change in changes]))
 
 
 def encode_records(time_ns: int, records: tuple[bytes, ...]) -> bytes:
     """Return the body of the entry for these records of sessions."""
-    return encode(Batch(time_ns, records))
+    return encode(CommandBatch(time_ns, records))
 
 
-def decode_batch(body: bytes) -> Batch:
+def decode_batch(body: bytes) -> CommandBatch:
     """Decode the batch in the body of a command. Raises `Corrupt`."""
     try:
-        batch: Batch = _decode(body)
+        batch: CommandBatch = _decode(body)
     except UNDECODABLE as error:
         raise Corrupt(f"an entry of the log is no batch of changes: {error}") from error
     return batch
@@ -52,16 +52,16 @@ class Proposed:
     """Batches that were proposed here, in the order of the log."""
 
     def __init__(self) -> None:
-        self._batches: deque[tuple[int, object, list[Change]]] = deque()
+        self._batches: deque[tuple[int, object, list[PendingChange]]] = deque()
         self.count = 0
         """The number of changes in them."""
 
-    def add(self, index: int, mark: object, changes: list[Change]) -> None:
+    def add(self, index: int, mark: object, changes: list[PendingChange]) -> None:
         """Note that these changes are at that index, if the entry there has that mark."""
         self._batches.append((index, mark, changes))
         self.count += len(changes)
 
-    def take(self, index: int, mark: object) -> list[Change] | None:
+    def take(self, index: int, mark: object) -> list[PendingChange] | None:
         """Remove and return the changes of the entry at that index, if it was proposed here."""
         if self._batches and self._batches[0][0] == index and self._batches[0][1] == mark:
             changes = self._batches.popleft()[2]
@@ -69,9 +69,13 @@ class Proposed:
             return changes
         return None
 
-    def give_up(self) -> list[Change]:
+    def give_up(self) -> list[PendingChange]:
         """Remove and return all changes that are not known to be committed."""
         changes = [change for _, _, batch in self._batches for change in batch]
         self._batches.clear()
         self.count = 0
         return changes
+
+
+# Names of 0.1.0.
+Batch = CommandBatch

@@ -18,10 +18,10 @@ from zactor.errors import DiskFull, Failure, Refused
 from zactor.message import Message
 from zactor.storage.setbacks import clear_setback, read_setback
 
-from .doubts import Doubt, doubt_of, is_related, successor
+from .doubts import ElectionDoubt, doubt_of, is_related, successor
 from .identity import (
-    Here,
-    Known,
+    PeerIdentity,
+    PeerMemory,
     draw_token,
     finish_setting_aside,
     has_formed,
@@ -45,7 +45,7 @@ LOOK_S = 0.02
 DOUBT_TIMEOUTS = 5
 """Election timeouts for which a member that is behind waits for a more advanced one to lead."""
 
-_RECOVERING = Doubt(because="its recovery is not finished; if the command has failed, give it again")
+_RECOVERING = ElectionDoubt(because="its recovery is not finished; if the command has failed, give it again")
 
 
 class Seek(Message[None]):
@@ -61,20 +61,22 @@ R = TypeVar("R")
 
 
 class Founding(Generic[A, R]):
-    """Founding of one member: it finds or forms its group. `hello` asks another for its `Here`. An `R` is the state on
+    """Founding of one member: it finds or forms its group.
+
+    `hello` asks another for its `PeerIdentity`. An `R` is the state on
     the disk. `doubt`: why it keeps out of elections; None if it does not.
     """
 
-    hello: Message[Here]
+    hello: Message[PeerIdentity]
 
     def __init__(self, actor: A) -> None:
         self._actor = actor
-        self._known = Known(0)
+        self._known = PeerMemory(0)
         self._found: R | None = None
         self._missing: tuple[str, ...] = ()
-        self._joined = Here(0, {})  # a member of the group that it is about to join
+        self._joined = PeerIdentity(0, {})  # a member of the group that it is about to join
         self._is_older = self._is_inquiring = self._is_writing = self._is_recovering = False
-        self.doubt: Doubt | None = None
+        self.doubt: ElectionDoubt | None = None
         self.is_lost = False
         """Its launcher has found its folder missing, and it has heard no leader since."""
 
@@ -93,18 +95,20 @@ class Founding(Generic[A, R]):
         return not self._actor.has_group and bool(self._missing or self._joined.genesis)
 
     @property
-    def known(self) -> Known:
+    def known(self) -> PeerMemory:
         """The facts on its disk."""
         return self._known
 
     @property
-    def here(self) -> Here:
+    def here(self) -> PeerIdentity:
         """The identity of this member."""
         actor, known = self._actor, self._known
         if not actor.has_group:
-            return Here(known.token, known.genesis, known.lineage)
+            return PeerIdentity(known.token, known.genesis, known.lineage)
         leads = actor.core.leadership is not None
-        return Here(known.token, known.genesis, known.lineage, known.followed, actor.progress, leads, self._is_older)
+        return PeerIdentity(
+            known.token, known.genesis, known.lineage, known.followed, actor.progress, leads, self._is_older
+        )
 
     @property
     def identity(self) -> str:
@@ -118,7 +122,7 @@ class Founding(Generic[A, R]):
         self._found = found
         await self._heed_setback()
         if self._known.identity and found is not None:
-            self.doubt = Doubt() if actor.others or self._is_older else None
+            self.doubt = ElectionDoubt() if actor.others or self._is_older else None
             self._take_part(found)
             self.suspect()
         else:
@@ -138,7 +142,7 @@ class Founding(Generic[A, R]):
             await clear_setback(actor)
 
     def _take_part(self, found: R) -> None:
-        self._found, self._joined = None, Here(0, {})
+        self._found, self._joined = None, PeerIdentity(0, {})
         self._actor.enter(self._known.lineage)
         self.take_part(found, self._known)
 
@@ -178,7 +182,7 @@ class Founding(Generic[A, R]):
         finally:
             self._is_inquiring = False
 
-    async def _resolve_doubts(self) -> tuple[str, Here] | None:
+    async def _resolve_doubts(self) -> tuple[str, PeerIdentity] | None:
         actor = self._actor
         while True:
             heard = await self._ask_all()
@@ -196,7 +200,7 @@ class Founding(Generic[A, R]):
                 await self._end_doubt()
                 return None
 
-    async def _catch_up(self, doubt: Doubt) -> bool:
+    async def _catch_up(self, doubt: ElectionDoubt) -> bool:
         """Wait a while for the log to come as far as a doubt demands. Return whether it has."""
         actor = self._actor
         until_ns = actor.now_ns() + DOUBT_TIMEOUTS * actor.election_timeout
@@ -213,11 +217,11 @@ class Founding(Generic[A, R]):
             await self._actor.disk.synced()
             await clear_setback(self._actor)
 
-    async def _give_up(self, name: str, here: Here) -> None:
+    async def _give_up(self, name: str, here: PeerIdentity) -> None:
         actor = self._actor
         await actor.leave()
         await self._alone_with_the_file()
-        old, new = self._known, Known(draw_token(actor.rng), lineage=here.lineage)
+        old, new = self._known, PeerMemory(draw_token(actor.rng), lineage=here.lineage)
         aside = f"given-up.{old.token:08x}"
         because = f"{name} is of a group that has replaced this one; changes that only this log has are lost"
         actor.log.warning("log_given_up", kept_in=aside, commands=actor.applied, because=because)
@@ -256,7 +260,7 @@ class Founding(Generic[A, R]):
         await self._end_doubt()
         actor.log.warning("goes_on_alone", floor=lineage[0], because="an operator gave up the others")
 
-    def _check_alone(self, heard: dict[str, Here | None]) -> None:
+    def _check_alone(self, heard: dict[str, PeerIdentity | None]) -> None:
         actor, me = self._actor, self.here
         cannot = f"{actor.ref.name} cannot go on alone"
         if not actor.has_group or self._is_recovering:
@@ -284,7 +288,7 @@ class Founding(Generic[A, R]):
             if not actor.has_group:
                 await actor.sleep(SEEK_S)
 
-    def _of_last_lineage(self, heard: dict[str, Here | None]) -> dict[str, Here | None]:
+    def _of_last_lineage(self, heard: dict[str, PeerIdentity | None]) -> dict[str, PeerIdentity | None]:
         """Take members of an earlier lineage for silent, and note the group that this member will be in."""
         answers = [here for here in heard.values() if here is not None]
         lineage = max([self._known.lineage, *[here.lineage for here in answers]])
@@ -292,7 +296,7 @@ class Founding(Generic[A, R]):
             name: None if here and here.genesis and here.lineage < lineage else here for name, here in heard.items()
         }
         formed = [here for here in kept.values() if here is not None and here.genesis]
-        self._joined = max(formed, key=lambda here: here.leads, default=Here(0, {}, lineage))
+        self._joined = max(formed, key=lambda here: here.leads, default=PeerIdentity(0, {}, lineage))
         return kept
 
     def _note(self, missing: tuple[str, ...]) -> None:
@@ -302,8 +306,8 @@ class Founding(Generic[A, R]):
             self._actor.log.warning("waits_for_peers", peers=missing, because=because)
         self._missing = missing
 
-    async def _ask_all(self) -> dict[str, Here | None]:
-        heard: dict[str, Here | None] = {}
+    async def _ask_all(self) -> dict[str, PeerIdentity | None]:
+        heard: dict[str, PeerIdentity | None] = {}
         asked = [(ref.name, self._actor.ask(ref, self.hello, timeout_s=ASK_S)) for ref in self._actor.others]
         for name, answer in asked:
             try:
@@ -320,12 +324,12 @@ class Founding(Generic[A, R]):
         await self.remember(identity=identity, genesis=first, lineage=joined.lineage, followed=joined.followed)
         self._take_part(self._found)
 
-    async def meet(self, heard: dict[str, Here | None]) -> None:
+    async def meet(self, heard: dict[str, PeerIdentity | None]) -> None:
         """Handle the identities of all others, or None for those without an answer: `begin` if there is a group, or one
         can be formed.
         """
         raise NotImplementedError
 
-    def take_part(self, found: R, known: Known) -> None:
+    def take_part(self, found: R, known: PeerMemory) -> None:
         """Start the actor with the state from the disk."""
         raise NotImplementedError

@@ -59,7 +59,7 @@ RETRIED = (ConnectionLost, AskTimeout, ActorFailed, ActorStopped, Overloaded, No
 """Failures after which the same request is repeated: none of them is an answer."""
 
 
-class Door(Protocol):
+class Caller(Protocol):
     """The way by which a client sends requests: an `Actor` is one, and an `AsyncClient`."""
 
     def ask(self, target: Ref[Any], message: Message[A], timeout_s: float = 5.0) -> Awaitable[A]:
@@ -88,10 +88,10 @@ def forget(answer: Awaitable[Any] | None) -> None:
         cancel()
 
 
-class Patience:
+class Backoff:
     """Pauses between attempts, which get longer, until there was no progress for `give_up_s`."""
 
-    def __init__(self, door: Door, give_up_s: float = GIVE_UP_S, pause_s_max: float = PAUSE_S_MAX) -> None:
+    def __init__(self, door: Caller, give_up_s: float = GIVE_UP_S, pause_s_max: float = PAUSE_S_MAX) -> None:
         self._door = door
         self._give_up_ns = int(give_up_s * 1e9)
         self._pause_s_max = pause_s_max
@@ -156,7 +156,7 @@ class SessionClient:
     change that was sent.
     """
 
-    def __init__(self, door: Door, targets: Ref[Any] | Sequence[Ref[Any]], give_up_s: TimeSpan = GIVE_UP_S) -> None:
+    def __init__(self, door: Caller, targets: Ref[Any] | Sequence[Ref[Any]], give_up_s: TimeSpan = GIVE_UP_S) -> None:
         self._door = door
         self._route = Route(targets if isinstance(targets, Sequence) else (targets,))
         self._give_up_s = to_seconds(give_up_s)
@@ -280,11 +280,11 @@ class SessionClient:
             gathering = self._gathering = _Submit(self._door, self._route, session)
         return gathering
 
-    def _patience(self) -> Patience:
-        return Patience(self._door, self._give_up_s, self._route.pause_s_max)
+    def _patience(self) -> Backoff:
+        return Backoff(self._door, self._give_up_s, self._route.pause_s_max)
 
     async def _failed(
-        self, target: Ref[Any], error: Failure, patience: Patience, outcome: Failure | None = None
+        self, target: Ref[Any], error: Failure, patience: Backoff, outcome: Failure | None = None
     ) -> None:
         """An attempt failed: find out where the next one goes, and wait unless it is known to be the right place.
 
@@ -335,7 +335,7 @@ class _Submit:
         "session",
     )
 
-    def __init__(self, door: Door, route: Route, session: _Session) -> None:
+    def __init__(self, door: Caller, route: Route, session: _Session) -> None:
         self.door, self.route, self.session = door, route, session
         self.is_closed = self.may_be_done = False
         self._sequence = session.take()
@@ -418,7 +418,7 @@ class _Change:
     def __await__(self) -> Generator[Any, None, bytes]:
         # Not by a coroutine: that would be one more object for each change, and most end at their first attempt.
         client = self._client
-        patience: Patience | None = None
+        patience: Backoff | None = None
         try:
             while True:
                 submit = self._submit or self._join((yield from self._session().__await__()))
@@ -500,3 +500,8 @@ def _unknown(error: Failure) -> Failure:
     unknown = OutcomeUnknown(f"no answer came, and the last attempt failed with: {error}")
     unknown.__cause__ = error
     return unknown
+
+
+# Names of 0.1.0.
+Door = Caller
+Patience = Backoff

@@ -23,16 +23,16 @@ if TYPE_CHECKING:
     from random import Random
 
 IDENTITY = "identity"
-"""The file with a `Known`."""
+"""The file with a `PeerMemory`."""
 
 
-class Here(msgspec.Struct, frozen=True, array_like=True):
+class PeerIdentity(msgspec.Struct, frozen=True, array_like=True):
     """The identity of a peer. `token`: drawn when its disk was empty. `genesis`: the tokens of the first members, by
     name.
 
-    It is empty while the group has not formed, as far as that peer knows. `lineage` and `followed` are as in `Known`.
-    `progress`: how far its log has come; a greater one is more up to date, and that of an empty log begins with 0.
-    `is_older`: its folder is known to be an older copy, and it has not caught up yet.
+    It is empty while the group has not formed, as far as that peer knows. `lineage` and `followed` are as in
+    `PeerMemory`. `progress`: how far its log has come; a greater one is more up to date, and that of an empty log
+    begins with 0. `is_older`: its folder is known to be an older copy, and it has not caught up yet.
     """
 
     token: int
@@ -44,7 +44,7 @@ class Here(msgspec.Struct, frozen=True, array_like=True):
     is_older: bool = False
 
 
-class Known(msgspec.Struct, frozen=True, array_like=True):
+class PeerMemory(msgspec.Struct, frozen=True, array_like=True):
     """The facts that a peer must remember about itself: its token, its name in the group, and the tokens of the first
     members.
 
@@ -85,7 +85,7 @@ def new_identity(node: str, token: int) -> str:
     return f"{node}~{token:08x}"
 
 
-def genesis(me: str, token: int, heard: Mapping[str, Here | None]) -> dict[str, int] | None:
+def genesis(me: str, token: int, heard: Mapping[str, PeerIdentity | None]) -> dict[str, int] | None:
     """Return the first members with their tokens, once all peers (`heard`: one for each) have sent their identities.
 
     It is what others have written down, if any has, and this peer is on it as it is. None: it is not known yet, or the
@@ -99,12 +99,12 @@ def genesis(me: str, token: int, heard: Mapping[str, Here | None]) -> dict[str, 
     return dict(sorted({me: token, **{name: here.token for name, here in heard.items() if here}}.items()))
 
 
-def has_formed(heard: Mapping[str, Here | None]) -> bool:
+def has_formed(heard: Mapping[str, PeerIdentity | None]) -> bool:
     """Return whether any peer is in a group."""
     return any(here is not None and bool(here.genesis) for here in heard.values())
 
 
-async def recall(disk: Disk, rng: Random, *, has_log: bool) -> Known:
+async def recall(disk: Disk, rng: Random, *, has_log: bool) -> PeerMemory:
     """Return the facts that a peer remembers about itself. A peer with an empty disk draws a token, and writes it down.
 
     `has_log`: whether its journal was begun. Raises `Corrupt` if one of both is missing.
@@ -116,7 +116,7 @@ async def recall(disk: Disk, rng: Random, *, has_log: bool) -> Known:
             "whole, or remove the folder: the peer then comes back as a learner, with what the others have"
         )
     if known is None:
-        known = Known(draw_token(rng))
+        known = PeerMemory(draw_token(rng))
         await write_down(disk, known)
     return known
 
@@ -126,7 +126,7 @@ def draw_token(rng: Random) -> int:
     return rng.getrandbits(52) + 1
 
 
-async def set_aside(disk: Disk, old: Known, new: Known) -> None:
+async def set_aside(disk: Disk, old: PeerMemory, new: PeerMemory) -> None:
     """Give up the log in this folder, durably. `finish_setting_aside` moves its files. Raises `DiskFull`."""
     kept = f"{new.aside}/{IDENTITY}"
     await disk.remove(kept)
@@ -147,18 +147,18 @@ async def finish_setting_aside(disk: Disk) -> None:
     await write_down(disk, msgspec.structs.replace(known, aside=""))
 
 
-async def _read(disk: Disk) -> Known | None:
+async def _read(disk: Disk) -> PeerMemory | None:
     content = await disk.read(IDENTITY)
     records = scan(content).records
     if not content:
         return None
     if len(records) != 1:
         raise Corrupt(f"{IDENTITY} is damaged; put back a copy of this folder that is whole, or remove the folder")
-    known: Known = _decode(records[0])
+    known: PeerMemory = _decode(records[0])
     return known
 
 
-async def write_down(disk: Disk, known: Known) -> None:
+async def write_down(disk: Disk, known: PeerMemory) -> None:
     """Write the facts to the disk, durably. Raises `DiskFull`."""
     await disk.remove(f"{IDENTITY}.new")
     await disk.append(f"{IDENTITY}.new", record(encode(known)))
@@ -167,4 +167,9 @@ async def write_down(disk: Disk, known: Known) -> None:
     await disk.sync_folder()
 
 
-_decode = decoder(Known)
+_decode = decoder(PeerMemory)
+
+
+# Names of 0.1.0.
+Here = PeerIdentity
+Known = PeerMemory

@@ -43,7 +43,7 @@ AHEAD = 256 << 10
 MEND = "remove this folder, and the peer comes back as a learner that is sent everything"
 
 
-class Head(Protocol):
+class SnapshotHead(Protocol):
     """The head of a snapshot, which replaces all entries up to `index` of that state machine."""
 
     @property
@@ -59,7 +59,7 @@ class Head(Protocol):
         """In the log."""
 
 
-H = TypeVar("H", bound=Head)
+H = TypeVar("H", bound=SnapshotHead)
 
 
 class LogFiles(Generic[H]):
@@ -256,3 +256,7 @@ class LogFiles(Generic[H]):
         await self._disk.sync_folder()
         self.snapshot_number, self.snapshot_size = number, self._incoming_size
         self._adopted_index = self._incoming_index
+
+
+# Names of 0.1.0.
+Head = SnapshotHead

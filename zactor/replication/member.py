@@ -5,7 +5,7 @@ end of the turn. Then the core returns once what to send, save and apply. Reques
 saves under way in `Saving`, snapshots in `Snapshots`, `Founding` finds the group, and `Regrouping` changes its
 members. Only a leader that has applied all that was committed before it led answers clients (Raft thesis 6.4).
 
-A `Member` says what its messages are, and what a `Ready` of its core means; a `ServingMember` also answers clients.
+A `Member` says what its messages are, and what a `CoreReady` of its core means; a `ServingMember` also answers clients.
 """
 
 from __future__ import annotations
@@ -16,24 +16,24 @@ from typing import Any, ClassVar, Generic, TypeVar
 
 from msgspec.structs import replace
 
-from zactor.actor import Actor, Down, Placed, Up, on
+from zactor.actor import Actor, Down, NodeConfig, Up, on
 from zactor.context import Later
 from zactor.errors import DiskFull, Refused, UserError
 from zactor.message import Envelope, Message, Ref
-from zactor.replication.resizing import LetGo, MayGo, Verdict, Welcome
+from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.replication.statemachine import StateMachine
 from zactor.units import ByteSize, Duration
 
 from .bootstrap import LOOK_S, Founding, Inquire, Seek
-from .doubts import Doubt
+from .doubts import ElectionDoubt
 from .health import trouble_of, warnings_of, wrong_settings
 from .identity import node_of, renamed
 from .lineage import Lineage, Superseded
 from .messages import EndSession, NoSpace, NotLeader, OpenSession, Query, Renew, Rewind, Submit, Watch
 from .protocols import Core as Core
-from .protocols import Files as Files
+from .protocols import CoreReady as CoreReady
 from .protocols import InstalledHead as InstalledHead
-from .protocols import Ready as Ready
+from .protocols import MemberFiles as MemberFiles
 from .reads import NEVER_NS, FetchIndex
 from .regrouping import SILENT_TIMEOUTS, Regrouping
 from .replica import Beat
@@ -90,7 +90,7 @@ class Member(Actor, Generic[C]):
     _snapshots: Snapshots[Any]
     _founding: Founding[Any, Any]
     _regrouping: Regrouping[Any]
-    _files: tuple[Files, Cutting[Any]]
+    _files: tuple[MemberFiles, Cutting[Any]]
     _lineage: Lineage | None
     _floor: int
     _led_ns: int
@@ -102,11 +102,11 @@ class Member(Actor, Generic[C]):
     _is_late: bool
 
     @classmethod
-    def misplaced(cls, placed: Placed) -> Iterator[tuple[str, str]]:
+    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Find times and sizes with which no group can work."""
         yield from wrong_settings(lambda name: placed.settings.get(name, 1))
 
-    def set_up(self, others: Iterable[Ref[Any]], service: Service, storage: Files, cut: Cutting[Any]) -> None:
+    def set_up(self, others: Iterable[Ref[Any]], service: Service, storage: MemberFiles, cut: Cutting[Any]) -> None:
         """Begin with these parts. Raises `UserError`."""
         for setting, expected in wrong_settings(lambda name: getattr(self, name, 1)):
             raise UserError(f"{setting}: {expected}")
@@ -248,7 +248,7 @@ class Member(Actor, Generic[C]):
 
     async def leave(self) -> None:
         """Stop working with the peers, and wait until nothing is under way on the disk."""
-        self._lineage, self._founding.doubt = None, self._founding.doubt or Doubt()
+        self._lineage, self._founding.doubt = None, self._founding.doubt or ElectionDoubt()
         self.core.follow("", because="its group is given up", rule="a log counts in one lineage only")
         self.go_on()
         while self._saving.is_writing or self._snapshots.is_active:
@@ -355,17 +355,17 @@ class Member(Actor, Generic[C]):
             await self._founding.remember_followed(message.nodes)
 
     @on
-    def may_go(self, message: MayGo) -> Verdict:
+    def may_go(self, message: MayGo) -> ResizeVerdict:
         """Say whether the group can do without some nodes."""
         return self._regrouping.may_go(message.going, message.coming)
 
     @on
-    def let_go(self, message: LetGo) -> Verdict:
+    def let_go(self, message: LetGo) -> ResizeVerdict:
         """Remove nodes from the group."""
         return self._regrouping.let_go(message.going)
 
     @on
-    def welcome(self, message: Welcome) -> Verdict:
+    def welcome(self, message: Welcome) -> ResizeVerdict:
         """Add nodes to the group."""
         return self._regrouping.welcome(message.coming)
 

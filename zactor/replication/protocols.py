@@ -9,7 +9,7 @@ from . import saving, snapshot_transfer
 from .saving import Sent
 
 
-class Ready(Protocol):
+class CoreReady(Protocol):
     """The actions of a core after a turn. Only its own `Member` knows the rest of them."""
 
     @property
@@ -67,10 +67,10 @@ class Core(Protocol):
         """Find the index up to which the log is surely committed. Return False if this member does not lead."""
 
     def ready(self) -> Any:
-        """Return the actions to do now: a `Ready`."""
+        """Return the actions to do now: a `CoreReady`."""
 
 
-class Files(snapshot_transfer.SnapshotFiles[Any], saving.JournalFiles, Protocol):
+class MemberFiles(snapshot_transfer.SnapshotFiles[Any], saving.JournalFiles, Protocol):
     """The files of journals and snapshots."""
 
     def forget(self) -> None:

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 from zactor.context import Later
 from zactor.errors import Failure, Overloaded, Refused
 from zactor.message import Message
-from zactor.replication.statemachine import StateMachine, Told, Watched
+from zactor.replication.statemachine import StateMachine, WatchAnswer, Watched
 
 from .messages import Query, Unavailable, Watch
 
@@ -260,7 +260,7 @@ class Reads:
     def on_events(self, events: Iterable[Any]) -> None:
         """Handle the events of the machine after it has applied entries."""
         for event in events:
-            if isinstance(event, Told):
+            if isinstance(event, WatchAnswer):
                 self._watches.pop(event.token)[1].reply(event.answer)
 
     def restart(self) -> None:

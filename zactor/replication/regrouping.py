@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from zactor.replication.resizing import Verdict
+from zactor.replication.resizing import ResizeVerdict
 
 if TYPE_CHECKING:
     from .member import Member
@@ -37,11 +37,11 @@ class Regrouping(Generic[A]):
         self.leaving: set[str] = set()
 
     # --- what `up` asks
-    def may_go(self, going: Sequence[str], coming: Sequence[str]) -> Verdict:
+    def may_go(self, going: Sequence[str], coming: Sequence[str]) -> ResizeVerdict:
         """Say whether the group has a live quorum without the nodes `going`."""
         return self._undecided() or self.check(going, coming)
 
-    def let_go(self, going: Sequence[str]) -> Verdict:
+    def let_go(self, going: Sequence[str]) -> ResizeVerdict:
         """Remove these nodes. The verdict is yes when the group needs them no more."""
         peers = self._actor.nodes.intersection(going)
         self.leaving |= peers
@@ -52,28 +52,30 @@ class Regrouping(Generic[A]):
             return verdict
         self._change((), peers)
         rest = self._rest_of_leaving(peers)
-        return Verdict("wait", rest) if rest else verdict
+        return ResizeVerdict("wait", rest) if rest else verdict
 
-    def welcome(self, coming: Sequence[str]) -> Verdict:
+    def welcome(self, coming: Sequence[str]) -> ResizeVerdict:
         """Add these nodes. The verdict is yes when they count in quorums."""
         self.leaving.difference_update(coming)
         if not self._actor.has_group:
-            return self._undecided() or Verdict("pass")
+            return self._undecided() or ResizeVerdict("pass")
         self._welcomed |= self.eligible.intersection(coming) - self.members
         self.look()
         if (verdict := self._undecided()) is not None:
             return verdict
         late = [node for node in coming if self._is_alike(node) and (node not in self.voters or self._lack(node))]
         if late or not self._is_settled:
-            return Verdict("wait", "; ".join(map(self._progress, late)) or "the members are being changed")
-        return Verdict("yes")
+            return ResizeVerdict("wait", "; ".join(map(self._progress, late)) or "the members are being changed")
+        return ResizeVerdict("yes")
 
-    def _undecided(self) -> Verdict | None:
+    def _undecided(self) -> ResizeVerdict | None:
         """Return the verdict of a member that does not decide for the group, else None."""
         actor = self._actor
         if not actor.is_proposer:
-            return Verdict("yes")  # its node has no leader that could say so; the node of the leader is asked, too
-        return None if actor.is_serving else Verdict("pass", actor.trouble or str(actor.not_leader()))
+            return ResizeVerdict(
+                "yes"
+            )  # its node has no leader that could say so; the node of the leader is asked, too
+        return None if actor.is_serving else ResizeVerdict("pass", actor.trouble or str(actor.not_leader()))
 
     def _is_alike(self, node: str) -> bool:
         """Return whether a node is a replica of one that may count in quorums. It may not be linked yet."""
@@ -82,23 +84,23 @@ class Regrouping(Generic[A]):
     def _progress(self, node: str) -> str:
         return f"{node} {self._lack(node) or 'is being added'}"
 
-    def check(self, going: Collection[str], coming: Collection[str] = ()) -> Verdict:
+    def check(self, going: Collection[str], coming: Collection[str] = ()) -> ResizeVerdict:
         """At the leader: say whether a quorum of the voters that stay is alive. Those `coming` count as alive."""
         if self.voters.isdisjoint(going):
-            return Verdict("yes")
+            return ResizeVerdict("yes")
         new = {node for node in coming if self._is_alike(node)}
         staying = (self.voters | new).difference(going)
         if self._is_quorum(staying, new | self.alive()):
-            return Verdict("yes")
+            return ResizeVerdict("yes")
         hoped = self.alive(SILENT_TIMEOUTS)
         if self._is_quorum(staying, new | hoped) or (not staying and (self.members & hoped).difference(going)):
-            return Verdict("wait", "it is not known yet whether a majority of the peers that stay is alive")
+            return ResizeVerdict("wait", "it is not known yet whether a majority of the peers that stay is alive")
         without = f"without {', '.join(sorted(self.voters.intersection(going)))}"
         if not staying:
-            return Verdict("no", f"{without} the group has no voter, and so no majority; add another peer first")
+            return ResizeVerdict("no", f"{without} the group has no voter, and so no majority; add another peer first")
         away = ", ".join(sorted(staying - hoped - new))
         fix = f"{away} cannot vote now; start or remove {away} first" if away else "they are too few for the quorums"
-        return Verdict("no", f"{without} no majority of {', '.join(sorted(staying))} is alive: {fix}")
+        return ResizeVerdict("no", f"{without} no majority of {', '.join(sorted(staying))} is alive: {fix}")
 
     # --- who is there
     def on_down(self, node: str) -> None:

@@ -36,7 +36,7 @@ class Beat(Message[None]):
     """A timer message: check the leases of the sessions."""
 
 
-class Answer(Protocol):
+class AnswerReceiver(Protocol):
     """The receiver of a change's answer; a `Later` is one."""
 
     def reply(self, value: Any, /) -> None:
@@ -48,7 +48,7 @@ class Answer(Protocol):
         ...
 
 
-class Told:
+class CallbackAnswer:
     """Answers by a call of a function, with the machine's answer, or the reason why nothing was changed."""
 
     __slots__ = ("fail", "reply")
@@ -58,17 +58,17 @@ class Told:
         self.fail: Callable[[Failure], None] = tell
 
 
-class Change(msgspec.Struct, eq=False):
+class PendingChange(msgspec.Struct, eq=False):
     """A record that waits for the log, with its number of changes. `again`: clients that repeated the same request."""
 
     record: bytes
-    answer: Answer
+    answer: AnswerReceiver
     key: tuple[int, int] | None = None
     count: int = 1
-    again: tuple[Answer, ...] = ()
+    again: tuple[AnswerReceiver, ...] = ()
 
 
-class Replica:
+class RequestHandler:
     """Answers the requests of clients. Call `begin` when this replica becomes the one that answers."""
 
     def __init__(self, actor: Member[Any], sessions: Sessions, *, lease_ns: int) -> None:
@@ -77,9 +77,9 @@ class Replica:
         self._lease_ns = lease_ns
         self._heard: dict[int, int] = {}  # when a session last said something
         self._beat_ns = actor.now_ns()
-        self._waiting: list[Change] = []
+        self._waiting: list[PendingChange] = []
         self._waiting_size = 0
-        self._under_way: dict[tuple[int, int], Change] = {}
+        self._under_way: dict[tuple[int, int], PendingChange] = {}
 
     def begin(self) -> None:
         """Begin to answer for the sessions: each gets a whole lease."""
@@ -92,7 +92,7 @@ class Replica:
         if len(self._heard) >= SESSIONS_MAX:
             later.fail(Overloaded(f"there are {SESSIONS_MAX} sessions already; each ends after a silence"))
         else:
-            self._enqueue(Change(encode_open(), later))
+            self._enqueue(PendingChange(encode_open(), later))
         return later
 
     def renew(self, message: Renew) -> None:
@@ -121,7 +121,7 @@ class Replica:
             elif later is not None:
                 later.reply(None)
 
-        self._enqueue(Change(encode_end(session), Told(tell)))
+        self._enqueue(PendingChange(encode_end(session), CallbackAnswer(tell)))
 
     def submit(self, message: Submit) -> Later[tuple[bytes, ...]]:
         """Answer a `Submit`: at once if it was made before, else when it is made. Raises the errors of the message."""
@@ -136,7 +136,7 @@ class Replica:
             self.sessions.withdraw(*key)
             later.fail(Overloaded(f"{self._waiting_size} bytes of changes wait for the log"))
         elif standing is Standing.NEW:
-            change = self._under_way[key] = Change(encode_change(message), later, key, len(message.bodies))
+            change = self._under_way[key] = PendingChange(encode_change(message), later, key, len(message.bodies))
             self._enqueue(change)
         elif standing is Standing.UNDER_WAY:
             self._under_way[key].again += (later,)
@@ -146,9 +146,9 @@ class Replica:
 
     def propose(self, body: bytes, tell: Callable[[bytes | Failure], None]) -> None:
         """Propose a change of the actor itself. `tell` gets its answer, or the reason why there is none."""
-        self._enqueue(Change(encode_own(body), Told(tell)))
+        self._enqueue(PendingChange(encode_own(body), CallbackAnswer(tell)))
 
-    def _enqueue(self, change: Change) -> None:
+    def _enqueue(self, change: PendingChange) -> None:
         self._waiting.append(change)
         self._waiting_size += len(change.record)
 
@@ -158,7 +158,7 @@ class Replica:
         """The number of changes that wait."""
         return len(self._waiting)
 
-    def take(self) -> list[Change]:
+    def take(self) -> list[PendingChange]:
         """Remove and return as many of the waiting changes as fit into one batch."""
         if self._waiting_size <= BATCH_SIZE:
             taken, self._waiting, self._waiting_size = self._waiting, [], 0
@@ -173,26 +173,26 @@ class Replica:
         self._waiting_size -= sum(len(change.record) for change in taken)
         return taken
 
-    def put_back(self, changes: list[Change]) -> None:
+    def put_back(self, changes: list[PendingChange]) -> None:
         """Put changes back that could not be proposed. They are the first to be taken again."""
         self._waiting = changes + self._waiting
         self._waiting_size += sum(len(change.record) for change in changes)
 
-    def settle(self, changes: Sequence[Change], answers: Sequence[Any]) -> None:
+    def settle(self, changes: Sequence[PendingChange], answers: Sequence[Any]) -> None:
         """Answer changes that were made."""
         for change, answer in zip(changes, answers, strict=True):
             if answer.__class__ is int:  # a session has begun
                 self._heard[answer] = self._actor.now_ns()
             self._answer(change, answer)
 
-    def refuse(self, changes: Sequence[Change], error: Failure) -> None:
+    def refuse(self, changes: Sequence[PendingChange], error: Failure) -> None:
         """Answer changes that were not made, as far as is known here, with an error."""
         for change in changes:
             if change.key is not None:
                 self.sessions.withdraw(*change.key)
             self._answer(change, error)
 
-    def _answer(self, change: Change, answer: Any) -> None:
+    def _answer(self, change: PendingChange, answer: Any) -> None:
         if change.key is not None:
             del self._under_way[change.key]
         for each in (change.answer, *change.again):
@@ -229,3 +229,10 @@ class Replica:
         for session in silent:
             actor.log.info("lease_ended", session=session, because="client_silent")
             self._end(session, None)
+
+
+# Names of 0.1.0.
+Answer = AnswerReceiver
+Change = PendingChange
+Replica = RequestHandler
+Told = CallbackAnswer

@@ -27,7 +27,7 @@ ROUND_S = 0.1
 """Seconds between two rounds of one message."""
 
 
-class Verdict(msgspec.Struct, frozen=True):
+class ResizeVerdict(msgspec.Struct, frozen=True):
     """One actor's answer. `text` is a sentence for the operator.
 
     `yes`: it may be done, or is done; the text is a warning. `no`: it is refused; the text has cause and fix. `wait`:
@@ -39,20 +39,20 @@ class Verdict(msgspec.Struct, frozen=True):
     text: str = ""
 
 
-class MayGo(Message[Verdict], wire="zactor.MayGo", idempotent=True):
+class MayGo(Message[ResizeVerdict], wire="zactor.MayGo", idempotent=True):
     """Ask whether the actors `going` can go once those `coming` have joined. It changes nothing."""
 
     going: tuple[str, ...]
     coming: tuple[str, ...] = ()
 
 
-class LetGo(Message[Verdict], wire="zactor.LetGo", idempotent=True):
+class LetGo(Message[ResizeVerdict], wire="zactor.LetGo", idempotent=True):
     """Remove or drain these actors. `yes`: they can be stopped, and nothing is lost with them."""
 
     going: tuple[str, ...]
 
 
-class Welcome(Message[Verdict], wire="zactor.Welcome", idempotent=True):
+class Welcome(Message[ResizeVerdict], wire="zactor.Welcome", idempotent=True):
     """Take in these actors: they are new, or stay after all. `yes`: they take part in full.
 
     An actor may come with the state that it had when it went.
@@ -61,7 +61,7 @@ class Welcome(Message[Verdict], wire="zactor.Welcome", idempotent=True):
     coming: tuple[str, ...]
 
 
-def decide(answers: Mapping[str, Verdict]) -> Verdict:
+def decide(answers: Mapping[str, ResizeVerdict]) -> ResizeVerdict:
     """Combine one round of answers, by the names of the actors. One that did not answer counts as `pass`.
 
     One `no` refuses. The result is `yes` when each node has a replica that says so, and no replica says `wait`.
@@ -75,5 +75,5 @@ def decide(answers: Mapping[str, Verdict]) -> Verdict:
     for word in ("no", "wait", "pass", "yes"):
         texts = {answer.text: name for name, answer in reversed(counted.items()) if answer.word == word}
         if texts:
-            return Verdict(word, "; ".join(f"{name}: {text}" for text, name in reversed(texts.items()) if text))
-    return Verdict("yes")
+            return ResizeVerdict(word, "; ".join(f"{name}: {text}" for text, name in reversed(texts.items()) if text))
+    return ResizeVerdict("yes")

@@ -18,7 +18,7 @@ from .lineage import floor_above
 from .logclock import LogClock
 from .messages import Deposed, NoSpace
 from .reads import Reads
-from .replica import Answer, Change, Replica, Told
+from .replica import AnswerReceiver, CallbackAnswer, PendingChange, RequestHandler
 from .sessions import Sessions, encode_skip
 
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ class Service:
         self.machine = machine
         self._timed = machine if isinstance(machine, Timed) else None
         self.sessions = Sessions(machine)
-        self.replica = Replica(actor, self.sessions, lease_ns=lease_ns)
+        self.replica = RequestHandler(actor, self.sessions, lease_ns=lease_ns)
         self.reads = Reads(actor, machine)
         self.applied = self.applied_index = self.time_ns = 0
         self.is_serving = False
@@ -48,7 +48,7 @@ class Service:
         self._clock = LogClock(0)
         self.floor = 0
         """The count of commands at which it has to go on before it makes another change; see `lineage`."""
-        self._rewinds: list[Answer] = []  # they wait for the floor
+        self._rewinds: list[AnswerReceiver] = []  # they wait for the floor
 
     # --- life
     def start(self, index: int, applied: int, time_ns: int) -> None:
@@ -94,12 +94,12 @@ class Service:
         """Propose to skip to the floor, as soon as it is known how far that is."""
         if self._proposed.count:
             return
-        changes = [Change(encode_skip(self.floor - self.applied - 1), Told(_nothing))]
+        changes = [PendingChange(encode_skip(self.floor - self.applied - 1), CallbackAnswer(_nothing))]
         ordered = order(encode_batch(self._clock.read(self._actor.now_ns(), self._actor.wall_ns()), changes))
         if ordered is not None:
             self._proposed.add(*ordered, changes)
 
-    def rewind(self, given: int, answer: Answer) -> None:
+    def rewind(self, given: int, answer: AnswerReceiver) -> None:
         """Go on above the index `given`, and above the time of day. `answer` is told when that is committed."""
         self.floor = max(self.floor, floor_above(max(given, self.applied), self._actor.wall_ns()))
         self._rewinds.append(answer)

@@ -104,7 +104,7 @@ def encode_skip(count: int = SKIPPED) -> bytes:
 
 
 # --- what stands in a snapshot
-class Part(msgspec.Struct, frozen=True, array_like=True, tag=0):
+class SessionPart(msgspec.Struct, frozen=True, array_like=True, tag=0):
     """A session, or more answers of one."""
 
     session: int
@@ -117,7 +117,7 @@ class Rest(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 _decode_record = decoder(Record)
-_decode_part = decoder(Part | Rest)
+_decode_part = decoder(SessionPart | Rest)
 
 
 class Standing(enum.Enum):
@@ -318,7 +318,7 @@ class Sessions:
         """Take over the state of a snapshot. Raises `Corrupt`, and is then of no use."""
         sessions: dict[int, _Session] = {}
         remaining = iter(parts)
-        while isinstance(part := _decode_session(next(remaining, b"")), Part):
+        while isinstance(part := _decode_session(next(remaining, b"")), SessionPart):
             session = sessions.setdefault(part.session, _Session(part.acknowledged_below))
             session.answers.update(part.answers)
         self.machine.restore(remaining)
@@ -342,11 +342,11 @@ def _encode_sessions(held: list[tuple[int, int, list[tuple[int, Answers]]]]) -> 
         size = 0
         for sequence, some in answers:
             if size >= PART_SIZE:
-                yield encode(Part(number, acknowledged_below, part))
+                yield encode(SessionPart(number, acknowledged_below, part))
                 part, size = {}, 0
             part[sequence] = some
             size += sum(map(len, some)) + ANSWER_SIZE * len(some)
-        yield encode(Part(number, acknowledged_below, part))
+        yield encode(SessionPart(number, acknowledged_below, part))
     yield encode(Rest())
 
 
@@ -358,9 +358,13 @@ def _decode(payload: bytes) -> Record:
     return record
 
 
-def _decode_session(part: bytes) -> Part | Rest:
+def _decode_session(part: bytes) -> SessionPart | Rest:
     try:
-        decoded: Part | Rest = _decode_part(part)
+        decoded: SessionPart | Rest = _decode_part(part)
     except UNDECODABLE as error:
         raise Corrupt(f"a part of a snapshot cannot be read: {error}") from error
     return decoded
+
+
+# Names of 0.1.0.
+Part = SessionPart

@@ -86,7 +86,7 @@ class SnapshotFiles(Protocol[H_contra]):
         """Store bytes of another peer's snapshot. Return how many there are."""
 
 
-class Chunk(Protocol):
+class SnapshotPart(Protocol):
     """A message with a part of a snapshot."""
 
     @property
@@ -247,7 +247,7 @@ class Snapshots(Generic[H]):
         if not self._actor.has_group or self._is_taking or self.is_installing:
             raise Refused(f"{self._actor.ref.name} has no group yet, or takes or takes over another snapshot")
 
-    async def take_chunk(self, chunk: Chunk, source: str) -> int:
+    async def take_chunk(self, chunk: SnapshotPart, source: str) -> int:
         """Store a chunk from a leader that this peer follows. Return the offset of the next one.
 
         Raises `Refused`, `DiskFull`.
@@ -268,3 +268,7 @@ class Snapshots(Generic[H]):
 
 Files = SnapshotFiles  # the former name, which programs may import
 Headed = SentHead  # the former name, which programs may import
+
+
+# Names of 0.1.0.
+Chunk = SnapshotPart

@@ -23,7 +23,7 @@ UNFINISHED = "snapshot.tmp"
 _HEAD, _PART, _END = b"h", b"p", b"e"
 
 
-class End(msgspec.Struct, frozen=True, array_like=True):
+class SnapshotTrailer(msgspec.Struct, frozen=True, array_like=True):
     """How a whole snapshot ends: so many parts with so many bytes."""
 
     parts: int
@@ -43,7 +43,7 @@ class Snapshot(msgspec.Struct):
             yield self.parts.popleft()[1:]
 
 
-_decode_end = decoder(End)
+_decode_end = decoder(SnapshotTrailer)
 
 
 class Incoming:
@@ -100,7 +100,7 @@ async def read_snapshot(disk: Disk, file: str) -> Snapshot:
     if rest or len(payloads) < 2 or payloads[0][:1] != _HEAD or payloads[-1][:1] != _END:
         raise Corrupt(f"{file} is not whole: it can be read up to {size} bytes")
     head, end = payloads.popleft()[1:], _decode_end(payloads.pop()[1:])
-    if end != End(len(payloads), sum(map(len, payloads)) - len(payloads)):
+    if end != SnapshotTrailer(len(payloads), sum(map(len, payloads)) - len(payloads)):
         raise Corrupt(f"{file} has other parts than it says")
     return Snapshot(head, payloads, size)
 
@@ -113,7 +113,7 @@ async def write_snapshot(disk: Disk, number: int, head: bytes, parts: Iterable[b
     for part in parts:
         written += await _write(disk, _PART, part)
         count, size = count + 1, size + len(part)
-    written += await _write(disk, _END, encode(End(count, size)))
+    written += await _write(disk, _END, encode(SnapshotTrailer(count, size)))
     await disk.synced()
     await disk.rename(UNFINISHED, f"{SNAPSHOT}{number}")
     await disk.sync_folder()
@@ -141,3 +141,7 @@ def numbers(names: Iterable[str], kind: str) -> list[int]:
     """The numbers of the files of one kind, in order."""
     ends = [name.removeprefix(kind) for name in names if name.startswith(kind)]
     return sorted(int(end) for end in ends if end.isascii() and end.isdigit())
+
+
+# Names of 0.1.0.
+End = SnapshotTrailer

@@ -25,7 +25,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True):
     body: bytes
 
 
-class Told(msgspec.Struct, frozen=True):
+class WatchAnswer(msgspec.Struct, frozen=True):
     """An event: the answer to a watch, by the token that it was given."""
 
     token: int
@@ -84,7 +84,7 @@ class Watched(Protocol):
     """A machine that can be asked what has changed. What is watched is no part of the state: a `restore` ends it."""
 
     def watch(self, token: int, body: bytes) -> bytes | None:
-        """Answer now, or later by a `Told` in `events`. Raises `Refused`."""
+        """Answer now, or later by a `WatchAnswer` in `events`. Raises `Refused`."""
         ...
 
     def unwatch(self, token: int) -> None:
@@ -102,3 +102,7 @@ class Rewindable(Protocol):
         It comes at the same place of the log everywhere, and later entries have higher indices.
         """
         ...
+
+
+# Names of 0.1.0.
+Told = WatchAnswer

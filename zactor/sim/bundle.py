@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 
 from zactor.errors import UserError
-from zactor.sim.runner import Plan, Result
+from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.topology.model import Topology
 from zactor.topology.read import read
 from zactor.values.text import read_text
@@ -30,8 +30,8 @@ class Bundle(msgspec.Struct, frozen=True, kw_only=True):
     version: str
     file: str
     text: str
-    plan: Plan
-    result: Result
+    plan: SeedPlan
+    result: SeedResult
     command: str
 
     def topology(self, base: Path) -> Topology:

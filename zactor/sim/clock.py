@@ -11,7 +11,7 @@ from collections import Counter
 from zactor.sim.heap import SECOND_NS, WALL_NS
 
 
-class Clock:
+class SimClock:
     """Both clocks. `local_ns` is the monotonic reading at a true time, and `true_ns` the time at which it will show a
     reading.
 
@@ -50,3 +50,7 @@ class Clock:
         self.drift_ppb = drift_ppb
         self.drifts.append((self._shown_ns, true_ns, drift_ppb))
         self.is_true = self.is_true and drift_ppb == 0
+
+
+# Names of 0.1.0.
+Clock = SimClock

@@ -24,7 +24,7 @@ FIRST_PORT = 40_000
 WAITING_MAX = 1_000
 
 
-class UdpPort:
+class SimUdpPort:
     """A UDP port of an actor: its owner, the operation that waits for datagrams, and those that have come."""
 
     def __init__(self, world: ProcessWorld, host: str, ports: Sequence[int]) -> None:
@@ -46,8 +46,8 @@ class Datagrams:
     def __init__(self, sim: Simulation) -> None:
         self._sim = sim
         self._chance = Chance(sim.stream("datagrams"))
-        self._ports: dict[bytes, UdpPort] = {}
-        self._groups: dict[bytes, dict[str, UdpPort]] = {}  # by the folder of their owner
+        self._ports: dict[bytes, SimUdpPort] = {}
+        self._groups: dict[bytes, dict[str, SimUdpPort]] = {}  # by the folder of their owner
         self._next = FIRST_PORT
 
     def listen(self, world: ProcessWorld, operation: Listen) -> tuple[str | None, Exception | None]:
@@ -57,7 +57,7 @@ class Datagrams:
         except UserError as problem:
             return None, Refused(str(problem))
         if place.interface:
-            joined = UdpPort(world, f"10.0.0.{world.number}", place.ports)
+            joined = SimUdpPort(world, f"10.0.0.{world.number}", place.ports)
             for number in place.ports:
                 self._groups.setdefault(f"{place.host}:{number}".encode(), {})[operation.folder] = joined
             world.udp_ports[operation.folder] = joined
@@ -70,7 +70,7 @@ class Datagrams:
         before = self._ports.get(address.encode())
         if before is not None and before.world.up and before is not world.udp_ports.get(operation.folder):
             return None, Refused(f"cannot listen at {operation.address}: somebody does")
-        port = UdpPort(world, "127.0.0.1", [number])
+        port = SimUdpPort(world, "127.0.0.1", [number])
         self._ports[address.encode()] = world.udp_ports[operation.folder] = port
         return f"udp://{address}", None
 
@@ -96,7 +96,7 @@ class Datagrams:
                     self._send(port, target, address, content)
         self._tell(port)
 
-    def _send(self, source: UdpPort, target: UdpPort, address: bytes, content: bytes) -> None:
+    def _send(self, source: SimUdpPort, target: SimUdpPort, address: bytes, content: bytes) -> None:
         sim, chance = self._sim, self._chance
         way = sim.network.way(source.world.process, target.world.process)
         if way.shut or (way.loses and chance.percent(way.loses)):
@@ -108,16 +108,20 @@ class Datagrams:
             delay_ns = way.base_ns + way.extra_ns + chance.below(way.jitter_ns + 1)
             sim.push(sim.now_ns + delay_ns, self._arrive, source.source(address), target, content)
 
-    def _arrive(self, source: bytes, port: UdpPort, content: bytes) -> None:
+    def _arrive(self, source: bytes, port: SimUdpPort, content: bytes) -> None:
         if port.world.up:
             port.heard.append([source, content, port.world.raw_ns().to_bytes(8, "big")])
             port.is_news = True
             self._tell(port)
 
-    def _tell(self, port: UdpPort) -> None:
+    def _tell(self, port: SimUdpPort) -> None:
         if port.hearing and port.is_news:
             token, port.hearing = port.hearing, 0
             port.is_news = False
             heard = list(port.heard)
             port.heard.clear()
             self._sim.push(self._sim.now_ns + 1, port.world.complete, token, heard, None)
+
+
+# Names of 0.1.0.
+UdpPort = SimUdpPort

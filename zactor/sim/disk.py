@@ -134,7 +134,7 @@ class MemoryDisk:
         return self.free_bytes()
 
 
-class Content(bytearray):
+class CachedFile(bytearray):
     """A file in the page cache, with its durable content and the changes since: (offset, bytes) or (size, None)."""
 
     def __init__(self) -> None:
@@ -180,7 +180,7 @@ class Content(bytearray):
             self.durable[offset : offset + len(data)] = data
 
 
-class Folder:
+class SimFolder:
     """The names in one folder, which of them are durable, and their changes since."""
 
     def __init__(self) -> None:
@@ -203,7 +203,7 @@ class Folder:
         return any(key in keys for change in self.changes for key, _ in change)
 
 
-def _mark(written: Content | Folder) -> tuple[Content | Folder, int]:
+def _mark(written: CachedFile | SimFolder) -> tuple[CachedFile | SimFolder, int]:
     return written, written.settled + len(written.changes)
 
 
@@ -219,7 +219,7 @@ class Machine(MemoryDisk):
         super().__init__()
         self.chance = chance
         self._acted = acted
-        self._folders: dict[Key, Folder] = {}
+        self._folders: dict[Key, SimFolder] = {}
         self.failing_syncs = 0  # the number of syncs to fail next
         self.misdirected_reads = 0
         self.slowness = 1
@@ -241,23 +241,23 @@ class Machine(MemoryDisk):
             return None
         return self.perform(operation)
 
-    def mark(self, operation: Sync | SyncFolder) -> list[tuple[Content | Folder, int]]:
+    def mark(self, operation: Sync | SyncFolder) -> list[tuple[CachedFile | SimFolder, int]]:
         """Return the changes that a sync that begins now will make durable: files and folders, each with its count."""
         if isinstance(operation, SyncFolder):
             return [_mark(self._folder(operation.folder, operation.file))]
         keys = [(operation.folder, name) for name in operation.files]
-        files = [_mark(file) for file in map(self.files.get, keys) if isinstance(file, Content)]
+        files = [_mark(file) for file in map(self.files.get, keys) if isinstance(file, CachedFile)]
         folders = {name.rpartition("/")[0]: None for name in operation.files}
         names = [self._folder(operation.folder, each) for each in folders]
         return files + [_mark(folder) for folder in names if folder.has_changed(keys)]
 
-    def settle(self, operation: Operation, marks: list[tuple[Content | Folder, int]]) -> DiskFailed | None:
+    def settle(self, operation: Operation, marks: list[tuple[CachedFile | SimFolder, int]]) -> DiskFailed | None:
         """End a sync, and make the marked changes durable. If it fails, no later sync makes them so."""
         if self.failing_syncs:
             self.failing_syncs -= 1
             self._acted["fail_sync"] += 1
             for written, count in marks:
-                if isinstance(written, Content):
+                if isinstance(written, CachedFile):
                     written.forsake(count)
             return DiskFailed(f"{operation.folder}: the sync failed")  # type: ignore[union-attr]
         for written, count in marks:
@@ -288,7 +288,7 @@ class Machine(MemoryDisk):
             folder.changes = []
             survivors |= folder.durable
         self.files = survivors
-        size = sum(file.lose(self.chance) for file in survivors.values() if isinstance(file, Content))
+        size = sum(file.lose(self.chance) for file in survivors.values() if isinstance(file, CachedFile))
         if size:
             self._acted["unsynced_bytes_lost"] += 1
         if names:
@@ -302,7 +302,7 @@ class Machine(MemoryDisk):
         key = self.chance.pick(sorted(found))
         file = self.files[key]
         bit = self.chance.below(8 * len(file))
-        for copy in (file, file.durable if isinstance(file, Content) else bytearray()):
+        for copy in (file, file.durable if isinstance(file, CachedFile) else bytearray()):
             if bit >> 3 < len(copy):
                 copy[bit >> 3] ^= 1 << (bit & 7)
         self._acted["rot"] += 1
@@ -317,7 +317,7 @@ class Machine(MemoryDisk):
         self.files = {key: file for key, file in self.files.items() if folder not in (None, key[0])}
         self._folders = {key: names for key, names in self._folders.items() if folder not in (None, key[0])}
         for key, data in files.items():
-            self.files[key] = content = Content()
+            self.files[key] = content = CachedFile()
             content += data
             content.durable += data
             self._folder(key[0], key[1].rpartition("/")[0]).durable[key] = content
@@ -330,15 +330,15 @@ class Machine(MemoryDisk):
             self._acted["full_disk"] += 1
             raise
 
-    def _folder(self, folder: str, file: str) -> Folder:
-        return self._folders.setdefault((folder, file), Folder())
+    def _folder(self, folder: str, file: str) -> SimFolder:
+        return self._folders.setdefault((folder, file), SimFolder())
 
     def _renamed(self, *changes: tuple[Key, bytearray | None]) -> None:
         folder, file = changes[-1][0]
         self._folder(folder, file.rpartition("/")[0]).changes.append(changes)
 
     def _make(self, key: Key) -> bytearray:
-        content = Content()
+        content = CachedFile()
         self._renamed((key, content))
         return content
 
@@ -357,7 +357,7 @@ class Machine(MemoryDisk):
 
     def _changed(self, operation: Append | Write | Truncate, offset: int, data: bytes | None) -> None:
         content = self.files[operation.folder, operation.file]
-        assert isinstance(content, Content)
+        assert isinstance(content, CachedFile)
         content.changes.append((offset, data))
 
     def _rename(self, operation: Rename) -> None:
@@ -385,3 +385,8 @@ class Machine(MemoryDisk):
             self._acted["misdirect"] += 1
             return bytes(other[offset : offset + len(found)])
         return found
+
+
+# Names of 0.1.0.
+Content = CachedFile
+Folder = SimFolder

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from zactor.errors import ZactorError
 from zactor.kernel import Kernel
 from zactor.kernel.following import FollowedLinks
-from zactor.kernel.peers import Entry
+from zactor.kernel.peers import ProcessEntry
 from zactor.sim.heap import MILLISECOND_NS, Chance
 from zactor.sim.world import ProcessWorld, Simulation
 from zactor.storage.statefolder import STATE_FORMAT, StateNote
@@ -64,7 +64,7 @@ class SimulatedProcess:
         return policies[0].supervision() if policies else Supervision()
 
 
-class Launcher:
+class SimLauncher:
     """The processes of a topology in one simulation. `fill` adds the nodes to each incarnation."""
 
     def __init__(self, sim: Simulation, topology: Topology | None = None, fill: Fill = fill) -> None:
@@ -232,7 +232,7 @@ class Launcher:
         """Push the book to all processes."""
         nodes = {each.name: name for name, member in self.members.items() for each in member.process.instances}
         entries = {
-            name: Entry(member.incarnation, member.world is not None, member.gone)
+            name: ProcessEntry(member.incarnation, member.world is not None, member.gone)
             for name, member in self.members.items()
             if member.incarnation
         }
@@ -253,3 +253,7 @@ def _fixed_links(process: Process) -> dict[str, dict[str, tuple[str, ...]]]:
 
 
 Member = SimulatedProcess  # the former name, which programs may import
+
+
+# Names of 0.1.0.
+Launcher = SimLauncher

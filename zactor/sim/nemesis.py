@@ -11,9 +11,9 @@ from collections import Counter
 from collections.abc import Callable, Container, Mapping, Sequence
 from functools import partial
 
-from zactor.sim.clock import Clock
+from zactor.sim.clock import SimClock
 from zactor.sim.disk import Machine
-from zactor.sim.launcher import Launcher
+from zactor.sim.launcher import SimLauncher
 from zactor.sim.trace import FAULT
 from zactor.sim.world import ProcessWorld, Simulation
 from zactor.topology.trials import DAMAGE, FAULTS, Fault
@@ -30,7 +30,7 @@ class Nemesis:
     `damaged`: processes whose durable data is damaged.
     """
 
-    def __init__(self, sim: Simulation, launcher: Launcher, damage: int | Mapping[str, int] | None) -> None:
+    def __init__(self, sim: Simulation, launcher: SimLauncher, damage: int | Mapping[str, int] | None) -> None:
         self._sim = sim
         self._launcher = launcher
         self._damage = damage
@@ -225,7 +225,7 @@ class Nemesis:
             if fault.for_ns:
                 self._later(fault, self._start, process)
 
-    def _spoil(self, fault: Fault, machine: Machine, clock: Clock) -> bool:
+    def _spoil(self, fault: Fault, machine: Machine, clock: SimClock) -> bool:
         """Damage the disk or the clock of a computer. Return whether anything was done."""
         match fault.do:
             case "slow_disk":

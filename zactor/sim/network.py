@@ -20,7 +20,7 @@ from heapq import heappush
 from typing import TYPE_CHECKING, Any
 
 from zactor.kernel.layouts import MARK
-from zactor.kernel.wire import CONTROL, LANES, Route, decode_frame
+from zactor.kernel.wire import CONTROL, LANES, ConnectionRoute, decode_frame
 from zactor.sim.heap import Chance
 
 if TYPE_CHECKING:
@@ -30,7 +30,7 @@ END_NOTICE_NS = 1_000_000
 """Time until an operating system reports that the other end of a connection is gone."""
 
 
-class Way:
+class NetworkPath:
     """The way from one process to another. A `plain` way has none of the faults that are set here."""
 
     __slots__ = (
@@ -73,16 +73,16 @@ class Direction:
 
     __slots__ = ("connection", "lanes", "sources", "take", "target", "way")
 
-    def __init__(self, target: ProcessWorld, way: Way, route: Route) -> None:
+    def __init__(self, target: ProcessWorld, way: NetworkPath, route: ConnectionRoute) -> None:
         self.target = target
         self.take = target.take  # the function to which its frames go
         self.way = way
         self.sources = [str(route._replace(lane=lane)) for lane in range(len(LANES))]
-        self.connection: Connection
+        self.connection: SimConnection
         self.lanes: set[int]  # the lanes on which its connection's opener has sent
 
 
-class Connection:
+class SimConnection:
     """Both directions of a connection that one process has opened to another."""
 
     __slots__ = ("back", "forth", "opener", "token")
@@ -104,16 +104,16 @@ class Network:
         self._base_ns = base_ns
         self._jitter_ns = jitter_ns
         self._acted = acted
-        self._ways: dict[tuple[str, str], Way] = {}
+        self._ways: dict[tuple[str, str], NetworkPath] = {}
         self._chance = Chance(sim.stream("network"))
         self._bits = self._chance.bits
         self._tokens = 0
 
-    def way(self, source: str, target: str) -> Way:
+    def way(self, source: str, target: str) -> NetworkPath:
         """Return the way between two processes."""
         way = self._ways.get((source, target))
         if way is None:
-            way = self._ways[source, target] = Way(self._base_ns, self._jitter_ns)
+            way = self._ways[source, target] = NetworkPath(self._base_ns, self._jitter_ns)
         return way
 
     # --- operations of kernels
@@ -145,7 +145,7 @@ class Network:
 
     def _find(self, world: ProcessWorld, to: str) -> Direction | None:
         """Return the direction to a process, opened if need be; or back to the sender, if `to` is a connection."""
-        route = Route.parse(to) if "#" in to else None
+        route = ConnectionRoute.parse(to) if "#" in to else None
         if route is not None or to[:1] == "@":
             opener = self._sim.processes.get(to if route is None else route.process)
             found: Direction | None = None if opener is None else opener.directions.get(world.process)
@@ -159,9 +159,11 @@ class Network:
             return None  # no such process, or the sender does not know it
         self._tokens += 1
         token = f"{self._tokens:08x}"
-        forth = Direction(target, self.way(world.process, to), Route(world.process, world.incarnation, 0, token))
-        back = Direction(world, self.way(to, world.process), Route(to, target.incarnation, 0, ""))
-        Connection(world, token, forth, back)
+        forth = Direction(
+            target, self.way(world.process, to), ConnectionRoute(world.process, world.incarnation, 0, token)
+        )
+        back = Direction(world, self.way(to, world.process), ConnectionRoute(to, target.incarnation, 0, ""))
+        SimConnection(world, token, forth, back)
         world.directions[to] = forth
         target.directions.pop(world.process if world.process[:1] == "@" else "", None)  # a client has one connection
         return forth
@@ -323,3 +325,8 @@ def _kinds_in(frame: bytes) -> set[bytes]:
     """Return the names of the messages in a frame. A frame that cannot be decoded is a mistake of zactor itself."""
     decoded = decode_frame(frame)
     return {decoded.names[letter.kind].partition(MARK)[0].encode() for letter in decoded.letters}
+
+
+# Names of 0.1.0.
+Connection = SimConnection
+Way = NetworkPath

@@ -16,9 +16,9 @@ from zactor.kernel.cell import Cell, Wait
 from zactor.kernel.inspection import early_warnings
 from zactor.message import CLIENT_NUMBER, Message, Ref
 from zactor.replication.member import Member
-from zactor.replication.resizing import ROUND_S, Verdict, decide
+from zactor.replication.resizing import ROUND_S, ResizeVerdict, decide
 from zactor.sim.heap import MILLISECOND_NS, SECOND_NS, Chance
-from zactor.sim.launcher import Launcher
+from zactor.sim.launcher import SimLauncher
 from zactor.sim.nemesis import Nemesis
 from zactor.sim.trace import FAULT
 from zactor.sim.virtual import Outside
@@ -44,13 +44,13 @@ class Stuck(Exception):
     """A procedure cannot go on."""
 
 
-class Operator:
+class SimOperator:
     """Does the procedures of a schedule. `do` returns the steps of one; they return whether it was done.
 
     `stuck` is the reason why it has given up, or "". `patience_ns`: how long it waits for anything.
     """
 
-    def __init__(self, sim: Simulation, launcher: Launcher, nemesis: Nemesis, patience_ns: int) -> None:
+    def __init__(self, sim: Simulation, launcher: SimLauncher, nemesis: Nemesis, patience_ns: int) -> None:
         self.sim, self.launcher, self.nemesis = sim, launcher, nemesis
         self.chance = Chance(sim.stream("operator"))
         self.stuck = ""
@@ -177,14 +177,14 @@ class Operator:
             yield LOOK_NS // 5
         return {name: wait.error or wait.value for name, wait in waits.items()}
 
-    def agree(self, names: Sequence[str], message: Message[Verdict], within_ns: int = 0) -> Steps[Verdict]:
-        """Repeat a message of `zactor.replication.resizing` as `up` does, until the answer is yes or no, or `within_ns` is over."""
+    def agree(self, names: Sequence[str], message: Message[ResizeVerdict], within_ns: int = 0) -> Steps[ResizeVerdict]:
+        """Repeat a message of resizing as `up` does, until the answer is yes or no, or `within_ns` is over."""
         begun_ns = self.sim.now_ns
         while True:
             answers: dict[str, Any] = yield from self.ask(names, message, 0.5)
             verdict = decide(
                 {
-                    name: Verdict("pass", str(each)) if isinstance(each, Failure) else each
+                    name: ResizeVerdict("pass", str(each)) if isinstance(each, Failure) else each
                     for name, each in answers.items()
                 }
             )

@@ -14,8 +14,8 @@ from zactor.replication.messages import Recover
 from zactor.replication.resizing import LetGo, MayGo, Welcome
 from zactor.sim.disk import Files, Machine
 from zactor.sim.heap import SECOND_NS, WALL_NS
-from zactor.sim.operator import OPERATOR, Operator, Steps
-from zactor.sim.timelines import Loss
+from zactor.sim.operator import OPERATOR, SimOperator, Steps
+from zactor.sim.timelines import LostSpan
 from zactor.storage.setbacks import Setback, marking
 from zactor.topology.model import Topology
 from zactor.topology.placement import with_replicas
@@ -28,13 +28,13 @@ REMOVAL_NS = 4 * SECOND_NS
 """The time after which the operator takes back a removal that has not ended."""
 
 
-class Save(NamedTuple):
+class SimSave(NamedTuple):
     """The files of all computers at one moment, and the losses of the timeline that led there."""
 
     at_ns: int
     topology: Topology
     files: dict[Machine, Files]
-    losses: tuple[Loss, ...]
+    losses: tuple[LostSpan, ...]
 
 
 class Procedures:
@@ -43,14 +43,14 @@ class Procedures:
     `rewinds`: for each `recover` and `restore`, the losses of the timeline after it.
     """
 
-    def __init__(self, operator: Operator, answered: Callable[[], int]) -> None:
+    def __init__(self, operator: SimOperator, answered: Callable[[], int]) -> None:
         self._operator = operator
         self._sim, self._launcher, self._nemesis = operator.sim, operator.launcher, operator.nemesis
         self._chance = operator.chance
         self._answered = answered
         self._copies: dict[str, Files] = {}
-        self._save: Save | None = None
-        self.rewinds: list[tuple[Loss, ...]] = []
+        self._save: SimSave | None = None
+        self.rewinds: list[tuple[LostSpan, ...]] = []
 
     def do(self, fault: Fault) -> Steps[bool]:
         """Do a procedure on one of the instances that the fault names. Return whether it was possible."""
@@ -176,7 +176,7 @@ class Procedures:
 
     # --- back in time
     @property
-    def _losses(self) -> tuple[Loss, ...]:
+    def _losses(self) -> tuple[LostSpan, ...]:
         return self.rewinds[-1] if self.rewinds else ()
 
     def _recover(self, name: str, _fault: Fault) -> Steps[bool]:
@@ -204,7 +204,7 @@ class Procedures:
                 self._machine(each).put_back({}, each)
         operator.start([name])
         yield from operator.until(lambda: "" if operator.actor(name) else f"{name} is not ready", SECOND_NS // 2)
-        self.rewinds.append((*self._losses, Loss(kept_ns, lost_ns, sim.now_ns, is_whole=False)))
+        self.rewinds.append((*self._losses, LostSpan(kept_ns, lost_ns, sim.now_ns, is_whole=False)))
         answer = (yield from operator.ask([name], Recover(), 30.0))[name]
         if isinstance(answer, BaseException):
             yield from operator.until(lambda: f"the recovery of {name} failed: {answer}")
@@ -245,7 +245,7 @@ class Procedures:
         save = self._save
         if save is None or save.topology is not self._topology or self._chance.bits(1):
             files = {machine: machine.copy() for machine in sim.machines.values()}
-            save = self._save = Save(sim.now_ns, self._topology, files, self._losses)
+            save = self._save = SimSave(sim.now_ns, self._topology, files, self._losses)
             yield from operator.pause(200, 1500)
         self._nemesis.calm()
         names = self._instances()
@@ -255,7 +255,7 @@ class Procedures:
             machine.put_back(save.files.get(machine, {}))
         for name in names:
             self._mark(name, Setback("restored", WALL_NS + sim.now_ns))
-        self.rewinds.append((*save.losses, Loss(save.at_ns, save.at_ns, sim.now_ns, is_whole=True)))
+        self.rewinds.append((*save.losses, LostSpan(save.at_ns, save.at_ns, sim.now_ns, is_whole=True)))
         operator.start(names)
         self._nemesis.spare_data()
         return True

@@ -28,11 +28,11 @@ from zactor.plugins import registry
 from zactor.sim import swarm
 from zactor.sim.escapes import guarded
 from zactor.sim.heap import SECOND_NS, Chance
-from zactor.sim.launcher import Launcher, fill
+from zactor.sim.launcher import SimLauncher, fill
 from zactor.sim.nemesis import Nemesis
-from zactor.sim.operator import Operator
+from zactor.sim.operator import SimOperator
 from zactor.sim.procedures import Procedures
-from zactor.sim.seen import Seen
+from zactor.sim.seen import ClientHistory
 from zactor.sim.timelines import timelines
 from zactor.sim.world import Knobs, Log, ProcessWorld, Simulation
 from zactor.topology.hosts import zone_of
@@ -58,7 +58,7 @@ INPUTS_MAX = 200_000
 done."""
 
 
-class Plan(msgspec.Struct, frozen=True, kw_only=True):
+class SeedPlan(msgspec.Struct, frozen=True, kw_only=True):
     """All that decides a run, besides the code. A plan can be written to a file, changed, and run again.
 
     Faults come for `for_ns`; later ones only until the run counts.
@@ -72,7 +72,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     for_ns: int
 
 
-class Result(msgspec.Struct, kw_only=True):
+class SeedResult(msgspec.Struct, kw_only=True):
     """The result of one seed."""
 
     seed: int
@@ -89,7 +89,7 @@ class Result(msgspec.Struct, kw_only=True):
     marks: dict[str, int] = {}
 
 
-def plan_of(topology: Topology, seed: int) -> Plan:
+def plan_of(topology: Topology, seed: int) -> SeedPlan:
     """Draw the plan of a seed for a topology. A `nemesis` in the topology's file replaces the drawn faults."""
     trial = trial_of(topology)
     ground = Simulation(seed, Knobs(), 0)
@@ -125,7 +125,7 @@ def plan_of(topology: Topology, seed: int) -> Plan:
         faults = (*faults, *swarm.draw_operations(ground.stream("operators"), trial.operators, trial.for_ns))
     if trial.steady:
         faults = (*swarm.draw_clocks(ground.stream("clocks"), clocks), *faults)
-    return Plan(
+    return SeedPlan(
         seed=seed,
         knobs=swarm.draw_knobs(ground.stream("knobs")),
         clients=tuple(range(clients)),
@@ -196,8 +196,8 @@ happens."""
 
 
 def run(
-    topology: Topology, plan: Plan, listen: Callable[[Log], None] | None = None, booted: Booted | None = None
-) -> Result:
+    topology: Topology, plan: SeedPlan, listen: Callable[[Log], None] | None = None, booted: Booted | None = None
+) -> SeedResult:
     """Run a plan."""
     whole = _Run(with_replicas(topology, plan.replicas), plan, listen, booted)  # kinds are imported before the guard
     enabled = gc.isenabled()
@@ -226,7 +226,7 @@ class _Run:
     def __init__(
         self,
         topology: Topology,
-        plan: Plan,
+        plan: SeedPlan,
         listen: Callable[[Log], None] | None,
         booted: Booted | None,
     ) -> None:
@@ -235,11 +235,11 @@ class _Run:
         self._trial = trial_of(topology)
         self._sim = sim = Simulation(plan.seed, plan.knobs, topology.peer_timeout_ns)
         self._booted = booted
-        self._launcher = Launcher(sim, topology, self._fill)
+        self._launcher = SimLauncher(sim, topology, self._fill)
         self._nemesis = Nemesis(sim, self._launcher, self._trial.damage)
         self._nemesis.did = self._did
-        self._seen = Seen(lambda: sim.now_ns, workload_kind(topology).model, self._accuse)
-        self._operator = Operator(sim, self._launcher, self._nemesis, self._trial.heal_ns)
+        self._seen = ClientHistory(lambda: sim.now_ns, workload_kind(topology).model, self._accuse)
+        self._operator = SimOperator(sim, self._launcher, self._nemesis, self._trial.heal_ns)
         self._procedures = Procedures(self._operator, lambda: self._seen.answers)
         self._in_flight = 0
         self._invariants = invariants_of(topology, self._trial.judges)
@@ -266,7 +266,7 @@ class _Run:
         self._sim.close()
 
     # --- the course of a run
-    def run(self, escapes: list[str]) -> Result:
+    def run(self, escapes: list[str]) -> SeedResult:
         self._escapes = escapes
         try:
             self._course()
@@ -411,7 +411,7 @@ class _Run:
             name, verdict = found
             raise _Over(verdict.word, "\n".join(lines(verdict)), name)
 
-    def _result(self, over: _Over) -> Result:
+    def _result(self, over: _Over) -> SeedResult:
         sim = self._sim
         finished = self._seen.finished()
         acted = {name: count for name, count in sorted(sim.acted.items()) if count}
@@ -421,7 +421,7 @@ class _Run:
             idle = self._idle()
             if idle:
                 verdict, because = "idle", idle
-        return Result(
+        return SeedResult(
             seed=self._plan.seed,
             verdict=verdict,
             because=because,
@@ -507,3 +507,8 @@ def links_of(kind: type[Actor], topology: Topology) -> dict[str, tuple[str, ...]
         if names:
             found[role] = tuple(names)
     return found
+
+
+# Names of 0.1.0.
+Plan = SeedPlan
+Result = SeedResult

@@ -41,7 +41,7 @@ def _place(traceback: str) -> str:
     return places[-1] if places else ""
 
 
-class Seen:
+class ClientHistory:
     """Collects the clients' operations. It calls `accuse(because, rule)` for errors that no correct system shows, and
     `write` with each line of the history.
     """
@@ -138,3 +138,7 @@ class Seen:
 def _spans_timelines(judge: str, folder: Path) -> bool:
     name = registry.judges().get(judge, judge)
     return (name != judge or registry.is_file(name)) and hasattr(registry.load(name, folder), "spans_timelines")
+
+
+# Names of 0.1.0.
+Seen = ClientHistory

@@ -11,7 +11,7 @@ from typing import TypeVar
 
 import msgspec
 
-from zactor.sim.runner import Plan, Result, run
+from zactor.sim.runner import SeedPlan, SeedResult, run
 from zactor.topology.model import Topology
 
 T = TypeVar("T")
@@ -20,17 +20,17 @@ T = TypeVar("T")
 class Shrunk(msgspec.Struct, frozen=True):
     """The smallest plan that was found, its result, and the number of runs that it took."""
 
-    plan: Plan
-    result: Result
+    plan: SeedPlan
+    result: SeedResult
     runs: int
 
 
-def shrink(topology: Topology, plan: Plan, result: Result, runs_max: int = 500) -> Shrunk:
+def shrink(topology: Topology, plan: SeedPlan, result: SeedResult, runs_max: int = 500) -> Shrunk:
     """Remove faults and clients as long as the run fails by the same rule."""
     runs = 0
     best, best_result = plan, result
 
-    def fails(smaller: Plan) -> bool:
+    def fails(smaller: SeedPlan) -> bool:
         nonlocal runs, best, best_result
         if runs >= runs_max:
             return False

@@ -17,7 +17,7 @@ from zactor.judges.history import Operation
 NEVER_NS = 1 << 63
 
 
-class Loss(NamedTuple):
+class LostSpan(NamedTuple):
     """A span that is lost. Operations that ended before `kept_ns` are kept. Those that began after `lost_ns` and
     ended before `end_ns` are lost. The others that ended before `end_ns` may be either.
 
@@ -31,7 +31,7 @@ class Loss(NamedTuple):
 
 
 def timelines(
-    operations: Sequence[Operation], rewinds: Sequence[Sequence[Loss]], beside: Collection[str] = ()
+    operations: Sequence[Operation], rewinds: Sequence[Sequence[LostSpan]], beside: Collection[str] = ()
 ) -> Iterator[list[Operation]]:
     """Yield the operations of each timeline. `rewinds` has, for each command, all losses of the timeline after it.
 
@@ -49,7 +49,7 @@ def _until(operation: Operation, end_ns: int) -> Operation:
     return operation if (operation.ended_ns or 0) < end_ns else _unknown(operation)
 
 
-def _without(operations: Iterable[Operation], loss: Loss, spared: Collection[str]) -> Iterator[Operation]:
+def _without(operations: Iterable[Operation], loss: LostSpan, spared: Collection[str]) -> Iterator[Operation]:
     for each in operations:
         if not loss.kept_ns <= (each.ended_ns or NEVER_NS) < loss.end_ns or each.call.function in spared:
             yield each

@@ -15,8 +15,8 @@ from typing import Any
 from zactor.actor import Actor
 from zactor.kernel import Kernel
 from zactor.kernel.cell import Wait
-from zactor.kernel.peers import Entry
-from zactor.kernel.wire import Route
+from zactor.kernel.peers import ProcessEntry
+from zactor.kernel.wire import ConnectionRoute
 from zactor.message import Message, Ref
 from zactor.sim.disk import MemoryDisk
 from zactor.sim.escapes import StandIns, stand_in
@@ -78,7 +78,7 @@ class Virtual(Heap):
         """Push the book to all processes. Clients (`@...`) get it, and are not in it."""
         members = {process: world for process, world in self.processes.items() if not process.startswith("@")}
         nodes = {name: process for process, world in members.items() for name in world.kernel.cells}
-        entries = {process: Entry(world.incarnation, world.up) for process, world in members.items()}
+        entries = {process: ProcessEntry(world.incarnation, world.up) for process, world in members.items()}
         for process, world in self.processes.items():
             if world.up:
                 self._happen(process, partial(world.kernel.peers.on_book, nodes, entries, dict(self.links)))
@@ -213,7 +213,7 @@ class VirtualWorld:
             self._push(self.virtual.now_ns + TURN_NS, partial(self.ring, number))
 
     def send(self, process: str, lane: int, frame: bytes, blobs: list[bytes]) -> bool:
-        route = Route.parse(process)
+        route = ConnectionRoute.parse(process)
         target = self.virtual.processes.get(process if route is None else route.process)
         if target is None or not target.up:
             return True  # dropped, as by a socket whose peer is gone
@@ -221,7 +221,7 @@ class VirtualWorld:
             return True  # the connection for the answer ended with that incarnation
         # Answers, and all frames to a client, use the connection that the other side opened.
         token = "" if route is not None or process[:1] == "@" else "virtual"
-        source = str(Route(self.process, self.incarnation, lane, token))
+        source = str(ConnectionRoute(self.process, self.incarnation, lane, token))
 
         def arrive() -> None:
             if target.up and self.virtual.processes.get(target.process) is target:

@@ -24,9 +24,9 @@ import msgspec
 from zactor.kernel import Kernel
 from zactor.kernel.cell import NOTHING, Cell, Mail
 from zactor.kernel.following import FollowedLinks
-from zactor.kernel.peers import Entry
-from zactor.sim.clock import Clock
-from zactor.sim.datagrams import Datagrams, UdpPort
+from zactor.kernel.peers import ProcessEntry
+from zactor.sim.clock import SimClock
+from zactor.sim.datagrams import Datagrams, SimUdpPort
 from zactor.sim.disk import Machine
 from zactor.sim.escapes import StandIns, stand_in
 from zactor.sim.heap import Chance, Heap
@@ -72,13 +72,13 @@ class Simulation(Heap):
         self.acted: Counter[str] = Counter()
         self.processes: dict[str, ProcessWorld] = {}
         self.machines: dict[str, Machine] = {}
-        self.clocks: dict[str, Clock] = {}
+        self.clocks: dict[str, SimClock] = {}
         # For pictures of the run: when processes ended; faults with their time and both sides; when all were undone.
         self.ends: list[tuple[int, str]] = []
         self.hits: list[tuple[int, Any, list[str], list[str]]] = []
         self.healed_ns: int | None = None
         self.wrong_ns: int | None = None  # when an invariant was first broken
-        self._computers: dict[str, tuple[Machine, Clock]] = {}
+        self._computers: dict[str, tuple[Machine, SimClock]] = {}
         self.network = Network(self, knobs.latency_ns, knobs.jitter_ns, self.acted)
         self.datagrams = Datagrams(self)
         self.listen: list[Callable[[Log], None]] = []
@@ -98,7 +98,7 @@ class Simulation(Heap):
             computer = host or process
             if computer not in self._computers:
                 machine = Machine(Chance(self.stream(f"disk/{computer}")), self.acted)
-                self._computers[computer] = machine, Clock(acted=self.acted)
+                self._computers[computer] = machine, SimClock(acted=self.acted)
             self.machines[process], self.clocks[process] = self._computers[computer]
         world = ProcessWorld(self, process, number, incarnation)
         self.processes[process] = world
@@ -181,7 +181,7 @@ class ProcessWorld:
         self.missed: list[tuple[Callable[..., object], tuple[Any, ...]]] | None = None  # events of a pause
         self.paused_ns = 0  # when it was paused
         self.directions: dict[str, Any] = {}  # to other processes; see `network`
-        self.udp_ports: dict[str, UdpPort] = {}  # by the folder of their owner
+        self.udp_ports: dict[str, SimUdpPort] = {}  # by the folder of their owner
         self.incarnations: dict[str, int] = {}  # those that can be reached, by its book
         self.started = False
         self.notes: dict[str, StateNote] = {}  # notes for state folders that this incarnation has not used yet
@@ -277,7 +277,9 @@ class ProcessWorld:
         if not self._is_away(self.lost_source, source):
             self.kernel.disconnected(source, "its connection has ended")
 
-    def use_book(self, nodes: dict[str, str], entries: dict[str, Entry], links: FollowedLinks | None = None) -> None:
+    def use_book(
+        self, nodes: dict[str, str], entries: dict[str, ProcessEntry], links: FollowedLinks | None = None
+    ) -> None:
         """Take the launcher's book: disconnect from incarnations that are gone. The first one also starts the nodes."""
         if self._is_away(self.use_book, nodes, entries, links):
             return

@@ -81,7 +81,7 @@ class Hole(msgspec.Struct, frozen=True):
     size: int
 
 
-class Scan(msgspec.Struct, frozen=True):
+class JournalScan(msgspec.Struct, frozen=True):
     """The content of a stretch of a journal: its whole records from the start, and the bytes that they take.
 
     `damaged`: what follows cannot become a record by reading on.
@@ -106,7 +106,7 @@ def record(payload: bytes, place: int = 0) -> bytes:
     return HEADER.pack(size, place, crc32c(payload, crc32c(_PLACED.pack(size, place)))) + payload
 
 
-def scan(stretch: bytes, place: int | None = None) -> Scan:
+def scan(stretch: bytes, place: int | None = None) -> JournalScan:
     """Read whole records from the start of `stretch`, at that place, until one is incomplete or wrong.
 
     `place`: None for records that do not know where they are.
@@ -116,17 +116,17 @@ def scan(stretch: bytes, place: int | None = None) -> Scan:
     while len(stretch) - position >= HEADER.size:
         length, stands, checksum = HEADER.unpack_from(stretch, position)
         if not 0 < length <= RECORD_SIZE_MAX:
-            return Scan(records, position, damaged=True)
+            return JournalScan(records, position, damaged=True)
         end = position + HEADER.size + length
         if end > len(stretch):
             break
         payload = stretch[position + HEADER.size : end]
         misplaced = place is not None and stands != (place + position) & LOW
         if misplaced or _checksum(payload, stands) != checksum:
-            return Scan(records, position, damaged=True)
+            return JournalScan(records, position, damaged=True)
         records.append(payload)
         position = end
-    return Scan(records, position, damaged=False)
+    return JournalScan(records, position, damaged=False)
 
 
 def holds_record(stretch: bytes) -> bool:
@@ -343,3 +343,7 @@ class Journal:
     async def _check_reading(self, rest: bytes) -> None:
         if await self._disk.read(self.file, self.size, len(rest)) != rest:
             raise Corrupt(f"{self.file}: what stands at offset {self.size} reads otherwise each time; start again")
+
+
+# Names of 0.1.0.
+Scan = JournalScan

@@ -11,7 +11,7 @@ from crc32c import crc32c
 
 from zactor.actor import Actor, Down, Up, on
 from zactor.context import Later
-from zactor.durability.session import Calls
+from zactor.durability.session import NumberedAsks
 from zactor.errors import Failure
 from zactor.kernel.cell import Cell, Wait
 from zactor.kernel.wire import split
@@ -90,7 +90,7 @@ class Probe:
         self._stage = stage
         self._cell = cell
         self._last: Received | None = None
-        self._sessions: dict[str, Calls] = {}  # by durable node
+        self._sessions: dict[str, NumberedAsks] = {}  # by durable node
 
     def __repr__(self) -> str:
         return f"Probe({self.name!r})"
@@ -165,7 +165,7 @@ class Probe:
         kernel = cell.kernel
         if self.name[:1] == "@" and self._stage.is_durable(name) and not message.wire.startswith(BUILT_IN):
             if name not in self._sessions:
-                self._sessions[name] = Calls(name, kernel.world.wall_ns(), crc32c(self.name.encode()))
+                self._sessions[name] = NumberedAsks(name, kernel.world.wall_ns(), crc32c(self.name.encode()))
             return Answer(self._stage, RepeatedAsk(cell, self._sessions[name], message, timeout_ns).result)
         if retry:
             return Answer(self._stage, kernel.ask_again(cell, None, kernel.ref(name), message, timeout_ns))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from zactor.durability.session import Call, Calls
+from zactor.durability.session import NumberedAsk, NumberedAsks
 from zactor.kernel.cell import Cell, Wait
 from zactor.kernel.numbered import ask_numbered
 from zactor.message import Message, Ref
@@ -13,9 +13,9 @@ from zactor.message import Message, Ref
 class RepeatedAsk:
     """One ask over all its attempts. `result` is done with the last one. Raises what the first attempt does."""
 
-    def __init__(self, cell: Cell, calls: Calls, message: Message[Any], timeout_ns: int) -> None:
+    def __init__(self, cell: Cell, calls: NumberedAsks, message: Message[Any], timeout_ns: int) -> None:
         self._cell, self._target, self._message = cell, Ref[Any](calls.target), message
-        self._call = Call(calls, cell.kernel.world.now_ns() + timeout_ns)
+        self._call = NumberedAsk(calls, cell.kernel.world.now_ns() + timeout_ns)
         self.result = Wait(cell, 0)
         try:
             self._attempt()

@@ -29,7 +29,7 @@ from zactor.plugins.registry import did_you_mean
 from zactor.sim import swarm
 from zactor.sim.escapes import SimulationEscape, StandIns, guarded
 from zactor.sim.heap import SECOND_NS, Heap
-from zactor.sim.launcher import Launcher, fill
+from zactor.sim.launcher import SimLauncher, fill
 from zactor.sim.world import Knobs, Simulation
 from zactor.testing.probe import Answer, Listener, Probe, name_of
 from zactor.testing.story import StageStory
@@ -378,7 +378,7 @@ class Simulated(Stage):
         return self._ground.sim
 
     @property
-    def launcher(self) -> Launcher:
+    def launcher(self) -> SimLauncher:
         """The launcher, which starts processes, and starts them again."""
         return self._ground.launcher
 

@@ -10,7 +10,7 @@ from zactor.kernel import Kernel
 from zactor.message import CLIENT_NUMBER
 from zactor.sim.escapes import StandIns
 from zactor.sim.heap import Heap
-from zactor.sim.launcher import Fill, Launcher
+from zactor.sim.launcher import Fill, SimLauncher
 from zactor.sim.nemesis import Nemesis
 from zactor.sim.network import Network
 from zactor.sim.virtual import Virtual, VirtualWorld
@@ -88,7 +88,7 @@ class SimulatedGround:
     def __init__(self, sim: Simulation, fill: Fill, listen: Callable[[Log], None]) -> None:
         self.heap = self.sim = sim
         self.stand_ins = self.sim.stand_ins
-        self.launcher = Launcher(self.sim, fill=fill)
+        self.launcher = SimLauncher(self.sim, fill=fill)
         self.nemesis = Nemesis(self.sim, self.launcher, DAMAGE)
         self.sim.listen.append(listen)
         self._clients = 0

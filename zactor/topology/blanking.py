@@ -30,7 +30,7 @@ Span = tuple[int, int]
 """The first column of a text in a line, and the one behind it."""
 
 
-class Written(NamedTuple):
+class WrittenValue(NamedTuple):
     """A value's keys, and the line and column at which it begins and ends. Without keys it is always blanked."""
 
     path: tuple[str | int, ...]
@@ -51,7 +51,7 @@ class Blanking:
             self._unknown.add(node)
         self._names.update(names or ())
 
-    def spans(self, values: Iterable[Written]) -> dict[int, list[Span]]:
+    def spans(self, values: Iterable[WrittenValue]) -> dict[int, list[Span]]:
         """Return the places of the secret values by their lines."""
         found: dict[int, list[Span]] = {}
         for path, (first, begin), (last, end) in values:
@@ -79,7 +79,7 @@ def is_private(path: Iterable[str | int]) -> bool:
     return any(step in _PRIVATE for step in path)
 
 
-def guess_values(line: str, number: int, path: Iterable[str | int]) -> Iterator[Written]:
+def guess_values(line: str, number: int, path: Iterable[str | int]) -> Iterator[WrittenValue]:
     """Yield what may be secret in a line that is no YAML. `path` has the keys that were read before it."""
     key = _PRIVATE_KEY.search(line)
     if key is None and not is_private(path):
@@ -89,10 +89,10 @@ def guess_values(line: str, number: int, path: Iterable[str | int]) -> Iterator[
     if first is None:
         return
     if "{" not in line[: first.start()]:
-        yield Written((), (number, first.start(1) + 1), (number, LINE_END))
+        yield WrittenValue((), (number, first.start(1) + 1), (number, LINE_END))
         return
     for value in _FLOW_VALUE.finditer(line, begin):
-        yield Written((), (number, value.start(1) + 1), (number, value.end(1) + 1))
+        yield WrittenValue((), (number, value.start(1) + 1), (number, value.end(1) + 1))
 
 
 def blank(line: str, spans: Iterable[Span], column: int) -> tuple[str, int]:

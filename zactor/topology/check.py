@@ -8,27 +8,27 @@ from typing import Any
 
 import msgspec
 
-from zactor.actor import Actor, Placed, describe
+from zactor.actor import Actor, NodeConfig, describe
 from zactor.errors import UserError
 from zactor.plugins import registry
-from zactor.topology.diagnostics import Report, join
+from zactor.topology.diagnostics import Diagnostics, join
 from zactor.topology.facts import asked_of, secrets_of
 from zactor.topology.imports import Imports
 from zactor.topology.links import Links, expand
-from zactor.topology.model import Node
+from zactor.topology.model import NodeSpec
 from zactor.topology.settings import convert_settings
-from zactor.topology.source import Tree
+from zactor.topology.source import SourceTree
 from zactor.topology.subscriptions import check_topics
 from zactor.values.words import digits_kept
 
 
 def find_kinds(
-    nodes: dict[str, Node],
+    nodes: dict[str, NodeSpec],
     environments: Mapping[str, Mapping[str, str]],
     homes: Mapping[str, str],
-    tree: Tree,
+    tree: SourceTree,
     folder: Path,
-    report: Report,
+    report: Diagnostics,
 ) -> dict[str, type[Actor]]:
     """Return the class of each node that has one, and report the others. `tree` is `nodes`.
 
@@ -55,7 +55,7 @@ def find_kinds(
     return kinds
 
 
-def _mixed(nodes: dict[str, Node], homes: Mapping[str, str]) -> set[str]:
+def _mixed(nodes: dict[str, NodeSpec], homes: Mapping[str, str]) -> set[str]:
     """Return the kinds in files that share a process with another kind in a file."""
     together: dict[str, set[str]] = {}
     for instance, home in homes.items():
@@ -66,8 +66,12 @@ def _mixed(nodes: dict[str, Node], homes: Mapping[str, str]) -> set[str]:
 
 
 def check_nodes(
-    nodes: dict[str, Node], counted: dict[str, Node], kinds: dict[str, type[Actor]], tree: Tree, report: Report
-) -> dict[str, Placed]:
+    nodes: dict[str, NodeSpec],
+    counted: dict[str, NodeSpec],
+    kinds: dict[str, type[Actor]],
+    tree: SourceTree,
+    report: Diagnostics,
+) -> dict[str, NodeConfig]:
     """Report settings and links that do not fit. If all fit, return the nodes in the form in which kinds check them.
 
     `counted` are the nodes whose instances are known, so that links can be followed; `tree` is `nodes`. Both get the
@@ -92,7 +96,12 @@ def check_nodes(
 
 
 def check_settings(
-    kind: type[Actor], settings: dict[str, Any], tree: Tree, path: tuple[str, ...], within: str, report: Report
+    kind: type[Actor],
+    settings: dict[str, Any],
+    tree: SourceTree,
+    path: tuple[str, ...],
+    within: str,
+    report: Diagnostics,
 ) -> None:
     """Report settings that do not fit. In the others, replace numbers by types that keep all digits when sent."""
     problems = convert_settings(kind, settings)[1]
@@ -104,7 +113,9 @@ def check_settings(
         settings.update({name: digits_kept(value, types[name].type) for name, value in settings.items()})
 
 
-def _check_placed(nodes: dict[str, Placed], kinds: dict[str, type[Actor]], tree: Tree, report: Report) -> None:
+def _check_placed(
+    nodes: dict[str, NodeConfig], kinds: dict[str, type[Actor]], tree: SourceTree, report: Diagnostics
+) -> None:
     """Ask kinds for mistakes in nodes whose settings and links fit."""
     for name, node in nodes.items():
         for word, text in asked_of(kinds[name], "misplaced", node, list):
@@ -112,7 +123,7 @@ def _check_placed(nodes: dict[str, Placed], kinds: dict[str, type[Actor]], tree:
             report.add(tree.place(*path), join("nodes", *path), text)
 
 
-def placed_nodes(nodes: dict[str, Node], kinds: dict[str, type[Actor]]) -> dict[str, Placed]:
+def placed_nodes(nodes: dict[str, NodeSpec], kinds: dict[str, type[Actor]]) -> dict[str, NodeConfig]:
     """Return correct nodes in the form in which their kinds check them."""
     placed = {name: _placed(node, kinds[name], nodes) for name, node in nodes.items()}
     for node in placed.values():
@@ -122,9 +133,9 @@ def placed_nodes(nodes: dict[str, Node], kinds: dict[str, type[Actor]]) -> dict[
     return placed
 
 
-def _placed(node: Node, kind: type[Actor], nodes: dict[str, Node]) -> Placed:
+def _placed(node: NodeSpec, kind: type[Actor], nodes: dict[str, NodeSpec]) -> NodeConfig:
     about = describe(kind)
     defaults = {name: setting.default for name, setting in about.settings.items()}
     instances = node.instances()
     links = {role: expand(node.links.get(role, ()), node, instances[0], nodes) for role in about.links}
-    return Placed(node.name, defaults | convert_settings(kind, node.settings)[0], links, {}, tuple(instances))
+    return NodeConfig(node.name, defaults | convert_settings(kind, node.settings)[0], links, {}, tuple(instances))

@@ -22,9 +22,9 @@ import msgspec
 from zactor.errors import UserError
 from zactor.plugins.registry import did_you_mean, is_file, names_class
 from zactor.topology import source
-from zactor.topology.blanking import LINE_END, Written
-from zactor.topology.diagnostics import Position, Report, join, word
-from zactor.topology.source import Tree
+from zactor.topology.blanking import LINE_END, WrittenValue
+from zactor.topology.diagnostics import Diagnostics, Position, join, word
+from zactor.topology.source import SourceTree
 from zactor.units import format_size
 from zactor.values.secret import BLANK
 from zactor.values.text import text_of
@@ -57,13 +57,13 @@ _REFERENCE = re.compile(r"\$(\$)?\{([^}]*)\}")
 class Composer:
     """Makes a tree from a file. Mistakes go to the report, and it continues where it can."""
 
-    def __init__(self, report: Report) -> None:
+    def __init__(self, report: Diagnostics) -> None:
         self._report = report
         self._open: list[Path] = []
         self._count = 0
         self._size = 0  # the number of values that variables were replaced by
 
-    def compose(self, text: str, path: Path, overrides: Overrides) -> Tree | None:
+    def compose(self, text: str, path: Path, overrides: Overrides) -> SourceTree | None:
         """Return the tree of a file's text, or None if it is no YAML."""
         tree = source.parse(text, self._report)
         if tree is None or not isinstance(tree.value, dict):
@@ -80,11 +80,11 @@ class Composer:
         return self._filled(tree, given, "")
 
     # --- include
-    def _with_includes(self, tree: Tree, path: Path) -> Tree:
+    def _with_includes(self, tree: SourceTree, path: Path) -> SourceTree:
         """Return the tree, merged with the files that it includes."""
         self._open.append(path)
         written = tree.get("include")
-        merged: Tree | None = None
+        merged: SourceTree | None = None
         for index, each in enumerate(_listed(written)):
             at = join("include", index) if isinstance(written and written.value, list) else "include"
             found = self._included(each, at, path.parent)
@@ -93,7 +93,7 @@ class Composer:
         self._open.pop()
         return tree if merged is None else merge(merged, tree)
 
-    def _included(self, tree: Tree, at: str, folder: Path) -> Tree | None:
+    def _included(self, tree: SourceTree, at: str, folder: Path) -> SourceTree | None:
         if not isinstance(tree.value, str) or not tree.value:
             self._report.add(tree.at, at, f"expected the name of a file, found {word(tree.value)}")
             return None
@@ -123,19 +123,19 @@ class Composer:
         return self._with_includes(_moved(found, Path(name).parent), path)
 
     # --- set
-    def _override(self, tree: Tree, variables: dict[str, Tree], line: str, at: Position) -> Tree:
+    def _override(self, tree: SourceTree, variables: dict[str, SourceTree], line: str, at: Position) -> SourceTree:
         """Return the tree with one setting changed. A variable is changed in `variables`."""
         target, equals, text = line.partition("=")
         node, *steps = target.split(".")
         if not equals or not node or not all(steps):
             rest = _AFTER_TARGET.search(line)
             if rest is not None:  # a value, perhaps a secret one, behind another sign than `=`
-                self._report.add_value(at.file, Written((), (at.line, rest.start(1) + 1), (at.line, LINE_END)))
+                self._report.add_value(at.file, WrittenValue((), (at.line, rest.start(1) + 1), (at.line, LINE_END)))
                 line = line[: rest.start(1)] + BLANK
             self._report.add(at, "", f"expected NODE.SETTING=VALUE or VARIABLE=VALUE, found {word(line)}")
             return tree
         path = ("nodes", node, "settings", *steps) if steps else ("vars", node)
-        self._report.add_value(at.file, Written(path, (at.line, len(target) + 2), (at.line, LINE_END)))
+        self._report.add_value(at.file, WrittenValue(path, (at.line, len(target) + 2), (at.line, LINE_END)))
         value = self._value(text, at._replace(column=len(target) + 2), path)
         if value is None:
             return tree
@@ -153,13 +153,13 @@ class Composer:
             return tree
         return _replaced(tree, list(path), value, at)
 
-    def _value(self, text: str, at: Position, path: tuple[str, ...]) -> Tree | None:
+    def _value(self, text: str, at: Position, path: tuple[str, ...]) -> SourceTree | None:
         if text[:1] in ("[", "{", '"', "'"):
             return source.parse(text, self._report, at.file, at, path)
         return source.scalar(text, self._report, at, path)
 
     # --- vars
-    def _filled(self, tree: Tree, variables: dict[str, Tree], path: str) -> Tree:
+    def _filled(self, tree: SourceTree, variables: dict[str, SourceTree], path: str) -> SourceTree:
         """Return the tree with variables filled in."""
         value = tree.value
         if isinstance(value, str) and "${" in value:
@@ -175,7 +175,7 @@ class Composer:
             return msgspec.structs.replace(tree, value=entries)
         return tree
 
-    def _filled_text(self, tree: Tree, text: str, variables: dict[str, Tree], path: str) -> Tree:
+    def _filled_text(self, tree: SourceTree, text: str, variables: dict[str, SourceTree], path: str) -> SourceTree:
         for escaped, name in _REFERENCE.findall(text):
             if not escaped and name not in variables:
                 hint = did_you_mean(name, variables) or f" There are: {', '.join(variables) or 'none'}."
@@ -207,7 +207,7 @@ class Composer:
         return msgspec.structs.replace(tree, value=filled)
 
 
-def as_one(text: str, tree: Tree, overrides: Overrides) -> str:
+def as_one(text: str, tree: SourceTree, overrides: Overrides) -> str:
     """Return the text of a single file for a topology, without included files, variables or overrides."""
     if tree.keys.keys().isdisjoint(_OWN) and not any(overrides.values()):
         return text
@@ -237,7 +237,7 @@ def overrides_from(words: Sequence[str]) -> Overrides:
         raise UserError(f"{VARIABLE} cannot be read: {problem}; quote its words as in a shell") from None
 
 
-def merge(below: Tree, above: Tree) -> Tree:
+def merge(below: SourceTree, above: SourceTree) -> SourceTree:
     """Merge two trees: mappings key by key. Any other value of `above` overrides that of `below`."""
     if not isinstance(below.value, dict) or not isinstance(above.value, dict):
         return above
@@ -267,34 +267,34 @@ def read_text(path: Path) -> str:
         raise UserError(f"{path}:{line}: a topology is UTF-8, found the byte {found:#04x}; {mend}") from error
 
 
-def _mapping(tree: Tree, key: str) -> dict[str, Tree] | None:
+def _mapping(tree: SourceTree, key: str) -> dict[str, SourceTree] | None:
     found = tree.get(key)
     return found.value if found is not None and isinstance(found.value, dict) else None
 
 
-def _listed(tree: Tree | None) -> list[Tree]:
+def _listed(tree: SourceTree | None) -> list[SourceTree]:
     if tree is None:
         return []
     return tree.value if isinstance(tree.value, list) else [tree]
 
 
-def _replaced(tree: Tree, path: list[str], value: Tree, key_at: Position) -> Tree:
+def _replaced(tree: SourceTree, path: list[str], value: SourceTree, key_at: Position) -> SourceTree:
     """Return the tree with another value at a path. Missing mappings on the way are created."""
     if not path:
         return value
     entries = dict(tree.value) if isinstance(tree.value, dict) else {}
     first, *rest = path
     keys = tree.keys if first in entries else tree.keys | {first: key_at}
-    entries[first] = _replaced(entries.get(first) or Tree({}, key_at), rest, value, key_at)
+    entries[first] = _replaced(entries.get(first) or SourceTree({}, key_at), rest, value, key_at)
     return msgspec.structs.replace(tree, value=entries, keys=keys)
 
 
-def _moved(tree: Tree, folder: Path) -> Tree:
+def _moved(tree: SourceTree, folder: Path) -> SourceTree:
     """Return an included tree with its paths relative to the including file. `folder` is its own, seen from there."""
     if folder == Path():
         return tree
 
-    def moved(each: Tree) -> Tree:
+    def moved(each: SourceTree) -> SourceTree:
         if isinstance(each.value, list):
             return msgspec.structs.replace(each, value=[moved(item) for item in each.value])
         if isinstance(each.value, str) and is_file(each.value) and not Path(each.value).is_absolute():
@@ -302,7 +302,7 @@ def _moved(tree: Tree, folder: Path) -> Tree:
             return msgspec.structs.replace(each, value=path if path.startswith(".") else f"./{path}")
         return each
 
-    def moved_file(each: Tree) -> Tree:
+    def moved_file(each: SourceTree) -> SourceTree:
         if isinstance(each.value, list):
             return msgspec.structs.replace(each, value=[moved_file(item) for item in each.value])
         if isinstance(each.value, str) and each.value[:1] not in ("", "/", "~"):

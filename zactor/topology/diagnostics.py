@@ -1,7 +1,7 @@
 """Diagnostics: all mistakes of a topology's file at once, each with its line and a caret under the place.
 
-The stages that read a file add to one `Report`; only its owner raises. For each place and path only the first mistake
-is kept, since later ones are mostly its consequences. A line is quoted without the secrets that stand in it.
+The stages that read a file add to one `Diagnostics`; only its owner raises. For each place and path only the first
+mistake is kept, since later ones are mostly its consequences. A line is quoted without the secrets that stand in it.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import NamedTuple
 import msgspec
 
 from zactor.errors import UserError
-from zactor.topology.blanking import Blanking, Span, Written, blank
+from zactor.topology.blanking import Blanking, Span, WrittenValue, blank
 from zactor.values.text import WORD_LENGTH_MAX as WORD_LENGTH_MAX
 from zactor.values.text import join as join
 from zactor.values.text import word as word
@@ -70,14 +70,14 @@ class TopologyError(UserError):
         self.diagnostics = diagnostics
 
 
-class Report:
+class Diagnostics:
     """Collects the mistakes of a file, of the files that it includes, and of overrides."""
 
     def __init__(self, file: str, text: str) -> None:
         self.file = file
         self._lines: dict[str, list[str]] = {}
         self._found: dict[tuple[Position, str], Diagnostic] = {}
-        self._written: dict[str, list[Written]] = {}
+        self._written: dict[str, list[WrittenValue]] = {}
         self._blanking = Blanking()
         self.add_source("", text)
 
@@ -85,7 +85,7 @@ class Report:
         """Add the text of another file, in which a `Position` can be."""
         self._lines[name] = _LINE_BREAK.split(text)
 
-    def add_value(self, file: str, value: Written) -> None:
+    def add_value(self, file: str, value: WrittenValue) -> None:
         """Note where a value stands, so that it can be blanked if it turns out to be secret."""
         self._written.setdefault(file, []).append(value)
 
@@ -124,3 +124,7 @@ def _blanked(diagnostic: Diagnostic, spans: list[Span]) -> Diagnostic:
         return diagnostic
     source, caret = blank(diagnostic.source, spans, diagnostic.column)
     return msgspec.structs.replace(diagnostic, source=source, caret=caret)
+
+
+# Names of 0.1.0.
+Report = Diagnostics

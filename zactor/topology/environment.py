@@ -15,9 +15,9 @@ from pathlib import Path
 import msgspec
 
 from zactor.errors import UserError
-from zactor.topology.diagnostics import Report
-from zactor.topology.model import Env, Node, Process, path_in
-from zactor.topology.source import Tree, scalar
+from zactor.topology.diagnostics import Diagnostics
+from zactor.topology.model import Env, NodeSpec, Process, path_in
+from zactor.topology.source import SourceTree, scalar
 from zactor.topology.values import Values
 from zactor.values.text import join, read_text, readable, word
 
@@ -35,18 +35,18 @@ _REFERENCE = re.compile(r"\$\{(\w+)(?::-([^}]*))?\}")
 class EnvReader:
     """Reads `env` and `env_file`, and reports their mistakes. Each file is read once."""
 
-    def __init__(self, report: Report, folder: Path) -> None:
+    def __init__(self, report: Diagnostics, folder: Path) -> None:
         self._report = report
         self._values = Values(report)
         self.environments = Environments(folder)
 
-    def layer(self, entries: Mapping[str, Tree], path: str) -> Env:
+    def layer(self, entries: Mapping[str, SourceTree], path: str) -> Env:
         """Return the two keys of a topology, a process or a node."""
         values = self._variables(entries["env"], join(path, "env")) if "env" in entries else {}
         files = self._files(entries["env_file"], join(path, "env_file")) if "env_file" in entries else ()
         return Env(values, files)
 
-    def _variables(self, tree: Tree, path: str) -> dict[str, str]:
+    def _variables(self, tree: SourceTree, path: str) -> dict[str, str]:
         if not isinstance(tree.value, dict):
             self._report.add(tree.at, path, "expected a mapping such as {OMP_NUM_THREADS: 4}")
             return {}
@@ -60,10 +60,10 @@ class EnvReader:
             if wrong := _wrong(name, text):
                 self._report.add(tree.keys[name], join(path, name), wrong)
                 continue
-            variables[name], tree.value[name] = text, Tree(text, entry.at)  # the tree becomes the topology's text
+            variables[name], tree.value[name] = text, SourceTree(text, entry.at)  # the tree becomes the topology's text
         return variables
 
-    def _as_written(self, tree: Tree) -> str:
+    def _as_written(self, tree: SourceTree) -> str:
         """Return a value as a text. A number keeps its digits: `007`, `1.10`."""
         if isinstance(tree.value, str):
             return tree.value
@@ -72,7 +72,7 @@ class EnvReader:
             return found[0]
         return word(tree.value) if isinstance(tree.value, bool) else str(tree.value)  # it came from a variable
 
-    def _files(self, tree: Tree, path: str) -> tuple[str, ...]:
+    def _files(self, tree: SourceTree, path: str) -> tuple[str, ...]:
         files = []
         for name, entry, where in self._values.one_or_more(tree, path, "the name of a file"):
             try:
@@ -166,7 +166,7 @@ def shared(environments: Iterable[Mapping[str, str]]) -> tuple[dict[str, str], l
 
 
 def with_environments(
-    processes: Iterable[Process], top: Env, nodes: Mapping[str, Node], files: Environments
+    processes: Iterable[Process], top: Env, nodes: Mapping[str, NodeSpec], files: Environments
 ) -> tuple[Process, ...]:
     """Give each process its layers and their variables. Its `env` has that of the process, if the file has one."""
 
@@ -178,7 +178,9 @@ def with_environments(
     return tuple(map(with_environment, processes))
 
 
-def check_alone(processes: Iterable[Process], nodes: Mapping[str, Node], tree: Tree, report: Report) -> None:
+def check_alone(
+    processes: Iterable[Process], nodes: Mapping[str, NodeSpec], tree: SourceTree, report: Diagnostics
+) -> None:
     """Report nodes that have an environment, and share their process with another node."""
     for process in processes:
         names = list(dict.fromkeys(instance.node for instance in process.instances))

@@ -9,16 +9,18 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from zactor.actor import HOST_ZONE, Actor, Placed, describe
+from zactor.actor import HOST_ZONE, Actor, NodeConfig, describe
 from zactor.errors import UserError
 from zactor.plugins import registry
-from zactor.topology.model import Node
+from zactor.topology.model import NodeSpec
 from zactor.values.secret import holds_secret
 
 T = TypeVar("T")
 
 
-def with_facts(nodes: dict[str, Node], kinds: dict[str, type[Actor]], placed: dict[str, Placed]) -> dict[str, Node]:
+def with_facts(
+    nodes: dict[str, NodeSpec], kinds: dict[str, type[Actor]], placed: dict[str, NodeConfig]
+) -> dict[str, NodeSpec]:
     """Return correct nodes with the facts of their kinds. Raises `UserError` if a method of a kind fails."""
     of_kind = {kind: _of_kind(kind) for kind in set(kinds.values())}
     return {
@@ -32,7 +34,7 @@ def secrets_of(kind: type[Actor]) -> tuple[str, ...]:
     return tuple(name for name, setting in describe(kind).settings.items() if holds_secret(setting.type))
 
 
-def asked_of(kind: type[Actor], method: str, node: Placed, convert: Callable[[Any], T]) -> T:
+def asked_of(kind: type[Actor], method: str, node: NodeConfig, convert: Callable[[Any], T]) -> T:
     """Call a class method of a kind for a node, and convert its result. Raises `UserError` with its line."""
     try:
         return convert(getattr(kind, method)(node))
@@ -62,7 +64,7 @@ def _of_kind(kind: type[Actor]) -> dict[str, Any]:
     }
 
 
-def _of_node(kind: type[Actor], node: Placed) -> dict[str, Any]:
+def _of_node(kind: type[Actor], node: NodeConfig) -> dict[str, Any]:
     listen = node.settings.get("listen")
     return {
         "listen": listen if isinstance(listen, str) else "",

@@ -12,7 +12,7 @@ from html import escape
 from itertools import chain
 from typing import NamedTuple
 
-from zactor.topology.model import Node, Topology
+from zactor.topology.model import NodeSpec, Topology
 
 BOX_HEIGHT, GAP, LAYER_GAP, LETTER_WIDTH, MARGIN = 44, 20, 120, 7, 16
 """Sizes in pixels."""
@@ -209,7 +209,7 @@ def _line(source: Box, target: Box, edge: Edge) -> str:
     )
 
 
-def _label(node: Node) -> str:
+def _label(node: NodeSpec) -> str:
     return node.name if node.replicas is None else f"{node.name} x{node.replicas}"
 
 

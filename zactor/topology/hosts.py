@@ -14,9 +14,9 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 import msgspec
 
 from zactor.plugins.registry import did_you_mean
-from zactor.topology.diagnostics import Position, Report, join, word
-from zactor.topology.model import Host, Instance, Node, Process, Topology
-from zactor.topology.source import Tree
+from zactor.topology.diagnostics import Diagnostics, Position, join, word
+from zactor.topology.model import Host, Instance, NodeSpec, Process, Topology
+from zactor.topology.source import SourceTree
 from zactor.topology.values import Values
 
 HOST_KEYS = ("address", "ssh", "ports", "zone", "python", "folder")
@@ -37,12 +37,12 @@ _PORTS = re.compile(r"([0-9]{1,5})\.\.([0-9]{1,5})")
 class HostReader:
     """Reads `hosts`, and the host names of nodes and processes."""
 
-    def __init__(self, report: Report) -> None:
+    def __init__(self, report: Diagnostics) -> None:
         self._report = report
         self._values = Values(report)
         self._names: Collection[str] = ()
 
-    def hosts(self, tree: Tree) -> dict[str, Host]:
+    def hosts(self, tree: SourceTree) -> dict[str, Host]:
         """Return the hosts in the order of the file. A host with a mistake still counts as known."""
         hosts: dict[str, Host] = {}
         entries = self._values.mapping(tree, "hosts")
@@ -55,7 +55,7 @@ class HostReader:
         self._check_apart(hosts, tree)
         return hosts
 
-    def _host(self, tree: Tree, path: str, owner: Tree, name: str) -> Host:
+    def _host(self, tree: SourceTree, path: str, owner: SourceTree, name: str) -> Host:
         entries = self._values.mapping(tree, path, HOST_KEYS, ["address"], owner.keys[name])
         texts = {
             key: self._values.string(entry, join(path, key)) or "" for key, entry in entries.items() if key != "ports"
@@ -69,7 +69,7 @@ class HostReader:
         ports = self._ports(entries["ports"], join(path, "ports")) if "ports" in entries else None
         return Host(**{"address": "", **texts}, ports=ports)
 
-    def _ports(self, tree: Tree, path: str) -> tuple[int, int] | None:
+    def _ports(self, tree: SourceTree, path: str) -> tuple[int, int] | None:
         matched = _PORTS.fullmatch(str(tree.value))
         if matched is None or not 1 <= int(matched[1]) <= int(matched[2]) <= PORT_MAX:
             text = f"expected a range of ports from 1 to {PORT_MAX} such as 5000..5099, found {word(tree.value)}"
@@ -77,7 +77,7 @@ class HostReader:
             return None
         return int(matched[1]), int(matched[2])
 
-    def _check_apart(self, hosts: dict[str, Host], tree: Tree) -> None:
+    def _check_apart(self, hosts: dict[str, Host], tree: SourceTree) -> None:
         """Report hosts that are the same computer, use each other's ports, or cannot reach each other."""
         known = {name: _plain(host.address) for name, host in hosts.items() if host.address}
         is_spread = not all(map(_is_loopback, known.values()))
@@ -98,7 +98,7 @@ class HostReader:
             before.append(name)
 
     # --- the hosts of nodes and processes
-    def of_node(self, entries: Mapping[str, Tree], path: str, *, is_one: bool) -> tuple[str, ...]:
+    def of_node(self, entries: Mapping[str, SourceTree], path: str, *, is_one: bool) -> tuple[str, ...]:
         """Return `host` or `hosts` of a node; nothing if neither is there. `is_one`: the node has no replicas."""
         if "hosts" not in entries:
             return self.of_process(entries, path)
@@ -115,7 +115,7 @@ class HostReader:
             self._report.add(tree.at, path, text, "; with replicas: they lie there in turn")
         return names
 
-    def of_process(self, entries: Mapping[str, Tree], path: str) -> tuple[str, ...]:
+    def of_process(self, entries: Mapping[str, SourceTree], path: str) -> tuple[str, ...]:
         """Return `host` of a process; nothing if it is not there."""
         if "host" not in entries:
             return ()
@@ -152,7 +152,7 @@ def off_hosts(topology: Topology) -> Topology:
 
 
 def on_hosts(
-    processes: Iterable[Process], hosts: Mapping[str, Host], nodes: Mapping[str, Node], said: Mapping[str, str]
+    processes: Iterable[Process], hosts: Mapping[str, Host], nodes: Mapping[str, NodeSpec], said: Mapping[str, str]
 ) -> tuple[Process, ...]:
     """Assign each process to its host, where it listens by tcp. `said` has the hosts of processes that name one.
 
@@ -170,7 +170,7 @@ def on_hosts(
     return tuple(map(on_host, processes))
 
 
-def _wanted(process: Process, nodes: Mapping[str, Node], said: Mapping[str, str]) -> dict[str, str]:
+def _wanted(process: Process, nodes: Mapping[str, NodeSpec], said: Mapping[str, str]) -> dict[str, str]:
     """Return the hosts that a process and its instances ask for, by the name of each; "" is the process itself."""
     wanted = {"": said.get(process.name, "")}
     for instance in process.instances:
@@ -179,7 +179,7 @@ def _wanted(process: Process, nodes: Mapping[str, Node], said: Mapping[str, str]
     return {name: host for name, host in wanted.items() if host}
 
 
-def in_zone(instance: Instance, zone: str, nodes: Mapping[str, Node]) -> Instance:
+def in_zone(instance: Instance, zone: str, nodes: Mapping[str, NodeSpec]) -> Instance:
     """Return an instance whose settings of the type `Zone` have this value, unless they are written."""
     zoned = nodes[instance.node].zoned if instance.node in nodes else ()  # a process's clock is no node
     missing = [name for name in zoned if name not in instance.settings]
@@ -191,10 +191,10 @@ def in_zone(instance: Instance, zone: str, nodes: Mapping[str, Node]) -> Instanc
 def check_hosts(
     processes: Sequence[Process],
     hosts: Mapping[str, Host],
-    nodes: Mapping[str, Node],
+    nodes: Mapping[str, NodeSpec],
     said: Mapping[str, str],
-    tree: Tree,
-    report: Report,
+    tree: SourceTree,
+    report: Diagnostics,
 ) -> None:
     """Report processes that would be on several hosts, or by ipc, and hosts with too few ports for their processes."""
     for process in processes:

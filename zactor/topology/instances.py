@@ -7,7 +7,7 @@ from pathlib import Path
 
 from zactor.actor import Actor, describe
 from zactor.errors import UserError
-from zactor.kernel.life import Life
+from zactor.kernel.life import Lifecycle
 from zactor.plugins import registry
 from zactor.topology.imports import Imports
 from zactor.topology.model import Instance, Process
@@ -29,7 +29,7 @@ def kinds_in(processes: Iterable[Process], names: Collection[str] | None = None)
     return found
 
 
-def add_instance(life: Life, instance: Instance) -> None:
+def add_instance(life: Lifecycle, instance: Instance) -> None:
     """Create an actor of a topology in a kernel. Raises `UserError` for a wrong kind or setting."""
     kind = registry.find(instance.kind, Path(instance.folder))
     if instance.durable and kind._durability is None:  # clients would repeat their asks to it

@@ -12,14 +12,14 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
-from zactor.actor import Actor, Link, describe
+from zactor.actor import Actor, ActorLink, describe
 from zactor.message import Message, Opaque
 from zactor.plugins.registry import did_you_mean
-from zactor.topology.diagnostics import Report, join, word
-from zactor.topology.model import Node
+from zactor.topology.diagnostics import Diagnostics, join, word
+from zactor.topology.model import NodeSpec
 
 if TYPE_CHECKING:  # `down` and `restart` need `expand`, and not the reader of YAML, which is slow to import
-    from zactor.topology.source import Tree
+    from zactor.topology.source import SourceTree
 
 SHOWN_COUNT_MAX = 8
 """Most names that an error lists."""
@@ -31,7 +31,7 @@ _INDEX = re.compile(r"0|[1-9][0-9]{0,3}")
 
 
 def complaint(
-    target: str, nodes: dict[str, Node], written: Collection[str], mistakes_count: int = 0
+    target: str, nodes: dict[str, NodeSpec], written: Collection[str], mistakes_count: int = 0
 ) -> tuple[str, str] | None:
     """Return the mistake in the name of a node or an instance, and a hint; None if the name is right.
 
@@ -53,7 +53,7 @@ def complaint(
     return None
 
 
-def expand(targets: tuple[str, ...], owner: Node, instance: str, nodes: dict[str, Node]) -> tuple[str, ...]:
+def expand(targets: tuple[str, ...], owner: NodeSpec, instance: str, nodes: dict[str, NodeSpec]) -> tuple[str, ...]:
     """Return the instances that correct names mean for one instance of `owner`."""
     found: list[str] = []
     for target in targets:
@@ -76,13 +76,15 @@ class Links:
     mapping `nodes` of the file.
     """
 
-    def __init__(self, nodes: dict[str, Node], kinds: dict[str, type[Actor]], tree: Tree, report: Report) -> None:
+    def __init__(
+        self, nodes: dict[str, NodeSpec], kinds: dict[str, type[Actor]], tree: SourceTree, report: Diagnostics
+    ) -> None:
         self._nodes = nodes
         self._kinds = kinds
         self._tree = tree
         self._report = report
 
-    def check(self, node: Node) -> None:
+    def check(self, node: NodeSpec) -> None:
         """Check that roles exist, how many each takes, and that the targets handle what is sent to them."""
         about = describe(self._kinds[node.name])
         for role in node.links:
@@ -103,14 +105,14 @@ class Links:
                 self._complain(node, role, text, of_key=True)
 
     def _complain(
-        self, node: Node, role: str, message: str, hint: str = "", *, index: int | None = None, of_key: bool = False
+        self, node: NodeSpec, role: str, message: str, hint: str = "", *, index: int | None = None, of_key: bool = False
     ) -> None:
         steps: tuple[str | int, ...] = (node.name, "links", role)
         if index is not None and self._tree.follow(*steps, index) is not None:
             steps = (*steps, index)
         self._report.add(self._tree.place(*steps, of_key=of_key), join("nodes", *steps), message, hint)
 
-    def _check_targets(self, node: Node, link: Link) -> bool:
+    def _check_targets(self, node: NodeSpec, link: ActorLink) -> bool:
         """Check all targets. Return whether they are known, so that they can be counted."""
         written = self._tree.value if isinstance(self._tree.value, dict) else {}
         all_known = True
@@ -148,7 +150,7 @@ class Links:
                 if further not in seen:
                     yield from self._unhandled(further, left, seen | {further})
 
-    def _check_count(self, node: Node, link: Link) -> None:
+    def _check_count(self, node: NodeSpec, link: ActorLink) -> None:
         found = expand(node.links[link.name], node, node.instances()[0], self._nodes)
         twice = [name for name, count in Counter(found).items() if count > 1]
         if twice:

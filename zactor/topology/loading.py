@@ -14,7 +14,7 @@ import msgspec
 from zactor.errors import UserError
 from zactor.plugins.apart import apart, quietly
 from zactor.topology.compose import FILE_SIZE_MAX, Overrides, overrides_from, read_text
-from zactor.topology.diagnostics import Diagnostic, Report, TopologyError
+from zactor.topology.diagnostics import Diagnostic, Diagnostics, TopologyError
 from zactor.topology.model import Topology
 from zactor.topology.read import composed, read
 from zactor.topology.secrets import SIZE_MAX, wants_piped
@@ -62,7 +62,7 @@ class GivenTopology(msgspec.Struct, frozen=True):
 
     def named(self) -> Topology:
         """Return a topology with only the name and the folder of this one. Raises `TopologyError` without a name."""
-        name = composed(self.text, self.path, self.overrides, Report(str(self.path), self.text)).get("name")
+        name = composed(self.text, self.path, self.overrides, Diagnostics(str(self.path), self.text)).get("name")
         if name is None or not isinstance(name.value, str) or not is_name(name.value):
             return self.load()  # it says what is wrong
         return Topology(name.value, str(self.path), str(Path(os.path.abspath(self.path)).parent), {}, (), ())

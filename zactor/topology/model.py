@@ -93,7 +93,7 @@ class SecretSource(msgspec.Struct, frozen=True, omit_defaults=True):
     file: str = ""
 
 
-class Node(msgspec.Struct, frozen=True):
+class NodeSpec(msgspec.Struct, frozen=True):
     """A node as it was written. `replicas` is None for a node with a single instance without a number.
 
     `mailbox`: the most messages that it holds, if not the kind's number. `overflow`: the reaction to a full mailbox,
@@ -249,7 +249,7 @@ class Topology(msgspec.Struct, frozen=True):
     name: str
     file: str
     folder: str
-    nodes: dict[str, Node]
+    nodes: dict[str, NodeSpec]
     processes: tuple[Process, ...]
     try_: tuple[str, ...]
     peer_timeout_ns: int = PEER_TIMEOUT_NS
@@ -297,3 +297,7 @@ class Topology(msgspec.Struct, frozen=True):
 def path_in(folder: str | Path, name: str) -> Path:
     """Return the path of a file that a topology in this folder names. `~/` is the user's home."""
     return Path.home() / name[2:] if name.startswith("~/") else Path(folder, name)
+
+
+# Names of 0.1.0.
+Node = NodeSpec

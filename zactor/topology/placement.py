@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from zactor.topics import Interests
-from zactor.topology.diagnostics import Report, join, word
+from zactor.topology.diagnostics import Diagnostics, join, word
 from zactor.topology.hosts import on_hosts
 from zactor.topology.links import complaint, expand
 from zactor.topology.model import (
@@ -21,13 +21,13 @@ from zactor.topology.model import (
     STOP_TIMEOUT_NS,
     Env,
     Instance,
-    Node,
+    NodeSpec,
     Process,
     Topics,
     Topology,
     Transport,
 )
-from zactor.topology.source import Tree
+from zactor.topology.source import SourceTree
 from zactor.topology.subscriptions import subscriptions_of
 
 INLINE = "inline"
@@ -50,7 +50,9 @@ class Group(msgspec.Struct, frozen=True):
     env: Env = Env()
 
 
-def check_groups(groups: list[Group], nodes: dict[str, Node], tree: Tree, report: Report) -> dict[str, str]:
+def check_groups(
+    groups: list[Group], nodes: dict[str, NodeSpec], tree: SourceTree, report: Diagnostics
+) -> dict[str, str]:
     """Report groups that name unknown nodes, the same instance twice, or have the name of an actor of another group.
 
     `tree` is the whole file. Returns the group of each instance that is in one.
@@ -92,7 +94,9 @@ def check_groups(groups: list[Group], nodes: dict[str, Node], tree: Tree, report
     return homes
 
 
-def check_count(groups: list[Group], nodes: dict[str, Node], homes: dict[str, str], tree: Tree, report: Report) -> None:
+def check_count(
+    groups: list[Group], nodes: dict[str, NodeSpec], homes: dict[str, str], tree: SourceTree, report: Diagnostics
+) -> None:
     """Report more processes than there are numbers for."""
     count = len(groups) + len(_all(nodes) - homes.keys())
     if count > PROCESS_COUNT_MAX:
@@ -100,11 +104,13 @@ def check_count(groups: list[Group], nodes: dict[str, Node], homes: dict[str, st
         report.add(tree.place("nodes", of_key=True), "nodes", text, "; put some together under processes")
 
 
-def with_clocks(processes: Iterable[Process], sources: tuple[str, ...], nodes: dict[str, Node]) -> tuple[Process, ...]:
+def with_clocks(
+    processes: Iterable[Process], sources: tuple[str, ...], nodes: dict[str, NodeSpec]
+) -> tuple[Process, ...]:
     """Add to each process an actor that asks these nodes for the time: in `store/0` it is `clock/store/0`."""
     if not sources:
         return tuple(processes)
-    clock = Node(CLOCK, CLOCK_KIND, None, {"steers": True}, {"servers": sources}, None)
+    clock = NodeSpec(CLOCK, CLOCK_KIND, None, {"steers": True}, {"servers": sources}, None)
     links = {"servers": expand(sources, clock, "", nodes)}
 
     def with_clock(process: Process) -> Process:
@@ -117,7 +123,7 @@ def with_clocks(processes: Iterable[Process], sources: tuple[str, ...], nodes: d
 
 
 def place(
-    nodes: dict[str, Node], groups: list[Group], homes: dict[str, str], folder: str, transport: Transport = "ipc"
+    nodes: dict[str, NodeSpec], groups: list[Group], homes: dict[str, str], folder: str, transport: Transport = "ipc"
 ) -> tuple[Process, ...]:
     """Return the processes of a correct file: its groups in their order, then one for each other instance."""
     crews: dict[str, list[Instance]] = {group.name: [] for group in groups}
@@ -131,7 +137,7 @@ def place(
     )
 
 
-def place_inline(nodes: dict[str, Node], folder: str, transport: Transport = "ipc") -> tuple[Process, ...]:
+def place_inline(nodes: dict[str, NodeSpec], folder: str, transport: Transport = "ipc") -> tuple[Process, ...]:
     """Return one process with all instances."""
     return (Process(INLINE, 1, transport, tuple(_instances(nodes, folder))),)
 
@@ -165,7 +171,7 @@ def is_inline(topology: Topology) -> bool:
     return [process.name for process in topology.processes] == [INLINE]
 
 
-def _all(nodes: dict[str, Node]) -> set[str]:
+def _all(nodes: dict[str, NodeSpec]) -> set[str]:
     return {instance for node in nodes.values() for instance in node.instances()}
 
 
@@ -180,13 +186,13 @@ def _like(pattern: str, names: list[str]) -> list[str]:
     return list(filter(re.compile(fnmatch.translate(pattern)).match, names[first:last]))
 
 
-def _members(member: str, nodes: dict[str, Node]) -> list[str]:
+def _members(member: str, nodes: dict[str, NodeSpec]) -> list[str]:
     if "/" in member:
         return [member]
     return nodes[member].instances() if member in nodes else []
 
 
-def _instances(nodes: dict[str, Node], folder: str) -> Iterator[Instance]:
+def _instances(nodes: dict[str, NodeSpec], folder: str) -> Iterator[Instance]:
     wanted = {name: subscriptions_of(node, name, nodes) for node in nodes.values() for name in node.instances()}
     subscribers: dict[str, dict[str, Interests]] = {name: {} for name in wanted}
     for name, subscriptions in wanted.items():

@@ -19,7 +19,7 @@ from zactor.errors import UserError
 from zactor.plugins import registry
 from zactor.topology import check, placement
 from zactor.topology.compose import Composer, Overrides, as_one, overrides_from, read_text
-from zactor.topology.diagnostics import Position, Report, join, word
+from zactor.topology.diagnostics import Diagnostics, Position, join, word
 from zactor.topology.environment import Environments, EnvReader, check_alone, shared, with_environments
 from zactor.topology.facts import with_facts
 from zactor.topology.hosts import HostReader, check_hosts, on_hosts
@@ -38,7 +38,7 @@ from zactor.topology.model import (
     WHENS,
     Env,
     Host,
-    Node,
+    NodeSpec,
     Process,
     Resources,
     Restart,
@@ -48,7 +48,7 @@ from zactor.topology.model import (
 from zactor.topology.placement import Group
 from zactor.topology.resources import read_resources
 from zactor.topology.secrets import SecretReader
-from zactor.topology.source import Tree
+from zactor.topology.source import SourceTree
 from zactor.topology.subscriptions import read_keep, read_subscribe
 from zactor.topology.trial_reader import TrialReader
 from zactor.topology.values import NAME_FORM, Values, is_name
@@ -91,7 +91,7 @@ def read(
     text: str, path: Path, *, inline: bool = False, overrides: Overrides | None = None, piped: str = ""
 ) -> Topology:
     """Read a topology as `load` does, from the text of that file. `piped` is the secret of an override with `@-`."""
-    report = Report(str(path), text)
+    report = Diagnostics(str(path), text)
     tree = composed(text, path, overrides or {}, report)
     folder = Path(os.path.abspath(path)).parent
     written = _Reader(report, folder).topology(tree)
@@ -138,7 +138,7 @@ def read(
     )
 
 
-def composed(text: str, path: Path, overrides: Overrides, report: Report) -> Tree:
+def composed(text: str, path: Path, overrides: Overrides, report: Diagnostics) -> SourceTree:
     """Return the tree of a text with its includes, variables and overrides. Raises `TopologyError` if it is no YAML."""
     tree = Composer(report).compose(text, path, overrides)
     if tree is None:
@@ -172,7 +172,12 @@ def _inline(written: _Written, environments: dict[str, dict[str, str]], folder: 
 
 
 def _placed(
-    written: _Written, kinds: dict[str, type[Actor]], homes: dict[str, str], folder: Path, tree: Tree, report: Report
+    written: _Written,
+    kinds: dict[str, type[Actor]],
+    homes: dict[str, str],
+    folder: Path,
+    tree: SourceTree,
+    report: Diagnostics,
 ) -> tuple[Process, ...]:
     """Return the processes of a correct file, on their hosts. Raises `TopologyError` if the hosts do not fit."""
     processes = placement.place(written.nodes, written.groups, homes, str(folder), written.transport)
@@ -193,7 +198,7 @@ def _placed(
 
 
 def _clock(
-    tree: Tree, nodes: dict[str, Node], written: Collection[str], folder: Path, report: Report
+    tree: SourceTree, nodes: dict[str, NodeSpec], written: Collection[str], folder: Path, report: Diagnostics
 ) -> tuple[str, ...]:
     """Return the source of the time for all processes: `{source: NODE}`, or a list of nodes."""
     found = tree.follow("clock")
@@ -218,7 +223,7 @@ def _clock(
     return tuple(names)
 
 
-def _tells_the_time(node: Node | None, folder: Path) -> bool:
+def _tells_the_time(node: NodeSpec | None, folder: Path) -> bool:
     """Return whether a node answers questions for the time. A node with a wrong kind is not reported again."""
     if node is None:
         return True
@@ -233,14 +238,14 @@ class _Written(msgspec.Struct, frozen=True):
     """The parts of a file that could be understood."""
 
     name: str
-    nodes: dict[str, Node]
+    nodes: dict[str, NodeSpec]
     uncounted: set[str]
     """Nodes with an unknown number of instances."""
     groups: list[Group]
     try_: tuple[str, ...]
     peer_timeout_ns: int
-    sim: Tree | None
-    nemesis: Tree | None
+    sim: SourceTree | None
+    nemesis: SourceTree | None
     hosts: dict[str, Host]
     transport: Transport
     env: Env
@@ -251,17 +256,17 @@ class _Written(msgspec.Struct, frozen=True):
 class _Reader:
     """Makes the model from a tree. Each method takes a value, which may be missing, and its path."""
 
-    def __init__(self, report: Report, folder: Path) -> None:
+    def __init__(self, report: Diagnostics, folder: Path) -> None:
         self._report = report
         self._env = EnvReader(report, folder)
         self._values = Values(report)
         self._hosts = HostReader(report)
         self._uncounted: set[str] = set()
 
-    def topology(self, tree: Tree) -> _Written:
+    def topology(self, tree: SourceTree) -> _Written:
         entries = self._values.mapping(tree, "", KEYS, ["name", "nodes"])
         name = ""
-        nodes: dict[str, Node] = {}
+        nodes: dict[str, NodeSpec] = {}
         groups: list[Group] = []
         try_: tuple[str, ...] = ()
         peer_timeout_ns = PEER_TIMEOUT_NS
@@ -306,7 +311,7 @@ class _Reader:
             files=tuple(name for name, _, _ in files),
         )
 
-    def _check_former_names(self, nodes: dict[str, Node], tree: Tree) -> None:
+    def _check_former_names(self, nodes: dict[str, NodeSpec], tree: SourceTree) -> None:
         """Report a `was` that would give one state to two nodes."""
         heirs: dict[str, str] = {}
         for name, node in nodes.items():
@@ -317,8 +322,8 @@ class _Reader:
             elif node.was and heirs.setdefault(node.was, name) != name:
                 self._report.add(at, path, f"{heirs[node.was]} gets the state of {word(node.was)} already")
 
-    def _nodes(self, tree: Tree) -> dict[str, Node]:
-        nodes: dict[str, Node] = {}
+    def _nodes(self, tree: SourceTree) -> dict[str, NodeSpec]:
+        nodes: dict[str, NodeSpec] = {}
         entries = self._values.mapping(tree, "nodes")
         if tree.value == {}:
             self._report.add(tree.at, "nodes", "expected at least one node, found none")
@@ -335,7 +340,7 @@ class _Reader:
             return {}
         return nodes
 
-    def _node(self, name: str, tree: Tree, key_at: Position) -> Node | None:
+    def _node(self, name: str, tree: SourceTree, key_at: Position) -> NodeSpec | None:
         path = join("nodes", name)
         entries = self._values.mapping(tree, path, NODE_KEYS, ["kind"], key_at)
         kind = self._values.string(entries["kind"], join(path, "kind")) if "kind" in entries else None
@@ -378,14 +383,14 @@ class _Reader:
         if kind is None:
             return None
         how = (restart, record, mailbox, overflow, hosts, resources, subscribe, keep)
-        return Node(
+        return NodeSpec(
             *(name, kind, replicas, settings, links, *how),
             stop_timeout_ns=stop_timeout_ns or STOP_TIMEOUT_NS,
             env=env,
             was=was or "",
         )
 
-    def _links(self, tree: Tree, path: str) -> dict[str, tuple[str, ...]]:
+    def _links(self, tree: SourceTree, path: str) -> dict[str, tuple[str, ...]]:
         links: dict[str, tuple[str, ...]] = {}
         for role, target in self._values.mapping(tree, path).items():
             where = join(path, role)
@@ -396,7 +401,7 @@ class _Reader:
                 links[role] = () if text is None else (text,)
         return links
 
-    def _restart(self, tree: Tree, path: str) -> Restart | None:
+    def _restart(self, tree: SourceTree, path: str) -> Restart | None:
         """Read `{when: failure, backoff: 100ms..10s, limit: 5 in 60s}`; each key may be missing."""
         entries = self._values.mapping(tree, path, ["when", "backoff", "limit"])
         given: dict[str, Any] = {}
@@ -408,7 +413,7 @@ class _Reader:
             given |= self._limit(entries["limit"], join(path, "limit"))
         return Restart(**given)
 
-    def _backoff(self, tree: Tree, path: str) -> dict[str, int]:
+    def _backoff(self, tree: SourceTree, path: str) -> dict[str, int]:
         text = self._values.string(tree, path, "a range of durations such as 100ms..10s")
         if text is None:
             return {}
@@ -426,7 +431,7 @@ class _Reader:
             self._report.add(tree.at, path, text, "; write the shorter one first")
         return {"backoff_min_ns": shortest_ns, "backoff_max_ns": longest_ns}
 
-    def _limit(self, tree: Tree, path: str) -> dict[str, int]:
+    def _limit(self, tree: SourceTree, path: str) -> dict[str, int]:
         form = f"1 to {RESTART_COUNT_MAX} restarts and a duration, such as 5 in 60s"
         text = self._values.string(tree, path, form)
         if text is None:
@@ -441,7 +446,7 @@ class _Reader:
             self._report.add(tree.at, path, str(error))
             return {}
 
-    def _groups(self, tree: Tree, usual: Transport) -> list[Group]:
+    def _groups(self, tree: SourceTree, usual: Transport) -> list[Group]:
         groups: list[Group] = []
         for name, entry in self._values.mapping(tree, "processes").items():
             self._values.name(name, tree, "processes")

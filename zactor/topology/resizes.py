@@ -1,4 +1,4 @@
-"""The actors that come and go between two topologies, for the kinds that are asked about them (`zactor.replication.resizing`).
+"""The actors that come and go between two topologies, for the kinds that are asked about them.
 
 Pure. The *circle* of a node is its replicas and the targets of their links.
 """
@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from zactor.errors import UserError
 from zactor.topology.links import expand
-from zactor.topology.model import CLOCK, Instance, Node, Process, Topology
+from zactor.topology.model import CLOCK, Instance, NodeSpec, Process, Topology
 
 
 class Resize(NamedTuple):
@@ -42,7 +42,7 @@ def predecessors(topology: Topology) -> Iterator[tuple[str, str]]:
                         yield each, name
 
 
-def can_be_renamed(node: Node, former: str, name: str) -> bool:
+def can_be_renamed(node: NodeSpec, former: str, name: str) -> bool:
     """Return whether the state of one actor can become that of another, which is a replica of this node.
 
     Actors that repair each other know each other by their names. A group can get another name as a whole.

@@ -6,9 +6,9 @@ import re
 from collections.abc import Iterable
 
 from zactor.errors import UserError
-from zactor.topology.diagnostics import Report, join, word
+from zactor.topology.diagnostics import Diagnostics, join, word
 from zactor.topology.model import Process, Resources, Topology
-from zactor.topology.source import Tree
+from zactor.topology.source import SourceTree
 from zactor.topology.values import Values
 from zactor.units import format_size, parse_size
 
@@ -21,7 +21,7 @@ DISK_BYTES = 2 << 30
 _CORES = re.compile(r"([0-9]{1,4}(?:\.[0-9]{1,3})?)|([0-9]{1,7})m")
 
 
-def read_resources(tree: Tree, path: str, report: Report) -> Resources:
+def read_resources(tree: SourceTree, path: str, report: Diagnostics) -> Resources:
     """Read `{cpu: 0.5, memory: 512MiB, disk: 10GiB}`. The spellings of Kubernetes, `500m` and `512Mi`, work too."""
     found: dict[str, int] = {}
     for key, entry in Values(report).mapping(tree, path, ["cpu", "memory", "disk"]).items():

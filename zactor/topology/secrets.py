@@ -15,10 +15,10 @@ from typing import Any
 from zactor.actor import Actor, describe
 from zactor.errors import UserError
 from zactor.topology.compose import Overrides
-from zactor.topology.diagnostics import Position, Report
+from zactor.topology.diagnostics import Diagnostics, Position
 from zactor.topology.environment import Environments
 from zactor.topology.model import SecretSource
-from zactor.topology.source import Tree
+from zactor.topology.source import SourceTree
 from zactor.values.secret import holds_secret, is_secret
 from zactor.values.shapes import arms_of, bare, hints_of, is_model, is_struct
 from zactor.values.text import join, read_text
@@ -32,7 +32,7 @@ Steps = tuple[str | int, ...]
 class SecretReader:
     """Finds the references to secrets in settings, and reads the secrets. `piped` is the text of standard input."""
 
-    def __init__(self, report: Report, environments: Environments, overrides: Overrides, piped: str = "") -> None:
+    def __init__(self, report: Diagnostics, environments: Environments, overrides: Overrides, piped: str = "") -> None:
         self._report = report
         self._environments = environments
         self._overrides = overrides
@@ -40,7 +40,12 @@ class SecretReader:
         self._unquoted = {line.partition("=")[2] for lines in overrides.values() for line in lines}
 
     def fill(
-        self, kind: type[Actor], settings: dict[str, Any], tree: Tree | None, path: str, environment: Mapping[str, str]
+        self,
+        kind: type[Actor],
+        settings: dict[str, Any],
+        tree: SourceTree | None,
+        path: str,
+        environment: Mapping[str, str],
     ) -> tuple[SecretSource, ...]:
         """Put the values of secrets into settings, in place of their references. Return the sources.
 
@@ -65,24 +70,24 @@ class SecretReader:
     def _read(self, source: SecretSource, environment: Mapping[str, str]) -> str:
         return secret_from(source, self._environments, environment)
 
-    def _is_marked(self, tree: Tree) -> bool:
+    def _is_marked(self, tree: SourceTree) -> bool:
         """Return whether a value is an override that begins with `@`, and has no quotes."""
         return isinstance(tree.value, str) and tree.value[:1] == "@" and tree.value in self._unquoted
 
-    def _literal(self, tree: Tree) -> Any:
+    def _literal(self, tree: SourceTree) -> Any:
         """Return a secret that has no source to read again. The tree gets the form that a file would have."""
         if self._is_marked(tree) and tree.value == "@-":
-            tree.value = {"file": Tree("/dev/stdin", tree.at)}
+            tree.value = {"file": SourceTree("/dev/stdin", tree.at)}
             return _without_line_end(self._piped, "standard input")
         if self._is_marked(tree):
             tree.value = str(tree.value)[1:]
         return tree.plain()
 
-    def _source(self, tree: Tree, steps: Steps) -> SecretSource | None:
+    def _source(self, tree: SourceTree, steps: Steps) -> SecretSource | None:
         """Return the source that a value names, or None for a secret that is written out. Raises `UserError`."""
         if self._is_marked(tree) and tree.value != "@-" and not str(tree.value).startswith("@@"):
             name = self._from_folder(str(tree.value)[1:], Path())
-            tree.value = {"file": Tree(name, tree.at)}  # the text of the topology keeps this reference
+            tree.value = {"file": SourceTree(name, tree.at)}  # the text of the topology keeps this reference
             return SecretSource(steps, file=name)
         if not isinstance(tree.value, dict) or tree.get("zactor.value") is not None:  # see `words.for_topology`
             return None
@@ -140,7 +145,7 @@ def with_value(whole: Any, steps: Steps, value: Any) -> Any:
     return copy
 
 
-def _secrets_in(annotation: Any, tree: Tree, steps: Steps) -> Iterator[tuple[Steps, Tree]]:
+def _secrets_in(annotation: Any, tree: SourceTree, steps: Steps) -> Iterator[tuple[Steps, SourceTree]]:
     """Yield the values within a setting whose type is a secret, with their paths."""
     arms = [bare(arm) for arm in arms_of(bare(annotation))]
     if any(map(is_secret, arms)):
@@ -149,7 +154,7 @@ def _secrets_in(annotation: Any, tree: Tree, steps: Steps) -> Iterator[tuple[Ste
             yield steps, tree
             return
     inner = dict(enumerate(tree.value)) if isinstance(tree.value, list) else tree.value
-    parts: Mapping[Any, Tree] = inner if isinstance(inner, dict) else {}
+    parts: Mapping[Any, SourceTree] = inner if isinstance(inner, dict) else {}
     for step, part in parts.items():
         types = (_type_at(arm, step) for arm in arms)
         if (found := next((each for each in types if holds_secret(each)), None)) is not None:

@@ -12,7 +12,7 @@ from zactor.values.text import did_you_mean, join, word
 from zactor.values.words import WrongValueError, form_of, typed
 
 
-class Problem(NamedTuple):
+class SettingProblem(NamedTuple):
     """A mistake in settings. `path` begins with the setting; `of_key`: its name is wrong, not its value."""
 
     path: tuple[str | int, ...]
@@ -34,11 +34,11 @@ def typed_settings(kind: type[Actor], raw: dict[str, Any]) -> dict[str, Any]:
     return converted
 
 
-def convert_settings(kind: type[Actor], raw: dict[str, Any]) -> tuple[dict[str, Any], list[Problem]]:
+def convert_settings(kind: type[Actor], raw: dict[str, Any]) -> tuple[dict[str, Any], list[SettingProblem]]:
     """Convert settings as `typed_settings` does, but return the mistakes."""
     about = describe(kind)
     converted: dict[str, Any] = {}
-    problems: list[Problem] = []
+    problems: list[SettingProblem] = []
     for name, value in raw.items():
         setting = about.settings.get(name)
         if setting is None:
@@ -47,14 +47,18 @@ def convert_settings(kind: type[Actor], raw: dict[str, Any]) -> tuple[dict[str, 
                 hint = " It is a link: write it under links."
             listed = f" It has: {', '.join(about.settings) or 'none'}."
             text = f"{kind.__name__} has no setting {word(name)}."
-            problems.append(Problem((name,), text, hint or listed, of_key=True))
+            problems.append(SettingProblem((name,), text, hint or listed, of_key=True))
             continue
         try:
             converted[name] = typed(value, setting.type)
         except WrongValueError as error:
-            problems.append(Problem((name, *error.path), str(error)))
+            problems.append(SettingProblem((name, *error.path), str(error)))
     for name, setting in about.settings.items():
         if name not in raw and setting.default is msgspec.UNSET:
             text = f"missing: {kind.__name__} needs this setting: {form_of(setting.type)}"
-            problems.append(Problem((name,), text, of_key=True))
+            problems.append(SettingProblem((name,), text, of_key=True))
     return converted, problems
+
+
+# Names of 0.1.0.
+Problem = SettingProblem

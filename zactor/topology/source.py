@@ -26,8 +26,8 @@ from ruamel.yaml.events import (
 )
 from ruamel.yaml.reader import ReaderError
 
-from zactor.topology.blanking import Written, guess_values, is_private
-from zactor.topology.diagnostics import Position, Report, join, word
+from zactor.topology.blanking import WrittenValue, guess_values, is_private
+from zactor.topology.diagnostics import Diagnostics, Position, join, word
 from zactor.values.secret import BLANK
 from zactor.values.words import number
 
@@ -46,16 +46,16 @@ _INTEGER = re.compile(r"[-+]?[0-9]+|0o[0-7]+|0x[0-9a-fA-F]+")
 _FLOAT = re.compile(r"[-+]?(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?[0-9]+)?")
 
 
-class Tree(msgspec.Struct, eq=False):
+class SourceTree(msgspec.Struct, eq=False):
     """A value and its place. `keys` are the places of a mapping's keys; `size` and `depth` follow aliases."""
 
-    value: bool | float | Decimal | str | list[Tree] | dict[str, Tree] | None
+    value: bool | float | Decimal | str | list[SourceTree] | dict[str, SourceTree] | None
     at: Position
     keys: dict[str, Position] = {}
     size: int = 1
     depth: int = 1
 
-    def get(self, step: str | int) -> Tree | None:
+    def get(self, step: str | int) -> SourceTree | None:
         """Return the value under a key or an index, if there is one."""
         if isinstance(self.value, dict) and isinstance(step, str):
             return self.value.get(step)
@@ -63,9 +63,9 @@ class Tree(msgspec.Struct, eq=False):
             return self.value[step]
         return None
 
-    def follow(self, *path: str | int) -> Tree | None:
+    def follow(self, *path: str | int) -> SourceTree | None:
         """Return the value at a path, if there is one."""
-        tree: Tree | None = self
+        tree: SourceTree | None = self
         for step in path:
             tree = tree.get(step) if tree is not None else None
         return tree
@@ -91,8 +91,8 @@ class Tree(msgspec.Struct, eq=False):
 
 
 def parse(
-    text: str, report: Report, file: str = "", start: Position | None = None, path: tuple[str, ...] = ()
-) -> Tree | None:
+    text: str, report: Diagnostics, file: str = "", start: Position | None = None, path: tuple[str, ...] = ()
+) -> SourceTree | None:
     """Return the tree of a text, or None if it is no YAML. Mistakes go to the report.
 
     `file` is the file's name in each `Position`; `start` is the place of the text in it, if not the beginning.
@@ -118,9 +118,9 @@ def parse(
     return builder.root
 
 
-def scalar(text: str, report: Report, at: Position, path: tuple[str, ...] = ()) -> Tree:
+def scalar(text: str, report: Diagnostics, at: Position, path: tuple[str, ...] = ()) -> SourceTree:
     """Return the value of a single plain word or text, with the meaning that it has in a file."""
-    return Tree(_Builder(report, at, path).meaning(text), at)
+    return SourceTree(_Builder(report, at, path).meaning(text), at)
 
 
 class _Open:
@@ -128,8 +128,8 @@ class _Open:
 
     __slots__ = ("anchor", "depth", "kept", "key", "key_at", "size", "tree")
 
-    def __init__(self, value: list[Tree] | dict[str, Tree], at: Position, anchor: str | None) -> None:
-        self.tree = Tree(value, at, {})
+    def __init__(self, value: list[SourceTree] | dict[str, SourceTree], at: Position, anchor: str | None) -> None:
+        self.tree = SourceTree(value, at, {})
         self.anchor = anchor
         self.key: str | None = None
         self.key_at = at
@@ -144,14 +144,14 @@ class _Open:
 class _Builder:
     """Makes a tree from events, without recursion."""
 
-    def __init__(self, report: Report, start: Position, path: tuple[str, ...]) -> None:
+    def __init__(self, report: Diagnostics, start: Position, path: tuple[str, ...]) -> None:
         self._above = path
-        self.root: Tree | None = None
+        self.root: SourceTree | None = None
         self.at = start
         self._report = report
         self._start_at = start
         self._open: list[_Open] = []
-        self._anchors: dict[str, Tree] = {}
+        self._anchors: dict[str, SourceTree] = {}
         self._documents = 0
 
     @property
@@ -180,7 +180,7 @@ class _Builder:
 
     def _note(self, event: ScalarEvent | AliasEvent) -> None:
         end = _at(event.end_mark, self._start_at)
-        self._report.add_value(self.at.file, Written(self.path or ("",), self.at[:2], end[:2]))
+        self._report.add_value(self.at.file, WrittenValue(self.path or ("",), self.at[:2], end[:2]))
 
     def _word(self, text: str) -> str:
         """Return how a message names a text. A password without quotes may look like a tag or an alias."""
@@ -218,7 +218,7 @@ class _Builder:
         if is_plain and not text and self._open:
             # A missing value has no place of its own: the scanner reports that of the next word.
             self.at = self._open[-1].key_at
-        return self._add(Tree(self.meaning(text) if is_plain else text, self.at), event.anchor)
+        return self._add(SourceTree(self.meaning(text) if is_plain else text, self.at), event.anchor)
 
     def _key(self, text: str, is_plain: bool) -> None:
         mapping = self._open[-1]
@@ -255,7 +255,7 @@ class _Builder:
             return False
         return self._add(known, None)
 
-    def _start(self, value: list[Tree] | dict[str, Tree], anchor: str | None) -> bool:
+    def _start(self, value: list[SourceTree] | dict[str, SourceTree], anchor: str | None) -> bool:
         if self._wants_key():
             self._complain(f"a key is text, found {word(value)}")
             return False
@@ -270,7 +270,7 @@ class _Builder:
         done.tree.size, done.tree.depth = done.size, done.depth
         return self._add(done.tree, done.anchor)
 
-    def _add(self, tree: Tree, anchor: str | None) -> bool:
+    def _add(self, tree: SourceTree, anchor: str | None) -> bool:
         """Add a complete value to the open collection, or make it the root."""
         if anchor is not None:
             self._anchors[anchor] = tree
@@ -319,3 +319,7 @@ def _position(text: str, index: int, start: Position) -> Position:
     begin = max(text.rfind("\n", 0, index), text.rfind("\r", 0, index)) + 1
     line = len(re.findall(r"\r\n|\r|\n", text[:begin]))
     return Position(start.line + line, (1 if line else start.column) + index - begin, start.file)
+
+
+# Names of 0.1.0.
+Tree = SourceTree

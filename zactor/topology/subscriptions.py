@@ -11,18 +11,18 @@ from zactor.actor import Actor, describe
 from zactor.message import Opaque
 from zactor.plugins.registry import did_you_mean
 from zactor.topics import EACH_KEY, INTERESTS_MAX, KEPT_MAX, PATTERN_LENGTH_MAX, Interest, Interests, Keep
-from zactor.topology.diagnostics import Report, join, word
+from zactor.topology.diagnostics import Diagnostics, join, word
 from zactor.topology.links import complaint, expand
-from zactor.topology.model import Node, Topology
-from zactor.topology.source import Tree
+from zactor.topology.model import NodeSpec, Topology
+from zactor.topology.source import SourceTree
 from zactor.topology.values import Values
 
 
-def read_subscribe(tree: Tree, path: str, report: Report) -> dict[str, tuple[str, ...]]:
+def read_subscribe(tree: SourceTree, path: str, report: Diagnostics) -> dict[str, tuple[str, ...]]:
     """Return the patterns of keys for each source: from a source, a list of them, or a mapping to patterns."""
     values = Values(report)
 
-    def texts(of: Tree, where: str, form: str) -> tuple[str, ...]:
+    def texts(of: SourceTree, where: str, form: str) -> tuple[str, ...]:
         if isinstance(of.value, list):
             return values.strings(of, where)
         text = values.string(of, where, form)
@@ -42,7 +42,7 @@ def read_subscribe(tree: Tree, path: str, report: Report) -> dict[str, tuple[str
     return found
 
 
-def read_keep(tree: Tree, path: str, report: Report) -> dict[str, Keep]:
+def read_keep(tree: SourceTree, path: str, report: Diagnostics) -> dict[str, Keep]:
     """Return what each topic keeps for late subscribers."""
     found: dict[str, Keep] = {}
     for topic, entry in Values(report).mapping(tree, path).items():
@@ -55,7 +55,9 @@ def read_keep(tree: Tree, path: str, report: Report) -> dict[str, Keep]:
     return found
 
 
-def check_topics(node: Node, nodes: dict[str, Node], kinds: dict[str, type[Actor]], tree: Tree, report: Report) -> None:
+def check_topics(
+    node: NodeSpec, nodes: dict[str, NodeSpec], kinds: dict[str, type[Actor]], tree: SourceTree, report: Diagnostics
+) -> None:
     """Report topics that do not exist, keys that messages do not have, and messages that a subscriber cannot handle."""
 
     def complain(section: str, name: str, text: str, hint: str) -> None:
@@ -76,7 +78,7 @@ def check_topics(node: Node, nodes: dict[str, Node], kinds: dict[str, type[Actor
 
 
 def _mistakes(
-    publisher: Node, kind: type[Actor], topic: str, subscriber: type[Actor] | None, *, needs_key: bool
+    publisher: NodeSpec, kind: type[Actor], topic: str, subscriber: type[Actor] | None, *, needs_key: bool
 ) -> Iterator[tuple[str, str]]:
     topics = describe(kind).topics
     if not topics:
@@ -102,7 +104,7 @@ def doubtful_patterns(topology: Topology) -> Iterator[str]:
                 yield f"{name}: `#` and `+` stand for themselves in the key {pattern!r}; for any text write {meant!r}"
 
 
-def subscriptions_of(node: Node, instance: str, nodes: dict[str, Node]) -> dict[str, Interests]:
+def subscriptions_of(node: NodeSpec, instance: str, nodes: dict[str, NodeSpec]) -> dict[str, Interests]:
     """Return the interests of one instance of a correct node, by the instances that publish."""
     found: dict[str, Interests] = {}
     for source, patterns in node.subscribe.items():

@@ -15,12 +15,12 @@ from zactor.judges.workload import Workload
 from zactor.plugins import registry
 from zactor.plugins.registry import did_you_mean
 from zactor.topology.check import check_settings
-from zactor.topology.diagnostics import Position, Report, join, word
+from zactor.topology.diagnostics import Diagnostics, Position, join, word
 from zactor.topology.hosts import zone_of
 from zactor.topology.links import complaint
-from zactor.topology.model import REPLICA_COUNT_MAX, Host, Node
-from zactor.topology.source import Tree
-from zactor.topology.trials import FAULTS, OPERATIONS, PLACES, Fault, Kind, Trial
+from zactor.topology.model import REPLICA_COUNT_MAX, Host, NodeSpec
+from zactor.topology.source import SourceTree
+from zactor.topology.trials import FAULTS, OPERATIONS, PLACES, Fault, FaultType, Trial
 from zactor.units import parse_duration
 from zactor.values.words import floats
 
@@ -29,7 +29,7 @@ FAULTS_MAX = 10_000
 TIMES_MAX = 1_000
 PPM_MAX = 100_000
 
-Reader = Callable[[Tree, str], Any]
+Reader = Callable[[SourceTree, str], Any]
 
 
 class TrialReader:
@@ -37,8 +37,8 @@ class TrialReader:
 
     def __init__(
         self,
-        report: Report,
-        nodes: dict[str, Node],
+        report: Diagnostics,
+        nodes: dict[str, NodeSpec],
         written: Collection[str],
         folder: Path,
         hosts: Mapping[str, Host] = MappingProxyType({}),
@@ -50,7 +50,7 @@ class TrialReader:
         self._places = {"host": dict.fromkeys(hosts), "zone": dict.fromkeys(map(zone_of, hosts, hosts.values()))}
 
     # --- sim
-    def trial(self, tree: Tree) -> Trial | None:
+    def trial(self, tree: SourceTree) -> Trial | None:
         """Read `sim`. Return None if it cannot be understood."""
         readers: dict[str, tuple[str, Reader]] = {
             "workload": ("workload", self._text),
@@ -83,7 +83,7 @@ class TrialReader:
         self._check_workload(trial, tree)
         return trial
 
-    def _check_workload(self, trial: Trial, tree: Tree) -> None:
+    def _check_workload(self, trial: Trial, tree: SourceTree) -> None:
         try:
             kind = registry.find(trial.workload, self._folder)
         except UserError as error:
@@ -100,7 +100,7 @@ class TrialReader:
             self._report.add(tree.place("links", role, of_key=True), join("sim", "links", role), text, hint)
         check_settings(kind, trial.settings, tree, ("settings",), "sim", self._report)
 
-    def _replicas(self, tree: Tree, path: str) -> dict[str, tuple[int, int]]:
+    def _replicas(self, tree: SourceTree, path: str) -> dict[str, tuple[int, int]]:
         found = {}
         for name, entry in (self._entries(tree, path) or {}).items():
             node = self._nodes.get(name)
@@ -123,11 +123,11 @@ class TrialReader:
             found[name] = (int(first), int(last))
         return found
 
-    def _links(self, tree: Tree, path: str) -> dict[str, tuple[str, ...]]:
+    def _links(self, tree: SourceTree, path: str) -> dict[str, tuple[str, ...]]:
         entries = self._entries(tree, path) or {}
         return {role: self._names(entry, join(path, role)) for role, entry in entries.items()}
 
-    def _damage(self, tree: Tree, path: str) -> int | dict[str, int] | None:
+    def _damage(self, tree: SourceTree, path: str) -> int | dict[str, int] | None:
         if tree.value == "unbounded":
             return None
         if not isinstance(tree.value, dict):
@@ -137,11 +137,11 @@ class TrialReader:
             found[name] = self._number(entry, join(path, name), 0, REPLICA_COUNT_MAX)
         return found
 
-    def _operators(self, tree: Tree, path: str) -> dict[str, tuple[str, ...]]:
+    def _operators(self, tree: SourceTree, path: str) -> dict[str, tuple[str, ...]]:
         entries = self._entries(tree, path, self._nodes) or {}
         return {name: self._faults(entry, join(path, name), OPERATIONS) for name, entry in entries.items()}
 
-    def _faults(self, tree: Tree, path: str, known: Mapping[str, Kind] = FAULTS) -> tuple[str, ...]:
+    def _faults(self, tree: SourceTree, path: str, known: Mapping[str, FaultType] = FAULTS) -> tuple[str, ...]:
         found = self._texts(tree, path)
         for index, name in enumerate(found):
             if name not in known:
@@ -150,7 +150,7 @@ class TrialReader:
         return found
 
     # --- nemesis
-    def nemesis(self, tree: Tree) -> tuple[Fault, ...]:
+    def nemesis(self, tree: SourceTree) -> tuple[Fault, ...]:
         """Read the schedule of `nemesis`, sorted by time."""
         if not isinstance(tree.value, list):
             self._report.add(tree.at, "nemesis", f"expected a list of faults, found {word(tree.value)}")
@@ -161,7 +161,7 @@ class TrialReader:
         found = [self._fault(entry, join("nemesis", index)) for index, entry in enumerate(tree.value)]
         return tuple(sorted((fault for fault in found if fault is not None), key=lambda fault: fault.at_ns))
 
-    def _fault(self, tree: Tree, path: str) -> Fault | None:
+    def _fault(self, tree: SourceTree, path: str) -> Fault | None:
         if not isinstance(tree.value, dict):
             form = "{at: 5s, do: kill, node: store/0}"
             self._report.add(tree.at, path, f"expected a fault such as {form}, found {word(tree.value)}")
@@ -204,7 +204,7 @@ class TrialReader:
             nodes, others = self._aim(entries[aim], join(path, aim), two=aim == "between")
         return Fault(at_ns=at_ns, do=str(do.value), nodes=nodes, others=others, **given)
 
-    def _aim(self, tree: Tree, path: str, *, two: bool) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    def _aim(self, tree: SourceTree, path: str, *, two: bool) -> tuple[tuple[str, ...], tuple[str, ...]]:
         if not two:
             return self._names(tree, path), ()
         if not isinstance(tree.value, list) or len(tree.value) != 2:
@@ -213,14 +213,14 @@ class TrialReader:
         first, second = tree.value
         return self._side(first, join(path, 0)), self._side(second, join(path, 1))
 
-    def _side(self, tree: Tree, path: str) -> tuple[str, ...]:
+    def _side(self, tree: SourceTree, path: str) -> tuple[str, ...]:
         """Read names, or a place such as `host: b`."""
         if not isinstance(tree.value, dict):
             return self._names(tree, path)
         entries = self._entries(tree, path, PLACES) or {}
         return tuple(name for what, entry in entries.items() for name in self._place(what, entry, join(path, what)))
 
-    def _place(self, what: str, tree: Tree, path: str) -> tuple[str, ...]:
+    def _place(self, what: str, tree: SourceTree, path: str) -> tuple[str, ...]:
         """Return the name of a place in a `Fault`."""
         name, known = self._text(tree, path), self._places[what]
         if name and name not in known:
@@ -228,7 +228,7 @@ class TrialReader:
             self._report.add(tree.at, path, f"there is no {what} {word(name)}.", did_you_mean(name, known) or listed)
         return (f"{what}:{name}",)
 
-    def _names(self, tree: Tree, path: str) -> tuple[str, ...]:
+    def _names(self, tree: SourceTree, path: str) -> tuple[str, ...]:
         """Read one name or a list of names."""
         several = tree.value if isinstance(tree.value, list) else [tree]
         names = []
@@ -242,8 +242,8 @@ class TrialReader:
 
     # --- words
     def _entries(
-        self, tree: Tree, path: str, known: Collection[str] | None = None, required: Collection[str] = ()
-    ) -> dict[str, Tree] | None:
+        self, tree: SourceTree, path: str, known: Collection[str] | None = None, required: Collection[str] = ()
+    ) -> dict[str, SourceTree] | None:
         if not isinstance(tree.value, dict):
             self._report.add(tree.at, path, f"expected a mapping, found {word(tree.value)}")
             return None
@@ -259,26 +259,26 @@ class TrialReader:
     def _expected(self, at: Position, path: str, form: str, found: object) -> None:
         self._report.add(at, path, f"expected {form}, found {word(found)}")
 
-    def _text(self, tree: Tree, path: str) -> str:
+    def _text(self, tree: SourceTree, path: str) -> str:
         if not isinstance(tree.value, str) or not tree.value:
             self._expected(tree.at, path, "a name", tree.value)
             return ""
         return tree.value
 
-    def _texts(self, tree: Tree, path: str) -> tuple[str, ...]:
+    def _texts(self, tree: SourceTree, path: str) -> tuple[str, ...]:
         if not isinstance(tree.value, list):
             self._expected(tree.at, path, "a list of names", tree.value)
             return ()
         return tuple(self._text(each, join(path, index)) for index, each in enumerate(tree.value))
 
-    def _number(self, tree: Tree, path: str, first: int, last: int) -> int:
+    def _number(self, tree: SourceTree, path: str, first: int, last: int) -> int:
         number: Any = tree.value
         if type(number) is not int or not first <= number <= last:
             self._expected(tree.at, path, f"a number from {first} to {last}", number)
             return first
         return number
 
-    def _percent(self, tree: Tree, path: str) -> int:
+    def _percent(self, tree: SourceTree, path: str) -> int:
         text = str(tree.value)
         number = text.removesuffix("%")
         if text == number or not number.isdecimal() or not 0 < int(number) <= 100:
@@ -286,19 +286,19 @@ class TrialReader:
             return 1
         return int(number)
 
-    def _truth(self, tree: Tree, path: str) -> bool:
+    def _truth(self, tree: SourceTree, path: str) -> bool:
         if not isinstance(tree.value, bool):
             self._expected(tree.at, path, "true or false", tree.value)
         return tree.value is True
 
-    def _duration(self, tree: Tree, path: str) -> int:
+    def _duration(self, tree: SourceTree, path: str) -> int:
         try:
             return parse_duration(tree.value)
         except UserError as error:
             self._report.add(tree.at, path, str(error))
             return 1
 
-    def _signed_duration(self, tree: Tree, path: str) -> int:
+    def _signed_duration(self, tree: SourceTree, path: str) -> int:
         text = tree.value
         if isinstance(text, str) and text.startswith("-"):
             return -self._duration(msgspec.structs.replace(tree, value=text[1:]), path)

@@ -17,7 +17,7 @@ PLACES = ("host", "zone")
 """Targets of faults besides nodes. `host: b` has the name `host:b` in a `Fault`."""
 
 
-class Kind(msgspec.Struct, frozen=True):
+class FaultType(msgspec.Struct, frozen=True):
     """A kind of fault: whether it hits nodes or the ways between them, and its required and optional keys."""
 
     aim: Aim
@@ -25,43 +25,43 @@ class Kind(msgspec.Struct, frozen=True):
     takes: tuple[str, ...] = ()
 
 
-FAULTS: dict[str, Kind] = {
+FAULTS: dict[str, FaultType] = {
     # processes
-    "kill": Kind("node", (), ("writing",)),
-    "power": Kind("node", (), ("writing",)),
-    "blink": Kind("node"),
-    "pause": Kind("node", ("for",)),
-    "stop": Kind("node", (), ("for",)),
+    "kill": FaultType("node", (), ("writing",)),
+    "power": FaultType("node", (), ("writing",)),
+    "blink": FaultType("node"),
+    "pause": FaultType("node", ("for",)),
+    "stop": FaultType("node", (), ("for",)),
     # the network
-    "partition": Kind("between", ("for",), ("one_way",)),
-    "refuse": Kind("between", ("for", "messages"), ("one_way",)),
-    "cut": Kind("between"),
-    "slow": Kind("between", ("for", "by"), ("one_way",)),
-    "lose": Kind("between", ("for", "rate"), ("one_way",)),
-    "double": Kind("between", ("for", "rate"), ("one_way",)),
-    "reorder": Kind("between", ("for", "rate"), ("one_way",)),
+    "partition": FaultType("between", ("for",), ("one_way",)),
+    "refuse": FaultType("between", ("for", "messages"), ("one_way",)),
+    "cut": FaultType("between"),
+    "slow": FaultType("between", ("for", "by"), ("one_way",)),
+    "lose": FaultType("between", ("for", "rate"), ("one_way",)),
+    "double": FaultType("between", ("for", "rate"), ("one_way",)),
+    "reorder": FaultType("between", ("for", "rate"), ("one_way",)),
     # disks
-    "slow_disk": Kind("node", ("for",), ("times",)),
-    "full_disk": Kind("node", ("for",)),
-    "fail_sync": Kind("node", (), ("times",)),
-    "misdirect": Kind("node", (), ("times",)),
-    "rot": Kind("node", (), ("times",)),
+    "slow_disk": FaultType("node", ("for",), ("times",)),
+    "full_disk": FaultType("node", ("for",)),
+    "fail_sync": FaultType("node", (), ("times",)),
+    "misdirect": FaultType("node", (), ("times",)),
+    "rot": FaultType("node", (), ("times",)),
     # clocks
-    "step": Kind("node", ("by",)),
-    "drift": Kind("node", ("ppm",)),
+    "step": FaultType("node", ("by",)),
+    "drift": FaultType("node", ("ppm",)),
 }
 """The faults by name. `partition` delays messages, `cut` breaks connections, and `refuse` breaks them at some kinds of
 messages. `lose`, `double` and `reorder` do to frames what ZeroMQ never does. With `writing` a process ends during its
 next sync. `blink` is `power` for all at once. `stop` ends a process until a time is over, or until the clients have
 succeeded without it."""
 
-OPERATIONS: dict[str, Kind] = {
-    "lose_folder": Kind("node"),
-    "old_folder": Kind("node"),
-    "remove": Kind("node"),
-    "replicas": Kind("node", (), ("to",)),
-    "recover": Kind("node"),
-    "restore": Kind("node"),
+OPERATIONS: dict[str, FaultType] = {
+    "lose_folder": FaultType("node"),
+    "old_folder": FaultType("node"),
+    "remove": FaultType("node"),
+    "replicas": FaultType("node", (), ("to",)),
+    "recover": FaultType("node"),
+    "restore": FaultType("node"),
 }
 """The faults that operators cause, by name; see `zactor.sim.procedures`. Each takes one of the instances that it names,
 and waits for the one before. They are drawn only where a trial names them."""
@@ -137,3 +137,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True):
     ppm: int = 500
     away: tuple[str, ...] = ()
     operators: dict[str, tuple[str, ...]] = {}
+
+
+# Names of 0.1.0.
+Kind = FaultType

@@ -12,9 +12,9 @@ from typing import Any, TypeVar
 
 from zactor.errors import UserError
 from zactor.plugins.registry import did_you_mean
-from zactor.topology.diagnostics import Position, Report, join, word
+from zactor.topology.diagnostics import Diagnostics, Position, join, word
 from zactor.topology.model import NAME_LENGTH_MAX
-from zactor.topology.source import Tree
+from zactor.topology.source import SourceTree
 from zactor.units import DURATION_FORMS, format_duration, parse_duration
 
 W = TypeVar("W", bound=str)
@@ -26,17 +26,17 @@ NAME_FORM = f"expected at most {NAME_LENGTH_MAX} of a-z, 0-9, _ and -, the first
 class Values:
     """Reads plain values, and adds their mistakes to a report."""
 
-    def __init__(self, report: Report) -> None:
+    def __init__(self, report: Diagnostics) -> None:
         self._report = report
 
     def mapping(
         self,
-        tree: Tree,
+        tree: SourceTree,
         path: str,
         known: Collection[str] | None = None,
         required: Collection[str] = (),
         owner_at: Position | None = None,
-    ) -> dict[str, Tree]:
+    ) -> dict[str, SourceTree]:
         """Read a mapping that may have only `known` keys. Missing keys are reported at `owner_at`."""
         if not isinstance(tree.value, dict):
             self._report.add(tree.at, path, f"expected a mapping, found {word(tree.value)}")
@@ -54,7 +54,7 @@ class Values:
                 self._report.add(at, join(path, key), "missing: it must be written")
         return {key: entry for key, entry in tree.value.items() if key in known}
 
-    def string(self, tree: Tree, path: str, form: str = "a string") -> str | None:
+    def string(self, tree: SourceTree, path: str, form: str = "a string") -> str | None:
         """Read a text that is not empty. Return None if it is wrong."""
         if isinstance(tree.value, str) and tree.value:
             return tree.value
@@ -62,7 +62,7 @@ class Values:
         self._report.add(tree.at, path, f"expected {form}, found {word(tree.value)}", hint)
         return None
 
-    def strings(self, tree: Tree, path: str) -> tuple[str, ...]:
+    def strings(self, tree: SourceTree, path: str) -> tuple[str, ...]:
         """Read a list of texts."""
         if not isinstance(tree.value, list):
             self._report.add(tree.at, path, f"expected a list of strings, found {word(tree.value)}")
@@ -71,13 +71,13 @@ class Values:
         # A wrong entry keeps its place, since reports of later ones have their index.
         return tuple(text or "" for text in found)
 
-    def one_or_more(self, tree: Tree, path: str, form: str) -> list[tuple[str, Tree, str]]:
+    def one_or_more(self, tree: SourceTree, path: str, form: str) -> list[tuple[str, SourceTree, str]]:
         """Read a text or a list of texts. Return each correct one with its value and its path."""
         listed = tree.value if isinstance(tree.value, list) else None
         entries = [(tree, path)] if listed is None else [(each, join(path, at)) for at, each in enumerate(listed)]
         return [(text, each, where) for each, where in entries if (text := self.string(each, where, form))]
 
-    def duration(self, tree: Tree, path: str, least_ns: int, most_ns: int) -> int | None:
+    def duration(self, tree: SourceTree, path: str, least_ns: int, most_ns: int) -> int | None:
         """Read a duration within limits. Return None if it is wrong."""
         if not isinstance(tree.value, str):
             self._report.add(tree.at, path, f"expected {DURATION_FORMS}, found {word(tree.value)}")
@@ -93,7 +93,7 @@ class Values:
         self._report.add(tree.at, path, f"expected {bounds}, found {word(tree.value)}")
         return None
 
-    def count(self, tree: Tree, path: str, most: int) -> int | None:
+    def count(self, tree: SourceTree, path: str, most: int) -> int | None:
         """Read a number from 1 to `most`. Return None if it is wrong."""
         number: Any = tree.value
         if type(number) is int and 1 <= number <= most:
@@ -101,7 +101,7 @@ class Values:
         self._report.add(tree.at, path, f"expected a number from 1 to {most}, found {word(number)}")
         return None
 
-    def one_of(self, tree: Tree, path: str, choices: tuple[W, ...]) -> W:
+    def one_of(self, tree: SourceTree, path: str, choices: tuple[W, ...]) -> W:
         """Read one of these words. Return the first of them if it is wrong."""
         for choice in choices:
             if tree.value == choice:
@@ -110,7 +110,7 @@ class Values:
         self._report.add(tree.at, path, f"expected {', '.join(choices)}; found {word(tree.value)}.", hint)
         return choices[0]
 
-    def name(self, name: str, tree: Tree, path: str) -> None:
+    def name(self, name: str, tree: SourceTree, path: str) -> None:
         """Report a key that cannot be a name."""
         if not is_name(name):
             self._report.add(tree.keys[name], join(path, name), f"{NAME_FORM}, found {word(name)}")

@@ -34,7 +34,7 @@ from zactor.recording.recorder import Recorder
 from zactor.sim import runner, swarm
 from zactor.sim.heap import Heap
 from zactor.sim.runner import Word
-from zactor.sim.seen import Seen
+from zactor.sim.seen import ClientHistory
 from zactor.topology.hosts import at_place, off_hosts
 from zactor.topology.instances import add_instance
 from zactor.topology.model import Instance, Topology
@@ -59,7 +59,7 @@ Deeds = Sequence[str | tuple[ProcessFault, list[str]]]
 """The steps of a fault: names of processes to kill, and faults for the processes of some nodes."""
 
 
-class Found(msgspec.Struct, kw_only=True):
+class ChaosResult(msgspec.Struct, kw_only=True):
     """The result of a trial. `history` is a file for `zactor judge`."""
 
     verdict: Word
@@ -108,7 +108,7 @@ def _nodes_of(names: Sequence[str], topology: Topology) -> tuple[str, ...]:
     return tuple(found)
 
 
-class Nemesis:
+class LiveNemesis:
     """Causes the faults of a schedule in the processes of a run. `before` is called before each fault.
 
     As in the simulator, a process that the policy would not restart after one more end is spared.
@@ -237,7 +237,7 @@ class _Client(LiveWorld):
         self._hear(level, node, event, fields)
 
 
-class Trial:
+class ChaosTrial:
     """One trial, from the first process to the verdict. `kill` ends it at once; `run` stops all processes."""
 
     def __init__(self, topology: Topology, home: Home, run: str, say: Say) -> None:
@@ -247,19 +247,19 @@ class Trial:
         self._say = say
         self._folder = home.run_folder(run)
         self._processes = Run(topology, home, run, Local(), self._tell)
-        self._nemesis = Nemesis(self._processes, say, self._count)
+        self._nemesis = LiveNemesis(self._processes, say, self._count)
         self._clients: list[_Client] = []
         self._in_flight = 0
         self._wrong: _Over | None = None
         self._began_s = 0.0
         self.kill = self._processes.kill
 
-    async def run(self) -> Found:
+    async def run(self) -> ChaosResult:
         """Run the trial. Raises `StartFailed` when the topology does not start, and `UserError`."""
         own_generators()  # for its clients
         with (self._folder / HISTORY).open("w", buffering=1) as history:
             model = runner.workload_kind(self._topology).model
-            self._seen = Seen(time.monotonic_ns, model, self._accuse, history.write)
+            self._seen = ClientHistory(time.monotonic_ns, model, self._accuse, history.write)
             try:
                 await self._processes.start(STARTUP_S)
                 await self._course()
@@ -355,8 +355,8 @@ class Trial:
         if not self._seen.finished():
             raise _Over("idle", "no operation was answered", "")
 
-    def _found(self, over: _Over) -> Found:
-        return Found(
+    def _found(self, over: _Over) -> ChaosResult:
+        return ChaosResult(
             verdict=over.verdict,
             because=str(over),
             rule=over.rule,
@@ -400,3 +400,9 @@ def _failures(logs: Iterable[Path]) -> Iterator[dict[str, Any]]:
             if b'"handler_failed"' in line:
                 with contextlib.suppress(msgspec.DecodeError):
                     yield msgspec.json.decode(line)
+
+
+# Names of 0.1.0.
+Found = ChaosResult
+Nemesis = LiveNemesis
+Trial = ChaosTrial

@@ -16,16 +16,16 @@ import msgspec
 
 from zactor.clocks.hlc import from_wall
 from zactor.debug.crashes import Reports
-from zactor.debug.sim_info import FILE, TRUE_NS, Hit, Placed, TrialNote
+from zactor.debug.sim_info import FILE, TRUE_NS, Hit, SimProcessInfo, TrialNote
 from zactor.home.folders import command_name, make_folder
 from zactor.kernel import Kernel
 from zactor.launchers.processes import file_stem
 from zactor.live.logs import Lines
-from zactor.recording.file import Memory
+from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
 from zactor.sim import runner
 from zactor.sim.heap import WALL_NS
-from zactor.sim.runner import Plan, Result
+from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.sim.world import Log, ProcessWorld
 from zactor.topology.model import Instance, Topology
 from zactor.topology.placement import with_replicas
@@ -34,7 +34,9 @@ from zactor.values.words import encode
 LOG = "sim.jsonl"
 
 
-def run_recorded(topology: Topology, plan: Plan, folder: Path, listen: Callable[[Log], None] | None = None) -> Result:
+def run_recorded(
+    topology: Topology, plan: SeedPlan, folder: Path, listen: Callable[[Log], None] | None = None
+) -> SeedResult:
     """Run a plan, and write a recording of each incarnation of each process into a folder, even with `record: off`.
 
     Old files in the folder are removed. Raises `DiskFull` when it finds no room.
@@ -50,16 +52,16 @@ def run_recorded(topology: Topology, plan: Plan, folder: Path, listen: Callable[
     return result
 
 
-def _run_into(folder: Path, topology: Topology, plan: Plan, listen: Callable[[Log], None] | None) -> Result:
+def _run_into(folder: Path, topology: Topology, plan: SeedPlan, listen: Callable[[Log], None] | None) -> SeedResult:
     folder.mkdir(mode=0o700)
-    recordings: dict[str, Memory] = {}
+    recordings: dict[str, MemoryRecording] = {}
     boots: list[tuple[int, ProcessWorld]] = []
 
     def begin(kernel: Kernel, instances: Sequence[Instance]) -> None:
         assert isinstance(kernel.world, ProcessWorld)
         boots.append((kernel.world.sim.now_ns, kernel.world))
         name = f"{file_stem(kernel.process)}.{kernel.incarnation}.rec"
-        recordings[name] = sink = Memory()
+        recordings[name] = sink = MemoryRecording()
         Recorder(kernel, sink, lambda: {"run": folder.name, "instances": list(instances)})
 
     lines = Lines(folder / LOG)
@@ -80,7 +82,7 @@ def _run_into(folder: Path, topology: Topology, plan: Plan, listen: Callable[[Lo
     return result
 
 
-def _note(topology: Topology, result: Result, boots: list[tuple[int, ProcessWorld]]) -> TrialNote:
+def _note(topology: Topology, result: SeedResult, boots: list[tuple[int, ProcessWorld]]) -> TrialNote:
     sim = boots[0][1].sim
     end_ns, hits = sim.now_ns + 1, []
     for at_ns, fault, names, others in sim.hits:
@@ -91,7 +93,7 @@ def _note(topology: Topology, result: Result, boots: list[tuple[int, ProcessWorl
     for at_ns, process in (each for each in sim.ends if each[1][:1] != "@"):  # clients only leave
         back_ns = next((when for when, world in boots if when > at_ns and world.process == process), end_ns)
         hits.append(Hit("down", "down", at_ns, back_ns, [process]))
-    processes = msgspec.json.decode(encode(topology.processes), type=list[Placed])
+    processes = msgspec.json.decode(encode(topology.processes), type=list[SimProcessInfo])
     drifts = {process: clock.drifts for process, clock in sim.clocks.items()}
     ending = result.seed, result.verdict, result.because
     return TrialNote(topology.name, processes, *ending, WALL_NS, hits, drifts, sim.wrong_ns, result.trace)

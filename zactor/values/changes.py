@@ -53,7 +53,7 @@ Shapes: typing.TypeAlias = dict[str, Shape]
 decode_shapes = msgspec.msgpack.Decoder(Shapes).decode
 
 
-class Misfit(ValueError):
+class ShapeMismatch(ValueError):
     """A change of a class would drop a stored value, or give it another meaning."""
 
 
@@ -114,14 +114,14 @@ def enums_in(kind: Any) -> list[type]:
 
 
 def check_members(value: Any, shapes: Shapes) -> None:
-    """Raise `Misfit` if a message has a member of an enum whose value had another name when it was kept."""
+    """Raise `ShapeMismatch` if a message has a member of an enum whose value had another name when it was kept."""
     for member in (each for each in parts_in(value) if isinstance(each, enum.Enum)):
         kind = member.__class__
         old = shapes.get(f"{kind.__module__}:{kind.__qualname__}")
         names = [] if old is None or old == shape_of(kind) else _names(old, member.value)
         if any(name in kind.__members__ and kind[name] not in _flags(member) for name in names):
             what = f"a timer has {kind.__name__}.{names[0]}, whose value now means {member.name}"
-            raise Misfit(f"{what}: give the members their old values, or cancel the timer in an `upgrade`")
+            raise ShapeMismatch(f"{what}: give the members their old values, or cancel the timer in an `upgrade`")
 
 
 def _flags(member: Any) -> list[Any]:
@@ -168,9 +168,9 @@ class Migration:
         return sorted(f"{kind.__name__}.{name}" for (kind, name), field in self._gone.items() if not field.was_read)
 
     def _refuse(self, what: str, mend: str, reads: str) -> str:
-        """Raise `Misfit`, unless an upgrade runs. Return the reason for which its result would be refused."""
+        """Raise `ShapeMismatch`, unless an upgrade runs. Return the reason for which its result would be refused."""
         if not self._is_upgrade:
-            raise Misfit(f"{what}: {f'{mend}; or ' if mend else ''}{self._how} that {reads}")
+            raise ShapeMismatch(f"{what}: {f'{mend}; or ' if mend else ''}{self._how} that {reads}")
         self.needs_upgrade = True
         return f"{what}: {f'{mend}, or ' if mend else ''}let the upgrade replace it"
 

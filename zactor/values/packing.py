@@ -151,7 +151,7 @@ class _Packers:
 
     # --- values that the plain form would change
     def _exact(self, kind: Any, value: Any) -> Any:
-        writer = stored.Writer(_number, self._reader.find)
+        writer = stored.ValueWriter(_number, self._reader.find)
         content = writer.dumps(value)
         if not fits(kind, value):
             raise Unkeepable(f"a {type(value).__name__} has a part that is not of its declared type")
@@ -164,7 +164,7 @@ class _Packers:
     def _loose(self, value: Any) -> Any:
         if value.__class__ in (Ext, msgspec.Raw, msgspec.UnsetType) or is_scalar_of_library(value):
             return value
-        return Ext(LOOSE, stored.Writer(_number, self._reader.find).dumps(value))
+        return Ext(LOOSE, stored.ValueWriter(_number, self._reader.find).dumps(value))
 
     def _other(self, kind: Any, value: Any) -> Any:
         """Prepare a value of a type that msgspec does not know. It may be given as the plain value of that type."""

@@ -107,19 +107,19 @@ def concrete(kind: Any) -> Any:
 
 
 @functools.lru_cache(maxsize=4096)
-def _reader(kind: Any) -> Reader:
-    return Reader(kind)
+def _reader(kind: Any) -> ValueReader:
+    return ValueReader(kind)
 
 
-def reader_of(kind: Any) -> Reader:
+def reader_of(kind: Any) -> ValueReader:
     """Return the reader for a type."""
     try:
         return _reader(kind)
     except TypeError:  # metadata of an `Annotated` that has no hash, and so no place in the cache
-        return Reader(kind)
+        return ValueReader(kind)
 
 
-class Reader:
+class ValueReader:
     """Reads values of one type. `decode` is the quick way, and `by_parts` the one that takes every extension."""
 
     def __init__(self, kind: Any) -> None:

@@ -86,10 +86,10 @@ def refuse(value: Any) -> Any:
 
 def dumps(value: Any, other: Callable[[Any], Any] = refuse) -> bytes:
     """Encode a value. `other` returns a plain value for one of an unknown type. Raises `Unkeepable`."""
-    return Writer(other).dumps(value)
+    return ValueWriter(other).dumps(value)
 
 
-class Writer:
+class ValueWriter:
     """Encodes values. `classes` are those that it has named so far; each of them is found again by `find`."""
 
     __slots__ = ("_find", "_is_sent", "_marks_members", "_other", "classes")

@@ -111,7 +111,7 @@ def for_topology(value: Any, annotation: Any = None) -> Any:
     if not _has_objects(value):
         return shown
     try:
-        return {_OF_A_PROGRAM: stored.Writer(find=class_named).dumps(value).hex()}
+        return {_OF_A_PROGRAM: stored.ValueWriter(find=class_named).dumps(value).hex()}
     except stored.Unkeepable as problem:
         raise UserError(f"this setting has no place in a topology: {problem}") from None
 

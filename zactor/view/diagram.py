@@ -12,7 +12,7 @@ from typing import NamedTuple
 import numpy as np
 
 from zactor.debug.messages import REFUSED
-from zactor.debug.run import PROGRAMS, Run
+from zactor.debug.run import PROGRAMS, RunFolder
 from zactor.debug.trace import CAUSES_MAX
 from zactor.message import format_id
 from zactor.recording.scan import LOST, TIMER
@@ -24,7 +24,7 @@ MESSAGES_MAX = 200
 LABEL_LENGTH_MAX = 64
 
 
-class Step(NamedTuple):
+class DiagramStep(NamedTuple):
     """A row of a diagram. `sort` is `message`, `answer`, `lost`, or `note` for a text at its target."""
 
     at_ns: int
@@ -37,7 +37,7 @@ class Step(NamedTuple):
     is_bad: bool = False
 
 
-def related(run: Run, rows: list[int]) -> list[int]:
+def related(run: RunFolder, rows: list[int]) -> list[int]:
     """Return the rows of a message, its last causes, and its nearest effects: one more than fit, at most."""
     causes, found, row = run.messages.causes(), dict.fromkeys(rows), rows[0]
     for _ in range(CAUSES_MAX):
@@ -52,14 +52,14 @@ def related(run: Run, rows: list[int]) -> list[int]:
     return list(found)
 
 
-def steps_of(run: Run, rows: Iterable[int]) -> list[Step]:
+def steps_of(run: RunFolder, rows: Iterable[int]) -> list[DiagramStep]:
     """Return these messages with their answers and failures, and the roles and faults that began meanwhile."""
     messages, steps = run.messages, []
 
     def add(at_ns: int, sort: str, ends: list[str], text: str, number: str = "", *, is_bad: bool = False) -> None:
         sender, target = (PROGRAMS if run.lane(name) == PROGRAMS else _line(name) for name in ends)
         text = _line(text if len(text) <= LABEL_LENGTH_MAX else f"{text[: LABEL_LENGTH_MAX - 3]}...")
-        steps.append(Step(at_ns, run.clock(at_ns), sort, sender, target, text, number, is_bad))
+        steps.append(DiagramStep(at_ns, run.clock(at_ns), sort, sender, target, text, number, is_bad))
 
     for row in sorted(rows):
         ends = [messages.names[column[row]] for column in (messages.sender, messages.target)]
@@ -84,7 +84,7 @@ def steps_of(run: Run, rows: Iterable[int]) -> list[Step]:
     return sorted(steps, key=lambda step: step.at_ns)
 
 
-def as_text(steps: list[Step]) -> Iterator[str]:
+def as_text(steps: list[DiagramStep]) -> Iterator[str]:
     """Yield a line for each step: time, arrow, message."""
     actors = _actors(steps)
     gap, margin = max(6, *(len(name) + 2 for name in actors)), max(len(step.clock) for step in steps)
@@ -101,7 +101,7 @@ def as_text(steps: list[Step]) -> Iterator[str]:
         yield f"{step.clock:>{margin}}  {''.join(line)}  {step.text}  {step.id}".rstrip()
 
 
-def as_mermaid(steps: list[Step]) -> Iterator[str]:
+def as_mermaid(steps: list[DiagramStep]) -> Iterator[str]:
     """Yield the lines of a `sequenceDiagram`. All signs that could mean something to Mermaid are written as numbers."""
 
     def quoted(text: str) -> str:
@@ -125,7 +125,7 @@ path{fill:none;stroke:var(--line,#2f62d9);stroke-width:1.4}.answer .way{stroke-d
 .bad path{stroke:var(--bad,#c62839)}.bad .label{fill:var(--bad,#c62839)}"""
 
 
-def as_svg(steps: list[Step]) -> Iterator[str]:
+def as_svg(steps: list[DiagramStep]) -> Iterator[str]:
     """Yield a picture that needs no other file, and follows the reader's choice of light or dark."""
     actors, pitch = _actors(steps), 32
     gap = max(180, *(_width(name) + 40 for name in actors))
@@ -145,7 +145,7 @@ def as_svg(steps: list[Step]) -> Iterator[str]:
     yield "</svg>"
 
 
-def _shape(step: Step, start: int, end: int) -> str:
+def _shape(step: DiagramStep, start: int, end: int) -> str:
     """Return the arrow or box of a step, and the opening tag of its label."""
     if step.sort == "note":
         box = f'<rect x="{end - 12}" y="-13" width="{_width(step.text) + 20}" height="24" rx="5"/>'
@@ -157,7 +157,7 @@ def _shape(step: Step, start: int, end: int) -> str:
     return f'<path class="way" d="{way}"/><path d="{tip}"/><text class="label" x="{x}" y="-6">'
 
 
-def _actors(steps: list[Step]) -> dict[str, int]:
+def _actors(steps: list[DiagramStep]) -> dict[str, int]:
     names = dict.fromkeys(name for step in steps for name in (step.sender, step.target))
     return {name: index for index, name in enumerate(names)}
 
@@ -172,3 +172,7 @@ def _width(text: str) -> int:
 
 
 FORMATS = {"text": as_text, "mermaid": as_mermaid, "svg": as_svg}
+
+
+# Names of 0.1.0.
+Step = DiagramStep

@@ -15,8 +15,8 @@ from typing import Any
 import numpy as np
 
 from zactor.debug.formatting import LENGTH_MAX
-from zactor.debug.run import PROGRAMS, Node, Run
-from zactor.debug.spans import Line, Span
+from zactor.debug.run import PROGRAMS, RunFolder, RunNode
+from zactor.debug.spans import LogMark, Span
 from zactor.recording.handlers import Handling
 from zactor.values.words import encode, to_json
 
@@ -36,7 +36,7 @@ SECOND_NS = 10**9
 class Parts:
     """The parts for a run between two times. `command` is how people call zactor."""
 
-    def __init__(self, run: Run, span: tuple[int, int], command: str, *, is_live: bool = False) -> None:
+    def __init__(self, run: RunFolder, span: tuple[int, int], command: str, *, is_live: bool = False) -> None:
         self._run, self._span, self._command, self.is_live = run, span, command, is_live
         self._origin_ns = run.note.wall_ns or run.first_ns // SECOND_NS * SECOND_NS
         sent = run.messages.sent
@@ -84,7 +84,7 @@ class Parts:
         is_actor = np.zeros(len(messages.names), bool)
         is_actor[messages.sender] = is_actor[messages.target] = True
         homes = [run.lane(name) if used else "" for name, used in zip(messages.names, is_actor, strict=True)]
-        nodes = [*run.nodes.values(), *(Node(name, name) for name in sorted({*homes} - {"", *run.nodes}))]
+        nodes = [*run.nodes.values(), *(RunNode(name, name) for name in sorted({*homes} - {"", *run.nodes}))]
         nodes.sort(key=lambda node: (node.name != PROGRAMS, node.name[:1] != "@"))
         lanes = {node.name: index for index, node in enumerate(nodes)}
         handlers = messages.contents.handlers
@@ -129,7 +129,7 @@ class Parts:
         others = [lanes[name] for name in span.others]
         return {"lane": lanes[span.node], "sort": span.sort, "text": span.text, "others": others} | times
 
-    def _of_line(self, line: Line, lanes: dict[str, int]) -> dict[str, Any]:
+    def _of_line(self, line: LogMark, lanes: dict[str, int]) -> dict[str, Any]:
         node = line.node if line.node in lanes else self._run.members.get(line.node, [line.node])[0]
         home = self._run.lane(node)
         texts = {key: value if isinstance(value, str) else to_json(value) for key, value in line.fields.items()}
@@ -144,7 +144,7 @@ class Parts:
         }
 
 
-def _source(handler: Handling, run: Run) -> dict[str, Any]:
+def _source(handler: Handling, run: RunFolder) -> dict[str, Any]:
     """Return a handler's place, and its text if the file still has it there."""
     path, lines, is_newer = Path(handler.file), [], False
     try:

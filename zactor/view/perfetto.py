@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from zactor.debug.formatting import short_name
-from zactor.debug.run import Run
+from zactor.debug.run import RunFolder
 from zactor.message import format_id
 from zactor.recording.scan import TIMER
 from zactor.values.words import to_json
@@ -22,7 +22,7 @@ VALUE, KEY = 6, 10  # of DebugAnnotation
 BEGIN, END, INSTANT = 1, 2, 3
 
 
-def trace(run: Run, span: tuple[int, int]) -> Iterator[bytes]:
+def trace(run: RunFolder, span: tuple[int, int]) -> Iterator[bytes]:
     """Yield the packets for all that happened between two times."""
     tracks = _Tracks(run.note.wall_ns)
     sent = run.messages.sent
@@ -47,7 +47,7 @@ def trace(run: Run, span: tuple[int, int]) -> Iterator[bytes]:
             yield tracks.event(track, end_ns, END, b"")
 
 
-def _message(run: Run, row: int, tracks: _Tracks) -> Iterator[bytes]:
+def _message(run: RunFolder, row: int, tracks: _Tracks) -> Iterator[bytes]:
     messages = run.messages
     sender, target, kind = (
         messages.names[each.item(row)] for each in (messages.sender, messages.target, messages.kind)

@@ -24,7 +24,7 @@ READINGS_KEPT = 3
 """Readings of a live run that are kept for the pages that show them. A page with an older one reads anew."""
 
 
-class Server(socketserver.ThreadingTCPServer):
+class ViewServer(socketserver.ThreadingTCPServer):
     """Serves a run. `read` reads it as it is now, and `look` returns the rows of `top`, or None when it has ended."""
 
     daemon_threads = allow_reuse_address = True
@@ -57,7 +57,7 @@ class Server(socketserver.ThreadingTCPServer):
 
 
 class _Request(BaseHTTPRequestHandler):
-    server: Server
+    server: ViewServer
     timeout = 60
 
     def handle(self) -> None:
@@ -102,3 +102,7 @@ class _Request(BaseHTTPRequestHandler):
 
     def log_message(self, *_values: Any) -> None:
         """Log nothing: each line would have the token."""
+
+
+# Names of 0.1.0.
+Server = ViewServer

@@ -18,7 +18,7 @@ from typing import ClassVar
 
 import msgspec
 
-from zactor.actor import Actor, Down, Placed, Up, Zone, on
+from zactor.actor import Actor, Down, NodeConfig, Up, Zone, on
 from zactor.errors import Corrupt, DiskFull
 from zactor.message import UNDECODABLE, Envelope, Message, decoder, encode
 from zactor.storage.journal import record, scan
@@ -35,7 +35,7 @@ from ..messages import (
     BadFrame,
     CopyChunk,
     DropChunks,
-    Held,
+    HeldChunk,
     HeldPage,
     Inventory,
     ListBucket,
@@ -58,7 +58,7 @@ from ..metaserver.health import NEARLY_USED
 from .chain import Chaining
 from .copying import fetch
 from .segments import RECORD_SIZE_MAX, SEGMENT_SIZE_MAX
-from .store import Store
+from .store import ChunkStore
 
 ROOM_AGAIN = 1 << 20
 """Free bytes with which a server that was full accepts chunks again: a few frames."""
@@ -121,7 +121,7 @@ class FileServer(Actor):
 
     repairs_itself: ClassVar[bool] = True
 
-    _store: Store
+    _store: ChunkStore
     _is_swapped: bool
     _is_behind: bool
     _is_surveyed: bool
@@ -137,12 +137,12 @@ class FileServer(Actor):
     _scrub_offset: int
 
     @classmethod
-    def room_on_disk(cls, placed: Placed) -> int:
+    def room_on_disk(cls, placed: NodeConfig) -> int:
         """Return its capacity, and an eighth more for checksums and the file system below."""
         return int(placed.settings["capacity"]) * 9 // 8
 
     @classmethod
-    def misplaced(cls, placed: Placed) -> Iterator[tuple[str, str]]:
+    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Refuse sizes with which it cannot work."""
         return _wrong_settings(placed.settings["capacity"], placed.settings["segment_size"])
 
@@ -150,7 +150,7 @@ class FileServer(Actor):
         """Learn what the disk holds. Raises `Corrupt` for chunks of which it does not say whose they are."""
         for name, expected in _wrong_settings(self.capacity, self.segment_size):
             raise ValueError(f"{name}: {expected}")
-        self._store = Store(self, min(self.segment_size, max(SEGMENT_SIZE_LEAST, self.capacity // SPARE_PARTS)))
+        self._store = ChunkStore(self, min(self.segment_size, max(SEGMENT_SIZE_LEAST, self.capacity // SPARE_PARTS)))
         setback = await read_setback(self)
         self._is_behind, self._is_surveyed, self._lacking = setback is not None, False, 0
         if setback is not None:
@@ -292,7 +292,7 @@ class FileServer(Actor):
         await passed.done()
 
     @on(interleave=True)
-    async def reopen_chunk(self, message: ReopenChunk) -> Held:
+    async def reopen_chunk(self, message: ReopenChunk) -> HeldChunk:
         """Let a chunk go on under a higher version; see the message."""
         self._check_bound()
         files, chunk = self._store.files, message.chunk
@@ -300,9 +300,9 @@ class FileServer(Actor):
         sealed = self.sealed(chunk)
         if sealed is not None:
             await self._store.durable()
-            return Held(chunk, *sealed, True)
+            return HeldChunk(chunk, *sealed, True)
         partial = await files.reopen(chunk, message.version, message.size)
-        return Held(chunk, partial.size, 0, False)
+        return HeldChunk(chunk, partial.size, 0, False)
 
     @on
     def server_down(self, notice: Down) -> None:

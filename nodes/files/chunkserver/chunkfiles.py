@@ -30,7 +30,7 @@ from ..chunks import (
     write_footer,
 )
 from ..messages import BLOCK_SIZE, CHUNK_SIZE_MAX, FRAME_SIZE, READ_SIZE, BadFrame, MissingChunk, Piece, StaleVersion
-from .inventory import Holdings, SealedChunk
+from .inventory import Holdings, SegmentChunk
 
 SYNC_EVERY = 16 << 20
 """Bytes of a growing chunk after which a sync is begun, so that the final one, which a client waits for, is short."""
@@ -104,7 +104,7 @@ class ChunkFiles:
                 sealed, partial = SealedName.parse(file), PartialName.parse(file)
                 is_there = sealed is not None and self._holdings.get(sealed.chunk) is not None
                 if sealed is not None and size == file_size(sealed.size) and not is_there:
-                    self._holdings.add(sealed.chunk, SealedChunk(sealed.size, sealed.crc))
+                    self._holdings.add(sealed.chunk, SegmentChunk(sealed.size, sealed.crc))
                 elif sealed is not None:
                     wrong.append(sealed)
                 elif partial is not None:
@@ -190,7 +190,7 @@ class ChunkFiles:
             if self.partials.get(chunk) is not partial:
                 raise MissingChunk(f"{self._name(chunk)} was dropped while it was being sealed")
             # Durable before it is named: a crash leaves a whole chunk under this name, or none.
-            place = SealedChunk(size, seal_crc(checksums))
+            place = SegmentChunk(size, seal_crc(checksums))
             renamed = self._disk.rename(partial.file, str(SealedName(chunk, size, place.crc)))
             # Known in the same breath: whoever waits for this may give up, and the file has this name all the same.
             self._forget_partial(partial)
@@ -257,7 +257,7 @@ class ChunkFiles:
         if partial is not None:
             self._drop_partial(partial)
         renamed = self._disk.rename(file, str(name))
-        self._holdings.add(name.chunk, SealedChunk(name.size, name.crc))
+        self._holdings.add(name.chunk, SegmentChunk(name.size, name.crc))
         await renamed
         await self._disk.sync_folder()
 

@@ -25,7 +25,7 @@ from ..chunks import (
     write_footer,
 )
 from ..messages import BLOCK_SIZE, READ_SIZE, SMALL_SIZE_MAX, CopyChunk, MissingChunk, Piece, ReadChecksums, ReadChunk
-from .store import Store
+from .store import ChunkStore
 
 WINDOW = 4
 """Pieces that are under way: enough to keep a disk and a connection busy, and 4 MiB of memory."""
@@ -33,7 +33,7 @@ WINDOW = 4
 ANSWER_TIMEOUT_S = 30.0
 
 
-async def fetch(actor: Actor, store: Store, wanted: CopyChunk) -> None:
+async def fetch(actor: Actor, store: ChunkStore, wanted: CopyChunk) -> None:
     """Make a chunk durable here. Raises `MissingChunk` or `Corrupt` when no source has it, and `DiskFull`."""
     name = SealedName(wanted.chunk, wanted.size, wanted.crc)
     try:
@@ -44,7 +44,7 @@ async def fetch(actor: Actor, store: Store, wanted: CopyChunk) -> None:
         actor.log.warning("chunk_whole_after_all", chunk=f"{wanted.chunk:016x}")
 
 
-async def _from_sources(actor: Actor, store: Store, wanted: CopyChunk, name: SealedName) -> None:
+async def _from_sources(actor: Actor, store: ChunkStore, wanted: CopyChunk, name: SealedName) -> None:
     if wanted.size <= SMALL_SIZE_MAX:
         piece = await _from_any(actor, wanted, _Range(0, wanted.size), None)
         await store.segments.store(wanted.chunk, piece.content, wanted.crc)

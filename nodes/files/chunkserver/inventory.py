@@ -11,7 +11,7 @@ import heapq
 
 import msgspec
 
-from ..messages import BUCKETS, Held, HeldPage, held_digest, inode_of
+from ..messages import BUCKETS, HeldChunk, HeldPage, held_digest, inode_of
 
 CRC_BITS, SIZE_BITS, OFFSET_BITS = 32, 27, 28
 """Sizes up to a whole large chunk; offsets up to 256 MiB in a segment."""
@@ -20,7 +20,7 @@ _CRC, _SIZE, _OFFSET = ((1 << bits) - 1 for bits in (CRC_BITS, SIZE_BITS, OFFSET
 _SIZE_AT, _OFFSET_AT, _SEGMENT_AT = CRC_BITS, CRC_BITS + SIZE_BITS, CRC_BITS + SIZE_BITS + OFFSET_BITS
 
 
-class SealedChunk(msgspec.Struct, frozen=True):
+class SegmentChunk(msgspec.Struct, frozen=True):
     """A sealed chunk: what it is, and in which segment at which offset. In segment 0 it has a file of its own."""
 
     size: int
@@ -43,16 +43,16 @@ class Holdings:
         self.used = self.used_in_segments = 0
         self.count = 0
 
-    def get(self, chunk: int) -> SealedChunk | None:
+    def get(self, chunk: int) -> SegmentChunk | None:
         """Where a chunk is; None when it is not there."""
         packed = self._buckets[bucket_of(chunk)].get(chunk)
         if packed is None:
             return None
-        return SealedChunk(
+        return SegmentChunk(
             packed >> _SIZE_AT & _SIZE, packed & _CRC, packed >> _SEGMENT_AT, packed >> _OFFSET_AT & _OFFSET
         )
 
-    def add(self, chunk: int, place: SealedChunk) -> None:
+    def add(self, chunk: int, place: SegmentChunk) -> None:
         """A chunk is there, in the place of what there was."""
         self.remove(chunk)
         assert place.size <= _SIZE, f"{place} is too large"
@@ -65,7 +65,7 @@ class Holdings:
         self.used_in_segments += place.size if place.segment else 0
         self.count += 1
 
-    def remove(self, chunk: int) -> SealedChunk | None:
+    def remove(self, chunk: int) -> SegmentChunk | None:
         """A chunk is there no more. Returns where it was."""
         place = self.get(chunk)
         if place is not None:
@@ -85,8 +85,12 @@ class Holdings:
         """The same as an answer."""
         ids = self.ids(bucket, after, limit + 1)
         places = [(chunk, self.get(chunk)) for chunk in ids[:limit]]
-        held = tuple(Held(chunk, place.size, place.crc, True) for chunk, place in places if place is not None)
+        held = tuple(HeldChunk(chunk, place.size, place.crc, True) for chunk, place in places if place is not None)
         return HeldPage(held, len(ids) > limit)
 
 
-Place = SealedChunk  # the former name, which programs may import
+Place = SegmentChunk  # the former name, which programs may import
+
+
+# Names of 0.1.0.
+SealedChunk = SegmentChunk

@@ -3,7 +3,7 @@
 A segment is a run of journal records: a chunk (its id and content), or a tombstone (a chunk was dropped). When it is
 full, one record more, its index, lists the others, and a last one of fixed size says where the index begins: a start
 reads these two instead of all the content. Of several records of one chunk the newest counts, by the segment's number
-and then by offset. A tombstone is needed as long as an older record of its chunk is on the disk; `Ledger` knows.
+and then by offset. A tombstone is needed as long as an older record of its chunk is on the disk; `SegmentUsage` knows.
 
 Whole records behind damaged bytes count: a power failure may keep a later write and lose an earlier one, and rot in
 one record says nothing about the next.
@@ -122,14 +122,14 @@ def read_index(stored: bytes) -> list[SegmentRecord] | None:
     ]
 
 
-class Found(msgspec.Struct, frozen=True):
+class SegmentContent(msgspec.Struct, frozen=True):
     """The content of a whole segment: its entries, and the number of bytes that are no record."""
 
     entries: list[SegmentRecord]
     lost_bytes: int
 
 
-def scan_segment(content: bytes) -> Found:
+def scan_segment(content: bytes) -> SegmentContent:
     """All whole records of a segment, also those behind damaged bytes."""
     entries: list[SegmentRecord] = []
     position = lost = 0
@@ -145,7 +145,7 @@ def scan_segment(content: bytes) -> Found:
         if entry is not None:
             entries.append(entry)
         position = end
-    return Found(entries, lost)
+    return SegmentContent(entries, lost)
 
 
 def _read_record(content: bytes, position: int) -> tuple[bytes, int] | None:
@@ -195,7 +195,7 @@ class Segment(msgspec.Struct):
         return self.size - self.closing - self.needed
 
 
-class Ledger:
+class SegmentUsage:
     """Which records of which segments are needed: the newest of each chunk, and tombstones of older ones.
 
     Told of every record in the order of segments and offsets, `note` says what a chunk's record makes superfluous.
@@ -309,3 +309,8 @@ MERGED_AT_ONCE = 4
 
 
 Entry = SegmentRecord  # the former name, which programs may import
+
+
+# Names of 0.1.0.
+Found = SegmentContent
+Ledger = SegmentUsage

@@ -20,16 +20,16 @@ from zactor.errors import Corrupt, DiskFull
 from ..chunks import block_checksums
 from ..messages import READ_SIZE, Piece
 from .chunkfiles import READINGS, read_surely
-from .inventory import Holdings, SealedChunk
+from .inventory import Holdings, SegmentChunk
 from .segments import (
     END_SIZE,
     OVERHEAD,
     RECORD_SIZE_MAX,
     RECORDS_MAX,
-    Ledger,
     Segment,
     SegmentName,
     SegmentRecord,
+    SegmentUsage,
     chunk_record,
     closing_records,
     content_of,
@@ -71,7 +71,7 @@ class SegmentStore:
         self._disk = actor.disk
         self._holdings = holdings
         self._segment_size = segment_size
-        self._ledger = Ledger()
+        self._ledger = SegmentUsage()
         self._kinds: dict[int, str] = {}  # of each segment's file
         self._open: Growing | None = None
         self._full: list[Growing] = []
@@ -139,7 +139,7 @@ class SegmentStore:
             self._holdings.remove(entry.chunk)
             self._ledger.dropped(number, entry, was)
         else:
-            self._holdings.add(entry.chunk, SealedChunk(entry.size, entry.crc, number, entry.offset))
+            self._holdings.add(entry.chunk, SegmentChunk(entry.size, entry.crc, number, entry.offset))
             self._ledger.stored(number, entry, was)
 
     def _small_place(self, chunk: int) -> tuple[int, int] | None:
@@ -161,7 +161,7 @@ class SegmentStore:
             await written
         except DiskFull:
             growing.entries.remove(entry)
-            if self._holdings.get(chunk) == SealedChunk(entry.size, entry.crc, growing.number, entry.offset):
+            if self._holdings.get(chunk) == SegmentChunk(entry.size, entry.crc, growing.number, entry.offset):
                 self._holdings.remove(chunk)
                 self._ledger.unstored(growing.number, entry)
             raise
@@ -196,7 +196,7 @@ class SegmentStore:
         return str(SegmentName(number, self._kinds[number]))
 
     # --- reading
-    async def piece(self, chunk: int, place: SealedChunk) -> Piece:
+    async def piece(self, chunk: int, place: SegmentChunk) -> Piece:
         """A small chunk, which is one block, verified. Raises `Corrupt`."""
         stored = await self._disk.read(self._file(place.segment), place.offset, OVERHEAD + place.size)
         content = content_of(stored, chunk, place.crc)
@@ -204,7 +204,7 @@ class SegmentStore:
             raise Corrupt(f"its record in {self._file(place.segment)} is not what was written")
         return Piece(content, block_checksums(content))
 
-    async def record_of(self, place: SealedChunk) -> bytes:
+    async def record_of(self, place: SegmentChunk) -> bytes:
         """The bytes of a record as they are."""
         return await self._disk.read(self._file(place.segment), place.offset, OVERHEAD + place.size)
 
@@ -396,7 +396,7 @@ class SegmentStore:
                     self._ledger.moved(each.now, number)
                 else:
                     self._holdings.add(
-                        each.now.chunk, SealedChunk(each.now.size, each.now.crc, number, each.now.offset)
+                        each.now.chunk, SegmentChunk(each.now.size, each.now.crc, number, each.now.offset)
                     )
         for old, entries in found.items():
             for entry in entries:

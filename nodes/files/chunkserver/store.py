@@ -15,13 +15,13 @@ from zactor.errors import Corrupt
 from ..chunks import SealedName, pack_checksums
 from ..messages import READ_SIZE, MissingChunk, Piece
 from .chunkfiles import READINGS, ChunkFiles
-from .inventory import Holdings, SealedChunk
+from .inventory import Holdings, SegmentChunk
 from .segmentstore import SegmentStore
 
 ASIDE = "aside"
 
 
-class Store:
+class ChunkStore:
     """The chunks of one disk. `damaged`: those that turned out not to be what was sealed, and were not healed yet."""
 
     def __init__(self, actor: Actor, segment_size: int) -> None:
@@ -31,7 +31,7 @@ class Store:
         self.files = ChunkFiles(actor, self.holdings)
         self.segments = SegmentStore(actor, self.holdings, segment_size)
         self.damaged: dict[int, None] = {}
-        self._records: dict[int, SealedChunk] = {}  # where the damaged small chunks are
+        self._records: dict[int, SegmentChunk] = {}  # where the damaged small chunks are
         self._aside = 0
 
     async def open(self) -> None:
@@ -76,20 +76,20 @@ class Store:
                 await self._distrust(chunk, place, error, is_last=attempt == READINGS - 1)
         raise MissingChunk(f"{self.name(chunk)} changed while it was being read")
 
-    def place(self, chunk: int) -> SealedChunk:
+    def place(self, chunk: int) -> SegmentChunk:
         """Where a sealed chunk is. Raises `MissingChunk`."""
         place = self.holdings.get(chunk)
         if place is None:
             raise MissingChunk(f"{self.name(chunk)} is not there" + (": it is damaged" * (chunk in self.damaged)))
         return place
 
-    async def _piece(self, chunk: int, place: SealedChunk, offset: int, size: int) -> Piece:
+    async def _piece(self, chunk: int, place: SegmentChunk, offset: int, size: int) -> Piece:
         if place.segment:
             # A chunk of one block is read whole; behind its end, nothing is read.
             return await self.segments.piece(chunk, place) if not offset else Piece(b"", ())
         return await self.files.piece(SealedName(chunk, place.size, place.crc), offset, size)
 
-    async def _distrust(self, chunk: int, place: SealedChunk, error: Corrupt, *, is_last: bool) -> None:
+    async def _distrust(self, chunk: int, place: SegmentChunk, error: Corrupt, *, is_last: bool) -> None:
         """A chunk was misread. The last time it is set aside, if it is still the same, and `Corrupt` raised."""
         if not is_last:
             self._actor.log.warning("misread", chunk=f"{chunk:016x}", error=str(error))
@@ -100,7 +100,7 @@ class Store:
             await self._damage(chunk, place)
             raise Corrupt(f"{self.name(chunk)}: {error}") from error
 
-    async def _damage(self, chunk: int, place: SealedChunk) -> None:
+    async def _damage(self, chunk: int, place: SegmentChunk) -> None:
         self.damaged[chunk] = None
         if place.segment:
             self.segments.lost(chunk)
@@ -195,3 +195,7 @@ class Store:
     def name(self, chunk: int) -> str:
         """A chunk as errors name it."""
         return f"chunk {chunk:016x} on {self._actor.ref.name}"
+
+
+# Names of 0.1.0.
+Store = ChunkStore

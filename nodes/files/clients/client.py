@@ -1,8 +1,8 @@
 """A file system to its users: put, get, list, rename, remove, from inside an actor or from any program.
 
-It sends through a door (`zactor.replication.client.Door`): an actor's `self`, or an `AsyncClient`. All changes of names
-go through one session, so each happens exactly once, and all that a client holds (puts under way, pins) is freed when
-it is silent for the lease, 8 s. So call `renew` now and then if you keep a `Reader` for long without reading. Many
+It sends through a door (`zactor.replication.client.Caller`): an actor's `self`, or an `AsyncClient`. All changes of
+names go through one session, so each happens exactly once, and all that a client holds (puts under way, pins) is freed
+when it is silent for the lease, 8 s. So call `renew` now and then if you keep a `Reader` for long without reading. Many
 coroutines may use one client at once.
 """
 
@@ -13,7 +13,7 @@ from typing import Any, Protocol, Self, TypeAlias
 
 from zactor.errors import Failure
 from zactor.message import Ref
-from zactor.replication.client import Door
+from zactor.replication.client import Caller
 from zactor.replication.messages import Level
 
 from ..chunks import block_checksums, seal_crc, unpack_checksums
@@ -47,7 +47,7 @@ from ..operations import (
     Unpin,
 )
 from .download import Copies, Download, Take
-from .metadata import Names, NewFile
+from .metadata import MetadataClient, NewFile
 from .small_files import SmallFiles
 from .source import Source, SourceReader
 from .upload import WINDOW, Progress, Upload
@@ -79,14 +79,14 @@ class FilesClient:
 
     def __init__(
         self,
-        door: Door,
+        door: Caller,
         metadata: Ref[Any] | Sequence[Ref[Any]],
         *,
         level: Level = "linearizable",
         bound_s: float = 0.0,
     ) -> None:
         self._door = door
-        self._names = Names(door, metadata, level, bound_s)
+        self._names = MetadataClient(door, metadata, level, bound_s)
         self._small = SmallFiles(door, self._names)
         self._copies = Copies()
         self._window = SharedWindow(WINDOW, 2 * WINDOW)
@@ -372,7 +372,14 @@ class Reader:
     """
 
     def __init__(
-        self, door: Door, names: Names, copies: Copies, path: str, content: Content, *, is_pinned: bool = True
+        self,
+        door: Caller,
+        names: MetadataClient,
+        copies: Copies,
+        path: str,
+        content: Content,
+        *,
+        is_pinned: bool = True,
     ) -> None:
         self.stat = content.stat
         self.chunks = content.chunks

@@ -15,7 +15,7 @@ import msgspec
 
 from zactor.errors import Corrupt, Failure, Refused
 from zactor.message import Ref
-from zactor.replication.client import Door, Patience, forget
+from zactor.replication.client import Backoff, Caller, forget
 
 from ..chunks import bad_block, block_count, seal_crc, unpack_checksums
 from ..messages import BLOCK_SIZE, READ_SIZE, Piece, ReadChecksums, ReadChunk
@@ -63,7 +63,7 @@ class Copies:
             del self._known[next(iter(self._known))]
 
 
-class Request(msgspec.Struct, eq=False):
+class PieceRequest(msgspec.Struct, eq=False):
     """A piece that was asked for. `start` is where it stands in the file, `copy` which server was asked."""
 
     chunk: Chunk
@@ -88,15 +88,15 @@ class Request(msgspec.Struct, eq=False):
 class Download:
     """Reads a part of a file, from `start` to `end`."""
 
-    def __init__(self, door: Door, copies: Copies, locate: Locate) -> None:
+    def __init__(self, door: Caller, copies: Copies, locate: Locate) -> None:
         self._door = door
         self._copies = copies
         self._locate = locate
-        self._patience = Patience(door)
+        self._patience = Backoff(door)
 
     async def run(self, chunks: Iterable[Chunk], start: int, end: int, take: Take) -> None:
         """Give the verified bytes to `take`, in order. Raises `Corrupt` when all copies are wrong."""
-        window: deque[Request] = deque()
+        window: deque[PieceRequest] = deque()
         asked = 0
         try:
             for request in _requests(chunks, start, end):
@@ -118,25 +118,25 @@ class Download:
                 forget(request.checksums)
             raise
 
-    async def _receive(self, window: deque[Request], start: int, end: int, take: Take) -> None:
+    async def _receive(self, window: deque[PieceRequest], start: int, end: int, take: Take) -> None:
         content = await self._verified(window[0])
         request = window.popleft()
         await take(content[max(0, start - request.start) : end - request.start])
 
-    def _ask(self, request: Request, turn: int) -> None:
+    def _ask(self, request: PieceRequest, turn: int) -> None:
         if not request.chunk.servers:
             return
         request.copy = self._copies.choose(request.chunk.servers, turn)
         message = ReadChunk(chunk=request.chunk.chunk, offset=request.offset, size=request.size)
         request.answer = self._door.ask(Ref(request.server), message, READ_TIMEOUT_S)
 
-    def _ask_checksums(self, request: Request) -> None:
+    def _ask_checksums(self, request: PieceRequest) -> None:
         if request.chunk.servers and self._copies.checksums(request.chunk.chunk) is None:
             request.copy = self._copies.choose(request.chunk.servers, request.chunk.chunk)
             message = ReadChecksums(chunk=request.chunk.chunk)
             request.checksums = self._door.ask(Ref(request.server), message, READ_TIMEOUT_S)
 
-    async def _verified(self, request: Request) -> bytes:
+    async def _verified(self, request: PieceRequest) -> bytes:
         """The bytes of a piece, from whichever copy has them right."""
         failures: list[Failure] = []
         while True:
@@ -153,7 +153,7 @@ class Download:
                 self._patience.progress()
                 return content
 
-    async def _know_checksums(self, request: Request) -> None:
+    async def _know_checksums(self, request: PieceRequest) -> None:
         answer, request.checksums = request.checksums, None
         chunk = request.chunk
         if request.is_whole or self._copies.checksums(chunk.chunk) is not None:
@@ -166,7 +166,7 @@ class Download:
             raise Corrupt(f"chunk {chunk.chunk:016x} from {request.server}: it is another one than the namespace says")
         self._copies.learn(chunk.chunk, checksums)
 
-    def _check(self, request: Request, piece: Piece) -> bytes:
+    def _check(self, request: PieceRequest, piece: Piece) -> bytes:
         chunk, first = request.chunk, request.offset // BLOCK_SIZE
         where = f"chunk {chunk.chunk:016x} from {request.server}"
         if len(piece.content) != request.size:
@@ -180,7 +180,7 @@ class Download:
             raise Corrupt(f"{where}: block {first + wrong} is not what was put")
         return piece.content
 
-    async def _try_another(self, request: Request, failures: list[Failure], error: Failure) -> None:
+    async def _try_another(self, request: PieceRequest, failures: list[Failure], error: Failure) -> None:
         """Ask the next copy. After a round in which all failed it is looked where they are by now."""
         failures.append(error)
         if request.chunk.servers:
@@ -195,7 +195,7 @@ class Download:
         self._ask(request, request.copy + 1)
 
 
-def _requests(chunks: Iterable[Chunk], start: int, end: int) -> Iterator[Request]:
+def _requests(chunks: Iterable[Chunk], start: int, end: int) -> Iterator[PieceRequest]:
     """The pieces that hold the bytes from `start` to `end`; they begin with a block."""
     begin = 0
     for chunk in chunks:
@@ -203,13 +203,13 @@ def _requests(chunks: Iterable[Chunk], start: int, end: int) -> Iterator[Request
             first = max(start - begin, 0) // BLOCK_SIZE * BLOCK_SIZE
             last = min(chunk.size, block_count(end - begin) * BLOCK_SIZE)
             for offset in range(first, last, READ_SIZE):
-                yield Request(chunk, begin + offset, offset, min(READ_SIZE, last - offset))
+                yield PieceRequest(chunk, begin + offset, offset, min(READ_SIZE, last - offset))
         begin += chunk.size
         if begin >= end:
             return
 
 
-async def _settle(window: Iterable[Request]) -> None:
+async def _settle(window: Iterable[PieceRequest]) -> None:
     """Wait for asks whose answers are of no use any more."""
     for request in window:
         await _done_with(request.answer)
@@ -222,3 +222,7 @@ async def _done_with(answer: Awaitable[Any] | None) -> None:
             await answer
         except Failure:
             return
+
+
+# Names of 0.1.0.
+Request = PieceRequest

@@ -19,7 +19,7 @@ from zactor.errors import AskTimeout, ConnectionLost, Corrupt, DiskFull, Failure
 
 from ..messages import AlreadyExists, BadPath, FileTooLarge, IsAFolder, Loop, NoRoom, NotAFolder, NotEmpty, NotFound
 from .connect import Files
-from .localfiles import PIECE_SIZE, Feed, NobodyReads, read_pieces
+from .localfiles import PIECE_SIZE, NobodyReads, ThreadQueue, read_pieces
 
 if TYPE_CHECKING:
     from .fsspec_fs import ZactorFileSystem
@@ -201,7 +201,7 @@ class _Upload:
     """A put in a thread of its own, which gets pieces by `send`. It keeps its lease until `finish`, however long."""
 
     def __init__(self, files: Files, path: str, *, replace: bool) -> None:
-        self._feed = Feed(b"")
+        self._feed = ThreadQueue(b"")
         self._problem: BaseException | None = None
         self._thread = threading.Thread(
             target=self._put, args=(files, path, replace), name="zactor.filesystem", daemon=True

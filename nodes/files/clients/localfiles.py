@@ -1,8 +1,8 @@
 """Local files at the two ends of a copy: reading in a thread, writing completely or not at all, and a progress bar.
 
 A put needs a sign of life from its source now and then, since a silent client loses its lease. So data from a pipe or
-another thread passes through a `Feed`, which yields b"" while there is none. The bar is drawn on standard error, and
-only if that is a terminal.
+another thread passes through a `ThreadQueue`, which yields b"" while there is none. The bar is drawn on standard error,
+and only if that is a terminal.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class LocalReadable(Protocol):
         """Up to `size` bytes; none at the end."""
 
 
-class Feed(Generic[T]):
+class ThreadQueue(Generic[T]):
     """A queue from a thread to a coroutine, of at most `AHEAD` pieces.
 
     The thread calls `send`, and `end` or `fail` at the end; the coroutine loops over `pieces`, once. `nothing` is what
@@ -125,7 +125,7 @@ async def read_pieces(file: LocalReadable) -> AsyncGenerator[bytes, None]:
 
     `file` should be unbuffered: a thread that waits in the buffer of standard input cannot be left at the exit.
     """
-    feed = Feed(b"")
+    feed = ThreadQueue(b"")
     # A daemon: nobody can wake it from a pipe in which nothing comes, and Ctrl-C must not wait for it.
     threading.Thread(target=_read_all, args=(file, feed), name="zactor.fs", daemon=True).start()
     pieces = feed.pieces()
@@ -136,7 +136,7 @@ async def read_pieces(file: LocalReadable) -> AsyncGenerator[bytes, None]:
         feed.close()
 
 
-def _read_all(file: LocalReadable, feed: Feed[bytes]) -> None:
+def _read_all(file: LocalReadable, feed: ThreadQueue[bytes]) -> None:
     with suppress(NobodyReads):
         try:
             while piece := file.read(PIECE_SIZE):
@@ -207,3 +207,7 @@ def render_bar(what: str, done: int, size: int | None) -> str:
 
 
 Readable = LocalReadable  # the former name, which programs may import
+
+
+# Names of 0.1.0.
+Feed = ThreadQueue

@@ -9,7 +9,7 @@ import msgspec
 
 from zactor.errors import Failure, Refused
 from zactor.message import Ref, encode
-from zactor.replication.client import Door, Patience, SessionClient, forget
+from zactor.replication.client import Backoff, Caller, SessionClient, forget
 from zactor.replication.messages import Level, NotLeader, Unavailable
 
 from ..escaping import spelled, unspell, unspelled
@@ -90,12 +90,12 @@ class NewFile(msgspec.Struct, frozen=True):
         return tuple((self.attributes or {}).items()), self.expected, below, self.mtime_ns
 
 
-class Names:
+class MetadataClient:
     """One client's way to the namespace. Questions are asked at a `level`: see `zactor.replication.messages.Level`."""
 
     def __init__(
         self,
-        door: Door,
+        door: Caller,
         metadata: Ref[Any] | Sequence[Ref[Any]],
         level: Level = "linearizable",
         bound_s: float = 0.0,
@@ -228,7 +228,7 @@ class Names:
 
     async def _place(self, operation: Operation, kind: type[OutcomeT]) -> OutcomeT:
         """Make a change that needs servers. A lack of room may pass by itself, while some may be back soon."""
-        patience, are_up = Patience(self._door), False
+        patience, are_up = Backoff(self._door), False
         while True:
             outcome = (await self.change_all((*self.left_over(), operation)))[-1]
             if isinstance(outcome, kind):
@@ -274,3 +274,7 @@ def refusal(outcome: Outcome) -> Failure:
     """The exception for a change that was denied."""
     assert isinstance(outcome, Denied), f"{outcome} is not what that change is answered by"
     return Failure.from_wire(outcome.error, outcome.text, "")
+
+
+# Names of 0.1.0.
+Names = MetadataClient

@@ -11,12 +11,12 @@ from collections.abc import Iterable
 
 import msgspec
 
-from zactor.replication.client import Door, Patience
+from zactor.replication.client import Backoff, Caller
 
 from ..chunks import block_checksums, file_checksum, seal_crc
 from ..messages import SMALL_SIZE_MAX, LeaseExpired, StoreSmall, chunk_id
 from ..operations import Abandon, Begin, Begun, Commit, Placed, Rechain, SealedChunk, Stat
-from .metadata import Names, NewFile, refusal
+from .metadata import MetadataClient, NewFile, refusal
 from .upload import ask_each
 
 STASH_MAX = 16
@@ -41,7 +41,7 @@ class SmallFiles:
     Who commits a file begins another one in the same exchange, so that the next who comes finds it in the stash.
     """
 
-    def __init__(self, door: Door, names: Names) -> None:
+    def __init__(self, door: Caller, names: MetadataClient) -> None:
         self._door = door
         self._names = names
         self._stash: deque[Unused] = deque()
@@ -121,7 +121,7 @@ class SmallFiles:
     async def _store(self, unused: Unused, content: bytes) -> SealedChunk:
         crc, place = seal_crc(block_checksums(content)), unused.place
         message = StoreSmall(chunk=chunk_id(unused.inode, 0), content=content, crc=crc)
-        patience = Patience(self._door)
+        patience = Backoff(self._door)
         servers: tuple[str, ...] = ()
         while True:
             await self._names.hold(unused.session)

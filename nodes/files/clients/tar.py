@@ -26,7 +26,7 @@ from zactor.version import VERSION
 from ..messages import SMALL_SIZE_MAX, NotFound
 from ..operations import Attributes, Denied, MakeFolder, MakeLink, Remove, SetMode, SetTime, Stat
 from .client import FilesClient, Writable
-from .localfiles import PIECE_SIZE, Feed, LocalReadable, NobodyReads
+from .localfiles import PIECE_SIZE, LocalReadable, NobodyReads, ThreadQueue
 from .metadata import refusal
 from .source import Source
 from .trees import copy, join
@@ -235,7 +235,7 @@ class _Restoring:
         self._times: dict[str, int] = {}  # of folders, and copies: each name that comes changes that of its folder
 
     async def run(self, source: LocalReadable) -> Moved:
-        feed: Feed[_Item] = Feed(b"")
+        feed: ThreadQueue[_Item] = ThreadQueue(b"")
         # A daemon: see `read_pieces`.
         threading.Thread(target=_take_apart, args=(source, feed), name="zactor.fs", daemon=True).start()
         items = feed.pieces()
@@ -397,7 +397,7 @@ class _Content:
             pass
 
 
-def _take_apart(source: LocalReadable, feed: Feed[_Item]) -> None:
+def _take_apart(source: LocalReadable, feed: ThreadQueue[_Item]) -> None:
     """In a thread: each member, and behind it its content."""
     with suppress(NobodyReads):
         try:

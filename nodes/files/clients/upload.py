@@ -16,12 +16,12 @@ import msgspec
 
 from zactor.errors import AskTimeout, Failure, Refused
 from zactor.message import Message, Ref
-from zactor.replication.client import Door, Patience, forget, is_there
+from zactor.replication.client import Backoff, Caller, forget, is_there
 
 from ..chunks import block_checksums, file_checksum, seal_crc
 from ..messages import FRAME_SIZE, CopyChunk, ReopenChunk, SealChunk, WriteChunk, chunk_id
 from ..operations import Allocate, Begun, Outcome, Placed, Rechain, SealedChunk
-from .metadata import Names
+from .metadata import MetadataClient
 from .source import SourceReader
 from .windows import SharedWindow
 
@@ -62,7 +62,7 @@ class CopiesLost(Exception):
         self.because = because
 
 
-class Frame(msgspec.Struct, eq=False):
+class PendingFrame(msgspec.Struct, eq=False):
     """Bytes of a chunk that are not answered yet."""
 
     chunk: ChunkWrite
@@ -110,8 +110,8 @@ class Upload:
 
     def __init__(
         self,
-        door: Door,
-        names: Names,
+        door: Caller,
+        names: MetadataClient,
         begun: Begun,
         size: int | None,
         reader: SourceReader,
@@ -126,12 +126,12 @@ class Upload:
         self._expected = size
         self._reader = reader
         self._progress = progress
-        self._patience = Patience(door)
+        self._patience = Backoff(door)
         self._inode = begun.inodes[0]
         self._places: dict[int, Placed] = {0: begun.places[0]}
         self._begun_before: set[int] = set()
         self._ahead: Awaitable[list[Outcome]] | None = None  # the place of the next chunk
-        self._window: deque[Frame] = deque()
+        self._window: deque[PendingFrame] = deque()
         self._chunks: list[ChunkWrite] = []
         self._unfinished: deque[ChunkWrite] = deque()
         self._furthest = 0
@@ -219,13 +219,13 @@ class Upload:
     async def _send(self, chunk: ChunkWrite, content: bytes) -> None:
         while len(self._window) >= self._share.size:
             await self._take_answer()
-        frame = Frame(chunk, chunk.size, content, block_checksums(content))
+        frame = PendingFrame(chunk, chunk.size, content, block_checksums(content))
         chunk.size = frame.end
         chunk.checksums += frame.checksums
         self._ask(frame)
         self._window.append(frame)
 
-    def _ask(self, frame: Frame) -> None:
+    def _ask(self, frame: PendingFrame) -> None:
         head, chain = frame.chunk.chain()
         frame.answer = self._door.ask(head, _write(frame, chain), FRAME_TIMEOUT_S)
 
@@ -271,7 +271,7 @@ class Upload:
         self._unfinished.popleft()
 
     async def _sealed(self, chunk: ChunkWrite, answer: Awaitable[None]) -> None:
-        patience = Patience(self._door, SEAL_GIVE_UP_S)
+        patience = Backoff(self._door, SEAL_GIVE_UP_S)
         while True:
             try:
                 await answer
@@ -303,9 +303,9 @@ class Upload:
         self._window.extendleft(reversed(frames[1:]))
         await self._took(chunk, frames[0].end if frames else chunk.taken)
 
-    async def _rechain(self, chunk: ChunkWrite, frame: Frame | None, because: Failure) -> None:
+    async def _rechain(self, chunk: ChunkWrite, frame: PendingFrame | None, because: Failure) -> None:
         """Raise the version, and go on with the servers that do the next step under it: a frame, or the seal."""
-        patience = Patience(self._door, GO_BACK_S) if self._reader.can_go_back else self._patience
+        patience = Backoff(self._door, GO_BACK_S) if self._reader.can_go_back else self._patience
         while True:
             await self._keep_alive()
             keep = chunk.servers if chunk.taken or not chunk.avoid else ()
@@ -328,7 +328,9 @@ class Upload:
             except Failure:
                 raise CopiesLost(chunk, error) from None
 
-    async def _step(self, chunk: ChunkWrite, servers: tuple[str, ...], frame: Frame | None) -> dict[str, Failure]:
+    async def _step(
+        self, chunk: ChunkWrite, servers: tuple[str, ...], frame: PendingFrame | None
+    ) -> dict[str, Failure]:
         """Have each server alone reopen the chunk and do the next step. Returns the failures of those that did not."""
         problems: dict[str, Failure] = {}
         if chunk.taken:
@@ -344,7 +346,7 @@ class Upload:
 
     async def _copy(self, chunk: ChunkWrite) -> None:
         """Have a sealed chunk copied to new servers, until there are as many as there should be."""
-        patience = Patience(self._door)
+        patience = Backoff(self._door)
         while (missing := self._begun.copies - len(chunk.servers)) > 0:
             await self._keep_alive()
             rechain = Rechain(self._inode, chunk.index, chunk.version, chunk.servers, missing, chunk.avoid)
@@ -393,7 +395,7 @@ def refs(servers: Iterable[str]) -> tuple[Ref[Any], ...]:
 
 
 async def ask_each(
-    door: Door,
+    door: Caller,
     servers: Iterable[str],
     message: Message[Any],
     timeout_s: float,
@@ -428,7 +430,7 @@ async def _is_done(answer: Awaitable[Any] | None) -> bool:
     return True
 
 
-def _write(frame: Frame, chain: tuple[Ref[Any], ...]) -> WriteChunk:
+def _write(frame: PendingFrame, chain: tuple[Ref[Any], ...]) -> WriteChunk:
     return WriteChunk(
         chunk=frame.chunk.id,
         version=frame.chunk.version,
@@ -444,3 +446,7 @@ def _seal(chunk: ChunkWrite, chain: tuple[Ref[Any], ...]) -> SealChunk:
 
 
 Lost = CopiesLost  # the former name, which programs may import
+
+
+# Names of 0.1.0.
+Frame = PendingFrame

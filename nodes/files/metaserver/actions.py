@@ -9,7 +9,7 @@ import msgspec
 from ..operations import Chunk, Lost, Relocate, Report
 
 
-class Settings(msgspec.Struct, frozen=True):
+class RepairSettings(msgspec.Struct, frozen=True):
     """The settings of a user.
 
     `repair_after_ns`: for how long a server may be away, or be fuller than others, before copies are made elsewhere.
@@ -58,13 +58,13 @@ class Copy(msgspec.Struct, frozen=True):
     because: str = ""
 
 
-class Propose(msgspec.Struct, frozen=True):
+class ProposeChange(msgspec.Struct, frozen=True):
     """Change the namespace, and call `on_outcome`."""
 
     change: Report | Lost | Relocate
 
 
-class Note(msgspec.Struct, frozen=True):
+class RepairEvent(msgspec.Struct, frozen=True):
     """Something to log."""
 
     level: Literal["info", "warning", "error"]
@@ -72,4 +72,4 @@ class Note(msgspec.Struct, frozen=True):
     fields: dict[str, Any]
 
 
-Action: TypeAlias = ListHeld | Drop | PutAside | Copy | Propose | Note
+Action: TypeAlias = ListHeld | Drop | PutAside | Copy | ProposeChange | RepairEvent

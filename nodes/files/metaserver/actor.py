@@ -21,20 +21,20 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, ClassVar, cast
 
-from nodes.raft.actor import Peer
-from zactor.actor import Down, LinkChanged, Need, Placed, Up, link, on
+from nodes.raft.actor import RaftPeer
+from zactor.actor import Down, LinkChanged, Need, NodeConfig, Up, link, on
 from zactor.context import Later
 from zactor.errors import Failure, UserError
 from zactor.message import UNDECODABLE, Message, Ref, Refs, encode
 from zactor.replication.messages import Query, Unavailable
-from zactor.replication.resizing import LetGo, MayGo, Verdict, Welcome
+from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.units import ByteSize, Duration, format_duration, format_size
 
 from ..messages import BLOCK_SIZE, CHUNK_SIZE_MAX, COPIES_MAX, CopyChunk, DropChunks, ListBucket, SetAside, Survey
 from ..operations import Change, Configure, Format, GetProblems, Lead, decode_question
-from .actions import Settings
+from .actions import RepairSettings
 from .health import ASK_HEALTH
-from .leadership import Act, Reign, Work
+from .leadership import Act, MetadataLeadership, Work
 from .migrate import bring_over
 from .namespace import Namespace
 
@@ -45,7 +45,7 @@ class SurveyAll(Message[None]):
     """A timer message: ask the file servers for their inventories."""
 
 
-class Metadata(Peer):
+class Metadata(RaftPeer):
     """The names of a file system, and the servers of each chunk. A file has `copies` copies, in chunks of `chunk_size`.
 
     `lease`: how long a client may be silent before its puts are given up. `survey_every`: how often servers are asked
@@ -68,11 +68,11 @@ class Metadata(Peer):
 
     _stores: dict[str, Ref[Any]]
     _ended: set[str]
-    _reign: Reign | None
+    _reign: MetadataLeadership | None
     _is_claiming: bool
 
     @classmethod
-    def needs(cls, placed: Placed) -> Iterator[Need]:
+    def needs(cls, placed: NodeConfig) -> Iterator[Need]:
         """Say that it needs a majority of the replicas, and a file server; copies are on different hosts if there are
         several.
         """
@@ -82,7 +82,7 @@ class Metadata(Peer):
             yield Need(placed.links["servers"], 1, "file servers", "takes all copies of each file")
 
     @classmethod
-    def misplaced(cls, placed: Placed) -> Iterator[tuple[str, str]]:
+    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Refuse settings beyond their limits."""
         yield from super().misplaced(placed)
         yield from _wrong_settings(placed.settings)
@@ -172,8 +172,8 @@ class Metadata(Peer):
             return
         names = self.namespace
         self.log.info("namespace_opened", files=names.file_count, index=self.applied, fence=names.fence)
-        settings = Settings(self.repair_after, self.repairs, self.survey_every, self.balance_rate)
-        self._reign = Reign(self, self._stores, settings)
+        settings = RepairSettings(self.repair_after, self.repairs, self.survey_every, self.balance_rate)
+        self._reign = MetadataLeadership(self, self._stores, settings)
         self._reign.begin()
 
     def has_stopped_serving(self) -> bool:
@@ -238,7 +238,7 @@ class Metadata(Peer):
 
     # --- `up` changes the numbers of replicas
     @on
-    def may_go(self, message: MayGo) -> Verdict:
+    def may_go(self, message: MayGo) -> ResizeVerdict:
         """Say whether the file system can do without some file servers and replicas."""
         going, own = [name for name in message.going if name in self._stores], self.ref.name.partition("/")[0]
         peers = {own, *(peer.name.partition("/")[0] for peer in self.peers)}
@@ -246,26 +246,28 @@ class Metadata(Peer):
         return self._verdict(super().may_go(message), going, lambda reign: reign.may_go(going, coming))
 
     @on
-    def let_go(self, message: LetGo) -> Verdict:
+    def let_go(self, message: LetGo) -> ResizeVerdict:
         """Drain file servers, and remove replicas."""
         going = [name for name in message.going if name in self._stores]
         return self._verdict(super().let_go(message), going, lambda reign: reign.let_go(going))
 
     @on
-    def welcome(self, message: Welcome) -> Verdict:
+    def welcome(self, message: Welcome) -> ResizeVerdict:
         """Take file servers into service, and add replicas."""
         coming = [name for name in message.coming if name in self._stores]
         return self._verdict(super().welcome(message), coming, lambda reign: reign.welcome(coming))
 
-    def _verdict(self, of_peers: Verdict, servers: list[str], about: Callable[[Reign], Verdict]) -> Verdict:
+    def _verdict(
+        self, of_peers: ResizeVerdict, servers: list[str], about: Callable[[MetadataLeadership], ResizeVerdict]
+    ) -> ResizeVerdict:
         """Combine the verdict on the replicas with that on these file servers."""
         if not servers or of_peers.word in ("no", "pass"):
             return of_peers
         if self._reign is None or not self._reign.knows_servers:
-            return Verdict("pass", "it has just begun to lead, and is asking the file servers")
+            return ResizeVerdict("pass", "it has just begun to lead, and is asking the file servers")
         both = (of_peers, about(self._reign))
         word = min((each.word for each in both), key=("no", "wait", "yes").index)
-        return Verdict(word, "; ".join(each.text for each in both if each.word == word and each.text))
+        return ResizeVerdict(word, "; ".join(each.text for each in both if each.word == word and each.text))
 
     # --- the keeper's work
     @on

@@ -1,4 +1,4 @@
-"""The answers of the leading metadata server when `up` takes file servers away or adds some (`zactor.replication.resizing`).
+"""The answers of the leading metadata server when `up` takes file servers away or adds some.
 
 A server goes when it is marked as leaving, and neither a file nor a put has a chunk there. Each function returns its
 verdict, and the changes of the namespace that lead towards `yes`. None keeps anything: the question is repeated.
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from zactor.replication.resizing import Verdict
+from zactor.replication.resizing import ResizeVerdict
 from zactor.units import format_size
 
 from ..operations import Drain
@@ -17,7 +17,7 @@ from .namespace import Namespace
 from .placement import fits
 
 
-def may_go(namespace: Namespace, health: Health, going: Collection[str], coming: Collection[str]) -> Verdict:
+def may_go(namespace: Namespace, health: Health, going: Collection[str], coming: Collection[str]) -> ResizeVerdict:
     """Decide whether the other servers, and those that come, can take all copies of those that go."""
     table, copies, who = namespace.servers, namespace.copies, ", ".join(going)
     states = {each.server: each for each in health.servers}
@@ -26,48 +26,48 @@ def may_go(namespace: Namespace, health: Health, going: Collection[str], coming:
     usable = [each for each in staying if states[each.server].is_up and not each.is_leaving]
     if not any(each.chunks for each in table.space() if each.server in going):
         left = sum(each.is_linked and each.server not in going for each in health.servers) + len(coming)
-        return Verdict("yes", f"nothing can be put on fewer than {copies} file servers" if left < copies else "")
+        return ResizeVerdict("yes", f"nothing can be put on fewer than {copies} file servers" if left < copies else "")
     if stranded := _stranded(namespace, health, going, ("away", "lost")):
-        return Verdict("no", stranded)
+        return ResizeVerdict("no", stranded)
     if len(usable) + len(coming) < copies:
         unusable = ", ".join(each.server for each in staying if each not in usable)
         mend = (
             f"start or undrain {unusable}" if unusable else "keep more, or lower `copies` first, by an `up` of its own"
         )
         left = len(usable) + len(coming)
-        return Verdict(
+        return ResizeVerdict(
             "no", f"each file has {copies} copies, and without {who} the usable file servers are {left}: {mend}"
         )
     rooms = [each.used + each.reserved + each.room for each in usable]
     if not coming and not fits(rooms, namespace.byte_count, copies):
         needed = f"{copies} copies of {format_size(namespace.byte_count)}"
-        return Verdict(
+        return ResizeVerdict(
             "no",
             f"without {who} the file servers have {format_size(sum(rooms))}, too little for {needed}: "
             "remove files, or raise `capacity` first, by an `up` of its own",
         )
     zones, before = {each.zone for each in usable}, {table.zone(name) for name in states if name in table.numbers}
     if not coming and len(zones) < min(copies, len(before)):
-        return Verdict("yes", f"without {who}, copies of one file lie in the same zone")
-    return Verdict("yes")
+        return ResizeVerdict("yes", f"without {who}, copies of one file lie in the same zone")
+    return ResizeVerdict("yes")
 
 
-def let_go(namespace: Namespace, health: Health, going: Collection[str]) -> tuple[Verdict, list[Drain]]:
+def let_go(namespace: Namespace, health: Health, going: Collection[str]) -> tuple[ResizeVerdict, list[Drain]]:
     """Decide whether the servers that go are empty."""
     known = [each for each in namespace.servers.space() if each.server in going]
     if changes := [Drain(each.server) for each in known if not each.is_leaving]:
-        return Verdict("wait", f"draining {', '.join(going)}"), changes
+        return ResizeVerdict("wait", f"draining {', '.join(going)}"), changes
     if stranded := _stranded(namespace, health, going, ["lost"]):
-        return Verdict("no", stranded), []
+        return ResizeVerdict("no", stranded), []
     left = [
         f"{each.server} has {each.chunks} chunks left" if each.chunks else f"{each.server} has puts under way"
         for each in known
         if each.chunks or each.reserved
     ]
-    return Verdict("wait" if left else "yes", ", ".join(left)), []
+    return ResizeVerdict("wait" if left else "yes", ", ".join(left)), []
 
 
-def welcome(namespace: Namespace, health: Health, coming: Collection[str]) -> tuple[Verdict, list[Drain]]:
+def welcome(namespace: Namespace, health: Health, coming: Collection[str]) -> tuple[ResizeVerdict, list[Drain]]:
     """Decide whether the servers that come take files. One that comes back is not leaving any more."""
     known = {each.server: each for each in namespace.servers.space()}
     changes = [Drain(name, is_leaving=False) for name in coming if name in known and known[name].is_leaving]
@@ -77,7 +77,7 @@ def welcome(namespace: Namespace, health: Health, coming: Collection[str]) -> tu
         for name in coming
         if name not in known or not known[name].is_up or known[name].is_leaving
     ]
-    return Verdict("wait" if waiting else "yes", ", ".join(waiting)), changes
+    return ResizeVerdict("wait" if waiting else "yes", ", ".join(waiting)), changes
 
 
 def _stranded(namespace: Namespace, health: Health, going: Collection[str], states: Collection[State]) -> str:

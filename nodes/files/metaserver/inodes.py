@@ -12,10 +12,10 @@ from ..messages import BUCKETS, INDEX_BITS, chunk_id, inode_of
 from .open_files import Writes
 from .servers import Servers
 from .tables import COMPOSED, PARTS, File, Stored, chunks_of, key_of
-from .tree import Tree
+from .tree import NameTree
 
 
-class Verdict(enum.Enum):
+class ChunkVerdict(enum.Enum):
     """The decision about a chunk that a file server holds."""
 
     LIVE = "live"
@@ -42,7 +42,7 @@ class Slice(msgspec.Struct, frozen=True):
 class Inodes:
     """Reads tables, servers and puts, and changes nothing."""
 
-    def __init__(self, tree: Tree, servers: Servers, writes: Writes) -> None:
+    def __init__(self, tree: NameTree, servers: Servers, writes: Writes) -> None:
         self._tree, self._tables, self._servers, self._writes = tree, tree.tables, servers, writes
 
     def file(self, inode: int) -> File | None:
@@ -77,19 +77,19 @@ class Inodes:
         chunks = [self.chunk(*piece) for piece in self.pieces(inode, file)]
         return op.Content(self._tree.stat(name, inode), tuple(chunks))
 
-    def verdict(self, server: int, chunk: int, size: int, crc: int) -> Verdict:
+    def verdict(self, server: int, chunk: int, size: int, crc: int) -> ChunkVerdict:
         """Decide about a chunk that a server holds, and whose inode was assigned."""
         inode, index = inode_of(chunk), _index_of(chunk)
         put = self._writes.puts.get(inode)
         if put is not None:
             # Whatever a put was ever given may be on its way there.
             place = put.places.get(index)
-            return Verdict.LIVE if place is not None and server in place.given else Verdict.GARBAGE
+            return ChunkVerdict.LIVE if place is not None and server in place.given else ChunkVerdict.GARBAGE
         chunks = self.chunks(inode)
         if index >= len(chunks) or server not in chunks[index].servers:
-            return Verdict.GARBAGE
+            return ChunkVerdict.GARBAGE
         is_right = (chunks[index].size, chunks[index].crc) == (size, crc)
-        return Verdict.LIVE if is_right else Verdict.WRONG
+        return ChunkVerdict.LIVE if is_right else ChunkVerdict.WRONG
 
     def slice(
         self, cursor: bytes, limit: int, buckets: Collection[int] | None = None, *, by_path: bool = False
@@ -115,3 +115,7 @@ class Inodes:
 
 def _index_of(chunk: int) -> int:
     return chunk & ((1 << INDEX_BITS) - 1)
+
+
+# Names of 0.1.0.
+Verdict = ChunkVerdict

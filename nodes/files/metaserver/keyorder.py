@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from ..messages import NotAFolder
 from ..operations import GetKeys, Page, Stat
 from .tables import Tables, key_of
-from .tree import Tree
+from .tree import NameTree
 
 KEY_SIZE_MAX = 1_024
 """Bytes of a key, as in S3. Longer paths are not listed."""
@@ -25,7 +25,7 @@ BEHIND = b"\xff"
 _SPELLED = re.compile(rb"\xf3[\xb0-\xbf]|\xf4")
 
 
-def page_of_keys(tree: Tree, question: GetKeys) -> Page:
+def page_of_keys(tree: NameTree, question: GetKeys) -> Page:
     """Answer `GetKeys`. Its cost grows with the page, not with the tree. Raises `NotFound`, `NotAFolder`."""
     _, top = tree.inode(question.path)
     if top not in tree.tables.folders:

@@ -15,15 +15,15 @@ import msgspec
 from zactor.errors import ActorStopped, ConnectionLost, Failure
 from zactor.message import Message, Ref, encode
 from zactor.replication.messages import NotLeader
-from zactor.replication.resizing import Verdict
+from zactor.replication.resizing import ResizeVerdict
 
 from ..messages import CopyChunk, DropChunks, Inventory, ListBucket, SetAside, Superseded, Survey, WrongVolume
 from ..operations import Drain, Report, decode_outcomes
 from . import draining
-from .actions import Action, Copy, Drop, ListHeld, Note, Propose, PutAside, Settings
+from .actions import Action, Copy, Drop, ListHeld, ProposeChange, PutAside, RepairEvent, RepairSettings
 from .health import Health
 from .open_files import Freed
-from .repair import Keeper
+from .repair import RepairPlanner
 
 if TYPE_CHECKING:
     from .actor import Metadata
@@ -54,23 +54,23 @@ class Act(Message[None]):
     number: int
 
 
-class Look(msgspec.Struct, frozen=True):
+class SurveyServer(msgspec.Struct, frozen=True):
     """Ask a server what it is and holds."""
 
     server: str
 
 
-_Deed: TypeAlias = Look | ListHeld | Drop | PutAside | Copy
+_Deed: TypeAlias = SurveyServer | ListHeld | Drop | PutAside | Copy
 
 
-class Reign:
+class MetadataLeadership:
     """The work of one leader for the file servers. `has_looked`: enough of them have reported their chunks, or all had
     the time to.
     """
 
-    def __init__(self, actor: Metadata, stores: Mapping[str, Ref[Any]], settings: Settings) -> None:
+    def __init__(self, actor: Metadata, stores: Mapping[str, Ref[Any]], settings: RepairSettings) -> None:
         names = actor.namespace
-        self.keeper = Keeper(names, list(stores), settings, actor.now_ns())
+        self.keeper = RepairPlanner(names, list(stores), settings, actor.now_ns())
         self.fence = names.fence
         self.has_looked = False
         self._volume, self._copies = names.volume, names.copies
@@ -79,7 +79,7 @@ class Reign:
         self._absent: set[str] = set()  # servers that did not run when they were last asked
         self._deeds: dict[int, _Deed] = {}
         self._number = 0
-        self._outcomes: list[tuple[Propose, bytes]] = []
+        self._outcomes: list[tuple[ProposeChange, bytes]] = []
         self._looking: dict[str, None] = {}
         self._unseen = dict.fromkeys(stores)
         self._unreported: set[str] = set()  # servers whose first report is on its way through the log
@@ -122,11 +122,11 @@ class Reign:
         self.has_looked = self.has_looked or not self._unseen
         self.welcome(added)
 
-    def may_go(self, going: Collection[str], coming: Collection[str]) -> Verdict:
+    def may_go(self, going: Collection[str], coming: Collection[str]) -> ResizeVerdict:
         """Say whether the file system can do without these servers."""
         return draining.may_go(self._actor.namespace, self.health(), going, coming)
 
-    def let_go(self, going: Collection[str]) -> Verdict:
+    def let_go(self, going: Collection[str]) -> ResizeVerdict:
         """Drain these servers, and say how far that is."""
         verdict, changes = draining.let_go(self._actor.namespace, self.health(), going)
         self._mark(changes)
@@ -134,7 +134,7 @@ class Reign:
         self.tick()
         return verdict
 
-    def welcome(self, coming: Collection[str]) -> Verdict:
+    def welcome(self, coming: Collection[str]) -> ResizeVerdict:
         """Take these servers into service, and say how far that is."""
         verdict, changes = draining.welcome(self._actor.namespace, self.health(), coming)
         self._mark(changes)
@@ -172,7 +172,7 @@ class Reign:
         """Ask a server what it holds, unless it is being asked."""
         if name not in self._looking:
             self._looking[name] = None
-            self._begin(Look(name))
+            self._begin(SurveyServer(name))
 
     def work(self) -> None:
         """Let the keeper look at more names."""
@@ -188,9 +188,9 @@ class Reign:
     def do(self, actions: Iterable[Action]) -> None:
         """Carry out what the keeper wants."""
         for action in actions:
-            if isinstance(action, Note):
+            if isinstance(action, RepairEvent):
                 getattr(self._actor.log, action.level)(action.event, **action.fields)
-            elif isinstance(action, Propose):
+            elif isinstance(action, ProposeChange):
                 self._propose(action)
             else:
                 self._begin(action)
@@ -198,7 +198,7 @@ class Reign:
             self._is_working = True
             self._actor.after(WORK_EVERY_S, Work())
 
-    def _propose(self, action: Propose) -> None:
+    def _propose(self, action: ProposeChange) -> None:
         def tell(answer: bytes | Failure) -> None:
             if isinstance(action.change, Report):
                 self._unreported.discard(action.change.server)
@@ -219,7 +219,7 @@ class Reign:
         """Do one thing at a file server, and tell the keeper what came of it."""
         deed = self._deeds.pop(number)
         answer = await self._ask(deed)
-        if isinstance(deed, Look):
+        if isinstance(deed, SurveyServer):
             self._looking.pop(deed.server, None)
         if not self._is_over:
             self.do(self._heed(deed, answer))
@@ -238,7 +238,7 @@ class Reign:
     def _message(self, deed: _Deed) -> tuple[Message[Any], float]:
         volume, fence = self._volume, self.fence
         match deed:
-            case Look():
+            case SurveyServer():
                 timeout_s = FIRST_SURVEY_S if deed.server in self._unseen else SURVEY_TIMEOUT_S
                 servers, lacking = self._actor.namespace.servers, self.keeper.lacking(deed.server)
                 store = servers.table[servers.numbers[deed.server]].store if deed.server in servers.numbers else 0
@@ -257,7 +257,7 @@ class Reign:
     def _heed(self, deed: _Deed, answer: Any) -> list[Action]:
         keeper, now_ns = self.keeper, self._actor.now_ns()
         match deed:
-            case Look():
+            case SurveyServer():
                 return self._heed_look(deed.server, answer)
             case ListHeld():  # if it failed, a survey says what is wrong with the server
                 failed = isinstance(answer, Failure)
@@ -287,3 +287,8 @@ class Reign:
         self._unseen.pop(name, None)
         self.has_looked = self.has_looked or not self._unseen or len(keeper.up()) >= self._copies
         return actions
+
+
+# Names of 0.1.0.
+Reign = MetadataLeadership
+Look = SurveyServer

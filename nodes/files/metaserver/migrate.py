@@ -32,7 +32,7 @@ class FormerHead(msgspec.Struct, frozen=True, array_like=True):
     time_ns: int = 0
 
 
-class Batch(msgspec.Struct, frozen=True, array_like=True):
+class FormerBatch(msgspec.Struct, frozen=True, array_like=True):
     """`count` changes with consecutive indices, the first of them `index`, all at one time."""
 
     index: int
@@ -42,7 +42,7 @@ class Batch(msgspec.Struct, frozen=True, array_like=True):
 
 
 _decode_head = decoder(FormerHead)
-_decode_batch = decoder(Batch)
+_decode_batch = decoder(FormerBatch)
 
 
 async def bring_over(disk: Disk, machine: str, node: str, rng: Random, log: Log) -> None:
@@ -106,3 +106,7 @@ async def _restore(disk: Disk, snapshots: list[int], journals: list[int], sessio
 
 
 Head = FormerHead  # the former name, which programs may import
+
+
+# Names of 0.1.0.
+Batch = FormerBatch

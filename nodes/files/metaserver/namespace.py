@@ -1,8 +1,9 @@
 """The namespace: which files there are, of which chunks each is made, and which servers have them.
 
-A replicated state machine (`zactor.replication.statemachine`): it changes by the entries of its log alone, each operation whole or
-not at all, so whatever it says has been decided and is durable. The parts are pure and know nothing of each other's
-purpose: names (`tree`) on packed tables (`tables`), puts and pins (`writes`), servers and their room (`servers`).
+A replicated state machine (`zactor.replication.statemachine`): it changes by the entries of its log alone, each
+operation whole or not at all, so whatever it says has been decided and is durable. The parts are pure and know nothing
+of each other's purpose: names (`tree`) on packed tables (`tables`), puts and pins (`writes`), servers and their room
+(`servers`).
 
 Two rules. Content never changes: a put is a new inode, and a commit points a name to it. And bytes are free only by a
 decision here (`Freed`, `verdict`), never by age.
@@ -42,13 +43,13 @@ from ..messages import (
     chunk_id,
     inode_of,
 )
+from .inodes import ChunkVerdict as ChunkVerdict
 from .inodes import Inodes
-from .inodes import Verdict as Verdict
 from .keyorder import page_of_keys
 from .open_files import Freed, Pins, Writes
 from .placement import footprint
 from .servers import Servers
-from .snapshots import FORMAT, FirstPart, OrphansPart, PinsPart, PutsPart, decode_head, decode_part, held_parts
+from .snapshots import FORMAT, NamespaceHead, OrphansPart, PinsPart, PutsPart, decode_head, decode_part, held_parts
 from .tables import (
     COMPOSED,
     ROOT,
@@ -62,7 +63,7 @@ from .tables import (
     decode_record,
     pack_chunks,
 )
-from .tree import Spot, Tree, last_name
+from .tree import NameTree, Spot, last_name
 
 FILE_MODE = 0o644
 FOLDER_MODE = 0o755
@@ -76,7 +77,7 @@ them is enough until the year 2112, and is more than the puts of a lost log can 
 _Appearance: TypeAlias = op.Create | op.Commit | op.Compose
 
 
-class Scan(msgspec.Struct, frozen=True):
+class ChunkScan(msgspec.Struct, frozen=True):
     """The chunks of some files; `cursor` is where to go on, b"" at the end."""
 
     chunks: tuple[op.Chunk, ...]
@@ -116,7 +117,7 @@ class Namespace:
 
     def _set_up(self, tables: Tables, servers: Servers) -> None:
         self.tables, self.servers = tables, servers
-        self.tree, self.writes, self.pins = Tree(tables), Writes(servers), Pins()
+        self.tree, self.writes, self.pins = NameTree(tables), Writes(servers), Pins()
         self.inodes = Inodes(self.tree, servers, self.writes)
         self._orphans: dict[int, None] = {}
 
@@ -468,19 +469,19 @@ class Namespace:
         return spot, inode, record
 
     # --- for who keeps the servers in order
-    def verdict(self, server: str, chunk: int, size: int, crc: int) -> Verdict:
+    def verdict(self, server: str, chunk: int, size: int, crc: int) -> ChunkVerdict:
         """Decide about a chunk that a server holds. A chunk that is not sealed has size and checksum 0, as in no file,
         so it can only be garbage or foreign.
         """
         if inode_of(chunk) >= self.next_inode:
-            return Verdict.FOREIGN
+            return ChunkVerdict.FOREIGN
         return self.inodes.verdict(self.servers.numbers.get(server, -1), chunk, size, crc)
 
-    def scan(self, cursor: bytes, limit: int, buckets: Collection[int] | None = None) -> Scan:
+    def scan(self, cursor: bytes, limit: int, buckets: Collection[int] | None = None) -> ChunkScan:
         """The chunks of up to `limit` names behind a cursor (b"" at first), of all buckets or some."""
         found = self.inodes.slice(cursor, limit, buckets)
         chunks = [self.inodes.chunk(inode, index, chunk) for _, inode, index, chunk in found.chunks]
-        return Scan(tuple(chunks), found.cursor)
+        return ChunkScan(tuple(chunks), found.cursor)
 
     def find_chunk(self, chunk: int) -> op.Chunk | None:
         """A chunk of a file that is alive or read, as it must be."""
@@ -518,7 +519,7 @@ class Namespace:
 
     def _little(self, index: int) -> list[bytes]:
         """The parts of a snapshot before the entries."""
-        head = FirstPart(
+        head = NamespaceHead(
             FORMAT, self.volume, self.copies, self.chunk_size, self.next_inode, self.tables.folders[ROOT],
             self.servers.table, *self._counts(), self.fence, index,
         )  # fmt: skip
@@ -562,7 +563,7 @@ class Namespace:
                 case OrphansPart(orphans):
                     self._orphans.update(dict.fromkeys([inode for inode, _ in orphans]))
                     self.tables.leaves.update(orphans)
-                case FirstPart():
+                case NamespaceHead():
                     raise Corrupt("a snapshot has two heads")
 
     def _derive(self) -> None:
@@ -595,3 +596,7 @@ def _refuse_other(change: _Appearance | op.Part, inode: int | None) -> None:
     if inode is None:
         raise NotFound(f"there is no file {change.path}; version {change.expected} was expected")
     raise OtherVersion(f"{change.path} is version {inode}; {change.expected} was expected")
+
+
+# Names of 0.1.0.
+Scan = ChunkScan

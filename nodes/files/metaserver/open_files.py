@@ -21,7 +21,7 @@ PINS_MAX = 65_536
 """Files that one session reads at once."""
 
 
-class Place(msgspec.Struct, array_like=True):
+class ChunkPlace(msgspec.Struct, array_like=True):
     """Where a chunk of a put is: its chain, all servers that it was ever given, and the bytes reserved on the chain."""
 
     version: int
@@ -30,13 +30,13 @@ class Place(msgspec.Struct, array_like=True):
     reserved: int
 
 
-class Put(msgspec.Struct, array_like=True):
+class OpenPut(msgspec.Struct, array_like=True):
     """A file that is being written."""
 
     session: int
     copies: int
     chunk_size: int
-    places: dict[int, Place]
+    places: dict[int, ChunkPlace]
 
 
 class Freed(msgspec.Struct, frozen=True):
@@ -50,11 +50,11 @@ class Writes:
     """All puts under way, by inode."""
 
     def __init__(self, servers: Servers) -> None:
-        self.puts: dict[int, Put] = {}
+        self.puts: dict[int, OpenPut] = {}
         self._servers = servers
         self._held: dict[int, dict[int, None]] = {}
 
-    def put(self, session: int, inode: int) -> Put:
+    def put(self, session: int, inode: int) -> OpenPut:
         """A put of that session. Raises `LeaseExpired`."""
         put = self.puts.get(inode)
         if put is None or put.session != session:
@@ -67,7 +67,7 @@ class Writes:
         if len(self._held.get(session, ())) + len(sizes) > PUTS_MAX:
             raise TooMany(f"a session has at most {PUTS_MAX} puts under way; commit or abandon some")
         self._check_room(sizes, copies, chunk_size)
-        places: list[Place] = []
+        places: list[ChunkPlace] = []
         try:
             for offset, size in enumerate(sizes):
                 first = chunk_size if size is None else min(size, chunk_size)
@@ -78,7 +78,7 @@ class Writes:
             raise
         inodes = tuple(range(inode, inode + len(sizes)))
         for number, place in zip(inodes, places, strict=True):
-            self.add(number, Put(session, copies, chunk_size, {0: place}))
+            self.add(number, OpenPut(session, copies, chunk_size, {0: place}))
         return Begun(inodes, tuple(self._placed(place) for place in places), chunk_size, copies)
 
     def _check_room(self, sizes: tuple[int | None, ...], copies: int, chunk_size: int) -> None:
@@ -93,18 +93,18 @@ class Writes:
         if not fits(rooms, total, copies):
             raise self._servers.no_room(copies, total)
 
-    def add(self, inode: int, put: Put) -> None:
+    def add(self, inode: int, put: OpenPut) -> None:
         """A put, with the room that it has reserved already."""
         self.puts[inode] = put
         self._held.setdefault(put.session, {})[inode] = None
 
-    def _place(self, chunk: int, size: int, copies: int) -> Place:
+    def _place(self, chunk: int, size: int, copies: int) -> ChunkPlace:
         room = footprint(size)
         servers = self._servers.place(chunk, room, copies, (), ())
         self._servers.reserve(servers, room)
-        return Place(1, servers, servers, room)
+        return ChunkPlace(1, servers, servers, room)
 
-    def _placed(self, place: Place) -> Placed:
+    def _placed(self, place: ChunkPlace) -> Placed:
         return Placed(place.version, self._servers.names(place.servers))
 
     def allocate(self, session: int, change: Allocate) -> Placed:
@@ -150,7 +150,7 @@ class Writes:
             [self._check_chunk(put, index, chunk, is_last=index == last) for index, chunk in enumerate(commit.chunks)]
         )
 
-    def _check_chunk(self, put: Put, index: int, chunk: SealedChunk, *, is_last: bool) -> Stored:
+    def _check_chunk(self, put: OpenPut, index: int, chunk: SealedChunk, *, is_last: bool) -> Stored:
         place = put.places.get(index)
         if place is None:
             raise BadCommit(f"chunk {index} was not allocated")
@@ -224,3 +224,8 @@ class Pins:
             return False
         del self.counts[inode]
         return True
+
+
+# Names of 0.1.0.
+Place = ChunkPlace
+Put = OpenPut

@@ -28,7 +28,7 @@ EQUAL = 0.05
 every day from moving anything."""
 
 
-class Candidate(msgspec.Struct, frozen=True):
+class ServerCandidate(msgspec.Struct, frozen=True):
     """A file server that may be chosen: its number, its zone, and its free bytes."""
 
     number: int
@@ -49,7 +49,9 @@ def lot_of(chunk: int, room: int) -> int:
     return chunk if room > footprint(SMALL_SIZE_MAX) else inode_of(chunk) // NEIGHBOURS
 
 
-def choose(candidates: Sequence[Candidate], count: int, lot: int, used_zones: Sequence[str] = ()) -> tuple[int, ...]:
+def choose(
+    candidates: Sequence[ServerCandidate], count: int, lot: int, used_zones: Sequence[str] = ()
+) -> tuple[int, ...]:
     """The numbers of `count` different candidates, or fewer if there are not as many; by a `lot`.
 
     `used_zones`: where there are copies already, one each.
@@ -157,7 +159,7 @@ def fits(free: Sequence[int], size: int, copies: int) -> bool:
     return len(free) >= copies and sum(min(room, size) for room in free) >= copies * size
 
 
-def _draw(candidates: Sequence[Candidate], lot: int) -> Candidate:
+def _draw(candidates: Sequence[ServerCandidate], lot: int) -> ServerCandidate:
     """One of them: each as likely as it has room. A little more or less room makes no other of the same lot."""
     lot = lot * sum(candidate.free + 1 for candidate in candidates) >> 64
     for candidate in candidates:
@@ -173,3 +175,7 @@ def _mixed(lot: int, turn: int) -> int:
     mixed = ((mixed ^ mixed >> 30) * 0xBF58476D1CE4E5B9) & 0xFFFFFFFFFFFFFFFF
     mixed = ((mixed ^ mixed >> 27) * 0x94D049BB133111EB) & 0xFFFFFFFFFFFFFFFF
     return mixed ^ mixed >> 31
+
+
+# Names of 0.1.0.
+Candidate = ServerCandidate

@@ -25,7 +25,7 @@ from ..messages import (
     BUCKETS,
     PAGE_SIZE_MAX,
     SMALL_SIZE_MAX,
-    Held,
+    HeldChunk,
     HeldPage,
     Inventory,
     NoRoom,
@@ -38,12 +38,12 @@ from .actions import Action as Action
 from .actions import Copy as Copy
 from .actions import Drop as Drop
 from .actions import ListHeld as ListHeld
-from .actions import Note as Note
-from .actions import Propose as Propose
+from .actions import ProposeChange as ProposeChange
 from .actions import PutAside as PutAside
-from .actions import Settings as Settings
+from .actions import RepairEvent as RepairEvent
+from .actions import RepairSettings as RepairSettings
 from .health import Health, ServerHealth, State, health_of
-from .inodes import Verdict
+from .inodes import ChunkVerdict
 from .namespace import Namespace
 from .open_files import Freed
 from .placement import Move
@@ -73,10 +73,10 @@ QUIET_NS_MAX = 60 * 10**9
 time that it was before, up to this."""
 
 
-class Keeper:
+class RepairPlanner:
     """The keeper: call it with all events, and do the actions that it returns."""
 
-    def __init__(self, namespace: Namespace, servers: Sequence[str], settings: Settings, now_ns: int) -> None:
+    def __init__(self, namespace: Namespace, servers: Sequence[str], settings: RepairSettings, now_ns: int) -> None:
         self._namespace = namespace
         self._settings = settings
         known = [server.name for server in namespace.servers.table]
@@ -156,16 +156,16 @@ class Keeper:
             return self._refuse(server, because, now_ns)
         actions: list[Action] = []
         if known is None or is_another or not known.is_up or known.fresh or _differs(known, inventory):
-            actions.append(Propose(_report(name, inventory)))
+            actions.append(ProposeChange(_report(name, inventory)))
         if is_another:  # an empty disk is a mend as good as any: the copies are made again
-            actions.append(Note("warning", "store_replaced", {"server": name, "store": f"{inventory.store:#x}"}))
+            actions.append(RepairEvent("warning", "store_replaced", {"server": name, "store": f"{inventory.store:#x}"}))
         if server.lost_ns is not None:
             actions += self._found(server, inventory)
         server.damaged = frozenset(inventory.damaged)
         for chunk in inventory.damaged:
             self._damaged(name, chunk, actions)
         garbage = [
-            chunk for chunk in inventory.partials if self._namespace.verdict(name, chunk, 0, 0) is Verdict.GARBAGE
+            chunk for chunk in inventory.partials if self._namespace.verdict(name, chunk, 0, 0) is ChunkVerdict.GARBAGE
         ]
         self._drop(name, garbage, "partial_of_no_put", actions)
         server.digests = inventory.digests
@@ -187,14 +187,16 @@ class Keeper:
         number, puts = self._namespace.servers.numbers.get(server.name), self._namespace.writes.puts.items()
         writing = [inode for inode, put in puts if any(number in place.given for place in put.places.values())]
         server.audit.begin(writing if inventory.is_behind else ())
-        return [Note("info", "server_found", {"server": server.name, "room": inventory.room, "zone": inventory.zone})]
+        return [
+            RepairEvent("info", "server_found", {"server": server.name, "room": inventory.room, "zone": inventory.zone})
+        ]
 
     def on_lost(self, name: str, because: str, now_ns: int) -> list[Action]:
         """Handle the loss of a server, which does not answer, or whose process ended."""
         server = self._servers[name]
         actions = self._mark_lost(name)
         if server.lost_ns is None or not server.because:
-            actions.append(Note("warning", "server_lost", {"server": name, "because": because}))
+            actions.append(RepairEvent("warning", "server_lost", {"server": name, "because": because}))
         server.lost_ns = now_ns if server.lost_ns is None else server.lost_ns
         server.because, server.comparison = because, None
         return actions
@@ -203,7 +205,7 @@ class Keeper:
         number = self._namespace.servers.numbers.get(name)
         if number is None or not self._namespace.servers.table[number].is_up:
             return []
-        return [Propose(Lost(name))]
+        return [ProposeChange(Lost(name))]
 
     def on_refused(self, name: str, because: str, now_ns: int) -> list[Action]:
         """Handle a server of another volume (`WrongVolume`)."""
@@ -213,7 +215,7 @@ class Keeper:
         """Refuse a server: it is not used, and counts as lost."""
         actions = self._mark_lost(server.name)
         if server.refused != because:
-            actions.append(Note("error", "server_refused", {"server": server.name, "because": because}))
+            actions.append(RepairEvent("error", "server_refused", {"server": server.name, "because": because}))
         server.refused = server.because = because
         server.lost_ns = now_ns if server.lost_ns is None else server.lost_ns
         server.comparison = None
@@ -259,12 +261,12 @@ class Keeper:
         garbage, foreign, wrong = [], [], []
         for held in page.chunks:
             verdict = self._namespace.verdict(name, held.chunk, held.size, held.crc)
-            if verdict is Verdict.GARBAGE:
+            if verdict is ChunkVerdict.GARBAGE:
                 if not self._is_needed(name, held, actions):
                     garbage.append(held.chunk)
-            elif verdict is Verdict.FOREIGN:
+            elif verdict is ChunkVerdict.FOREIGN:
                 foreign.append(held.chunk)
-            elif verdict is Verdict.WRONG:
+            elif verdict is ChunkVerdict.WRONG:
                 wrong.append(held.chunk)
             else:
                 comparison.held.add(held.chunk)
@@ -283,7 +285,7 @@ class Keeper:
                 actions.append(ListHeld(name, comparison.buckets[comparison.listed], 0))
         return actions + self._advance(now_ns)
 
-    def _is_needed(self, name: str, held: Held, actions: list[Action]) -> bool:
+    def _is_needed(self, name: str, held: HeldChunk, actions: list[Action]) -> bool:
         """Return whether a copy in the wrong place stays, since no right place is known to have one.
 
         If none has, this place becomes a right one. `recover` may have lost the entry by which the chunk moved here.
@@ -339,7 +341,7 @@ class Keeper:
         if known is not None and name in known.servers:
             self._heal(name, chunk)
             self._servers[name].audit.add(chunk)
-        elif self._namespace.verdict(name, chunk, 0, 0) is Verdict.GARBAGE:
+        elif self._namespace.verdict(name, chunk, 0, 0) is ChunkVerdict.GARBAGE:
             self._drop(name, [chunk], "damaged_and_no_file_has_it_here", actions)
 
     # --- garbage
@@ -362,7 +364,9 @@ class Keeper:
         for start in range(0, len(fresh), PAGE_SIZE_MAX):
             actions.append(Drop(name, tuple(fresh[start : start + PAGE_SIZE_MAX])))
         if fresh and because != "freed":
-            actions.append(Note("info", "chunks_dropped", {"server": name, "count": len(fresh), "because": because}))
+            actions.append(
+                RepairEvent("info", "chunks_dropped", {"server": name, "count": len(fresh), "because": because})
+            )
         self._dropping.update(dict.fromkeys((name, chunk) for chunk in fresh))
         return len(fresh)
 
@@ -387,7 +391,9 @@ class Keeper:
         self._dropping.update(dict.fromkeys((name, chunk) for chunk in fresh))
         chunk = f"{fresh[0]:016x}"
         because = "its inode was never given" if event == "chunk_never_given" else "its size or checksum differs"
-        actions.append(Note("error", event, {"server": name, "chunk": chunk, "count": len(fresh), "because": because}))
+        actions.append(
+            RepairEvent("error", event, {"server": name, "chunk": chunk, "count": len(fresh), "because": because})
+        )
 
     # --- copies
     def tick(self, now_ns: int) -> list[Action]:
@@ -511,7 +517,7 @@ class Keeper:
             return []
         self._said = (self._short, lost)
         fields = {"chunks": self._short, "lost": lost, "because": "there is no other server with room, or no copy up"}
-        return [Note("warning", "copies_missing", fields)]
+        return [RepairEvent("warning", "copies_missing", fields)]
 
     # --- too few copies, or too many
     def _is_wanting(self, chunk: Chunk) -> bool:
@@ -566,7 +572,7 @@ class Keeper:
 
     def _relocate(self, chunk: Chunk, servers: tuple[str, ...]) -> list[Action]:
         index = chunk.chunk - chunk_id(inode_of(chunk.chunk), 0)
-        return [Propose(Relocate(inode_of(chunk.chunk), index, chunk.servers, servers))]
+        return [ProposeChange(Relocate(inode_of(chunk.chunk), index, chunk.servers, servers))]
 
     # --- copies that would lie better elsewhere
     def _look(self, now_ns: int) -> None:
@@ -646,7 +652,9 @@ class Keeper:
         self._missing.again(now_ns)
         self._misplaced.again(now_ns)
         actions: list[Action] = [
-            Note("warning", "copy_failed", {"server": name, "chunk": f"{chunk.chunk:016x}", "because": str(error)})
+            RepairEvent(
+                "warning", "copy_failed", {"server": name, "chunk": f"{chunk.chunk:016x}", "because": str(error)}
+            )
         ]
         if name in chunk.servers:
             self._heal_later(name, chunk.chunk, now_ns)
@@ -656,7 +664,7 @@ class Keeper:
         return actions + self._advance(now_ns)
 
     # --- what became of proposals
-    def on_outcome(self, action: Propose, outcome: Outcome | Failure, now_ns: int) -> list[Action]:
+    def on_outcome(self, action: ProposeChange, outcome: Outcome | Failure, now_ns: int) -> list[Action]:
         """Handle the outcome of a proposal. If it failed, a later survey or sweep finds the problem again."""
         change = action.change
         if isinstance(change, Report) and isinstance(outcome, Denied) and outcome.error == WrongVolume.wire:
@@ -687,10 +695,14 @@ def _differs(known: Any, inventory: Inventory) -> bool:
     return (known.zone, known.capacity, known.used, known.room) != seen
 
 
-def _copied(action: Copy) -> Note:
+def _copied(action: Copy) -> RepairEvent:
     fields = {"server": action.server, "chunk": f"{action.chunk.chunk:016x}", "bytes": action.chunk.size}
-    return Note("info", "chunk_copied", {**fields, "because": action.because})
+    return RepairEvent("info", "chunk_copied", {**fields, "because": action.because})
 
 
 def _report(name: str, inventory: Inventory) -> Report:
     return Report(name, inventory.store, inventory.zone, inventory.capacity, inventory.used, inventory.room)
+
+
+# Names of 0.1.0.
+Keeper = RepairPlanner

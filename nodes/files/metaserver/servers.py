@@ -13,14 +13,14 @@ import msgspec
 
 from ..messages import BUCKETS, NoRoom, NotFound, WrongVolume, chunk_id, held_digest
 from ..operations import Drain, Report, ServerSpace
-from .placement import Candidate, choose, footprint, lot_of
+from .placement import ServerCandidate, choose, footprint, lot_of
 from .tables import Stored
 
 LISTED_MAX = 8
 """File servers named in one error."""
 
 
-class Server(msgspec.Struct, array_like=True):
+class ServerRecord(msgspec.Struct, array_like=True):
     """A file server as it is known. `fresh`: bytes committed to it since it reported its room.
 
     `is_leaving`: it is given nothing new.
@@ -37,7 +37,7 @@ class Server(msgspec.Struct, array_like=True):
     is_leaving: bool = False
 
 
-class Load(msgspec.Struct):
+class ServerLoad(msgspec.Struct):
     """The expected load of a server, from puts and files: bytes reserved, and the chunks that it should hold."""
 
     reserved: int
@@ -48,13 +48,13 @@ class Load(msgspec.Struct):
 class Servers:
     """All file servers that ever reported, by number."""
 
-    def __init__(self, table: Iterable[Server] = ()) -> None:
+    def __init__(self, table: Iterable[ServerRecord] = ()) -> None:
         self.table = list(table)
         self.together_count = 0
         """Chunks that were committed with two copies in one zone and none in another. No snapshot has it."""
         self.placements: dict[tuple[int, ...], int] = {}
         """The number of chunks on each set of servers. It follows from the inodes, as `loads` does."""
-        self.loads = [Load(0, 0, [0] * BUCKETS) for _ in self.table]
+        self.loads = [ServerLoad(0, 0, [0] * BUCKETS) for _ in self.table]
         self.numbers = {server.name: number for number, server in enumerate(self.table)}
 
     # --- who is there
@@ -72,14 +72,14 @@ class Servers:
                     f"{report.server} has the store {report.store:#x}, and had {server.store:#x} before; "
                     "give it the folder that it had, or an empty one"
                 )
-        known = Server(report.server, report.store, report.zone, report.capacity, report.used, report.room)
+        known = ServerRecord(report.server, report.store, report.zone, report.capacity, report.used, report.room)
         if number is not None:
             known.is_leaving = self.table[number].is_leaving
             self.table[number] = known
             return
         self.numbers[report.server] = len(self.table)
         self.table.append(known)
-        self.loads.append(Load(0, 0, [0] * BUCKETS))
+        self.loads.append(ServerLoad(0, 0, [0] * BUCKETS))
 
     def lost(self, name: str) -> None:
         """A server does not answer."""
@@ -129,7 +129,7 @@ class Servers:
         """
         unfit = {*have, *avoid}
         candidates = [
-            Candidate(number, server.zone, self.free(number))
+            ServerCandidate(number, server.zone, self.free(number))
             for number, server in enumerate(self.table)
             if server.is_up and number not in unfit and self.free(number) >= room
         ]
@@ -197,3 +197,8 @@ def _listed(words: list[str]) -> str:
     """A few of them, for people."""
     more = [f"and {len(words) - LISTED_MAX} more"] if len(words) > LISTED_MAX else []
     return ", ".join(words[:LISTED_MAX] + more) or "none"
+
+
+# Names of 0.1.0.
+Load = ServerLoad
+Server = ServerRecord

@@ -14,9 +14,9 @@ import msgspec
 from zactor.errors import Corrupt
 from zactor.message import UNDECODABLE, decoder, encode
 
-from .open_files import Pins, Put, Writes
-from .servers import Server
-from .tables import Block, Folder, Tables, in_parts
+from .open_files import OpenPut, Pins, Writes
+from .servers import ServerRecord
+from .tables import Block, FolderInode, Tables, in_parts
 
 FORMAT = 2
 """A higher number is refused. Format 1 had shorter records of folders, which are read as they are."""
@@ -25,7 +25,7 @@ PLACE_SIZE = 48
 """Bytes of one place of a put, about."""
 
 
-class FirstPart(msgspec.Struct, frozen=True, array_like=True, tag=0):
+class NamespaceHead(msgspec.Struct, frozen=True, array_like=True, tag=0):
     """The first part. The counts say when one of the others is missing."""
 
     format: int
@@ -33,8 +33,8 @@ class FirstPart(msgspec.Struct, frozen=True, array_like=True, tag=0):
     copies: int
     chunk_size: int
     next_inode: int
-    root: Folder
-    servers: list[Server]
+    root: FolderInode
+    servers: list[ServerRecord]
     entry_count: int
     put_count: int
     pin_count: int
@@ -46,7 +46,7 @@ class FirstPart(msgspec.Struct, frozen=True, array_like=True, tag=0):
 class PutsPart(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """Puts under way, by inode."""
 
-    puts: list[tuple[int, Put]]
+    puts: list[tuple[int, OpenPut]]
 
 
 class PinsPart(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -61,9 +61,9 @@ class OrphansPart(msgspec.Struct, frozen=True, array_like=True, tag=3):
     orphans: list[tuple[int, bytes]]
 
 
-Part: TypeAlias = FirstPart | PutsPart | PinsPart | OrphansPart | Block
+Part: TypeAlias = NamespaceHead | PutsPart | PinsPart | OrphansPart | Block
 
-_decode = decoder(FirstPart | PutsPart | PinsPart | OrphansPart | Block)
+_decode = decoder(NamespaceHead | PutsPart | PinsPart | OrphansPart | Block)
 
 
 def held_parts(writes: Writes, pins: Pins, orphans: Iterable[int], tables: Tables) -> Iterator[bytes]:
@@ -87,14 +87,18 @@ def decode_part(part: bytes) -> Part:
     return decoded
 
 
-def decode_head(part: bytes) -> FirstPart:
+def decode_head(part: bytes) -> NamespaceHead:
     """The first part of a snapshot. Raises `Corrupt`."""
     head = decode_part(part)
-    if not isinstance(head, FirstPart):
+    if not isinstance(head, NamespaceHead):
         raise Corrupt("a snapshot does not begin with its head")
     if head.format > FORMAT:
         raise Corrupt(f"a snapshot in format {head.format}; this version reads up to {FORMAT}")
     return head
 
 
-Head = FirstPart  # the former name, which programs may import
+Head = NamespaceHead  # the former name, which programs may import
+
+
+# Names of 0.1.0.
+FirstPart = NamespaceHead

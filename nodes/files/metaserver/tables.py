@@ -61,14 +61,14 @@ class Described(File, frozen=True, array_like=True, tag=3):
     attributes: Attributes
 
 
-class Link(msgspec.Struct, frozen=True, array_like=True, tag=1):
+class SymlinkInode(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """The inode of a symbolic link."""
 
     mtime_ns: int
     target: str
 
 
-class Folder(msgspec.Struct, array_like=True, tag=2, gc=False):
+class FolderInode(msgspec.Struct, array_like=True, tag=2, gc=False):
     """The inode of a folder: where it is, and how many entries it has.
 
     `is_implied`: nobody made it but a file that needed it, and it goes with its last entry.
@@ -82,7 +82,7 @@ class Folder(msgspec.Struct, array_like=True, tag=2, gc=False):
     is_implied: bool = False
 
 
-Record: TypeAlias = File | Described | Link | Folder
+Record: TypeAlias = File | Described | SymlinkInode | FolderInode
 
 
 class Stored(msgspec.Struct, frozen=True, array_like=True):
@@ -102,11 +102,11 @@ class Block(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
 
 decode_record = decoder(Record)
-_decode_leaf = decoder(File | Described | Link)
+_decode_leaf = decoder(File | Described | SymlinkInode)
 _decode_chunks = decoder(tuple[Stored, ...])
 
 
-_FOLDER_TAG = encode(Folder(0, 0, 0, b""))[1]
+_FOLDER_TAG = encode(FolderInode(0, 0, 0, b""))[1]
 """The second byte of a folder's record, behind its length."""
 
 
@@ -154,7 +154,7 @@ class Tables:
 
     def __init__(self) -> None:
         self.entries: SortedDict[bytes, int] = SortedDict()
-        self.folders: dict[int, Folder] = {ROOT: Folder(0o755, 0, ROOT, b"")}
+        self.folders: dict[int, FolderInode] = {ROOT: FolderInode(0o755, 0, ROOT, b"")}
         self.leaves: dict[int, bytes] = {}
         self._frozen: _Frozen | None = None
 
@@ -164,9 +164,9 @@ class Tables:
         inode: int | None = self.entries.get(parent.to_bytes(8, "big") + name)
         return inode
 
-    def leaf(self, inode: int) -> File | Link:
+    def leaf(self, inode: int) -> File | SymlinkInode:
         """The file or link with that inode. KeyError when there is none."""
-        record: File | Link = _decode_leaf(self.leaves[inode])
+        record: File | SymlinkInode = _decode_leaf(self.leaves[inode])
         return record
 
     def keys_after(self, key: bytes, limit: int, end: bytes | None = None) -> list[bytes]:
@@ -229,7 +229,7 @@ class Tables:
             parts.append(self.entries.pop(key))
         return parts
 
-    def set_leaf(self, inode: int, record: File | Link) -> None:
+    def set_leaf(self, inode: int, record: File | SymlinkInode) -> None:
         """A file or link, new or changed."""
         if self._frozen is not None:
             self._keep_record(inode)
@@ -241,11 +241,11 @@ class Tables:
             self._keep_record(inode)
         del self.leaves[inode]
 
-    def add_folder(self, inode: int, folder: Folder) -> None:
+    def add_folder(self, inode: int, folder: FolderInode) -> None:
         """A new folder, whose entry follows."""
         self.folders[inode] = folder
 
-    def changing(self, inode: int) -> Folder:
+    def changing(self, inode: int) -> FolderInode:
         """A folder, to be changed."""
         if self._frozen is not None:
             self._keep_record(inode)
@@ -324,3 +324,8 @@ def in_parts(items: Iterable[T], size_of: Callable[[T], int]) -> Iterator[list[T
             part, size = [], 0
     if part:
         yield part
+
+
+# Names of 0.1.0.
+Link = SymlinkInode
+Folder = FolderInode

@@ -13,7 +13,7 @@ import msgspec
 from ..messages import AlreadyExists, BadPath, IsAFolder, Loop, NotAFolder, NotEmpty, NotFound
 from ..operations import Page, Stat
 from ..paths import PATH_SIZE_MAX, plain_name, split, split_target
-from .tables import ROOT, File, Folder, Link, Tables, attributes_of
+from .tables import ROOT, File, FolderInode, SymlinkInode, Tables, attributes_of
 
 LINKS_MAX = 40
 """Symbolic links that one path may lead over, as Linux has it."""
@@ -35,7 +35,7 @@ class Spot(msgspec.Struct, frozen=True):
     inode: int | None
 
 
-class Tree:
+class NameTree:
     """The names. `_known` are folders by path, with '/' at its end: nothing that walking would not find."""
 
     def __init__(self, tables: Tables) -> None:
@@ -55,7 +55,7 @@ class Tree:
         inode = self.tables.find(parent, last)
         if follow and inode is not None and inode not in self.tables.folders:
             record = self.tables.leaf(inode)
-            if isinstance(record, Link):
+            if isinstance(record, SymlinkInode):
                 return self._walk(parent, split_target(record.target), path, 1, absolute=record.target[0] == "/")
         return Spot(parent, last, inode)
 
@@ -99,7 +99,7 @@ class Tree:
             if inode is None or inode in tables.folders:
                 continue
             record = tables.leaf(inode)
-            if isinstance(record, Link):
+            if isinstance(record, SymlinkInode):
                 links += 1
                 if links > LINKS_MAX:
                     raise Loop(f"{path} leads over more than {LINKS_MAX} symbolic links")
@@ -118,7 +118,7 @@ class Tree:
         if folder is not None:
             return Stat(name.decode(), inode, "folder", 0, folder.mode, folder.mtime_ns, is_implied=folder.is_implied)
         record = self.tables.leaf(inode)
-        if isinstance(record, Link):
+        if isinstance(record, SymlinkInode):
             return Stat(
                 name.decode(), inode, "link", len(record.target.encode()), 0o777, record.mtime_ns, 0, record.target
             )
@@ -209,7 +209,7 @@ class Tree:
     def _add_folder(
         self, parent: int, name: bytes, inode: int, mode: int, time_ns: int, *, is_implied: bool = False
     ) -> None:
-        self.tables.add_folder(inode, Folder(mode, time_ns, parent, name, 0, is_implied))
+        self.tables.add_folder(inode, FolderInode(mode, time_ns, parent, name, 0, is_implied))
         self.tables.link(parent, name, inode, time_ns)
 
     def make_link(self, path: str, target: str, inode: int, time_ns: int) -> None:
@@ -218,7 +218,7 @@ class Tree:
         spot = self.spot(path, follow=False)
         if spot.inode is not None:
             raise AlreadyExists(f"there is a {path} already")
-        self.tables.set_leaf(inode, Link(time_ns, target))
+        self.tables.set_leaf(inode, SymlinkInode(time_ns, target))
         self.tables.link(spot.parent, spot.name, inode, time_ns)
 
     def remove(self, path: str, time_ns: int) -> int:
@@ -293,7 +293,7 @@ class Tree:
 
     def _forget(self, inode: int) -> None:
         """A name went away: if paths may lead over it, those that are known may be wrong now."""
-        if inode in self.tables.folders or isinstance(self.tables.leaf(inode), Link):
+        if inode in self.tables.folders or isinstance(self.tables.leaf(inode), SymlinkInode):
             self._known.clear()
 
     def _prune(self, inode: int, time_ns: int) -> None:
@@ -322,3 +322,7 @@ class Tree:
 def last_name(path: str) -> bytes:
     """Return the last name in a path."""
     return path.rpartition("/")[2].encode()
+
+
+# Names of 0.1.0.
+Tree = NameTree

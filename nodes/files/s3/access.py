@@ -80,7 +80,7 @@ def read_certificate(certificate: Path, private_key: Path) -> ssl.SSLContext:
     return context
 
 
-class Watched(Generic[T]):
+class WatchedFiles(Generic[T]):
     """The `value` that a function reads from files. Raises `UserError`."""
 
     def __init__(self, read: Callable[..., T], *paths: Path) -> None:
@@ -101,3 +101,7 @@ class Watched(Generic[T]):
         if before != self._seen:
             self.value = self._read(*self.paths)
         return before != self._seen
+
+
+# Names of 0.1.0.
+Watched = WatchedFiles

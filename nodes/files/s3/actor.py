@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import ClassVar
 
-from zactor.actor import Actor, Placed, on
+from zactor.actor import Actor, NodeConfig, on
 from zactor.message import Message, Refs
 from zactor.replication.messages import EndSession, OpenSession, Query, Renew, Submit
 from zactor.units import Duration
@@ -31,7 +31,7 @@ class Attend(Message[None]):
     """A timer message: wait for the news of the door."""
 
 
-class S3Door(Actor):
+class S3Actor(Actor):
     """Serves a file system by the S3 protocol at `listen`. `files` is a link to its metadata server.
 
     `keys`: a file with the keys of clients; or `key_table`, a secret with the text of such a file. `certificate` and
@@ -54,7 +54,7 @@ class S3Door(Actor):
     secret_files: ClassVar[tuple[str, ...]] = ("keys", "certificate", "private_key")
 
     @classmethod
-    def misplaced(cls, placed: Placed) -> Iterator[tuple[str, str]]:
+    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Refuse an address that is not safe, and other settings with which the door would not start."""
         return DoorSettings(**placed.settings).mistakes()
 
@@ -93,3 +93,7 @@ class S3Door(Actor):
     async def fail(self, message: Fail) -> None:
         """Let the next requests fail."""
         await self.call(self._running.fail, message.times, message.call, message.code)
+
+
+# Names of 0.1.0.
+S3Door = S3Actor

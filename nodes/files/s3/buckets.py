@@ -13,7 +13,7 @@ from .documents import OWNER, can_show, escaped, fields, group, moment, parsed
 from .errors import S3Error, bad_argument
 from .head import check_new_bucket, check_version, is_bucket, number_of
 from .objects import STANDARD, STORAGE_CLASS, check_bucket, checksums_of, etag_of
-from .request import Request
+from .request import S3Request
 
 REGION = "us-east-1"
 BUCKETS_MAX = 10_000
@@ -25,7 +25,7 @@ ADDRESS_HINT = (
 )
 
 
-async def list_buckets(request: Request) -> None:
+async def list_buckets(request: S3Request) -> None:
     """List the buckets that the client's key concerns."""
     query = request.head.query
     prefix, limit = query.get("prefix", ""), number_of(query.get("max-buckets", str(BUCKETS_MAX)), "max-buckets")
@@ -48,7 +48,7 @@ async def list_buckets(request: Request) -> None:
     await request.report("ListAllMyBucketsResult", group("Owner", OWNER), group("Buckets", *listed), about)
 
 
-async def create_bucket(request: Request) -> None:
+async def create_bucket(request: S3Request) -> None:
     """Make a bucket. As in `us-east-1`, one that exists is no error: rclone and others make theirs at each start."""
     bucket = request.head.bucket
     await _check_configuration(request)
@@ -67,7 +67,7 @@ async def create_bucket(request: Request) -> None:
     await request.answer(200, {"location": f"/{quote(bucket)}"})
 
 
-async def _check_configuration(request: Request) -> None:
+async def _check_configuration(request: S3Request) -> None:
     """Raise `S3Error` unless the body is empty or names a region. Any other is a file that its sender takes for put."""
     try:
         body = await request.whole()
@@ -87,13 +87,13 @@ async def _check_configuration(request: Request) -> None:
             raise S3Error("MalformedXML", f"CreateBucketConfiguration has no element {name[:50]}")
 
 
-async def head_bucket(request: Request) -> None:
+async def head_bucket(request: S3Request) -> None:
     """Answer whether a bucket exists."""
     await check_bucket(request, request.head.bucket)
     await request.answer(200, {"x-amz-bucket-region": REGION})
 
 
-async def delete_bucket(request: Request) -> None:
+async def delete_bucket(request: S3Request) -> None:
     """Remove an empty bucket, and its unfinished uploads."""
     bucket, files = request.head.bucket, request.files
     await check_bucket(request, bucket)
@@ -110,19 +110,19 @@ async def delete_bucket(request: Request) -> None:
     await request.answer(204)
 
 
-async def get_bucket_location(request: Request) -> None:
+async def get_bucket_location(request: S3Request) -> None:
     """Answer with no region, which means `us-east-1`."""
     await check_bucket(request, request.head.bucket)
     await request.report("LocationConstraint")
 
 
-async def get_bucket_versioning(request: Request) -> None:
+async def get_bucket_versioning(request: S3Request) -> None:
     """Answer that a bucket never had versions."""
     await check_bucket(request, request.head.bucket)
     await request.report("VersioningConfiguration")
 
 
-async def list_objects(request: Request) -> None:
+async def list_objects(request: S3Request) -> None:
     """List keys behind a marker."""
     after = request.head.query.get("marker", "")
     page, listed = await _page(request, after, "Contents", group("Owner", OWNER))
@@ -130,7 +130,7 @@ async def list_objects(request: Request) -> None:
     await request.report("ListBucketResult", fields(Marker=echoed(request, after), NextMarker=last), listed)
 
 
-async def list_objects_v2(request: Request) -> None:
+async def list_objects_v2(request: S3Request) -> None:
     """List keys behind a token, which is the last key in Base64."""
     query = request.head.query
     if query["list-type"] == "1":
@@ -150,7 +150,7 @@ async def list_objects_v2(request: Request) -> None:
     await request.report("ListBucketResult", about, listed)
 
 
-async def list_object_versions(request: Request) -> None:
+async def list_object_versions(request: S3Request) -> None:
     """List keys behind a marker, each with its only version, `null`."""
     after, version = (request.head.query.get(each, "") for each in ("key-marker", "version-id-marker"))
     if version:
@@ -177,12 +177,12 @@ def _behind(token: str) -> str:
         raise bad_argument("continuation-token", token, "the token of a listing") from None
 
 
-def limit_of(request: Request, name: str) -> int:
+def limit_of(request: S3Request, name: str) -> int:
     """Return the size of a page that a parameter asks for."""
     return min(PAGE_SIZE_MAX, number_of(request.head.query.get(name, str(PAGE_SIZE_MAX)), name))
 
 
-def echoed(request: Request, text: str) -> str:
+def echoed(request: S3Request, text: str) -> str:
     """Return a text as the client wants it in a listing. Raises `S3Error` for an encoding that S3 does not have."""
     encoding = request.head.query.get("encoding-type")
     if encoding and encoding != "url":
@@ -190,7 +190,7 @@ def echoed(request: Request, text: str) -> str:
     return quote(text) if encoding else text
 
 
-def shown(request: Request, key: str) -> str:
+def shown(request: S3Request, key: str) -> str:
     """Return a key as the client wants it in a listing. Raises `S3Error` where XML would show another key."""
     if request.head.query.get("encoding-type"):
         return quote(key)
@@ -200,7 +200,7 @@ def shown(request: Request, key: str) -> str:
     return key
 
 
-async def _page(request: Request, after: str, element: str, more: str) -> tuple[Page, str]:
+async def _page(request: S3Request, after: str, element: str, more: str) -> tuple[Page, str]:
     """Return a page, and the part of its document that all listings share. Each key is an `element`, with `more`."""
     bucket, query, limit = request.head.bucket, request.head.query, limit_of(request, "max-keys")
     prefix, delimiter = query.get("prefix", ""), query.get("delimiter", "")

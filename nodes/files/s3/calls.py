@@ -11,14 +11,14 @@ from .access import AccessKey, Right
 from .checksums import CHECKSUM, CHECKSUMS
 from .documents import OWNER_ID
 from .errors import S3Error
-from .head import Head, check_version
-from .request import Request
+from .head import RequestHead, check_version
+from .request import S3Request
 
 
-class Call(NamedTuple):
+class S3Call(NamedTuple):
     """A function, and the right that it needs. Without one it needs a key for the bucket, and checks the rest."""
 
-    serve: Callable[[Request], Awaitable[None]]
+    serve: Callable[[S3Request], Awaitable[None]]
     right: Right | None = None
 
     @property
@@ -26,7 +26,7 @@ class Call(NamedTuple):
         """The name in S3, such as `PutObject`."""
         return self.serve.__name__.title().replace("_", "")
 
-    def check(self, access: AccessKey, head: Head) -> None:
+    def check(self, access: AccessKey, head: RequestHead) -> None:
         """Raise `S3Error` unless the key allows this request."""
         if self.right is not None:
             access.check(self.right, head.bucket, head.query.get("prefix", "") if self.right == "list" else head.key)
@@ -35,31 +35,31 @@ class Call(NamedTuple):
 
 
 CALLS = {
-    "GET /": Call(buckets.list_buckets),
-    "PUT /BUCKET": Call(buckets.create_bucket),
-    "HEAD /BUCKET": Call(buckets.head_bucket),
-    "DELETE /BUCKET": Call(buckets.delete_bucket, "write"),
-    "GET /BUCKET": Call(buckets.list_objects, "list"),
-    "GET /BUCKET?list-type": Call(buckets.list_objects_v2, "list"),
-    "GET /BUCKET?location": Call(buckets.get_bucket_location),
-    "GET /BUCKET?versioning": Call(buckets.get_bucket_versioning),
-    "GET /BUCKET?versions": Call(buckets.list_object_versions, "list"),
-    "GET /BUCKET?uploads": Call(multipart.list_multipart_uploads, "list"),
-    "POST /BUCKET?delete": Call(deletes.delete_objects),
-    "PUT /BUCKET/KEY": Call(objects.put_object, "write"),
-    "COPY /BUCKET/KEY": Call(copies.copy_object, "write"),
-    "GET /BUCKET/KEY": Call(reads.get_object, "read"),
-    "GET /BUCKET/KEY?partNumber": Call(reads.get_object, "read"),
-    "GET /BUCKET/KEY?tagging": Call(reads.get_object_tagging, "read"),
-    "HEAD /BUCKET/KEY": Call(reads.head_object, "read"),
-    "HEAD /BUCKET/KEY?partNumber": Call(reads.head_object, "read"),
-    "DELETE /BUCKET/KEY": Call(deletes.delete_object, "write"),
-    "POST /BUCKET/KEY?uploads": Call(multipart.create_multipart_upload, "write"),
-    "PUT /BUCKET/KEY?partNumber&uploadId": Call(multipart.upload_part, "write"),
-    "COPY /BUCKET/KEY?partNumber&uploadId": Call(multipart.upload_part_copy, "write"),
-    "POST /BUCKET/KEY?uploadId": Call(multipart.complete_multipart_upload, "write"),
-    "DELETE /BUCKET/KEY?uploadId": Call(multipart.abort_multipart_upload, "write"),
-    "GET /BUCKET/KEY?uploadId": Call(multipart.list_parts, "write"),
+    "GET /": S3Call(buckets.list_buckets),
+    "PUT /BUCKET": S3Call(buckets.create_bucket),
+    "HEAD /BUCKET": S3Call(buckets.head_bucket),
+    "DELETE /BUCKET": S3Call(buckets.delete_bucket, "write"),
+    "GET /BUCKET": S3Call(buckets.list_objects, "list"),
+    "GET /BUCKET?list-type": S3Call(buckets.list_objects_v2, "list"),
+    "GET /BUCKET?location": S3Call(buckets.get_bucket_location),
+    "GET /BUCKET?versioning": S3Call(buckets.get_bucket_versioning),
+    "GET /BUCKET?versions": S3Call(buckets.list_object_versions, "list"),
+    "GET /BUCKET?uploads": S3Call(multipart.list_multipart_uploads, "list"),
+    "POST /BUCKET?delete": S3Call(deletes.delete_objects),
+    "PUT /BUCKET/KEY": S3Call(objects.put_object, "write"),
+    "COPY /BUCKET/KEY": S3Call(copies.copy_object, "write"),
+    "GET /BUCKET/KEY": S3Call(reads.get_object, "read"),
+    "GET /BUCKET/KEY?partNumber": S3Call(reads.get_object, "read"),
+    "GET /BUCKET/KEY?tagging": S3Call(reads.get_object_tagging, "read"),
+    "HEAD /BUCKET/KEY": S3Call(reads.head_object, "read"),
+    "HEAD /BUCKET/KEY?partNumber": S3Call(reads.head_object, "read"),
+    "DELETE /BUCKET/KEY": S3Call(deletes.delete_object, "write"),
+    "POST /BUCKET/KEY?uploads": S3Call(multipart.create_multipart_upload, "write"),
+    "PUT /BUCKET/KEY?partNumber&uploadId": S3Call(multipart.upload_part, "write"),
+    "COPY /BUCKET/KEY?partNumber&uploadId": S3Call(multipart.upload_part_copy, "write"),
+    "POST /BUCKET/KEY?uploadId": S3Call(multipart.complete_multipart_upload, "write"),
+    "DELETE /BUCKET/KEY?uploadId": S3Call(multipart.abort_multipart_upload, "write"),
+    "GET /BUCKET/KEY?uploadId": S3Call(multipart.list_parts, "write"),
 }
 """By method, target, and the parameters that choose a call. COPY is a PUT with a source."""
 
@@ -90,7 +90,7 @@ _KNOWN_CHECKSUMS = (*CHECKSUMS, *(CHECKSUM + each for each in ("algorithm", "mod
 _OBJECT_CALLS = {call.name for request, call in CALLS.items() if "/KEY" in request}
 
 
-def call_of(head: Head) -> Call:
+def call_of(head: RequestHead) -> S3Call:
     """Return the call of a request. Raises `S3Error`."""
     is_copy = head.method == "PUT" and objects.SOURCE in head.headers
     target = "/BUCKET/KEY" if head.key else "/BUCKET" if head.bucket else "/"
@@ -105,7 +105,7 @@ def call_of(head: Head) -> Call:
     return call
 
 
-def _unserved(head: Head, target: str, choosing: str) -> S3Error:
+def _unserved(head: RequestHead, target: str, choosing: str) -> S3Error:
     """Return the error for a request that is no call of the table."""
     name, kind = f"{head.method} {target}?{choosing}".removesuffix("?"), "Object" if head.key else "Bucket"
     if name == "POST /BUCKET":
@@ -122,7 +122,7 @@ def _unserved(head: Head, target: str, choosing: str) -> S3Error:
     return S3Error("NotImplemented", f"{name} is not served here; `zactor help s3` lists the calls")
 
 
-def check_headers(head: Head) -> None:
+def check_headers(head: RequestHead) -> None:
     """Raise `S3Error` for a header that asks for what the door does not do. Unknown ones are passed over."""
     for header, value in head.headers.items():
         if not value or not header.startswith(("x-amz-", "transfer-encoding")) or header.startswith(objects.META):
@@ -134,3 +134,7 @@ def check_headers(head: Head) -> None:
             raise S3Error("NotImplemented", f"the header {header} is not served here", Header=header)
         elif header.endswith("-expected-bucket-owner") and value != OWNER_ID:
             raise S3Error("AccessDenied", f"{header}: the owner of all buckets here is {OWNER_ID}")
+
+
+# Names of 0.1.0.
+Call = S3Call

@@ -11,8 +11,8 @@ from zactor.clients.httpserver import ACCEPTS_AT_ONCE as ACCEPTS_AT_ONCE
 from zactor.clients.httpserver import FILES_SPARE as FILES_SPARE
 from zactor.clients.httpserver import HEAD_BYTES_MAX as HEAD_BYTES_MAX
 from zactor.clients.httpserver import PIPELINE_MAX as PIPELINE_MAX
-from zactor.clients.httpserver import Connection as Connection
 from zactor.clients.httpserver import FaultKind, HttpFault
+from zactor.clients.httpserver import HttpConnection as HttpConnection
 
 from .documents import XML, error_document
 from .errors import S3Error
@@ -26,7 +26,7 @@ _CODES: dict[FaultKind, str] = {
 }
 
 
-class HttpServer(httpserver.HttpServer):
+class S3HttpServer(httpserver.HttpServer):
     """Serves an ASGI application, and refuses bad HTTP with a document of S3."""
 
     def __init__(self, application: Callable[..., Any], tls: ssl.SSLContext | None) -> None:
@@ -36,3 +36,7 @@ class HttpServer(httpserver.HttpServer):
 def error_of_fault(fault: HttpFault) -> S3Error:
     """Return the error of S3 for a fault of HTTP."""
     return S3Error(_CODES[fault.kind], str(fault))
+
+
+# Names of 0.1.0.
+HttpServer = S3HttpServer

@@ -31,10 +31,10 @@ from .objects import (
     store,
 )
 from .payload import Payload
-from .request import Request
+from .request import S3Request
 
 
-def _source_of(request: Request) -> tuple[str, str]:
+def _source_of(request: S3Request) -> tuple[str, str]:
     written, _, query = request.head.headers[SOURCE].partition("?")
     for name, value in parse_qsl(query, keep_blank_values=True):
         if name != "versionId":
@@ -48,7 +48,7 @@ def _source_of(request: Request) -> tuple[str, str]:
 
 
 @contextlib.asynccontextmanager
-async def source(request: Request) -> AsyncIterator[tuple[Stat, Reader | None]]:
+async def source(request: S3Request) -> AsyncIterator[tuple[Stat, Reader | None]]:
     """Open the source of a copy, if the client may read it and its conditions hold. A folder has no reader."""
     bucket, key = _source_of(request)
     async with contextlib.AsyncExitStack() as stack:
@@ -62,7 +62,7 @@ async def source(request: Request) -> AsyncIterator[tuple[Stat, Reader | None]]:
 
 
 async def store_copy(
-    request: Request,
+    request: S3Request,
     reader: Reader | None,
     part: tuple[int, int],
     path: str,
@@ -89,7 +89,7 @@ def copy_result(stat: Stat) -> str:
     return fields(ETag=etag_of(stat), LastModified=moment(stat.mtime_ns)) + checksums.as_fields(checksums_of(stat))
 
 
-async def copy_object(request: Request) -> None:
+async def copy_object(request: S3Request) -> None:
     """Copy an object, with its own headers or with those of the request, and with its checksum or another one."""
     head = request.head
     path, is_replaced = path_of(head.bucket, head.key), _is_replaced(head.headers)
@@ -126,7 +126,7 @@ def _is_replaced(headers: Mapping[str, str]) -> bool:
     return headers.get("x-amz-metadata-directive") == "REPLACE"
 
 
-async def _describe_anew(request: Request, reader: Reader, attributes: dict[str, bytes], wanted: list[str]) -> Stat:
+async def _describe_anew(request: S3Request, reader: Reader, attributes: dict[str, bytes], wanted: list[str]) -> Stat:
     """Copy an object onto itself. Its bytes stay where they are, so this needs no room."""
     stat, path, how = reader.stat, path_of(request.head.bucket, request.head.key), await conditions(request)
     summed = await computed(reader, wanted) if wanted else checksums_of(stat)

@@ -18,14 +18,14 @@ from .objects import (
     matching,
     refuse_conditions,
 )
-from .request import Request
+from .request import S3Request
 from .uploads import UPLOADS
 
 _DELETED = f"{UPLOADS}/.deleted"
 """A file's name between two changes of one entry of the log: `Compose` checks its version, which `Remove` cannot."""
 
 
-async def _removal(request: Request, key: str, tags: str | None) -> Operation:
+async def _removal(request: S3Request, key: str, tags: str | None) -> Operation:
     """Return the change that removes a key; with `tags` only if it has one of these ETags. Raises `S3Error`."""
     request.access.check("write", request.head.bucket, key)
     path = path_of(request.head.bucket, key)
@@ -38,7 +38,7 @@ async def _removal(request: Request, key: str, tags: str | None) -> Operation:
     return RemoveKey(path, key.endswith("/"))
 
 
-async def _delete(request: Request, keys: Sequence[tuple[str, str | None]]) -> list[S3Error | None]:
+async def _delete(request: S3Request, keys: Sequence[tuple[str, str | None]]) -> list[S3Error | None]:
     """Remove keys in one entry of the log, each with a condition or None. Return the error of each.
 
     A key that is not there has none, unless it has a condition.
@@ -67,7 +67,7 @@ async def _delete(request: Request, keys: Sequence[tuple[str, str | None]]) -> l
     return errors
 
 
-async def delete_object(request: Request) -> None:
+async def delete_object(request: S3Request) -> None:
     """Remove an object; with `If-Match` only that version of it."""
     refuse_conditions(request, "if-none-match", "if-unmodified-since")
     (error,) = await _delete(request, [(request.head.key, request.head.headers.get("if-match"))])
@@ -76,7 +76,7 @@ async def delete_object(request: Request) -> None:
     await request.answer(204)
 
 
-async def delete_objects(request: Request) -> None:
+async def delete_objects(request: S3Request) -> None:
     """Remove up to a thousand objects."""
     asked = await request.document("Delete")
     named = asked.findall("Object")

@@ -14,17 +14,17 @@ from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any
 
-from zactor.clients.httpserver import Exchange, HttpFault
+from zactor.clients.httpserver import HttpExchange, HttpFault
 from zactor.errors import Failure, Refused, UserError
 
 from ..clients.client import FilesClient
 from . import checksums, multipart, signature
-from .access import Watched, read_certificate, read_keys
+from .access import WatchedFiles, read_certificate, read_keys
 from .calls import CALLS, call_of, check_headers
-from .connection import HttpServer, error_of_fault
+from .connection import S3HttpServer, error_of_fault
 from .errors import STATUS, S3Error, error_of
-from .head import Head, head_of, headers_of, host_of
-from .request import LARGE_AT_ONCE, Request
+from .head import RequestHead, head_of, headers_of, host_of
+from .request import LARGE_AT_ONCE, S3Request
 from .settings import DoorSettings, is_loopback
 
 LOOK_S = 1.0
@@ -39,7 +39,7 @@ Log = Callable[[str, str, dict[str, Any]], None]
 Listening = Callable[[str, int], AbstractAsyncContextManager[socket.socket]]
 
 
-class Door:
+class S3Gateway:
     """Serves S3 on a file system. Paths in the settings are relative to `folder`. Raises `UserError`."""
 
     def __init__(self, settings: DoorSettings, folder: Path, log: Log) -> None:
@@ -50,8 +50,10 @@ class Door:
         keys, certificate, private_key = (
             each and folder / each.expanduser() for each in (settings.keys, settings.certificate, settings.private_key)
         )
-        self._keys = None if keys is None else Watched(read_keys, keys)
-        self._tls = None if certificate is None else Watched(read_certificate, certificate, private_key or certificate)
+        self._keys = None if keys is None else WatchedFiles(read_keys, keys)
+        self._tls = (
+            None if certificate is None else WatchedFiles(read_certificate, certificate, private_key or certificate)
+        )
         self._turns = asyncio.Semaphore(LARGE_AT_ONCE)
         self._failures: dict[str, tuple[int, str]] = {}
         self._logged = 0
@@ -71,7 +73,7 @@ class Door:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._watch())
                 group.create_task(self._expire())
-                await HttpServer(self._answer, self._context()).run_at(listener)
+                await S3HttpServer(self._answer, self._context()).run_at(listener)
 
     def _context(self) -> ssl.SSLContext | None:
         """Return a context that hands each new connection to the present certificate."""
@@ -89,7 +91,7 @@ class Door:
 
     # --- requests
     async def _answer(self, scope: Any, receive: Any, send: Any) -> None:
-        request = Request(self._files, self._turns, Exchange(scope, receive, send), self._url)
+        request = S3Request(self._files, self._turns, HttpExchange(scope, receive, send), self._url)
         about: dict[str, Any] = {}
         self.served += 1
         try:
@@ -115,7 +117,7 @@ class Door:
         request.cors = self._origins.headers(headers_of(scope["headers"]))
         await request.refuse(error, scope["raw_path"].decode("latin-1"))
 
-    async def _serve(self, request: Request, scope: Any, about: dict[str, Any]) -> None:
+    async def _serve(self, request: S3Request, scope: Any, about: dict[str, Any]) -> None:
         if scope["method"] == "OPTIONS":  # a browser asks without keys, and should see the error of the real request
             asked = headers_of(scope["headers"])
             await request.answer(200, self._origins.headers(asked) | self._origins.preflight(asked))
@@ -133,7 +135,7 @@ class Door:
             self._fail_if_wanted(call.name)
         await call.serve(request)
 
-    def _admit(self, request: Request) -> str:
+    def _admit(self, request: S3Request) -> str:
         """Find out who asks, and return the name of the key. Raises `S3Error`."""
         if not self._settings.has_keys:
             self._check_local(request.head)
@@ -149,7 +151,7 @@ class Door:
         request.access = keys[name]
         return name
 
-    def _check_local(self, head: Head) -> None:
+    def _check_local(self, head: RequestHead) -> None:
         """Refuse what a foreign page makes a browser of this computer send, also by a name that leads to loopback."""
         host = host_of(head.headers.get("host", "localhost"), self._domains)[1]
         if host not in self._domains and not is_loopback(host):
@@ -197,3 +199,7 @@ class Door:
             except Failure as problem:
                 self._log("warning", "expiry_failed", {"because": str(problem)})
             await asyncio.sleep(min(EXPIRE_EVERY_S, after_ns / 4e9))
+
+
+# Names of 0.1.0.
+Door = S3Gateway

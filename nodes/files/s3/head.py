@@ -35,7 +35,7 @@ _MEANINGFUL = re.compile(
 """Parameters whose value counts. Any other may stand twice in an address."""
 
 
-class Head(msgspec.Struct):
+class RequestHead(msgspec.Struct):
     """A request without its body. `path` is as it was sent. Headers have small names, and a character for each byte.
 
     `pairs`: all parameters, also those that stand twice. `is_hosted`: the bucket stood in the name of the host.
@@ -62,14 +62,14 @@ def headers_of(lines: Iterable[tuple[bytes, bytes]]) -> dict[str, str]:
 
 def head_of(
     method: str, path: bytes, query: bytes, lines: Iterable[tuple[bytes, bytes]], domains: tuple[str, ...] = ()
-) -> Head:
+) -> RequestHead:
     """Read a head. `domains`: the names of the door, before which a bucket may stand. Raises `S3Error`."""
     headers = headers_of(lines)
     hosted = host_of(headers.get("host", ""), domains)[0]
     try:
         pairs = parse_qsl(query.decode(), keep_blank_values=True, errors="strict") if query else []
         place = place_of(f"/{hosted}{path.decode()}" if hosted else path.decode())
-        head = Head(method, path.decode(), dict(pairs), headers, *place, pairs, bool(hosted))
+        head = RequestHead(method, path.decode(), dict(pairs), headers, *place, pairs, bool(hosted))
     except UnicodeDecodeError:
         raise S3Error("InvalidURI", "the address is not in UTF-8") from None
     for name, value in pairs if len(head.query) < len(pairs) else ():
@@ -204,3 +204,7 @@ def seconds_of(date: str) -> int | None:
         return None if parts is None else mktime_tz(parts)
     except (ValueError, OverflowError):
         return None
+
+
+# Names of 0.1.0.
+Head = RequestHead

@@ -22,7 +22,7 @@ from .documents import OWNER, fields, group, moment
 from .errors import S3Error, bad_argument
 from .head import check_new_key, number_of, path_of, range_of
 from .objects import PARTS_MAX, checksums_of, etag_of, part_number
-from .request import Request
+from .request import S3Request
 from .uploads import ABOUT, UPLOADS
 from .uploads import expire as expire
 
@@ -33,7 +33,7 @@ SIZE = "x-amz-mp-object-size"
 _PEOPLE = group("Initiator", OWNER) + group("Owner", OWNER)
 
 
-async def create_multipart_upload(request: Request) -> None:
+async def create_multipart_upload(request: S3Request) -> None:
     """Begin an upload. Its id begins with the time, so the uploads of one key are listed in order."""
     head, upload = request.head, f"{time.time_ns():016x}{secrets.token_hex(8)}"
     path_of(head.bucket, head.key)
@@ -50,7 +50,7 @@ async def create_multipart_upload(request: Request) -> None:
 
 
 @contextlib.asynccontextmanager
-async def _upload(request: Request) -> AsyncIterator[tuple[str, Stat]]:
+async def _upload(request: S3Request) -> AsyncIterator[tuple[str, Stat]]:
     """Yield the folder of the request's upload, and its file `about`. Raises `S3Error`, also if it ends meanwhile."""
     head, upload = request.head, request.head.query["uploadId"]
     folder, bucket = f"{UPLOADS}/{head.bucket}/{upload}", await objects.check_bucket(request, head.bucket)
@@ -86,7 +86,7 @@ def _part_name(text: str) -> str:
 
 
 # --- parts
-async def upload_part(request: Request) -> None:
+async def upload_part(request: S3Request) -> None:
     """Store a part."""
     name = _part_name(request.head.query["partNumber"])
     async with _upload(request) as (folder, about):
@@ -94,7 +94,7 @@ async def upload_part(request: Request) -> None:
     await request.answer(200, {"etag": etag_of(stat), **checksums_of(stat)})
 
 
-async def upload_part_copy(request: Request) -> None:
+async def upload_part_copy(request: S3Request) -> None:
     """Store a range of an object as a part."""
     name, wanted = _part_name(request.head.query["partNumber"]), request.head.headers.get(f"{objects.SOURCE}-range")
     await request.refuse_body()
@@ -111,7 +111,7 @@ async def upload_part_copy(request: Request) -> None:
 
 
 # --- the end of an upload
-async def complete_multipart_upload(request: Request) -> None:
+async def complete_multipart_upload(request: S3Request) -> None:
     """Make the object of its parts, unless the same completion has done so before."""
     head, upload = request.head, request.head.query["uploadId"]
     given = {name: head.headers.pop(name) for name in CHECKSUMS if name in head.headers}  # not of this body
@@ -150,7 +150,7 @@ def _etag_of(parts: Sequence[str]) -> str:
     return f'"{hashlib.md5(bytes.fromhex("".join(parts)), usedforsecurity=False).hexdigest()}-{len(parts)}"'
 
 
-async def _compose(request: Request, asked: Sequence[Element], given: Mapping[str, str]) -> Stat:
+async def _compose(request: S3Request, asked: Sequence[Element], given: Mapping[str, str]) -> Stat:
     head = request.head
     async with _upload(request) as (folder, about):
         parts = _chosen(asked, {each.name: each async for each in request.files.list(folder)}, head.query["uploadId"])
@@ -200,7 +200,9 @@ def _chosen(asked: Sequence[Element], there: Mapping[str, Stat], upload: str) ->
     return parts
 
 
-async def _sums_of(request: Request, folder: str, part: Stat, asked: Element, wanted: Sequence[str]) -> dict[str, str]:
+async def _sums_of(
+    request: S3Request, folder: str, part: Stat, asked: Element, wanted: Sequence[str]
+) -> dict[str, str]:
     """Return the checksums of a part, and compare those that the completion names. A missing one is computed."""
     said = {
         checksums.header_of(each.tag.removeprefix("Checksum")): each.text.strip()
@@ -252,7 +254,7 @@ def _of_whole(
     return found
 
 
-async def abort_multipart_upload(request: Request) -> None:
+async def abort_multipart_upload(request: S3Request) -> None:
     """Remove an upload with its parts."""
     async with _upload(request) as (folder, _):
         await uploads.remove(request.files, folder)
@@ -260,7 +262,7 @@ async def abort_multipart_upload(request: Request) -> None:
 
 
 # --- listings
-async def list_parts(request: Request) -> None:
+async def list_parts(request: S3Request) -> None:
     """List the parts of an upload."""
     head, limit = request.head, limit_of(request, "max-parts")
     after = number_of(head.query.get("part-number-marker") or "0", "part-number-marker")
@@ -286,7 +288,7 @@ async def list_parts(request: Request) -> None:
     await request.report("ListPartsResult", where, _described(about), *listed)
 
 
-async def list_multipart_uploads(request: Request) -> None:
+async def list_multipart_uploads(request: S3Request) -> None:
     """List the uploads of a bucket, by key and age."""
     query, limit = request.head.query, limit_of(request, "max-uploads")
     prefix, delimiter, marker = (query.get(each, "") for each in ("prefix", "delimiter", "key-marker"))

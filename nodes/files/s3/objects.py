@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import importlib
 from collections.abc import AsyncGenerator, Iterable, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
+
+from zactor import moved
 
 from ..clients.client import Reader
 from ..messages import AlreadyExists, IsAFolder, NotAFolder, NotFound
@@ -16,7 +17,7 @@ from .checksums import CHECKSUMS
 from .errors import S3Error, bad_argument
 from .head import check_new_key, is_header, matches, number_of, path_of
 from .payload import Payload
-from .request import Request
+from .request import S3Request
 
 KEPT = ("cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires")
 META = "x-amz-meta-"
@@ -85,7 +86,7 @@ def checksums_of(stat: Stat) -> dict[str, str]:
 
 
 # --- finding
-async def check_bucket(request: Request, bucket: str) -> Stat:
+async def check_bucket(request: S3Request, bucket: str) -> Stat:
     """Return the folder of a bucket. Raises `S3Error` unless it exists."""
     with contextlib.suppress(NotFound):
         if (stat := await request.files.stat(f"/{bucket}")).kind == "folder":
@@ -93,13 +94,13 @@ async def check_bucket(request: Request, bucket: str) -> Stat:
     raise S3Error("NoSuchBucket", f"there is no bucket {bucket}", BucketName=bucket)
 
 
-async def absent(request: Request, bucket: str, key: str) -> S3Error:
+async def absent(request: S3Request, bucket: str, key: str) -> S3Error:
     """Return the error for a key that is not there. Raises that of its bucket, if that is missing, too."""
     await check_bucket(request, bucket)
     return S3Error("NoSuchKey", f"there is no key {key}", Key=key)
 
 
-async def find(request: Request, bucket: str, key: str) -> Stat:
+async def find(request: S3Request, bucket: str, key: str) -> Stat:
     """Return the file of a key, or the folder that was made for it. Raises `S3Error`."""
     with contextlib.suppress(*ABSENT):
         stat = await request.files.stat(path := path_of(bucket, key))
@@ -108,7 +109,7 @@ async def find(request: Request, bucket: str, key: str) -> Stat:
     raise await absent(request, bucket, key)
 
 
-async def open_key(request: Request, bucket: str, key: str, *, pin: bool = True) -> Reader:
+async def open_key(request: S3Request, bucket: str, key: str, *, pin: bool = True) -> Reader:
     """Open the file of a key. Raises `S3Error`."""
     with contextlib.suppress(*ABSENT):
         if not key.endswith("/"):
@@ -137,7 +138,7 @@ async def computed(reader: Reader, names: Iterable[str]) -> dict[str, str]:
 
 
 # --- writing
-async def conditions(request: Request) -> dict[str, Any]:
+async def conditions(request: S3Request) -> dict[str, Any]:
     """Return the arguments by which a file appears as the request wants. The commit checks them, so races are safe."""
     head = request.head
     if head.headers.get("if-none-match", "*") != "*":
@@ -149,7 +150,7 @@ async def conditions(request: Request) -> dict[str, Any]:
     return found
 
 
-def refuse_conditions(request: Request, *names: str) -> None:
+def refuse_conditions(request: S3Request, *names: str) -> None:
     """Raise `S3Error` if the request has one of these conditions, which its call would not check."""
     for name in names:
         if name in request.head.headers:
@@ -158,7 +159,7 @@ def refuse_conditions(request: Request, *names: str) -> None:
             )
 
 
-async def matching(request: Request, key: str, tags: str) -> Stat:
+async def matching(request: S3Request, key: str, tags: str) -> Stat:
     """Return the file of a key, if it has one of these ETags. Raises `S3Error`."""
     present = await find(request, request.head.bucket, key)
     if not matches(tags, etag_of(present)):
@@ -167,7 +168,7 @@ async def matching(request: Request, key: str, tags: str) -> Stat:
 
 
 async def store(
-    request: Request,
+    request: S3Request,
     pieces: AsyncGenerator[bytes, None],
     payload: Payload,
     path: str,
@@ -191,7 +192,7 @@ async def store(
 
 
 async def store_body(
-    request: Request, path: str, attributes: dict[str, bytes], also: Iterable[str] = (), **how: Any
+    request: S3Request, path: str, attributes: dict[str, bytes], also: Iterable[str] = (), **how: Any
 ) -> Stat:
     """Store the body of a request, if it is all that the client has announced. `also`: checksums to compute."""
     headers = request.head.headers
@@ -204,7 +205,7 @@ async def store_body(
     return await store(request, request.content(payload), payload, path, attributes, **how)
 
 
-async def put_object(request: Request) -> None:
+async def put_object(request: S3Request) -> None:
     """Store an object, or make the folder of a key that ends with a slash."""
     head = request.head
     path, attributes = path_of(head.bucket, head.key), attributes_of(head.headers)
@@ -218,7 +219,7 @@ async def put_object(request: Request) -> None:
     await request.answer(200, {"etag": etag_of(stat), **checksums.as_headers(checksums_of(stat))})
 
 
-async def make_folder(request: Request, size: int, attributes: Mapping[str, bytes]) -> None:
+async def make_folder(request: S3Request, size: int, attributes: Mapping[str, bytes]) -> None:
     """Make the folder for the key of a request, whose content has `size` bytes. Raises `S3Error`."""
     path, how = path_of(request.head.bucket, request.head.key), await conditions(request)
     if size:
@@ -232,17 +233,4 @@ async def make_folder(request: Request, size: int, attributes: Mapping[str, byte
     await folderkeys.describe(request.files, path, attributes, is_new=not isinstance(made, Denied))
 
 
-_MOVED = {
-    "reads": ("get_object", "get_object_tagging", "head_object"),
-    "copies": ("copy_object", "source", "store_copy"),
-    "deletes": ("delete_object", "delete_objects"),
-}
-
-if not TYPE_CHECKING:
-
-    def __getattr__(name: str) -> Any:
-        """Find the calls that programs may import from here."""
-        for module, names in _MOVED.items():
-            if name in names:
-                return getattr(importlib.import_module(f".{module}", __package__), name)
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+moved.keep_former_names(__name__)

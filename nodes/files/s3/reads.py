@@ -23,10 +23,10 @@ from .objects import (
     open_key,
     part_number,
 )
-from .request import Request
+from .request import S3Request
 
 
-async def head_object(request: Request) -> None:
+async def head_object(request: S3Request) -> None:
     """Answer with the headers of an object."""
     head = request.head
     if "partNumber" in head.query and not head.key.endswith("/"):
@@ -38,7 +38,7 @@ async def head_object(request: Request) -> None:
     await request.write(b"", is_last=True)
 
 
-async def get_object(request: Request) -> None:
+async def get_object(request: S3Request) -> None:
     """Answer with one version of an object. A short answer needs no pin, which would be two entries of the log."""
     bucket, key = request.head.bucket, request.head.key
     if key.endswith("/"):
@@ -58,7 +58,7 @@ async def get_object(request: Request) -> None:
             await request.write(b"", is_last=True)
 
 
-def _answer_for(request: Request, stat: Stat, chunks: Sequence[Chunk]) -> tuple[int, dict[str, str], int, int]:
+def _answer_for(request: S3Request, stat: Stat, chunks: Sequence[Chunk]) -> tuple[int, dict[str, str], int, int]:
     """Return status and headers of a read, and where its bytes begin and end."""
     asked, query, etag, mtime_s = request.head.headers, request.head.query, etag_of(stat), stat.mtime_ns // 10**9
     kind = folderkeys.CONTENT_TYPE if stat.kind == "folder" else "binary/octet-stream"
@@ -86,7 +86,9 @@ def _date(time_s: int) -> str:
     return formatdate(time_s, usegmt=True)
 
 
-def _part_of(request: Request, stat: Stat, chunks: Sequence[Chunk], headers: dict[str, str]) -> tuple[int, int] | None:
+def _part_of(
+    request: S3Request, stat: Stat, chunks: Sequence[Chunk], headers: dict[str, str]
+) -> tuple[int, int] | None:
     """Return begin and end of the part that a read asks for, and add the number of parts. None: the object is empty.
 
     Each part of a composed file keeps its inode, which stands in the ids of its chunks.
@@ -105,7 +107,7 @@ def _part_of(request: Request, stat: Stat, chunks: Sequence[Chunk], headers: dic
     return (ends[number - 1], ends[number]) if stat.size else None
 
 
-async def get_object_tagging(request: Request) -> None:
+async def get_object_tagging(request: S3Request) -> None:
     """Answer that an object has no tags. The AWS CLI 2 asks before it copies in parts."""
     await find(request, request.head.bucket, request.head.key)
     await request.report("Tagging", group("TagSet"))

@@ -10,14 +10,14 @@ from collections.abc import AsyncGenerator, Mapping
 from xml.etree.ElementTree import Element
 
 from zactor.clients.httpserver import DRAIN_S as DRAIN_S
-from zactor.clients.httpserver import LARGE_READS, SMALL_READS, Exchange, read_at_most
+from zactor.clients.httpserver import LARGE_READS, SMALL_READS, HttpExchange, read_at_most
 from zactor.clients.httpserver import SILENT_S as SILENT_S
 
 from ..clients.client import FilesClient
 from .access import ANYBODY
 from .documents import XML, document, error_document, parsed
 from .errors import S3Error
-from .head import Head, is_header
+from .head import RequestHead, is_header
 from .payload import Payload
 from .signature import Chain
 
@@ -41,15 +41,15 @@ def new_id() -> str:
     return f"{next(_numbers):016X}"
 
 
-class Request:
+class S3Request:
     """A request, and all that its call needs. `head`, `access` and `chain` are set before the call begins.
 
     `cors`: the headers by which a page in a browser may read the answer. Reading and writing raise `HttpFault`.
     """
 
-    head: Head
+    head: RequestHead
 
-    def __init__(self, files: FilesClient, turns: asyncio.Semaphore, exchange: Exchange, door_url: str) -> None:
+    def __init__(self, files: FilesClient, turns: asyncio.Semaphore, exchange: HttpExchange, door_url: str) -> None:
         self.files = files
         self.id = new_id()
         self.door_url = door_url
@@ -147,3 +147,7 @@ class Request:
         """Answer with an error. An answer that has begun is broken off, so that nobody takes it for whole."""
         lines = self._lines({"content-type": XML, **error.headers})
         await self._exchange.refuse(error.status, lines, error_document(error, resource, self.id))
+
+
+# Names of 0.1.0.
+Request = S3Request

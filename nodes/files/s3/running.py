@@ -16,20 +16,20 @@ from ..clients.connect import keep_renewing
 from .settings import DoorSettings
 
 if TYPE_CHECKING:
-    from .gateway import Door, Log
+    from .gateway import Log, S3Gateway
 
 Event = tuple[str, str, dict[str, Any]]
 
 COUNT_S = 1.0
 
 
-def new_door(settings: DoorSettings, folder: Path, log: Log) -> Door:
+def new_door(settings: DoorSettings, folder: Path, log: Log) -> S3Gateway:
     """Return a door. Raises `UserError`, also if its packages are not installed."""
     try:
-        from .gateway import Door
+        from .gateway import S3Gateway
     except ModuleNotFoundError as problem:
         raise UserError(f"the S3 door needs the package {problem.name}: pip install 'zactor[s3]'") from None
-    return Door(settings, folder, log)
+    return S3Gateway(settings, folder, log)
 
 
 class Running:
@@ -69,7 +69,7 @@ class Running:
                 return door.served, door.refused, events
 
     async def fail(self, times: int, call: str, code: str) -> None:
-        """See `Door.fail`."""
+        """See `S3Gateway.fail`."""
         self._door.fail(times, call, code)
 
     def stop(self) -> None:

@@ -12,7 +12,7 @@ from functools import lru_cache
 from urllib.parse import quote, unquote_to_bytes
 
 from .errors import S3Error
-from .head import Head, number_of, seconds_of
+from .head import RequestHead, number_of, seconds_of
 
 V4 = "AWS4-HMAC-SHA256"
 UNSIGNED = "UNSIGNED-PAYLOAD"
@@ -59,7 +59,7 @@ class Chain:
         self._last = (given,)
 
 
-def verified(head: Head, secrets: Secrets, now_s: float) -> tuple[str, Chain | None]:
+def verified(head: RequestHead, secrets: Secrets, now_s: float) -> tuple[str, Chain | None]:
     """Return the name of the key that has signed a request, and the chain for its body. Raises `S3Error`."""
     header, query = head.headers.get("authorization", ""), head.query
     if header.startswith("AWS "):
@@ -92,7 +92,7 @@ def verified(head: Head, secrets: Secrets, now_s: float) -> tuple[str, Chain | N
     raise S3Error("AccessDenied", "this door has keys, and the request is not signed")
 
 
-def in_address(head: Head) -> dict[str, str]:
+def in_address(head: RequestHead) -> dict[str, str]:
     """Return the headers that a presigned address carries as parameters."""
     return {
         name.lower(): value.encode().decode("latin-1")
@@ -101,7 +101,9 @@ def in_address(head: Head) -> dict[str, str]:
     }
 
 
-def _check_v4(head: Head, secrets: Secrets, moment: str, credential: str, names: str, given: str) -> tuple[str, Chain]:
+def _check_v4(
+    head: RequestHead, secrets: Secrets, moment: str, credential: str, names: str, given: str
+) -> tuple[str, Chain]:
     matched, signed = _CREDENTIAL.fullmatch(credential), names.split(";")
     if matched is None or matched[2][:8] != moment[:8]:
         raise S3Error("AuthorizationHeaderMalformed", "expected a credential such as KEY/DAY/REGION/s3/aws4_request")
@@ -129,7 +131,7 @@ def _trimmed(value: str) -> str:
     return re.sub("[ \t]+", " ", value) if "  " in value or "\t" in value else value
 
 
-def _check_v2(head: Head, secret: str, date: str, given: str) -> None:
+def _check_v2(head: RequestHead, secret: str, date: str, given: str) -> None:
     headers = in_address(head) | head.headers
     own = [f"{name}:{value}" for name, value in sorted(headers.items()) if name.startswith("x-amz-")]
     query = [

@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections.abc import Awaitable, Iterable, Iterator
 from typing import Any
 
-from zactor.actor import Actor, Placed, link, on
+from zactor.actor import Actor, NodeConfig, link, on
 from zactor.context import Later
 from zactor.errors import Refused, UserError
 from zactor.message import Envelope, Ref, Refs
 from zactor.sansio.shell import Due, Shell
 from zactor.units import Duration
 
-from ..acceptor import Acceptor, Memory
+from ..acceptor import Acceptor, AcceptorState
 from ..ballots import ZERO, Ballot
 from ..decree import Accept, Accepted, Chosen, Preempted, Prepare, Promise, WhatAccepted
 from ..learner import Learner
@@ -36,15 +36,15 @@ class LessonAcceptor(Actor):
     pace: Duration = 0
 
     @classmethod
-    def misplaced(cls, placed: Placed) -> Iterator[tuple[str, str]]:
+    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Find an acceptor without learners."""
         return _alone(placed, "learners", "nobody else finds out what is chosen")
 
     async def on_start(self) -> None:
         """Load the promise and the accepted proposal. Raises `Corrupt`: without them the acceptor takes no part."""
         self._shell = Shell(self, self.learners, explain)
-        memory = await self._shell.recover(Memory)
-        self._acceptor = Acceptor(_names(self.learners), memory or Memory())
+        memory = await self._shell.recover(AcceptorState)
+        self._acceptor = Acceptor(_names(self.learners), memory or AcceptorState())
         if memory is not None:
             self.log.info("remembered", what=self.status(), rule="Paxos 2.5: saved before anybody heard of it")
 
@@ -70,9 +70,9 @@ class LessonAcceptor(Actor):
         self._shell.on_synced(write_id)
 
     @property
-    def memory(self) -> Memory:
+    def memory(self) -> AcceptorState:
         """The state that it would still have after a crash."""
-        return self._shell.saved or Memory()
+        return self._shell.saved or AcceptorState()
 
     def status(self) -> str:
         """Show the promise and the accepted proposal."""
@@ -97,7 +97,7 @@ class LessonProposer(Actor):
     pace: Duration = 0
 
     @classmethod
-    def misplaced(cls, placed: Placed) -> Iterator[tuple[str, str]]:
+    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Find quorums that need not intersect, and a proposer without acceptors."""
         return _wrong_quorums(placed)
 
@@ -168,7 +168,7 @@ class LessonLearner(Actor):
     phase2: int = 0
 
     @classmethod
-    def misplaced(cls, placed: Placed) -> Iterator[tuple[str, str]]:
+    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Find wrong quorums, as for proposers, which must have the same quorums of the same acceptors."""
         yield from _wrong_quorums(placed)
         yield from _alone(placed, "proposers", "they go on until they are told what is chosen")
@@ -209,12 +209,12 @@ class LessonLearner(Actor):
         return "nothing is chosen that it knows of" if chosen is None else f"{chosen.value} is chosen"
 
 
-def _alone(placed: Placed, role: str, why: str) -> Iterator[tuple[str, str]]:
+def _alone(placed: NodeConfig, role: str, why: str) -> Iterator[tuple[str, str]]:
     if not placed.links[role]:
         yield role, f"expected one at least: {why}"
 
 
-def _wrong_quorums(placed: Placed) -> Iterator[tuple[str, str]]:
+def _wrong_quorums(placed: NodeConfig) -> Iterator[tuple[str, str]]:
     yield from _alone(placed, "acceptors", "nobody else can choose a value")
     try:
         flexible(placed.links["acceptors"], placed.settings["phase1"], placed.settings["phase2"])

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from nodes.balancer.actor import Broker
-from nodes.balancer.messages import Drain, Report, Status, WorkerLost
+from nodes.balancer.messages import BalancerReport, Drain, Status, WorkerLost
 from zactor.actor import Actor, on
 from zactor.errors import ActorFailed, AskTimeout, Overloaded, Refused
 from zactor.message import Message
@@ -156,7 +156,7 @@ def test_it_says_how_all_fare(stage: Simulated) -> None:
     stage.kill("kitchen0", stay=True)
     stage.run(0.5)
 
-    report: Report = stage.ask("broker", Status())
+    report: BalancerReport = stage.ask("broker", Status())
 
     assert [(worker.name, worker.state) for worker in report.workers] == [
         ("kitchen0", "gone"),

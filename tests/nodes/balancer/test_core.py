@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from nodes.balancer.core import EJECTED_NS, ERRORS_MAX, SECOND_NS, TICK_NS, Balancer, Settings
+from nodes.balancer.core import EJECTED_NS, ERRORS_MAX, SECOND_NS, TICK_NS, Balancer, BalancerSettings
 from nodes.balancer.messages import DeadlineExceeded, WorkerLost
 from nodes.balancer.policies import BY_NAME
 from nodes.balancer.policies.late_binding import LateBinding
@@ -20,7 +20,12 @@ MS_NS = 1_000_000
 class World:
     """A balancer, its time, and what became of each request."""
 
-    def __init__(self, policy: str = "late_binding", workers: int = 3, settings: Settings = Settings()) -> None:  # noqa: B008
+    def __init__(
+        self,
+        policy: str = "late_binding",
+        workers: int = 3,
+        settings: BalancerSettings = BalancerSettings(),  # noqa: B008
+    ) -> None:
         self.now_ns = SECOND_NS
         self.balancer = Balancer(BY_NAME[policy](), settings, Random(1), self.now_ns)
         for number in range(workers):
@@ -281,7 +286,7 @@ def test_what_is_too_late_ends_before_it_is_sent(world: World) -> None:
 
 
 def test_a_full_queue_refuses() -> None:
-    world = World(settings=Settings(count_max=2, size_max=2))
+    world = World(settings=BalancerSettings(count_max=2, size_max=2))
     world.admit()
     world.admit()
 

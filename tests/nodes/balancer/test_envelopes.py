@@ -10,7 +10,7 @@ import pytest
 
 from nodes.balancer.actor import Broker
 from nodes.balancer.gateway import BEAT_S, BEATS_MISSED_MAX
-from nodes.balancer.messages import Report, Status
+from nodes.balancer.messages import BalancerReport, Status
 from nodes.balancer.workers import MEASURED
 from zactor.actor import Actor, on
 from zactor.errors import Refused
@@ -78,7 +78,7 @@ class Outside:
         return [said for said in self.stage.ask("door", Heard()) if said[-2:] != (WORKER, BEAT)]
 
     def workers(self) -> list[str]:
-        report: Report = self.stage.ask("door", Status())
+        report: BalancerReport = self.stage.ask("door", Status())
         return [worker.name for worker in report.workers]
 
 

@@ -27,7 +27,7 @@ import msgspec
 from tests.nodes.files.mutants import MUTANTS, Mutant
 from zactor.judges.judge import judge_named, model_named
 from zactor.sim.runner import invariants_of, plan_of, run, trial_of, workload_kind
-from zactor.sim.seen import Seen
+from zactor.sim.seen import ClientHistory
 from zactor.sim.world import Log
 from zactor.topology.model import Topology
 from zactor.topology.read import load
@@ -109,7 +109,7 @@ def all_rules(seed: int, trial_file: Path = TRIAL) -> tuple[str, ...]:
     invariants = [name for name in trial.judges if name in invariants_of(topology, trial.judges)]
     found = [name for name in invariants if run(_judged_by(topology, (name,), settles=()), plan).verdict in WRONG]
     now = [0]
-    seen = Seen(lambda: now[0], workload_kind(topology).model, lambda because, rule: None)
+    seen = ClientHistory(lambda: now[0], workload_kind(topology).model, lambda because, rule: None)
 
     def listen(log: Log) -> None:
         now[0] = log[0]

@@ -11,7 +11,7 @@ from nodes.files.messages import (
     BUCKETS,
     FRAME_SIZE,
     DropChunks,
-    Held,
+    HeldChunk,
     Inventory,
     ListBucket,
     Piece,
@@ -128,9 +128,9 @@ class Stage:
         for asked in [self.begin(name, self.small(content, chunk)) for name in names]:
             self.virtual.result(asked)
 
-    def reopen(self, name: str, version: int, size: int, chunk: int = CHUNK) -> Held:
+    def reopen(self, name: str, version: int, size: int, chunk: int = CHUNK) -> HeldChunk:
         found = self.ask(name, ReopenChunk(chunk=chunk, version=version, size=size))
-        assert isinstance(found, Held)
+        assert isinstance(found, HeldChunk)
         return found
 
     def read(self, name: str, size: int, chunk: int = CHUNK, offset: int = 0) -> bytes:
@@ -148,9 +148,9 @@ class Stage:
     def drop(self, name: str, *chunks: int) -> None:
         self.ask(name, DropChunks(volume=VOLUME, chunks=chunks))
 
-    def held(self, name: str) -> list[Held]:
+    def held(self, name: str) -> list[HeldChunk]:
         """All sealed chunks, as the metadata server would list them."""
-        found: list[Held] = []
+        found: list[HeldChunk] = []
         for bucket in range(BUCKETS):
             after, more = 0, True
             while more:

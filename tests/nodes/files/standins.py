@@ -16,7 +16,7 @@ from nodes.files.messages import (
     BadFrame,
     ChainBroken,
     CopyChunk,
-    Held,
+    HeldChunk,
     MissingChunk,
     Piece,
     ReadChecksums,
@@ -73,9 +73,9 @@ class Server:
         del self.partials[message.chunk]
         self.sealed[message.chunk] = bytes(held)
 
-    def reopen(self, message: ReopenChunk) -> Held:
+    def reopen(self, message: ReopenChunk) -> HeldChunk:
         if message.chunk in self.sealed:
-            return Held(message.chunk, len(self.sealed[message.chunk]), 0, True)
+            return HeldChunk(message.chunk, len(self.sealed[message.chunk]), 0, True)
         version, held = self.partials.get(message.chunk, (0, bytearray()))
         if message.version < version:
             raise StaleVersion(f"version {message.version}")
@@ -83,7 +83,7 @@ class Server:
             raise MissingChunk(f"{len(held)} of {message.size} bytes")
         del held[message.size :]
         self.partials[message.chunk] = (message.version, held)
-        return Held(message.chunk, message.size, 0, False)
+        return HeldChunk(message.chunk, message.size, 0, False)
 
     def read(self, message: ReadChunk) -> Piece:
         content = self.find(message.chunk)[message.offset : message.offset + message.size]

@@ -17,7 +17,7 @@ from nodes.files.messages import (
     TooMany,
     chunk_id,
 )
-from nodes.files.metaserver.inodes import Verdict
+from nodes.files.metaserver.inodes import ChunkVerdict
 from nodes.files.metaserver.tables import Tables
 from tests.mistakes import mistaken
 from tests.nodes.files.conftest import CHUNK_SIZE, DoClose, DoRead, System
@@ -141,11 +141,11 @@ def test_chunks_of_parts_are_kept_found_and_moved_by_the_ids_that_they_have(mach
 
     assert chunk.chunk == chunk_id(parts[1].inode, 1)
     assert namespace.find_chunk(chunk.chunk) == chunk
-    assert namespace.verdict(first, chunk.chunk, chunk.size, chunk.crc) is Verdict.LIVE
+    assert namespace.verdict(first, chunk.chunk, chunk.size, chunk.crc) is ChunkVerdict.LIVE
     assert chunk in namespace.scan(b"", 100, (parts[1].inode % 64,)).chunks
     machine.do(op.Relocate(parts[1].inode, 1, chunk.servers, (second, third)), 0)
     assert machine.ask(op.GetContent("/x")).chunks[3].servers == (second, third)
-    assert namespace.verdict(first, chunk.chunk, chunk.size, chunk.crc) is Verdict.GARBAGE
+    assert namespace.verdict(first, chunk.chunk, chunk.size, chunk.crc) is ChunkVerdict.GARBAGE
     assert expected(machine.restored()) == expected(namespace)
 
 

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from nodes.files import operations as op
-from nodes.files.metaserver.migrate import Batch, FormerHead, bring_over
+from nodes.files.metaserver.migrate import FormerBatch, FormerHead, bring_over
 from nodes.files.metaserver.namespace import Namespace
-from nodes.raft.storage import Recovered, Storage
+from nodes.raft.storage import RaftDiskState, RaftStorage
 from tests.nodes.raft.disks import Crash, StepDisk, run
 from zactor.errors import Corrupt, DiskFull
 from zactor.message import encode
@@ -41,7 +41,7 @@ class Former:
         await self.journal.append(encode(FormerHead(2, number)))
 
     async def log(self, record: bytes, count: int = 1) -> Any:
-        batch = Batch(self.index + 1, count, self.index * 1_000, (record,))
+        batch = FormerBatch(self.index + 1, count, self.index * 1_000, (record,))
         await self.journal.append(encode(batch))
         (answer,), _ = self.sessions.apply(batch.index, batch.time_ns, batch.records)
         self.index += count
@@ -71,14 +71,14 @@ class Former:
         return encode_change(Submit(session=session, sequence=sequence, acknowledged_below=1, bodies=bodies))
 
 
-def recovered(disk: StepDisk) -> tuple[Sessions, Recovered]:
+def recovered(disk: StepDisk) -> tuple[Sessions, RaftDiskState]:
     """What a Raft peer finds."""
     sessions = Sessions(Namespace())
 
     def restore(parts: Iterable[bytes]) -> None:
         sessions.restore(parts)
 
-    found = run(Storage(disk, MACHINE).recover(restore))
+    found = run(RaftStorage(disk, MACHINE).recover(restore))
     assert found is not None
     return sessions, found
 

@@ -12,7 +12,7 @@ import pytest
 from nodes.files import operations as op
 from nodes.files.messages import (
     BUCKETS,
-    Held,
+    HeldChunk,
     HeldPage,
     Inventory,
     NoRoom,
@@ -20,17 +20,27 @@ from nodes.files.messages import (
     held_digest,
     inode_of,
 )
-from nodes.files.metaserver.inodes import Verdict
+from nodes.files.metaserver.inodes import ChunkVerdict
 from nodes.files.metaserver.namespace import Namespace
 from nodes.files.metaserver.placement import UNEQUAL, Sites
-from nodes.files.metaserver.repair import Action, Copy, Drop, Keeper, ListHeld, Note, Propose, PutAside, Settings
+from nodes.files.metaserver.repair import (
+    Action,
+    Copy,
+    Drop,
+    ListHeld,
+    ProposeChange,
+    PutAside,
+    RepairEvent,
+    RepairPlanner,
+    RepairSettings,
+)
 from tests.mistakes import mistaken
 from zactor.errors import AskTimeout, Corrupt, Failure
 from zactor.message import encode
 from zactor.replication.statemachine import Entry
 
 SECOND = 10**9
-SETTINGS = Settings(repair_after_ns=30 * SECOND, repairs=4, survey_every_ns=2 * SECOND)
+SETTINGS = RepairSettings(repair_after_ns=30 * SECOND, repairs=4, survey_every_ns=2 * SECOND)
 PAGE = 3
 USER = 7
 
@@ -60,7 +70,7 @@ class Store(msgspec.Struct, eq=False):
 
     def page(self, bucket: int, after: int) -> HeldPage:
         found = [chunk for chunk in sorted(self.held) if inode_of(chunk) % BUCKETS == bucket and chunk > after]
-        page = tuple(Held(chunk, *self.held[chunk], True) for chunk in found[:PAGE])
+        page = tuple(HeldChunk(chunk, *self.held[chunk], True) for chunk in found[:PAGE])
         return HeldPage(page, len(found) > PAGE)
 
 
@@ -73,9 +83,9 @@ class Yard:
         self.namespace = Namespace()
         self.stores = {f"store/{number}": Store(number + 1, f"zone{number % zones}") for number in range(servers)}
         self.change(op.Format(99), op.Configure(copies, 64 << 20))
-        self.keeper = Keeper(self.namespace, list(self.stores), SETTINGS, self.now_ns)
+        self.keeper = RepairPlanner(self.namespace, list(self.stores), SETTINGS, self.now_ns)
         self.todo: list[Action] = []
-        self.notes: list[Note] = []
+        self.notes: list[RepairEvent] = []
         self.files = 0
         for name in self.stores:
             self.survey(name)
@@ -131,9 +141,9 @@ class Yard:
 
     def take(self, actions: Iterable[Action]) -> None:
         for action in actions:
-            if isinstance(action, Note):
+            if isinstance(action, RepairEvent):
                 self.notes.append(action)
-            elif isinstance(action, Propose):
+            elif isinstance(action, ProposeChange):
                 self._check_move(action.change)
                 (outcome,) = self.change(action.change)
                 self.freed()
@@ -156,7 +166,7 @@ class Yard:
     def do(self, place: int = 0, failure: Failure | None = None) -> None:
         """Carry out what waits at that place, or let it fail."""
         action = self.todo.pop(place)
-        assert not isinstance(action, Note | Propose)
+        assert not isinstance(action, RepairEvent | ProposeChange)
         store = self.stores[action.server]
         failure = failure or (None if store.is_up else AskTimeout(f"{action.server} is away"))
         if isinstance(action, ListHeld):
@@ -198,7 +208,9 @@ class Yard:
                 store.aside[chunk] = held
             if held is not None:
                 verdict = self.namespace.verdict(action.server, chunk, *held)
-                is_right = verdict is Verdict.GARBAGE if isinstance(action, Drop) else verdict is not Verdict.LIVE
+                is_right = (
+                    verdict is ChunkVerdict.GARBAGE if isinstance(action, Drop) else verdict is not ChunkVerdict.LIVE
+                )
                 assert is_right, f"{action.server}: {type(action).__name__} {chunk:x}, which is {verdict}"
 
     def lead_anew(self, chance: Random) -> None:
@@ -208,7 +220,7 @@ class Yard:
                 self._copy(action, self.stores[action.server])
         self.todo.clear()
         self.change(op.Lead())
-        self.keeper = Keeper(self.namespace, list(self.stores), SETTINGS, self.now_ns)
+        self.keeper = RepairPlanner(self.namespace, list(self.stores), SETTINGS, self.now_ns)
         for name in self.stores:
             self.survey(name)
 
@@ -406,7 +418,7 @@ def test_of_too_many_copies_the_ones_in_different_zones_stay() -> None:
 def with_fewer_copies(yard: Yard, copies: int) -> None:
     """The metadata server starts again with another setting."""
     yard.change(op.Configure(copies, 64 << 20))
-    yard.keeper = Keeper(yard.namespace, list(yard.stores), SETTINGS, yard.now_ns)
+    yard.keeper = RepairPlanner(yard.namespace, list(yard.stores), SETTINGS, yard.now_ns)
     for name in yard.stores:
         yard.survey(name)
 
@@ -903,7 +915,7 @@ def test_whatever_happens_in_which_order_all_is_well_in_the_end(seed: int) -> No
     ("owner", "function", "before", "after"),
     [
         (
-            Keeper,
+            RepairPlanner,
             "_move",
             "return self._copy(move.target, chunk, now_ns, move.source, move.because)",
             "return self._relocate(chunk, tuple({*chunk.servers, move.target} - {move.source}))",

@@ -14,8 +14,8 @@ from nodes.files.clients import localfiles
 from nodes.files.clients.localfiles import (
     AHEAD,
     PIECE_SIZE,
-    Feed,
     NobodyReads,
+    ThreadQueue,
     part_of,
     progress_bar,
     read_pieces,
@@ -90,7 +90,7 @@ def test_a_file_is_read_in_pieces() -> None:
 @pytest.mark.parametrize("steps", range(2))
 def test_a_cancel_that_comes_with_the_end_is_not_lost(steps: int) -> None:
     async def interrupt() -> None:
-        feed = Feed(b"")
+        feed = ThreadQueue(b"")
 
         async def take() -> list[bytes]:
             return [piece async for piece in feed.pieces()]
@@ -142,7 +142,7 @@ def test_a_pipe_in_which_nothing_comes_gives_empty_pieces_and_is_left_at_once(mo
 
 
 def test_a_feed_holds_no_more_than_its_room_and_tells_when_nobody_takes() -> None:
-    feed = Feed(b"")
+    feed = ThreadQueue(b"")
     sent: list[int] = []
     stopped = threading.Event()
 

@@ -31,7 +31,7 @@ from nodes.files.messages import (
 )
 from nodes.files.metaserver.inodes import Inodes
 from nodes.files.metaserver.namespace import Namespace
-from nodes.files.metaserver.tree import Tree
+from nodes.files.metaserver.tree import NameTree
 from tests.mistakes import mistaken
 from tests.nodes.files.machine import Machine, expected
 from zactor.errors import Failure, Refused
@@ -305,9 +305,9 @@ def test_the_namespace_says_what_the_model_says(seed: int) -> None:
 @pytest.mark.parametrize(
     ("owner", "function", "before", "after"),
     [
-        (Tree, "remove", "        self._prune(spot.parent, time_ns)\n", ""),
-        (Tree, "rename", "        self._prune(spot.parent, time_ns)\n", ""),
-        (Tree, "_keep", "folder.is_implied, folder.mode = False, mode", "folder.mode = mode"),
+        (NameTree, "remove", "        self._prune(spot.parent, time_ns)\n", ""),
+        (NameTree, "rename", "        self._prune(spot.parent, time_ns)\n", ""),
+        (NameTree, "_keep", "folder.is_implied, folder.mode = False, mode", "folder.mode = mode"),
         (Namespace, "_spot", " or change.expected is not None", ""),
         (Namespace, "_compose", "if spot.inode in parts:", "if False:"),
         (Namespace, "_compose", "self.file_count -= len(parts)", "pass"),

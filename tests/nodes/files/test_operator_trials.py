@@ -8,9 +8,9 @@ import msgspec
 import pytest
 
 from nodes.files.metaserver import draining
-from nodes.files.metaserver.leadership import Reign
+from nodes.files.metaserver.leadership import MetadataLeadership
 from nodes.files.metaserver.namespace import Namespace
-from nodes.files.metaserver.repair import Keeper
+from nodes.files.metaserver.repair import RepairPlanner
 from tests.mistakes import mistaken
 from tests.nodes.files.hunt import TRIAL, WRONG
 from zactor.sim.runner import plan_of, run
@@ -33,13 +33,13 @@ MISTAKES = (
         "an empty folder is refused as that of another server",
         "lose_folder",
         4,
-        (Keeper, "on_inventory", "is_another and inventory.used:", "is_another:"),
+        (RepairPlanner, "on_inventory", "is_another and inventory.used:", "is_another:"),
     ),
     Mistake(
         "what an older folder lacks is counted and not copied",
         "old_folder",
         14,
-        (Keeper, "_look_for_missing", "self._heal(server.name, chunk.chunk)", "1"),
+        (RepairPlanner, "_look_for_missing", "self._heal(server.name, chunk.chunk)", "1"),
     ),
     Mistake(
         "a server that stays after all is still leaving",
@@ -57,7 +57,7 @@ MISTAKES = (
         "the leader does not follow its link",
         "replicas",
         28,
-        (Reign, "relink", "self._stores, dict(stores),", "self._stores, self._stores,"),
+        (MetadataLeadership, "relink", "self._stores, dict(stores),", "self._stores, self._stores,"),
     ),
     Mistake(
         "inodes are given again that the lost log has given",

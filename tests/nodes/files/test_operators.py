@@ -25,7 +25,7 @@ from zactor.kernel.inspection import early_warnings
 from zactor.kernel.inspection import status as own_status
 from zactor.message import encode
 from zactor.replication.messages import Unavailable
-from zactor.replication.resizing import LetGo, MayGo, Verdict, Welcome
+from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.replication.statemachine import Entry
 from zactor.storage.setbacks import Setback, marking
 from zactor.topology.read import read
@@ -58,9 +58,9 @@ def status(system: System, name: str) -> str:
     return str(own_status(system.virtual.processes[name].kernel.cells[name]))
 
 
-def until_decided(system: System, message: Any) -> Verdict:
+def until_decided(system: System, message: Any) -> ResizeVerdict:
     for _ in range(200):
-        verdict: Verdict = system.ask(message, "metadata")
+        verdict: ResizeVerdict = system.ask(message, "metadata")
         if verdict.word in ("yes", "no"):
             break
         system.run(0.1)
@@ -94,7 +94,9 @@ def test_servers_are_drained_before_they_go_and_take_files_when_they_are_back(is
     if is_dead:
         system.kill("store/3")
 
-    assert until_decided(system, MayGo(going=going)) == until_decided(system, LetGo(going=going)) == Verdict("yes")
+    assert (
+        until_decided(system, MayGo(going=going)) == until_decided(system, LetGo(going=going)) == ResizeVerdict("yes")
+    )
     link(system, *(name for name in system.servers if name not in going))
     for name in going[is_dead:]:
         system.kill(name)
@@ -106,7 +108,7 @@ def test_servers_are_drained_before_they_go_and_take_files_when_they_are_back(is
     link(system, *system.servers)
     system.run(3.0)
     assert [each.server for each in system.space().servers if each.room] == list(system.servers)
-    assert until_decided(system, Welcome(coming=going)) == Verdict("yes")
+    assert until_decided(system, Welcome(coming=going)) == ResizeVerdict("yes")
 
 
 @pytest.mark.parametrize(

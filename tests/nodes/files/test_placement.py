@@ -8,22 +8,32 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from nodes.files.messages import SMALL_SIZE_MAX, chunk_id
-from nodes.files.metaserver.placement import NEIGHBOURS, Candidate, Move, Site, Sites, choose, fits, footprint, lot_of
+from nodes.files.metaserver.placement import (
+    NEIGHBOURS,
+    Move,
+    ServerCandidate,
+    Site,
+    Sites,
+    choose,
+    fits,
+    footprint,
+    lot_of,
+)
 
 GIB = 1 << 30
 
 candidates = st.lists(
     st.tuples(st.sampled_from("abc"), st.integers(0, 1 << 50)), max_size=8
-).map(lambda found: [Candidate(number, zone, free) for number, (zone, free) in enumerate(found)])  # fmt: skip
+).map(lambda found: [ServerCandidate(number, zone, free) for number, (zone, free) in enumerate(found)])  # fmt: skip
 
 
-def servers(*zones: str, free: int = GIB) -> list[Candidate]:
-    return [Candidate(number, zone, free) for number, zone in enumerate(zones)]
+def servers(*zones: str, free: int = GIB) -> list[ServerCandidate]:
+    return [ServerCandidate(number, zone, free) for number, zone in enumerate(zones)]
 
 
 @given(candidates, st.integers(0, 8), st.integers(1, 1 << 62), st.lists(st.sampled_from("abcd"), max_size=3))
 def test_the_chosen_are_different_as_many_as_there_are_and_always_the_same(
-    found: list[Candidate], count: int, lot: int, used: list[str]
+    found: list[ServerCandidate], count: int, lot: int, used: list[str]
 ) -> None:
     chosen = choose(found, count, lot, used)
 
@@ -34,7 +44,7 @@ def test_the_chosen_are_different_as_many_as_there_are_and_always_the_same(
 
 @given(candidates, st.integers(0, 8), st.integers(1, 1 << 62), st.lists(st.sampled_from("abcd"), max_size=3))
 def test_no_zone_gets_a_second_copy_while_another_can_take_it(
-    found: list[Candidate], count: int, lot: int, used: list[str]
+    found: list[ServerCandidate], count: int, lot: int, used: list[str]
 ) -> None:
     zone = {candidate.number: candidate.zone for candidate in found}
     left = Counter(zone.values())
@@ -53,7 +63,7 @@ def test_copies_are_spread_over_zones() -> None:
 
 
 def test_servers_get_chunks_in_proportion_to_their_room() -> None:
-    found = [Candidate(0, "", GIB), Candidate(1, "", 3 * GIB), Candidate(2, "", 0)]
+    found = [ServerCandidate(0, "", GIB), ServerCandidate(1, "", 3 * GIB), ServerCandidate(2, "", 0)]
     taken = Counter(choose(found, 1, chunk << 16)[0] for chunk in range(4_000))
 
     assert taken[2] == 0
@@ -83,7 +93,7 @@ def test_each_large_chunk_is_a_lot_of_its_own() -> None:
 
 
 def test_small_chunks_are_spread_lot_by_lot() -> None:
-    found = [Candidate(0, "", GIB), Candidate(1, "", 3 * GIB), Candidate(2, "", 0)]
+    found = [ServerCandidate(0, "", GIB), ServerCandidate(1, "", 3 * GIB), ServerCandidate(2, "", 0)]
     lots = (lot_of(chunk_id(inode, 0), 100) for inode in range(0, 4_000 * NEIGHBOURS, NEIGHBOURS))
     taken = Counter(choose(found, 1, lot)[0] for lot in lots)
 
@@ -95,7 +105,7 @@ def test_small_chunks_are_spread_lot_by_lot() -> None:
 def test_one_lot_goes_to_the_same_servers_while_their_room_changes_a_little(lot: int, used: list[int]) -> None:
     """Or the small files of a moment would not share the syncs of few servers. Few lots are so near to the edge."""
     before = servers("", "", "", "", free=GIB)
-    after = [Candidate(each.number, "", each.free - less) for each, less in zip(before, used, strict=True)]
+    after = [ServerCandidate(each.number, "", each.free - less) for each, less in zip(before, used, strict=True)]
     near = [lot + index for index in range(20)]
 
     assert sum(choose(before, 2, each) != choose(after, 2, each) for each in near) <= 1

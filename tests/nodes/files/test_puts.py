@@ -22,7 +22,7 @@ from nodes.files.messages import (
     chunk_id,
     held_digest,
 )
-from nodes.files.metaserver.namespace import Verdict
+from nodes.files.metaserver.namespace import ChunkVerdict
 from nodes.files.metaserver.placement import NEIGHBOURS, footprint
 from tests.nodes.files.machine import MIB, Machine, expected
 from zactor.errors import Refused
@@ -419,7 +419,7 @@ def test_a_server_that_is_leaving_gets_nothing_new_and_keeps_what_it_has(machine
     chunks = machine.ask(op.GetContent("/a")).chunks
     held = [chunk for chunk in chunks if "s1" in chunk.servers]
     assert held
-    assert all(machine.namespace.verdict("s1", each.chunk, each.size, each.crc) is Verdict.LIVE for each in held)
+    assert all(machine.namespace.verdict("s1", each.chunk, each.size, each.crc) is ChunkVerdict.LIVE for each in held)
 
     for number in range(20):
         machine.put(f"/{number}", MIB)
@@ -454,20 +454,20 @@ def test_a_verdict_says_what_to_do_with_what_a_server_holds(machine: Machine) ->
     machine.do(op.Rechain(begun.inodes[0], 0, 1, (second,)))
     verdict = machine.namespace.verdict
 
-    assert verdict(chunk.servers[0], chunk.chunk, 10, chunk.crc) is Verdict.LIVE
-    assert verdict(chunk.servers[0], chunk.chunk, 9, chunk.crc) is Verdict.WRONG
-    assert verdict(other, chunk.chunk, 10, chunk.crc) is Verdict.GARBAGE
-    assert verdict("nobody", chunk.chunk, 10, chunk.crc) is Verdict.GARBAGE
-    assert verdict(chunk.servers[0], chunk_id(stat.inode, 1), 10, 0) is Verdict.GARBAGE
+    assert verdict(chunk.servers[0], chunk.chunk, 10, chunk.crc) is ChunkVerdict.LIVE
+    assert verdict(chunk.servers[0], chunk.chunk, 9, chunk.crc) is ChunkVerdict.WRONG
+    assert verdict(other, chunk.chunk, 10, chunk.crc) is ChunkVerdict.GARBAGE
+    assert verdict("nobody", chunk.chunk, 10, chunk.crc) is ChunkVerdict.GARBAGE
+    assert verdict(chunk.servers[0], chunk_id(stat.inode, 1), 10, 0) is ChunkVerdict.GARBAGE
     # Whatever a put was ever given may be under way to its server.
-    assert verdict(first, chunk_id(begun.inodes[0], 0), 0, 0) is Verdict.LIVE
-    assert verdict(first, chunk_id(begun.inodes[0], 1), 0, 0) is Verdict.GARBAGE
-    assert verdict(first, chunk_id(begun.inodes[0] + 1, 0), 5, 5) is Verdict.FOREIGN
+    assert verdict(first, chunk_id(begun.inodes[0], 0), 0, 0) is ChunkVerdict.LIVE
+    assert verdict(first, chunk_id(begun.inodes[0], 1), 0, 0) is ChunkVerdict.GARBAGE
+    assert verdict(first, chunk_id(begun.inodes[0] + 1, 0), 5, 5) is ChunkVerdict.FOREIGN
     machine.do(op.Pin("/a"))
     machine.do(op.Remove("/a"))
-    assert verdict(chunk.servers[0], chunk.chunk, 10, chunk.crc) is Verdict.LIVE
+    assert verdict(chunk.servers[0], chunk.chunk, 10, chunk.crc) is ChunkVerdict.LIVE
     machine.do(op.Unpin(stat.inode))
-    assert verdict(chunk.servers[0], chunk.chunk, 10, chunk.crc) is Verdict.GARBAGE
+    assert verdict(chunk.servers[0], chunk.chunk, 10, chunk.crc) is ChunkVerdict.GARBAGE
 
 
 def test_a_chunk_is_on_other_servers_when_it_was_copied(machine: Machine) -> None:
@@ -589,7 +589,7 @@ def test_what_joined_a_chain_is_live_while_the_put_is_open_and_free_after_it(mac
     inode, (first, second) = begun.inodes[0], begun.places[0].servers
     added = machine.do(op.Rechain(inode, 0, 1, (second,), add=1, avoid=(first,))).servers[1]
 
-    assert machine.namespace.verdict(added, chunk_id(inode, 0), 0, 0) is Verdict.LIVE
+    assert machine.namespace.verdict(added, chunk_id(inode, 0), 0, 0) is ChunkVerdict.LIVE
     machine.do(op.Abandon(inode))
     assert machine.freed() == [(chunk_id(inode, 0), (first, second, added))]
 

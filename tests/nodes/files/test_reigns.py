@@ -16,7 +16,17 @@ import pytest
 from nodes.files import operations as op
 from nodes.files.messages import PAGE_SIZE_MAX, Superseded, chunk_id
 from nodes.files.metaserver.namespace import Namespace
-from nodes.files.metaserver.repair import Action, Copy, Drop, Keeper, ListHeld, Note, Propose, PutAside, Settings
+from nodes.files.metaserver.repair import (
+    Action,
+    Copy,
+    Drop,
+    ListHeld,
+    ProposeChange,
+    PutAside,
+    RepairEvent,
+    RepairPlanner,
+    RepairSettings,
+)
 from nodes.files.metaserver.servers import Servers
 from tests.mistakes import mistaken
 from tests.nodes.files.test_keeper import Store
@@ -25,7 +35,7 @@ from zactor.message import encode
 from zactor.replication.statemachine import Entry
 
 SECOND = 10**9
-SETTINGS = Settings(repair_after_ns=3 * SECOND, repairs=4, survey_every_ns=SECOND)
+SETTINGS = RepairSettings(repair_after_ns=3 * SECOND, repairs=4, survey_every_ns=SECOND)
 USER = 7
 SIZE = 100
 SEEDS = 60
@@ -36,7 +46,7 @@ class Leader(msgspec.Struct, eq=False):
     """One who leads, or believes to: what it knows of the log, and what it wants done."""
 
     namespace: Namespace
-    keeper: Keeper
+    keeper: RepairPlanner
     fence: int
     todo: list[Action] = []
 
@@ -75,7 +85,7 @@ class Realm:
         self.log.append(Entry(len(self.log) + 1, len(self.log) + 1, 0, encode((op.Lead(),))))
         namespace.apply(self.log[-1:])
         namespace.events()
-        keeper = Keeper(namespace, list(self.stores), SETTINGS, self.now_ns)
+        keeper = RepairPlanner(namespace, list(self.stores), SETTINGS, self.now_ns)
         self.leaders.append(Leader(namespace, keeper, namespace.fence))
 
     # --- what leaders do
@@ -91,11 +101,11 @@ class Realm:
 
     def take(self, leader: Leader, actions: Iterable[Action]) -> None:
         for action in actions:
-            if isinstance(action, Propose):
+            if isinstance(action, ProposeChange):
                 if leader is self.leaders[-1]:
                     (outcome,) = self.change(action.change)
                     self.take(leader, leader.keeper.on_outcome(action, outcome, self.now_ns))
-            elif not isinstance(action, Note):
+            elif not isinstance(action, RepairEvent):
                 leader.todo.append(action)
 
     def do(self, leader: Leader) -> None:

@@ -7,14 +7,14 @@ import random
 import pytest
 
 from nodes.files.chunks import content_crc
-from nodes.files.chunkserver.inventory import Holdings, SealedChunk
+from nodes.files.chunkserver.inventory import Holdings, SegmentChunk
 from nodes.files.chunkserver.segments import (
     END_SIZE,
     OVERHEAD,
-    Ledger,
     Segment,
     SegmentName,
     SegmentRecord,
+    SegmentUsage,
     chunk_record,
     closing_records,
     content_of,
@@ -23,7 +23,7 @@ from nodes.files.chunkserver.segments import (
     scan_segment,
     tombstone_record,
 )
-from nodes.files.messages import SMALL_SIZE_MAX, Held, chunk_id, held_digest
+from nodes.files.messages import SMALL_SIZE_MAX, HeldChunk, chunk_id, held_digest
 from tests.nodes.files.servers import Stage
 from zactor.storage.journal import record
 
@@ -119,9 +119,9 @@ def test_a_name_says_number_and_kind() -> None:
 
 
 # --- what is needed
-def ledger_of(*sizes: tuple[int, int]) -> Ledger:
+def ledger_of(*sizes: tuple[int, int]) -> SegmentUsage:
     """Sealed segments 1, 2, ... with these bytes, of which so many are needed."""
-    ledger = Ledger()
+    ledger = SegmentUsage()
     for number, (size, needed) in enumerate(sizes, 1):
         ledger.segments[number] = Segment(number, size, needed)
     return ledger
@@ -194,8 +194,8 @@ def test_a_tombstone_of_what_was_stored_again_is_not_needed() -> None:
 # --- holdings
 def test_holdings_keep_what_they_are_given() -> None:
     holdings = Holdings()
-    large = SealedChunk(64 << 20, 0xFFFFFFFF)
-    small = SealedChunk(0, 0, 0xFFFFFF, (256 << 20) - 1)
+    large = SegmentChunk(64 << 20, 0xFFFFFFFF)
+    small = SegmentChunk(0, 0, 0xFFFFFF, (256 << 20) - 1)
     holdings.add(chunk_id(1, 0), large)
     holdings.add(chunk_id(65, 3), small)
 
@@ -203,7 +203,7 @@ def test_holdings_keep_what_they_are_given() -> None:
     assert holdings.get(chunk_id(65, 3)) == small
     assert (holdings.used, holdings.count) == (64 << 20, 2)
     assert holdings.digests[1] == held_digest(chunk_id(1, 0), 64 << 20, 0xFFFFFFFF) ^ held_digest(chunk_id(65, 3), 0, 0)
-    assert holdings.page(1, 0, 1).chunks == (Held(chunk_id(1, 0), 64 << 20, 0xFFFFFFFF, True),)
+    assert holdings.page(1, 0, 1).chunks == (HeldChunk(chunk_id(1, 0), 64 << 20, 0xFFFFFFFF, True),)
     assert holdings.page(1, 0, 1).more
     assert not holdings.page(1, chunk_id(1, 0), 1).more
     assert holdings.remove(chunk_id(1, 0)) == large

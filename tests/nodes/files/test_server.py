@@ -18,7 +18,7 @@ from nodes.files.messages import (
     ChainBroken,
     CopyChunk,
     DropChunks,
-    Held,
+    HeldChunk,
     MissingChunk,
     NoRoom,
     ReadChecksums,
@@ -116,7 +116,7 @@ def test_a_chain_that_breaks_says_where_and_goes_on_without(stage: Stage, positi
         stage.write(CONTENT, NAMES, offset=2 * FRAME_SIZE)
 
     for name in left:
-        assert stage.reopen(name, 2, 2 * FRAME_SIZE) == Held(CHUNK, 2 * FRAME_SIZE, 0, False)
+        assert stage.reopen(name, 2, 2 * FRAME_SIZE) == HeldChunk(CHUNK, 2 * FRAME_SIZE, 0, False)
     stage.write(CONTENT, left, version=2, offset=2 * FRAME_SIZE)
     stage.seal(CONTENT, left, version=2)
     assert [stage.read_all(name, len(CONTENT)) for name in left] == [CONTENT, CONTENT]
@@ -141,7 +141,7 @@ def test_a_seal_says_who_did_not_do_it_and_is_done_by_the_others(stage: Stage, p
     with pytest.raises(ChainBroken, match=f"^{NAMES[position]}: "):
         stage.seal(CONTENT, NAMES)
 
-    assert stage.reopen(A, 2, len(CONTENT)) == Held(CHUNK, len(CONTENT), content_crc(CONTENT), True)
+    assert stage.reopen(A, 2, len(CONTENT)) == HeldChunk(CHUNK, len(CONTENT), content_crc(CONTENT), True)
 
 
 def test_a_server_that_was_down_is_passed_on_to_again(stage: Stage) -> None:
@@ -464,7 +464,7 @@ def test_a_bucket_is_listed_page_by_page(stage: Stage) -> None:
         stage.virtual.result(asked)
 
     assert [each.chunk for each in stage.held(A)] == ids
-    assert stage.held(A)[0] == Held(ids[0], 1, content_crc(b"x"), True)
+    assert stage.held(A)[0] == HeldChunk(ids[0], 1, content_crc(b"x"), True)
 
 
 def test_what_is_dropped_is_gone_in_whatever_state_it_was(stage: Stage) -> None:

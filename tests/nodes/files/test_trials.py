@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from nodes.files.metaserver.repair import Keeper
+from nodes.files.metaserver.repair import RepairPlanner
 from tests.mistakes import mistaken
 from tests.nodes.files.hunt import TRIAL, checkout, hunt_in, patched
 from tests.nodes.files.mutants import LEFT_BEHIND, MOVING, MUTANTS, Mutant
@@ -90,7 +90,7 @@ def test_a_file_outlives_the_disk_of_a_host_since_its_copies_lie_apart(seed: int
             "damaged chunks that are not mended|is lost: chunk",
         ),  # no server knows its host
         (
-            Keeper,
+            RepairPlanner,
             "_better",
             "if self._is_wanting(chunk):",
             "if True:",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from nodes.hello import KINDS
-from nodes.hello.actor import Caller, Greeter
+from nodes.hello.actor import Greeter, GreetingCaller
 from nodes.hello.messages import Greet, LastGreeting
 from zactor.message import Message
 from zactor.sim.virtual import Virtual
@@ -14,7 +14,7 @@ from zactor.sim.virtual import Virtual
 def start(**settings: Any) -> Virtual:
     virtual = Virtual()
     virtual.add("back").life.add("greeter", Greeter, settings)
-    virtual.add("front").life.add("caller", Caller, links={"greeter": "greeter"})
+    virtual.add("front").life.add("caller", GreetingCaller, links={"greeter": "greeter"})
     virtual.start()
     return virtual
 
@@ -43,5 +43,5 @@ def test_a_caller_is_greeted_when_it_starts_and_tells_of_it() -> None:
 
 def test_the_kinds_are_named_after_the_folder() -> None:
     assert KINDS["hello.greeter"] is Greeter
-    assert KINDS["hello.caller"] is Caller
+    assert KINDS["hello.caller"] is GreetingCaller
     assert Greet.wire == "hello.Greet"

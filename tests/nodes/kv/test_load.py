@@ -71,14 +71,16 @@ class Door(AskSoon):
         return answer
 
 
-def drive(door: Door, given: load.Load) -> tuple[load.Measured, History]:
+def drive(door: Door, given: load.LoadSettings) -> tuple[load.LoadResult, History]:
     history = History(lambda: door.time_ns, load.MODEL)
     return asyncio.run(load.run(door, [Ref("kv")], given, history)), history
 
 
 @pytest.mark.parametrize("level", ["linearizable", "bounded", "session", "eventual"])
 def test_a_load_is_counted_and_its_history_is_judged(level: Any) -> None:
-    measured, history = drive(Door(), load.Load(clients=4, keys=3, seconds=1.0, size=64, level=level, bound_s=5.0))
+    measured, history = drive(
+        Door(), load.LoadSettings(clients=4, keys=3, seconds=1.0, size=64, level=level, bound_s=5.0)
+    )
 
     assert measured.operations > 500
     assert not measured.failed
@@ -91,7 +93,7 @@ def test_a_load_is_counted_and_its_history_is_judged(level: Any) -> None:
 
 def test_a_change_without_an_answer_is_made_once_and_the_history_says_so() -> None:
     every_third = (number % 3 == 0 for number in range(10**6))
-    measured, history = drive(Door(every_third), load.Load(clients=4, keys=3, seconds=1.0, size=64))
+    measured, history = drive(Door(every_third), load.LoadSettings(clients=4, keys=3, seconds=1.0, size=64))
 
     assert measured.operations > 50
     assert judge_named("linearizable", 10**6)(history.operations(), model_named("kv.items", None)).word == "ok"
@@ -100,7 +102,7 @@ def test_a_change_without_an_answer_is_made_once_and_the_history_says_so() -> No
 def test_an_outcome_that_nobody_knows_is_recorded_so() -> None:
     lost = (number > 10 for number in range(10**6))
     door = Door(lost)
-    measured, history = drive(door, load.Load(clients=2, keys=3, seconds=1.0, size=64, give_up_s=0.1))
+    measured, history = drive(door, load.LoadSettings(clients=2, keys=3, seconds=1.0, size=64, give_up_s=0.1))
 
     assert measured.unknown == measured.failed["ConnectionLost"] > 0
     outcomes = [operation.outcome for operation in history.operations()]
@@ -110,13 +112,13 @@ def test_an_outcome_that_nobody_knows_is_recorded_so() -> None:
 
 def test_a_load_leaves_nothing_behind() -> None:
     door = Door()
-    drive(door, load.Load(clients=2, keys=3, seconds=0.2, size=64))
+    drive(door, load.LoadSettings(clients=2, keys=3, seconds=0.2, size=64))
 
     assert [key for key in door.sessions.machine.items.by_key if key != b"load"] == []  # type: ignore[attr-defined]
 
 
 def test_quantiles_are_of_what_was_answered() -> None:
-    measured = load.Measured(1.0, {"get": [number * 10**6 for number in range(1, 101)], "put": [], "cas": [10**6]})
+    measured = load.LoadResult(1.0, {"get": [number * 10**6 for number in range(1, 101)], "put": [], "cas": [10**6]})
 
     assert (measured.quantile_ms("get", 0.5), measured.quantile_ms("get", 0.99)) == (51.0, 100.0)
     assert (measured.quantile_ms("put", 0.5), measured.quantile_ms("cas", 0.99)) == (None, 1.0)
@@ -161,7 +163,7 @@ def test_a_saved_store_says_who_wrote_it_and_is_read_without_that_and_with_more(
     lines = b"".join(saving.written(7, [op.Item(b"a", b"b", 1, 1, 1)]))
 
     assert lines.partition(b"\n")[0] == b'{"zactor_kv":1,"revision":7,"keys":1' + ours + b"}"
-    assert saving.read(BytesIO(lines.replace(ours, head)), "saved") == [saving.Line(b"a", b"b")]
+    assert saving.read(BytesIO(lines.replace(ours, head)), "saved") == [saving.ExportLine(b"a", b"b")]
 
 
 # --- words

@@ -10,8 +10,8 @@ import pytest
 from nodes.kv import operations as op
 from nodes.kv.client import KvClient
 from nodes.kv.revisions import judge_revisions
-from nodes.paxos.actor import Peer as PaxosPeer
-from nodes.raft.actor import Peer as RaftPeer
+from nodes.paxos.actor import PaxosPeer
+from nodes.raft.actor import RaftPeer
 from zactor.actor import Actor, on
 from zactor.errors import Failure
 from zactor.judges.history import History

@@ -141,7 +141,7 @@ def test_what_is_no_snapshot_is_refused_and_changes_nothing() -> None:
     good = list(machine.store.snapshot())
     bad = [
         [], [b""], good[1:], good[:-1], [good[0], *good], [*good[:-1], b"\x00"],
-        [encode(snapshots.FirstPart(99, 0, 0, 0, 0, 0, 0, 0))], [good[0], *good[2:]],
+        [encode(snapshots.StoreHead(99, 0, 0, 0, 0, 0, 0, 0))], [good[0], *good[2:]],
     ]  # fmt: skip
     for parts in bad:
         with pytest.raises(Corrupt):

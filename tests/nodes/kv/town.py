@@ -7,7 +7,7 @@ from typing import Any, TypeAlias
 
 from nodes.kv.client import KvClient
 from nodes.kv.store import Store
-from nodes.raft.actor import Peer
+from nodes.raft.actor import RaftPeer
 from zactor.actor import Actor, on
 from zactor.message import Message, Refs
 from zactor.testing.probe import Answer
@@ -49,7 +49,7 @@ class Town:
         self.stage = stage
         self.names = [f"kv/{index}" for index in range(count)]
         for name in self.names:
-            stage.add(name, Peer, peers=[each for each in self.names if each != name], machine="kv.store")
+            stage.add(name, RaftPeer, peers=[each for each in self.names if each != name], machine="kv.store")
         for user in users:
             stage.add(user, User, peers=self.names)
 

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from nodes.ntp.client import Client
+from nodes.ntp.client import NtpClient
 from nodes.ntp.messages import Measure, Skew
-from nodes.ntp.server import Server
+from nodes.ntp.server import NtpServer
 from nodes.ntp.stamper import Stamp, Stamper
 from tests.nodes.ntp.test_packet import CAPTURED
 from zactor import Actor, Message, on
@@ -44,8 +44,8 @@ def error_ns(stage: Simulated, process: str = "client") -> int:
 
 @pytest.fixture
 def stage(simulated: Simulated) -> Simulated:
-    simulated.add("time", Server)
-    simulated.add("client", Client, servers=["time"], steers=True)
+    simulated.add("time", NtpServer)
+    simulated.add("client", NtpClient, servers=["time"], steers=True)
     simulated.settle()
     simulated.sim.clocks["client"].drift(simulated.now_ns, 20_000)
     simulated.sim.clocks["client"].offset_ns = 3_600 * SECOND_NS
@@ -83,9 +83,9 @@ def test_without_a_server_the_bound_grows_and_the_log_says_so(stage: Simulated) 
 
 def test_a_liar_is_voted_out_and_named(simulated: Simulated) -> None:
     for name in ("time1", "time2", "time3"):
-        simulated.add(name, Server)
-    simulated.add("liar", Server, offset=SECOND_NS)
-    simulated.add("client", Client, servers=["liar", "time1", "time2", "time3"], steers=True)
+        simulated.add(name, NtpServer)
+    simulated.add("liar", NtpServer, offset=SECOND_NS)
+    simulated.add("client", NtpClient, servers=["liar", "time1", "time2", "time3"], steers=True)
 
     simulated.run(5.0)
 
@@ -138,8 +138,8 @@ def test_the_frequency_outlives_a_restart(stage: Simulated) -> None:
 
 
 def test_stamps_of_actors_do_where_datagrams_do_not(simulated: Simulated) -> None:
-    simulated.add("time", Server)
-    simulated.add("client", Client, servers=["time"], steers=True, stamps="zeromq")
+    simulated.add("time", NtpServer)
+    simulated.add("client", NtpClient, servers=["time"], steers=True, stamps="zeromq")
 
     simulated.run(10.0)
 
@@ -148,7 +148,7 @@ def test_stamps_of_actors_do_where_datagrams_do_not(simulated: Simulated) -> Non
 
 
 def test_a_client_is_a_server_for_others_and_can_be_measured(stage: Simulated) -> None:
-    stage.add("second", Client, servers=["client"], steers=True)
+    stage.add("second", NtpClient, servers=["client"], steers=True)
     stage.run(10.0)
 
     found: Any = stage.ask("second", Measure(of="client"))
@@ -162,11 +162,11 @@ def test_a_client_is_a_server_for_others_and_can_be_measured(stage: Simulated) -
 
 
 def test_a_leap_second_is_followed(simulated: Simulated) -> None:
-    simulated.add("time", Server, leap="insert")
+    simulated.add("time", NtpServer, leap="insert")
     simulated.settle()
     until_midnight_ns = -(WALL_NS + simulated.now_ns) % (86_400 * SECOND_NS)
     simulated.sim.clocks["time"].offset_ns = until_midnight_ns - 10 * SECOND_NS
-    simulated.add("client", Client, servers=["time"], steers=True)
+    simulated.add("client", NtpClient, servers=["time"], steers=True)
     simulated.run(15.0)
 
     assert simulated.logged("clock_lost")[0]["because"] == "a leap second"
@@ -176,12 +176,12 @@ def test_a_leap_second_is_followed(simulated: Simulated) -> None:
 @pytest.mark.parametrize(("leap", "by_ns"), [("insert", -SECOND_NS), ("delete", SECOND_NS)])
 def test_no_clock_is_sure_of_a_wrong_time_when_a_leap_second_comes(simulated: Simulated, leap: Any, by_ns: int) -> None:
     """The server is asked every 64 s, so its answers tell of a leap second long after it."""
-    simulated.add("time", Server, leap=leap)
+    simulated.add("time", NtpServer, leap=leap)
     simulated.settle()
     day_ns = 86_400 * SECOND_NS
     until_ns = -(WALL_NS + simulated.now_ns) % day_ns - max(0, by_ns)
     simulated.sim.clocks["time"].offset_ns = until_ns - 306 * SECOND_NS
-    simulated.add("client", Client, servers=["time"], steers=True, poll_max=64 * SECOND_NS)
+    simulated.add("client", NtpClient, servers=["time"], steers=True, poll_max=64 * SECOND_NS)
     simulated.run(305.0)
     clock, machine = simulated.kernel("client").clock, simulated.kernel("time").clock
     leap_ns = (machine.clocks()[1] // day_ns + 1) * day_ns - max(0, by_ns)
@@ -206,9 +206,9 @@ def test_no_clock_is_sure_of_a_wrong_time_when_a_leap_second_comes(simulated: Si
 def test_clients_that_ask_each_other_have_the_time_from_servers_alone(simulated: Simulated) -> None:
     """Else each takes the other's doubts into its own, and back; and without a server they would call that the time."""
     for name in ("t1", "t2"):
-        simulated.add(name, Server)
+        simulated.add(name, NtpServer)
     for name, other in (("a", "b"), ("b", "a")):
-        simulated.add(name, Client, servers=["t1", "t2", other], agree=1)
+        simulated.add(name, NtpClient, servers=["t1", "t2", other], agree=1)
     simulated.run(60.0)
     before_ns = status(simulated, "a").bound_ns
 
@@ -224,9 +224,9 @@ def test_clients_that_ask_each_other_have_the_time_from_servers_alone(simulated:
 
 
 def test_who_has_the_time_from_here_is_no_server_of_a_majority(simulated: Simulated) -> None:
-    simulated.add("time", Server)
+    simulated.add("time", NtpServer)
     for name, other in (("a", "b"), ("b", "a")):
-        simulated.add(name, Client, servers=["time", other])
+        simulated.add(name, NtpClient, servers=["time", other])
 
     simulated.run(10.0)
 
@@ -234,9 +234,9 @@ def test_who_has_the_time_from_here_is_no_server_of_a_majority(simulated: Simula
 
 
 def test_a_ring_of_clients_without_a_server_counts_itself_out(simulated: Simulated) -> None:
-    simulated.add("time", Server)
+    simulated.add("time", NtpServer)
     for name, other in (("a", "b"), ("b", "c"), ("c", "a")):
-        simulated.add(name, Client, servers=["time", other], agree=1)
+        simulated.add(name, NtpClient, servers=["time", other], agree=1)
     simulated.run(60.0)
 
     simulated.kill("time", stay=True)
@@ -248,9 +248,9 @@ def test_a_ring_of_clients_without_a_server_counts_itself_out(simulated: Simulat
 
 
 def test_two_servers_that_contradict_each_other_are_named(simulated: Simulated) -> None:
-    simulated.add("right", Server)
-    simulated.add("ahead", Server, offset=3_600 * SECOND_NS)
-    simulated.add("client", Client, servers=["right", "ahead"])
+    simulated.add("right", NtpServer)
+    simulated.add("ahead", NtpServer, offset=3_600 * SECOND_NS)
+    simulated.add("client", NtpClient, servers=["right", "ahead"])
 
     simulated.run(5.0)
 
@@ -275,7 +275,7 @@ def test_two_servers_that_contradict_each_other_are_named(simulated: Simulated) 
     ],
 )
 def test_other_programs_are_asked_rarely(simulated: Simulated, host: str, given: dict[str, Any], poll_s: float) -> None:
-    simulated.add("client", Client, hosts=(host,), **given)
+    simulated.add("client", NtpClient, hosts=(host,), **given)
     simulated.run(1.0)
 
     assert status(simulated).sources[0].poll_s == poll_s
@@ -291,9 +291,9 @@ def test_a_stratum_that_no_server_has_is_named_with_its_place(stratum: int) -> N
 
 def test_a_server_that_never_answers_does_no_harm(simulated: Simulated) -> None:
     for name in ("time1", "time2", "ghost"):
-        simulated.add(name, Server)
+        simulated.add(name, NtpServer)
     simulated.kill("ghost", stay=True)
-    simulated.add("client", Client, servers=["time1", "time2", "ghost"])
+    simulated.add("client", NtpClient, servers=["time1", "time2", "ghost"])
 
     simulated.run(1_300.0)
 
@@ -302,9 +302,9 @@ def test_a_server_that_never_answers_does_no_harm(simulated: Simulated) -> None:
 
 
 def test_timestamps_of_several_processes_are_in_the_order_in_which_they_were_given(simulated: Simulated) -> None:
-    simulated.add("time", Server)
+    simulated.add("time", NtpServer)
     for name in ("one", "two"):
-        simulated.add(f"clock-{name}", Client, servers=["time"], steers=True, process=name)
+        simulated.add(f"clock-{name}", NtpClient, servers=["time"], steers=True, process=name)
         simulated.add(name, Stamper, process=name)
 
     given = [simulated.ask(name, Stamp()) for name in ("one", "two") * 20]

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from nodes.ntp.messages import Request, Response
-from nodes.ntp.packet import EPOCH_S, ERA_S, Malformed, code, decode, encode, from_ns, identity, letters, to_ns
+from nodes.ntp.packet import EPOCH_S, ERA_S, BadNtpPacket, code, decode, encode, from_ns, identity, letters, to_ns
 
 SECOND_NS = 1_000_000_000
 
@@ -79,7 +79,7 @@ def test_a_server_without_the_time_says_so() -> None:
     ],
 )
 def test_what_is_malformed_is_said_by_its_reason(packet: bytes, because: str) -> None:
-    with pytest.raises(Malformed, match=because):
+    with pytest.raises(BadNtpPacket, match=because):
         decode(packet)
 
 
@@ -93,7 +93,7 @@ def test_whatever_is_done_to_a_packet_it_is_understood_or_malformed() -> None:
             del packet[rng.randrange(len(packet)) :]
         try:
             assert len(encode(decode(bytes(packet)))) == 48
-        except Malformed:
+        except BadNtpPacket:
             continue
 
 

@@ -10,7 +10,7 @@ from collections import defaultdict
 from random import Random
 from typing import Any, NamedTuple
 
-from nodes.paxos.acceptor import Acceptor, Memory
+from nodes.paxos.acceptor import Acceptor, AcceptorState
 from nodes.paxos.ballots import ZERO
 from nodes.paxos.decree import Accept, Accepted, Chosen, Preempted, Prepare, Promise, Proposal, WhatAccepted
 from nodes.paxos.learner import Learner
@@ -56,7 +56,7 @@ class Council:
         """Somebody comes up with what is on his disk."""
         self.timers.pop(name, None)
         if name in ACCEPTORS:
-            self.cores[name] = Acceptor([LEARNER], self.disks.get(name, Memory()))
+            self.cores[name] = Acceptor([LEARNER], self.disks.get(name, AcceptorState()))
         elif name in PROPOSERS:
             self.cores[name] = Proposer(name, self.quorums, PATIENCE_NS, self.rng, self.disks.get(name, ZERO))
         else:

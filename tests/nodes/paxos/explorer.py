@@ -35,7 +35,7 @@ from collections.abc import Callable, Hashable, Iterator
 from random import Random
 from typing import Any, NamedTuple, TypeAlias
 
-from nodes.paxos.acceptor import Acceptor, Memory
+from nodes.paxos.acceptor import Acceptor, AcceptorState
 from nodes.paxos.ballots import ZERO
 from nodes.paxos.decree import Accept, Accepted, Preempted, Prepare, Promise, Proposal
 from nodes.paxos.proposer import Proposer
@@ -153,7 +153,7 @@ class Cores:
     def _started(self, name: str, saved: Any) -> Any:
         if name in PROPOSERS:
             return Proposer(name, self._quorums, 1, DICE, saved or ZERO)
-        return Acceptor((LEARNER,), saved or Memory())
+        return Acceptor((LEARNER,), saved or AcceptorState())
 
     def _number(self, role: Role) -> int:
         fields = sorted((name, value) for name, value in vars(role.core).items() if name not in SAME | SILENT)

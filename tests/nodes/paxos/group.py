@@ -15,14 +15,14 @@ import msgspec
 
 from nodes.paxos.ballots import ZERO, Ballot
 from nodes.paxos.configs import Config, Configs, decode_quorums
-from nodes.paxos.core import MultiPaxos, Save, Sent, Settings
+from nodes.paxos.core import MultiPaxos, PaxosSave, PaxosSettings, Sent
 from nodes.paxos.messages import NO_OP, PValue
 from nodes.paxos.quorums import Quorums, majority
 from nodes.paxos.slots import Slots
 from zactor.message import Message
 
 MS = 1_000_000
-DEFAULTS = Settings()
+DEFAULTS = PaxosSettings()
 
 
 class Disk(msgspec.Struct, eq=False):
@@ -34,7 +34,7 @@ class Disk(msgspec.Struct, eq=False):
     configs: tuple[Config, ...] = ()
     accepted: dict[int, PValue] = msgspec.field(default_factory=dict)
 
-    def take(self, save: Save) -> None:
+    def take(self, save: PaxosSave) -> None:
         assert save.promised >= self.promised, "a promise is taken back"
         self.promised, self.chosen = save.promised, max(self.chosen, save.chosen)
         for each in save.accepted:
@@ -55,7 +55,7 @@ class Peer(msgspec.Struct, eq=False):
     applied: list[bytes] = msgspec.field(default_factory=list)
     answered: dict[int, int] = msgspec.field(default_factory=dict)
     refused: list[int] = msgspec.field(default_factory=list)
-    saves: list[tuple[Save, list[Sent]]] = msgspec.field(default_factory=list)
+    saves: list[tuple[PaxosSave, list[Sent]]] = msgspec.field(default_factory=list)
 
 
 class Group:
@@ -68,7 +68,7 @@ class Group:
         self,
         count: int = 3,
         seed: int = 0,
-        settings: Settings = DEFAULTS,
+        settings: PaxosSettings = DEFAULTS,
         quorums: Quorums | None = None,
         replicas: int = 0,
     ) -> None:
@@ -306,7 +306,7 @@ class Group:
                 self.configs.update({each.first_slot: each.quorums for each in peer.core.configs.known})
         return self.configs[max(first for first in self.configs if first <= slot)]
 
-    def _take(self, peer: Peer, save: Save) -> None:
+    def _take(self, peer: Peer, save: PaxosSave) -> None:
         peer.disk.take(save)
         if not peer.is_acceptor:
             return

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from nodes.paxos.actor import Peer
+from nodes.paxos.actor import PaxosPeer
 from nodes.paxos.ballots import ZERO, Ballot
 from tests.nodes.raft import peers
 
@@ -10,7 +10,7 @@ from tests.nodes.raft import peers
 class Peers(peers.Peers):
     """The group, and a user."""
 
-    kind = Peer
+    kind = PaxosPeer
 
     def term(self, name: str) -> Ballot:
         """The ballot in which it takes part."""

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from nodes.paxos.core import MultiPaxos
-from nodes.paxos.leader import Leadership
+from nodes.paxos.leader import PaxosLeadership
 from nodes.paxos.messages import PValue
 from nodes.paxos.quorums import Quorums, flexible
 from nodes.paxos.scout import Scout
@@ -129,8 +129,13 @@ def test_a_mistake_is_found(kind: type, name: str, wrong: Any, monkeypatch: pyte
 @pytest.mark.parametrize(
     ("owner", "function", "before", "after"),
     [
-        (Leadership, "begin", "if self.end is None and decode_quorums(adopted[slot].value) is not None:", "if False:"),
-        (Leadership, "propose", " or self.last == self.end", ""),
+        (
+            PaxosLeadership,
+            "begin",
+            "if self.end is None and decode_quorums(adopted[slot].value) is not None:",
+            "if False:",
+        ),
+        (PaxosLeadership, "propose", " or self.last == self.end", ""),
         (MultiPaxos, "follow_config", "self._stand(because=", "self.lead(self.slots.promised, {}) or dict(because="),
         (MultiPaxos, "_heed", "if ballot < self.slots.promised:", "if False:"),
         (MultiPaxos, "_on_prepare", " or message.first_slot <= slots.collected", ""),

@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from nodes.paxos.acceptor import Acceptor, Memory
+from nodes.paxos.acceptor import Acceptor, AcceptorState
 from nodes.paxos.ballots import ZERO, Ballot
 from nodes.paxos.decree import Accept, Accepted, Chosen, Preempted, Prepare, Promise, Proposal, WhatAccepted
 from nodes.paxos.learner import Learner
@@ -21,7 +21,7 @@ TEA, COFFEE = Proposal(LOW, "tea"), Proposal(MIDDLE, "coffee")
 
 
 def acceptor(promised: Ballot = ZERO, accepted: Proposal | None = None) -> Acceptor:
-    return Acceptor([LEARNER], Memory(promised, accepted))
+    return Acceptor([LEARNER], AcceptorState(promised, accepted))
 
 
 def proposer(ballot: Ballot = ZERO) -> Proposer:
@@ -67,7 +67,7 @@ def test_section_2_1_nobody_learns_a_value_that_is_not_chosen() -> None:
 # --- 2.2 Choosing a value
 def test_section_2_2_p1_an_acceptor_accepts_the_first_proposal_that_it_receives() -> None:
     assert acceptor().on_accept("p0", Accept(proposal=TEA)) == [
-        Save(Memory(LOW, TEA)),
+        Save(AcceptorState(LOW, TEA)),
         Send(LEARNER, Accepted(proposal=TEA)),
     ]
 
@@ -160,7 +160,7 @@ def test_section_2_2_phase_1a_a_proposer_asks_for_promises_in_a_ballot_that_it_n
 
 def test_section_2_2_phase_1b_an_acceptor_promises_and_says_what_it_has_accepted() -> None:
     assert acceptor(promised=LOW, accepted=TEA).on_prepare("p1", Prepare(ballot=MIDDLE)) == [
-        Save(Memory(MIDDLE, TEA)),
+        Save(AcceptorState(MIDDLE, TEA)),
         Send("p1", Promise(ballot=MIDDLE, accepted=TEA)),
     ]
 
@@ -284,7 +284,7 @@ def test_section_2_5_whatever_an_acceptor_promises_or_accepts_is_saved_before_an
     ):
         assert isinstance(first, Save)
         assert sent(rest)
-    assert first == Save(Memory(MIDDLE, TEA))
+    assert first == Save(AcceptorState(MIDDLE, TEA))
 
 
 def test_section_2_5_a_proposer_saves_its_ballot_before_it_uses_it() -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from nodes.paxos.ballots import Ballot
 from nodes.paxos.configs import ALPHA, Config, Configs
-from nodes.paxos.core import MultiPaxos, Sent, Settings
+from nodes.paxos.core import MultiPaxos, PaxosSettings, Sent
 from nodes.paxos.messages import (
     NO_OP,
     AcceptSlots,
@@ -32,7 +32,7 @@ LATER_NS = 10**9
 def acceptor(accepted: Sequence[PValue] = (), promised: Ballot = LOW, collected: int = 0) -> MultiPaxos:
     """p0, which nobody has told anything for long."""
     slots = Slots(promised, collected=collected, accepted=accepted)
-    return MultiPaxos("p0", "p0", NAMES, Configs([Config(1, majority(NAMES))]), slots, Settings(), Random(0), 0)
+    return MultiPaxos("p0", "p0", NAMES, Configs([Config(1, majority(NAMES))]), slots, PaxosSettings(), Random(0), 0)
 
 
 def after_save(paxos: MultiPaxos) -> tuple[list[Sent], list[Sent]]:

@@ -10,9 +10,9 @@ import pytest
 
 from nodes.paxos import storage as storage_module
 from nodes.paxos.ballots import ZERO, Ballot
-from nodes.paxos.core import Save
+from nodes.paxos.core import PaxosSave
 from nodes.paxos.messages import PValue
-from nodes.paxos.storage import Recovered, Storage
+from nodes.paxos.storage import PaxosDiskState, PaxosStorage
 from tests.nodes.raft.disks import Crash, StepDisk, run
 from zactor.errors import Corrupt, DiskFull, UserError
 from zactor.message import decoder, encode
@@ -40,8 +40,8 @@ class Peer:
         self.history = [State()]
         self.kept = self.chosen = 0
         self.accepted: dict[int, PValue] = {}  # behind the snapshot
-        self.storage = Storage(self.disk, MACHINE)
-        self.found: Recovered | None = None
+        self.storage = PaxosStorage(self.disk, MACHINE)
+        self.found: PaxosDiskState | None = None
 
     @property
     def state(self) -> State:
@@ -55,7 +55,7 @@ class Peer:
             for part in parts:
                 values.update(_decode(part))
 
-        self.storage = Storage(self.disk, MACHINE)
+        self.storage = PaxosStorage(self.disk, MACHINE)
         self.found = await self.storage.recover(restore)
         if self.found is None:
             await self.storage.begin()
@@ -82,15 +82,15 @@ class Peer:
             self.accepted[slot] = PValue(slot, ballot, value)
         self.chosen = max(self.chosen, chosen)
         accepted = tuple([PValue(slot, ballot, value) for slot, value in values.items()])
-        self.storage.save(Save(0, ballot, self.chosen, accepted))
+        self.storage.save(PaxosSave(0, ballot, self.chosen, accepted))
 
     async def sync(self) -> None:
         await self.disk.synced()
         self.kept = len(self.history) - 1
 
-    def _tail(self, index: int) -> Save:
+    def _tail(self, index: int) -> PaxosSave:
         self.accepted = {slot: each for slot, each in self.accepted.items() if slot > index}
-        return Save(0, self.state.promised, self.chosen, tuple(self.accepted.values()))
+        return PaxosSave(0, self.state.promised, self.chosen, tuple(self.accepted.values()))
 
     async def snapshot(self, index: int) -> None:
         """Let one of its own take the place of all up to that slot, which is chosen."""
@@ -291,4 +291,4 @@ def test_quorums_of_another_size_are_refused() -> None:
     peer = begun()
 
     with pytest.raises(UserError, match="began with 0 and 0"):
-        run(Storage(peer.disk, MACHINE, (3, 1)).recover(lambda _: None))
+        run(PaxosStorage(peer.disk, MACHINE, (3, 1)).recover(lambda _: None))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from nodes.ptp.actor import Clock
+from nodes.ptp.actor import PtpClock
 from zactor.clocks.status import Status
 from zactor.sim.heap import WALL_NS
 from zactor.testing import Simulated
@@ -16,7 +16,7 @@ NAMES = ("a", "b", "c")
 def stage(simulated: Simulated) -> Simulated:
     for name in NAMES:
         simulated.add(
-            name, Clock, peers=[each for each in NAMES if each != name], priority2=NAMES.index(name), steers=True
+            name, PtpClock, peers=[each for each in NAMES if each != name], priority2=NAMES.index(name), steers=True
         )
     simulated.settle()
     for index, name in enumerate(NAMES[1:]):
@@ -77,8 +77,8 @@ def test_whoever_asks_is_told_how_a_clock_fares_also_while_its_master_is_new(sta
 
 
 def test_a_pi_servo_follows_the_master_too(simulated: Simulated) -> None:
-    simulated.add("a", Clock, peers=["b"], priority1=1)
-    simulated.add("b", Clock, peers=["a"], steers=True, servo="pi")
+    simulated.add("a", PtpClock, peers=["b"], priority1=1)
+    simulated.add("b", PtpClock, peers=["a"], steers=True, servo="pi")
     simulated.settle()
     simulated.sim.clocks["b"].drift(simulated.now_ns, 20_000)
 
@@ -90,7 +90,7 @@ def test_a_pi_servo_follows_the_master_too(simulated: Simulated) -> None:
 
 def test_packets_do_as_well_as_messages(simulated: Simulated) -> None:
     for name in NAMES:
-        simulated.add(name, Clock, interface="lan", priority1=NAMES.index(name), steers=True)
+        simulated.add(name, PtpClock, interface="lan", priority1=NAMES.index(name), steers=True)
     simulated.settle()
     for index, name in enumerate(NAMES[1:]):
         simulated.sim.clocks[name].offset_ns = (index + 1) * 10**9

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from nodes.ptp.announce import Defaults
-from nodes.ptp.delay import Measured
+from nodes.ptp.delay import DelayMeasurement
 from nodes.ptp.messages import Announce, DelayReq, DelayResp, FollowUp, PortIdentity, Sync
 from nodes.ptp.ordinary_clock import DELAY, RECEIPT, OrdinaryClock
 from nodes.ptp.port import TABLE, Event, State, following
@@ -209,7 +209,7 @@ def test_11_3_an_exchange_has_four_times() -> None:
         DelayResp(source=BETTER, sequence=number, requester=ME, received_ns=5_320, correction_ns=20), "a", 0
     )
 
-    assert isinstance(measured, Measured)
+    assert isinstance(measured, DelayMeasurement)
     assert measured.exchange == (1_300, 5_300, 5_010, 1_100)
 
 
@@ -257,7 +257,7 @@ def test_an_actor_is_asked_some_times_and_the_shortest_ways_count() -> None:
             found.on_left(sent.message, 1_000)
             number = sent.message.sequence
 
-    assert isinstance(done, Measured)
+    assert isinstance(done, DelayMeasurement)
     assert done.exchange.delay_ns == pytest.approx(20 + 10, abs=1)
     assert done.exchange.offset_ns == pytest.approx(5, abs=1)
 
@@ -312,7 +312,7 @@ def test_7_4_2_one_way_that_takes_longer_can_be_told() -> None:
 
     measured = found.on_delay_resp(DelayResp(source=BETTER, sequence=number, requester=ME, received_ns=1_500), "a", 0)
 
-    assert isinstance(measured, Measured)
+    assert isinstance(measured, DelayMeasurement)
     assert measured.exchange.offset_ns == 1_000
 
 

@@ -11,10 +11,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from nodes.ptp.announce import Defaults
-from nodes.ptp.delay import Measured
+from nodes.ptp.delay import DelayMeasurement
 from nodes.ptp.messages import Announce, DelayReq, DelayResp, FollowUp, PortIdentity, PtpMessage, Sync
 from nodes.ptp.ordinary_clock import DELAY, OrdinaryClock
-from nodes.ptp.packet import PTP_TIMESCALE, UTC_OFFSET_VALID, Foreign, Malformed, decode, encode
+from nodes.ptp.packet import PTP_TIMESCALE, UTC_OFFSET_VALID, BadPtpPacket, Foreign, decode, encode
 from zactor.sansio.effects import Effect, Send
 
 CAPTURED = [
@@ -36,7 +36,7 @@ MESSAGES: tuple[PtpMessage, ...] = (
 )
 
 
-def told(clock: OrdinaryClock, message: PtpMessage, now_ns: int) -> list[Effect] | Measured:
+def told(clock: OrdinaryClock, message: PtpMessage, now_ns: int) -> list[Effect] | DelayMeasurement:
     """Give a message to a clock."""
     match message:
         case Announce():
@@ -61,7 +61,7 @@ def test_a_conversation_with_ptp4l_ends_with_its_time() -> None:
     (first,) = next(decode(packet) for _, source, packet in CAPTURED if source == "ours")
     clock = OrdinaryClock(Defaults(OURS, priority1=200), ["all"], lambda: (first.sequence - 1) / 65536)
     clock.start()
-    found: list[Measured] = []
+    found: list[DelayMeasurement] = []
     for time_ns, _, packet in CAPTURED[:-1]:
         (message,) = decode(packet)
         if isinstance(message, DelayReq):
@@ -72,7 +72,7 @@ def test_a_conversation_with_ptp4l_ends_with_its_time() -> None:
             clock.on_left(sent.message, time_ns)
             continue
         done = told(clock, message, time_ns)
-        if isinstance(done, Measured):
+        if isinstance(done, DelayMeasurement):
             found.append(done)
             clock.on_calibrated()
 
@@ -140,7 +140,7 @@ def _changed(at: int, value: int, message: PtpMessage = MESSAGES[2]) -> bytes:
     ],
 )
 def test_what_is_malformed_is_named(packet: bytes, because: str) -> None:
-    with pytest.raises(Malformed, match=because):
+    with pytest.raises(BadPtpPacket, match=because):
         decode(packet)
 
 
@@ -182,7 +182,7 @@ def test_no_mutated_packet_does_harm(packet: bytes, data: Any) -> None:
     clock.start()
     try:
         messages = decode(bytes(changed))
-    except (Malformed, Foreign):
+    except (BadPtpPacket, Foreign):
         return
     for message in messages:
         for now_ns in range(3):

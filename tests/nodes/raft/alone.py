@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from random import Random
 
-from nodes.raft.core import HardState, Raft, Sent, Settings
-from nodes.raft.log import Log
+from nodes.raft.core import HardState, Raft, RaftSettings, Sent
+from nodes.raft.log import RaftLog
 from nodes.raft.members import Members
 from nodes.raft.messages import LogEntry, Vote
 from tests.nodes.raft.group import entry
 from zactor.message import Message
 
-SETTINGS = Settings()
+SETTINGS = RaftSettings()
 LONG_NS = 10 * SETTINGS.election_timeout_ns
 
 
@@ -28,7 +28,7 @@ class Alone:
         self.now_ns = 0
         self.applied: list[LogEntry] = []
         self.snapshots: list[str] = []
-        log = Log(Members(names), entries=[entry(each, b"%d" % index) for index, each in enumerate(terms, 1)])
+        log = RaftLog(Members(names), entries=[entry(each, b"%d" % index) for index, each in enumerate(terms, 1)])
         self.core = Raft("p0", log, self.hard_state, SETTINGS, Random(0), 0)
 
     @property

@@ -35,7 +35,7 @@ from typing import NamedTuple, TypeAlias
 import msgspec
 
 from nodes.raft.core import HardState, Raft, Sent
-from nodes.raft.messages import Kind, LogEntry, Vote
+from nodes.raft.messages import EntryType, LogEntry, Vote
 from tests.nodes.raft.frozen import (
     BEAT_NS,
     LATE_NS,
@@ -243,7 +243,7 @@ class Explorer:
     def _begin(self) -> None:
         scope = self.scope
         peers = [
-            self._peer(started(name, saved, tuple(LogEntry(term, Kind.EMPTY, b"") for term in log)))
+            self._peer(started(name, saved, tuple(LogEntry(term, EntryType.EMPTY, b"") for term in log)))
             for name, saved, log in zip(NAMES, scope.saved, scope.logs, strict=True)
         ]
         past = Past((3,) * (scope.term_max + 1), (), scope.commands, scope.kills, scope.transfers, scope.reads)

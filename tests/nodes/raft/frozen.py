@@ -14,15 +14,15 @@ from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
 
-from nodes.raft.core import HardState, Raft, Ready, Save, Sent, Settings
-from nodes.raft.log import Log
+from nodes.raft.core import HardState, Raft, RaftReady, RaftSave, RaftSettings, Sent
+from nodes.raft.log import RaftLog
 from nodes.raft.members import Members
 from nodes.raft.messages import LogEntry
 from nodes.raft.progress import Progress
 
 NAMES = ("p0", "p1", "p2")
 MEMBERS = Members(NAMES)
-SETTINGS = Settings(append_size_max=-1)
+SETTINGS = RaftSettings(append_size_max=-1)
 """One entry in a message: so that a majority may have any part of a log."""
 
 BEAT_NS, TRANSFER_NS, CHECK_NS, LATE_NS = 1, 2, 3, 10**12
@@ -54,7 +54,7 @@ class Peer(NamedTuple):
     core: Frozen
     hard_state: HardState
     entries: tuple[LogEntry, ...]
-    saves: tuple[tuple[Save, tuple[Sent, ...]], ...]
+    saves: tuple[tuple[RaftSave, tuple[Sent, ...]], ...]
 
 
 # --- cores
@@ -99,14 +99,14 @@ _LEFT_OUT_OF: dict[str, list[tuple[str, Any]]] = {
     ],
     "Election": [("_because", "")],
     "Leadership": [(name, CLOCKS[name]) for name in ("_heartbeat_ns", "_transfer_ns", "_check_ns")],
-    "Log": [],
+    "RaftLog": [],
 }
 
 
 # --- peers
 def started(name: str, hard_state: HardState, entries: tuple[LogEntry, ...]) -> Peer:
     """A peer that has just come up with that disk."""
-    core = Raft(name, Log(MEMBERS, entries=entries), hard_state, SETTINGS, DICE, 0)
+    core = Raft(name, RaftLog(MEMBERS, entries=entries), hard_state, SETTINGS, DICE, 0)
     return Peer(freeze(core, core), hard_state, entries, ())
 
 
@@ -133,7 +133,7 @@ def synced(peer: Peer) -> tuple[Peer, tuple[Sent, ...]]:
     return _settled(core, hard_state, entries, tuple(rest), after)
 
 
-def taken(peer: Peer, save: Save) -> tuple[HardState, tuple[LogEntry, ...]]:
+def taken(peer: Peer, save: RaftSave) -> tuple[HardState, tuple[LogEntry, ...]]:
     """What is on the disk after a write."""
     hard_state = peer.hard_state if save.hard_state is None else save.hard_state
     assert hard_state.term >= peer.hard_state.term, "a term that was saved goes back"
@@ -145,10 +145,10 @@ def _settled(
     core: Raft,
     hard_state: HardState,
     entries: tuple[LogEntry, ...],
-    saves: tuple[tuple[Save, tuple[Sent, ...]], ...],
+    saves: tuple[tuple[RaftSave, tuple[Sent, ...]], ...],
     sent: tuple[Sent, ...],
 ) -> tuple[Peer, tuple[Sent, ...]]:
-    ready: Ready = core.ready()
+    ready: RaftReady = core.ready()
     for token, index in ready.reads:
         assert index >= token, f"a read is answered as of {index}, and {token} was committed when it was asked"
     sent += tuple(ready.send_now)
@@ -168,8 +168,8 @@ def _in_order(sent: list[Sent]) -> tuple[Sent, ...]:
 
 
 def _counted_from_one(
-    core: Raft, saves: tuple[tuple[Save, tuple[Sent, ...]], ...]
-) -> tuple[tuple[Save, tuple[Sent, ...]], ...]:
+    core: Raft, saves: tuple[tuple[RaftSave, tuple[Sent, ...]], ...]
+) -> tuple[tuple[RaftSave, tuple[Sent, ...]], ...]:
     """Call the oldest write under way the first, and let heartbeats have no other number than reads wait for."""
     before = core._number - len(saves)
     core._number = len(saves)
@@ -191,7 +191,7 @@ def renamed(frozen: Frozen, names: dict[str, str]) -> Frozen:
         return names.get(frozen, frozen)
     if isinstance(frozen, HardState):
         return HardState(frozen.term, names.get(frozen.voted_for, ""))
-    if isinstance(frozen, Save):
+    if isinstance(frozen, RaftSave):
         return msgspec.structs.replace(frozen, hard_state=renamed(frozen.hard_state, names))
     if isinstance(frozen, Peer):
         core, hard_state, entries, saves = (renamed(each, names) for each in frozen)

@@ -12,15 +12,15 @@ from typing import Any
 
 import msgspec
 
-from nodes.raft.core import HardState, Raft, Save, Sent, Settings
-from nodes.raft.log import Log
+from nodes.raft.core import HardState, Raft, RaftSave, RaftSettings, Sent
+from nodes.raft.log import RaftLog
 from nodes.raft.members import Members
-from nodes.raft.messages import Kind, LogEntry, SnapshotTaken
-from nodes.raft.recovery import Replay, Written
+from nodes.raft.messages import EntryType, LogEntry, SnapshotTaken
+from nodes.raft.recovery import LogRecovery, RaftRecord
 from zactor.message import Message
 
 MS = 1_000_000
-DEFAULTS = Settings()
+DEFAULTS = RaftSettings()
 
 
 class Disk(msgspec.Struct, eq=False):
@@ -31,9 +31,9 @@ class Disk(msgspec.Struct, eq=False):
     entries: list[LogEntry] = msgspec.field(default_factory=list)
     index: int = 0  # of the snapshot
     term: int = 0
-    records: list[Written | None] = msgspec.field(default_factory=list)
+    records: list[RaftRecord | None] = msgspec.field(default_factory=list)
 
-    def take(self, save: Save) -> None:
+    def take(self, save: RaftSave) -> None:
         if save.hard_state is not None:
             assert save.hard_state.term >= self.hard_state.term
             self.hard_state = save.hard_state
@@ -43,7 +43,7 @@ class Disk(msgspec.Struct, eq=False):
         entries = save.entries[first_index - save.first_index :]
         self.entries += entries
         previous_term = save.previous_term if first_index == save.first_index else self.term
-        self.records.append(Written(self.hard_state, first_index - 1, previous_term, entries))
+        self.records.append(RaftRecord(self.hard_state, first_index - 1, previous_term, entries))
 
     def begin_anew(self) -> None:
         """A journal that begins at the snapshot."""
@@ -65,10 +65,10 @@ class Disk(msgspec.Struct, eq=False):
         return True
 
     def _carry(self) -> None:
-        self.records.append(Written(self.hard_state, self.index, self.term, tuple(self.entries), is_carried=True))
+        self.records.append(RaftRecord(self.hard_state, self.index, self.term, tuple(self.entries), is_carried=True))
 
-    def _replay(self) -> Replay:
-        replay = Replay(self.index, self.term)
+    def _replay(self) -> LogRecovery:
+        replay = LogRecovery(self.index, self.term)
         for each in self.records:
             if each is None:
                 replay.lose()
@@ -88,14 +88,14 @@ class Peer(msgspec.Struct, eq=False):
     applied: list[LogEntry] = msgspec.field(default_factory=list)
     answered: dict[int, int] = msgspec.field(default_factory=dict)
     refused: list[int] = msgspec.field(default_factory=list)
-    saves: list[tuple[Save, list[Sent]]] = msgspec.field(default_factory=list)
+    saves: list[tuple[RaftSave, list[Sent]]] = msgspec.field(default_factory=list)
 
 
 class Group:
     """Peers in virtual time. `sync_ns`: how long a save takes; `delay_ns` gives how long a message does, or None."""
 
     def __init__(
-        self, count: int = 3, seed: int = 0, settings: Settings = DEFAULTS, voters: Sequence[str] = ()
+        self, count: int = 3, seed: int = 0, settings: RaftSettings = DEFAULTS, voters: Sequence[str] = ()
     ) -> None:
         self.rng = Random(seed)
         self.settings = settings
@@ -121,7 +121,7 @@ class Group:
         disk = peer.disk
         if not disk.records:
             disk.begin_anew()
-        log = Log(disk.members, disk.index, disk.term, disk.entries)
+        log = RaftLog(disk.members, disk.index, disk.term, disk.entries)
         peer.core = Raft(name, log, disk.hard_state, self.settings, Random(self.rng.getrandbits(32)), self.now_ns)
         peer.life += 1
         peer.applied = self.committed[: disk.index]
@@ -363,17 +363,17 @@ class Group:
                     assert same or not agree, f"log matching of {one.me} and {other.me} at {index}"
 
 
-def _only_state(save: Save, index: int) -> Save:
+def _only_state(save: RaftSave, index: int) -> RaftSave:
     """Of entries that a snapshot has replaced while they were being written, nothing is kept."""
-    return Save(save.number, save.hard_state, index + 1, (), save.previous_term)
+    return RaftSave(save.number, save.hard_state, index + 1, (), save.previous_term)
 
 
 def commands(entries: Sequence[LogEntry]) -> list[bytes]:
-    return [each.body for each in entries if each.kind is Kind.COMMAND]
+    return [each.body for each in entries if each.kind is EntryType.COMMAND]
 
 
 def entry(term: int, body: bytes = b"x") -> LogEntry:
-    return LogEntry(term, Kind.COMMAND, body)
+    return LogEntry(term, EntryType.COMMAND, body)
 
 
 # --- what tests do with a group

@@ -8,7 +8,7 @@ from typing import Any
 
 from zactor.errors import Refused
 from zactor.message import decoder, encode
-from zactor.replication.statemachine import Entry, Told
+from zactor.replication.statemachine import Entry, WatchAnswer
 
 _decode = decoder(tuple[bytes, ...])
 
@@ -21,7 +21,7 @@ class Ledger:
         self.times: list[int] = []
         self.due_ns = 0
         self._watches: dict[int, int] = {}
-        self._events: list[Told] = []
+        self._events: list[WatchAnswer] = []
 
     def apply(self, entries: Sequence[Entry]) -> list[bytes]:
         answers = []
@@ -37,7 +37,7 @@ class Ledger:
         for token, first in list(self._watches.items()):
             if len(self.items) > first:
                 del self._watches[token]
-                self._events.append(Told(token, encode(self.items[first:])))
+                self._events.append(WatchAnswer(token, encode(self.items[first:])))
         return answers
 
     def end_session(self, session: int) -> None:

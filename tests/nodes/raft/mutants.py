@@ -6,9 +6,9 @@ from contextlib import AbstractContextManager
 from typing import NamedTuple
 
 from nodes.raft.core import Raft
-from nodes.raft.election import Election
-from nodes.raft.leader import Leadership
-from nodes.raft.log import Log
+from nodes.raft.election import VoteTally
+from nodes.raft.leader import RaftLeadership
+from nodes.raft.log import RaftLog
 from tests.mistakes import mistaken
 
 
@@ -31,7 +31,7 @@ MUTANTS = {
     for mutant in (
         Mutant(
             "entries of earlier terms are committed by counting (5.4.2)",
-            Leadership,
+            RaftLeadership,
             "_advance_commit",
             " or raft.log.term(reached) != raft.term",
             "",
@@ -47,7 +47,7 @@ MUTANTS = {
         ),
         Mutant(
             "a candidate asks and counts its own vote before that is durable",
-            Election,
+            VoteTally,
             "begin",
             """if self.is_pre else raft.send_after
         for name in raft.members.all:
@@ -73,7 +73,7 @@ MUTANTS = {
         ),
         Mutant(
             "a leader's own log counts before it is durable",
-            Leadership,
+            RaftLeadership,
             "_match_index",
             "return self._raft.durable_index",
             "return self._raft.log.last_index",
@@ -97,7 +97,7 @@ MUTANTS = {
         ),
         Mutant(
             "a follower cuts its log without a conflict (PySyncObj)",
-            Log,
+            RaftLog,
             "merge",
             "            if known == each.term:\n                continue\n",
             "",
@@ -105,7 +105,7 @@ MUTANTS = {
         ),
         Mutant(
             "a heartbeat commits beyond what is known to agree",
-            Leadership,
+            RaftLeadership,
             "_beat",
             "min(raft.commit_index, progress.match_index)",
             "raft.commit_index",
@@ -121,7 +121,7 @@ MUTANTS = {
         ),
         Mutant(
             "whoever has a longer log gets a vote, whatever its term (5.4.1)",
-            Log,
+            RaftLog,
             "is_up_to_date",
             "(last_term, last_index) >= (self.last_term, self.last_index)",
             "last_index >= self.last_index",
@@ -137,7 +137,7 @@ MUTANTS = {
         ),
         Mutant(
             "what one peer has is committed",
-            Leadership,
+            RaftLeadership,
             "_advance_commit",
             "raft.members.agreed(self._match_index)",
             "max(map(self._match_index, raft.members.voters))",
@@ -145,7 +145,7 @@ MUTANTS = {
         ),
         Mutant(
             "an answer stands for all that was sent since",
-            Leadership,
+            RaftLeadership,
             "_on_appended",
             "if progress.appended(index):",
             "if progress.appended(self._raft.log.last_index):",
@@ -153,7 +153,7 @@ MUTANTS = {
         ),
         Mutant(
             "a read is answered by whoever led when it was last heard (6.4)",
-            Leadership,
+            RaftLeadership,
             "_beat",
             "self._barriers.append((self._round, ",
             "self._barriers.append((self._round - 1, ",
@@ -161,7 +161,7 @@ MUTANTS = {
         ),
         Mutant(
             "a read is answered as of what was known committed before the leader's own first entry was (6.4)",
-            Leadership,
+            RaftLeadership,
             "_confirm",
             "max(index, self._first_index)",
             "index",
@@ -169,7 +169,7 @@ MUTANTS = {
         ),
         Mutant(
             "a pre-vote counts as a vote (canonical/raft 196)",
-            Election,
+            VoteTally,
             "on_vote",
             "message.is_pre != self.is_pre or ",
             "",
@@ -177,7 +177,7 @@ MUTANTS = {
         ),
         Mutant(
             "members change before an entry of the leader's term is committed (Ongaro 2015)",
-            Leadership,
+            RaftLeadership,
             "change_members",
             "if not self._has_committed:",
             "if not self._first_index:",

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from nodes.raft.actor import Peer
-from nodes.raft.admin import Operator
+from nodes.raft.actor import RaftPeer
+from nodes.raft.admin import RaftAdmin
 from tests.nodes.raft.ledger import Ledger
 from zactor.actor import Actor, on
 from zactor.errors import Failure, Refused
@@ -54,11 +54,11 @@ class User(Actor):
     peers: Refs[Any]
 
     _client: SessionClient
-    _operator: Operator
+    _operator: RaftAdmin
 
     def on_start(self) -> None:
         self._client = SessionClient(self, self.peers, 20.0)
-        self._operator = Operator(self, self.peers)
+        self._operator = RaftAdmin(self, self.peers)
 
     @on(interleave=True)
     async def do(self, message: Do) -> bytes:
@@ -99,7 +99,7 @@ class User(Actor):
 class Peers:
     """The group, and a user. `stage` is virtual or simulated; `kind` is another order of the same log."""
 
-    kind: type[Actor] = Peer
+    kind: type[Actor] = RaftPeer
 
     def __init__(self, stage: Stage, count: int = 3, **settings: Any) -> None:
         self.stage = stage

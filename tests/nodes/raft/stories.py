@@ -6,10 +6,10 @@ from collections.abc import Iterable, Iterator
 from random import Random
 from typing import NamedTuple
 
-from nodes.raft.core import HardState, Save
+from nodes.raft.core import HardState, RaftSave
 from nodes.raft.members import Members
 from nodes.raft.messages import LogEntry
-from nodes.raft.storage import Recovered, Storage
+from nodes.raft.storage import RaftDiskState, RaftStorage
 from tests.nodes.raft.disks import StepDisk
 from tests.nodes.raft.group import entry
 from zactor.message import decoder, encode
@@ -35,15 +35,15 @@ class Peer:
         self.promised = 0
         self.committed = 0
         self.snapshot_index = 0
-        self.storage = Storage(self.disk, MACHINE)
-        self.recovered: Recovered | None = None
+        self.storage = RaftStorage(self.disk, MACHINE)
+        self.recovered: RaftDiskState | None = None
 
     @property
     def state(self) -> State:
         return self.history[-1]
 
     @property
-    def found(self) -> Recovered:
+    def found(self) -> RaftDiskState:
         assert self.recovered is not None
         return self.recovered
 
@@ -58,7 +58,7 @@ class Peer:
         def restore(given: Iterable[bytes]) -> None:
             parts.extend(given)
 
-        self.storage = Storage(self.disk, MACHINE)
+        self.storage = RaftStorage(self.disk, MACHINE)
         self.recovered = await self.storage.recover(restore)
         if self.recovered is None:
             await self.storage.begin(MEMBERS, HardState())
@@ -83,7 +83,7 @@ class Peer:
         for count in range(min(1, len(entries)), len(entries) + 1):
             # One that needs more than one record may be there in part.
             self.history.append(State(hard_state, log + entries[:count]))
-        self.storage.save(hard_state, Save(0, None, len(log) + 1, entries, self.term(len(log))))
+        self.storage.save(hard_state, RaftSave(0, None, len(log) + 1, entries, self.term(len(log))))
 
     async def sync(self) -> None:
         await self.disk.synced()

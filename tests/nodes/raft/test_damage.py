@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from nodes.raft.core import HardState, Raft
-from nodes.raft.log import Log
+from nodes.raft.log import RaftLog
 from nodes.raft.members import Members
 from nodes.raft.messages import AppendEntries, Heartbeat, HeartbeatReply, Rejected, RequestVote, TimeoutNow, Vote
 from tests.nodes.raft.group import DEFAULTS, MS, Group, commands, entry
@@ -22,7 +22,7 @@ MEMBERS = Members(("p0", "p1", "p2"))
 
 def owing(*entries_terms: int, term: int = 2, index: int = 5) -> Raft:
     """A peer that has entries of those terms, and once had one of that term at that index."""
-    log = Log(MEMBERS, entries=[entry(each) for each in entries_terms])
+    log = RaftLog(MEMBERS, entries=[entry(each) for each in entries_terms])
     return Raft("p0", log, HardState(3, "", term, index), DEFAULTS, Random(1), 0)
 
 

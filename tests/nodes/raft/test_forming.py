@@ -9,14 +9,14 @@ from nodes.raft.forming import (
     without_node,
 )
 from nodes.raft.members import Members
-from zactor.replication.identity import Here, genesis, has_formed, new_identity, node_of
+from zactor.replication.identity import PeerIdentity, genesis, has_formed, new_identity, node_of
 
 TOKENS = {"kv/0": 10, "kv/1": 11, "kv/2": 12}
 
 
 def test_a_group_forms_when_all_have_said_who_they_are() -> None:
-    assert genesis("kv/0", 10, {"kv/1": Here(11, {}), "kv/2": None}) is None
-    assert genesis("kv/0", 10, {"kv/1": Here(11, {}), "kv/2": Here(12, {})}) == TOKENS
+    assert genesis("kv/0", 10, {"kv/1": PeerIdentity(11, {}), "kv/2": None}) is None
+    assert genesis("kv/0", 10, {"kv/1": PeerIdentity(11, {}), "kv/2": PeerIdentity(12, {})}) == TOKENS
     assert first_members(TOKENS) == Members(("kv/0", "kv/1", "kv/2"))
 
 
@@ -25,15 +25,15 @@ def test_a_peer_alone_is_a_group() -> None:
 
 
 def test_a_peer_that_was_late_takes_the_list_of_those_who_have_written_it() -> None:
-    heard = {"kv/1": Here(11, TOKENS), "kv/2": None}
+    heard = {"kv/1": PeerIdentity(11, TOKENS), "kv/2": None}
     assert genesis("kv/0", 10, heard) == TOKENS
     assert has_formed(heard)
 
 
 def test_a_peer_with_another_token_has_lost_its_disk_and_a_new_one_was_never_there() -> None:
-    heard = {"kv/1": Here(11, TOKENS), "kv/2": Here(12, TOKENS)}
+    heard = {"kv/1": PeerIdentity(11, TOKENS), "kv/2": PeerIdentity(12, TOKENS)}
     assert genesis("kv/0", 99, heard) is None
-    assert genesis("kv/3", 13, {**heard, "kv/0": Here(10, TOKENS)}) is None
+    assert genesis("kv/3", 13, {**heard, "kv/0": PeerIdentity(10, TOKENS)}) is None
 
 
 def test_a_newcomer_is_a_learner_in_the_place_of_all_that_its_node_was() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from nodes.raft.core import HardState
 from nodes.raft.log import members_entry
 from nodes.raft.members import Members
-from nodes.raft.messages import Heartbeat, Kind, LogEntry
+from nodes.raft.messages import EntryType, Heartbeat, LogEntry
 from tests.nodes.raft.group import Group, commands
 
 
@@ -89,7 +89,7 @@ def test_a_joint_change_that_was_committed_is_ended_by_the_next_leader() -> None
     for name, peer in group.peers.items():
         group.kill(name)
         peer.disk.hard_state = HardState(1, "p0")
-        peer.disk.entries = [LogEntry(1, Kind.EMPTY, b""), members_entry(1, joint)]
+        peer.disk.entries = [LogEntry(1, EntryType.EMPTY, b""), members_entry(1, joint)]
     heard = Heartbeat(term=1, commit_index=2, round=1)  # the last thing that the leader did
     for name in ("p1", "p2", "p3"):
         group.start(name)

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from nodes.raft.admin import Operator
+from nodes.raft.admin import RaftAdmin
 from nodes.raft.members import NOT_NOW, Members
 from zactor import AsyncClient, Ref, Refused
 
@@ -14,7 +14,7 @@ from zactor import AsyncClient, Ref, Refused
 def test_a_node_is_added_in_its_turn() -> None:
     refusals = ["there is no such node", NOT_NOW, NOT_NOW]
 
-    class Busy(Operator):
+    class Busy(RaftAdmin):
         async def add(self, node: str) -> Members:
             if refusals:
                 raise Refused(refusals.pop(0))

@@ -11,9 +11,9 @@ from nodes.raft.core import HardState
 from nodes.raft.messages import (
     Appended,
     AppendEntries,
+    EntryType,
     Heartbeat,
     HeartbeatReply,
-    Kind,
     LogEntry,
     Rejected,
     RequestVote,
@@ -214,7 +214,7 @@ def test_5_3_a_leader_sends_a_command_to_all_in_parallel() -> None:
     assert peer.core.propose(b"some") == 2
     sent = peer.says()
 
-    new = LogEntry(1, Kind.COMMAND, b"some")
+    new = LogEntry(1, EntryType.COMMAND, b"some")
     wanted = AppendEntries(term=1, previous_index=1, previous_term=1, commit_index=1, entries=(new,))
     assert sent == [("p1", wanted), ("p2", wanted)]
     assert peer.core.log.slice(2, 2) == (new,)

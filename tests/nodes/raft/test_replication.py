@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from nodes.raft.core import Settings
+from nodes.raft.core import RaftSettings
 from nodes.raft.messages import Appended, AppendEntries, HeartbeatReply, Rejected
-from nodes.raft.progress import INFLIGHT_MAX, State
+from nodes.raft.progress import INFLIGHT_MAX, ProgressState
 from tests.nodes.raft.alone import Alone
 from tests.nodes.raft.group import MS, Group, commands, entry, isolate
 
@@ -170,7 +170,7 @@ def test_a_follower_that_is_away_costs_no_memory_on_the_way() -> None:
     assert len(commands(group.committed)) >= 990
     group.delay_ns = lambda _source, _target: 50_000
     group.run(1_000)
-    assert progress(group, leader, other).state is State.REPLICATE
+    assert progress(group, leader, other).state is ProgressState.REPLICATE
     assert group.core(other).log.last_index == group.core(leader).log.last_index
 
 
@@ -192,7 +192,7 @@ def test_a_peer_whose_window_is_full_gets_a_snapshot_when_what_it_lacks_is_compa
 
 
 def test_what_is_not_committed_is_bounded() -> None:
-    group = Group(3, settings=Settings(uncommitted_size_max=1_000))
+    group = Group(3, settings=RaftSettings(uncommitted_size_max=1_000))
     leader = group.leader()
     isolate(group, leader)
     taken = [group.propose(leader, bytes(300)) for _ in range(5)]

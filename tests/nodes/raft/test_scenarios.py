@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from nodes.raft.messages import AppendEntries, Kind, Rejected, Vote
+from nodes.raft.messages import AppendEntries, EntryType, Rejected, Vote
 from tests.nodes.raft.group import (
     MS,
     Group,
@@ -425,5 +425,5 @@ def test_a_leader_begins_with_one_empty_entry_and_no_other() -> None:
     leader = group.leader()
     group.run(1_000)
 
-    assert [each.kind for each in group.core(leader).log.slice(1, 9)] == [Kind.EMPTY]
+    assert [each.kind for each in group.core(leader).log.slice(1, 9)] == [EntryType.EMPTY]
     assert len([message for _, _, message in group.sent if isinstance(message, Vote)]) <= 8

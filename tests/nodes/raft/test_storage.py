@@ -9,7 +9,7 @@ import pytest
 
 from nodes.raft import storage as storage_module
 from nodes.raft.core import HardState
-from nodes.raft.storage import Storage
+from nodes.raft.storage import RaftStorage
 from tests.nodes.raft.disks import Crash, StepDisk, run
 from tests.nodes.raft.group import entry
 from tests.nodes.raft.stories import MEMBERS, Peer, State, happen
@@ -238,7 +238,7 @@ def test_the_state_of_another_machine_is_refused() -> None:
     peer = begun()
 
     with pytest.raises(Corrupt, match=r"is of the machine test\.ledger, this peer hosts other\.one"):
-        run(Storage(peer.disk, "other.one").recover(lambda _: None))
+        run(RaftStorage(peer.disk, "other.one").recover(lambda _: None))
 
 
 @pytest.fixture(autouse=True)

@@ -10,11 +10,11 @@ from collections.abc import Callable
 
 import pytest
 
-from nodes.raft.core import HardState, Settings
+from nodes.raft.core import HardState, RaftSettings
 from nodes.raft.log import members_entry
 from nodes.raft.members import Members
 from nodes.raft.messages import Appended, AppendEntries, Heartbeat, RequestVote, TimeoutNow, Vote
-from nodes.raft.progress import State
+from nodes.raft.progress import ProgressState
 from tests.nodes.raft.alone import LONG_NS, SETTINGS, Alone
 from tests.nodes.raft.group import MS, Group, agree, all_agree, applied_by, commands, entry, followers, isolate
 from tests.nodes.raft.mutants import broken
@@ -209,7 +209,7 @@ def test_10_2_1_a_promise_of_an_earlier_term_is_none_in_this() -> None:
 # --- what PySyncObj does wrong
 def elections_among_peers_that_die(seed: int) -> Group:
     """Elections all the time, while who has just voted is killed and started again."""
-    group = Group(3, seed, Settings(heartbeat_ns=1 * MS, election_timeout_ns=4 * MS))
+    group = Group(3, seed, RaftSettings(heartbeat_ns=1 * MS, election_timeout_ns=4 * MS))
     chance = group.rng
     group.delay_ns = lambda _source, _target: chance.randrange(10_000, 3 * MS)
     for _ in range(200):
@@ -501,11 +501,11 @@ def test_a_leader_finds_out_what_each_peer_lacks_before_it_sends_without_waiting
     peer.leads()
     leadership = peer.core.leadership
     assert leadership is not None
-    assert {each.state for each in leadership.progress.values()} == {State.PROBE}
+    assert {each.state for each in leadership.progress.values()} == {ProgressState.PROBE}
     for _ in range(5):
         peer.core.propose(b"x")
         assert not [message for _, message in peer.says() if isinstance(message, AppendEntries)]
     peer.hears("p1", Appended(term=2, index=3))
 
-    assert leadership.progress["p1"].state is State.REPLICATE
+    assert leadership.progress["p1"].state is ProgressState.REPLICATE
     peer.waits(LONG_NS)

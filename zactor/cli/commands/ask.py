@@ -10,7 +10,7 @@ from typing import Annotated, TypeVar
 
 import typer
 
-from zactor.cli.asking import Asking
+from zactor.cli.asking import NodeAsker
 from zactor.cli.client import TopologyClient, connect
 from zactor.cli.common import (
     DirOption,
@@ -61,7 +61,7 @@ def ask(
     timeout_s = seconds(timeout)
 
     answer = _with_client(
-        topology, folder, lambda client: Asking(client, node, timeout_s).ask(message, fields or [], body)
+        topology, folder, lambda client: NodeAsker(client, node, timeout_s).ask(message, fields or [], body)
     )
     if answer.text is not None and not as_json:
         typer.echo(answer.text)
@@ -81,4 +81,4 @@ def send(
 ) -> None:
     """Tell a node something, and return when its process has it."""
     timeout_s = seconds(timeout)
-    _with_client(topology, folder, lambda client: Asking(client, node, timeout_s).send(message, fields or [], body))
+    _with_client(topology, folder, lambda client: NodeAsker(client, node, timeout_s).send(message, fields or [], body))

@@ -33,7 +33,7 @@ from zactor.launchers.processes import StartFailed
 from zactor.plugins.apart import quietly
 from zactor.sim import runner
 from zactor.topology.model import Topology
-from zactor.trials.chaos import Found, Say, Trial, on_a_copy
+from zactor.trials.chaos import ChaosResult, ChaosTrial, Say, on_a_copy
 
 app = typer.Typer()
 
@@ -89,9 +89,9 @@ def _show(line: str) -> None:
     sys.stdout.flush()
 
 
-async def _run(topology: Topology, home: Home, run: str, tell: Say) -> Found:
+async def _run(topology: Topology, home: Home, run: str, tell: Say) -> ChaosResult:
     """The trial; the first Ctrl-C or SIGTERM ends it in order, another one at once."""
-    trial = Trial(topology, home, run, tell)
+    trial = ChaosTrial(topology, home, run, tell)
     running = asyncio.current_task()
     assert running is not None
     caught: list[int] = []
@@ -107,7 +107,7 @@ async def _run(topology: Topology, home: Home, run: str, tell: Say) -> Found:
     return await trial.run()
 
 
-def _sum_up(topology: Topology, found: Found, folder: Path) -> None:
+def _sum_up(topology: Topology, found: ChaosResult, folder: Path) -> None:
     faults = ", ".join(f"{count} {name}" for name, count in found.faults.items()) or "no faults"
     counts = f"{found.operations} operations, {found.in_flight} in flight when a fault came"
     _show(f"{topology.name}: {found.verdict}  {counts}; {faults}")

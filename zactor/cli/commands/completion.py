@@ -75,7 +75,7 @@ def completion(
     sys.stdout.write(SHELLS[shell])
 
 
-class Line(NamedTuple):
+class CompletionLine(NamedTuple):
     """The words before the one that is completed, by the names of flags and arguments as the help has them."""
 
     values: dict[str, str]
@@ -112,12 +112,12 @@ def candidates(root: Any, words: list[str]) -> list[str]:
     return [each for each in dict.fromkeys(found) if each.startswith(word)]
 
 
-def _walk(command: Any, words: Iterable[str]) -> tuple[Any, Line, Any, list[Any]]:
+def _walk(command: Any, words: Iterable[str]) -> tuple[Any, CompletionLine, Any, list[Any]]:
     """Follow words to the command that they mean.
 
     Returns it, what was given to it, the flag that waits for its value, and the arguments that are still to come.
     """
-    line = Line({})
+    line = CompletionLine({})
     awaited = None
     arguments = _arguments(command)
     for word in words:
@@ -153,13 +153,13 @@ def _name(parameter: Any) -> str:
     return str(parameter.metavar or "").rstrip(".")
 
 
-def _values(parameter: Any, line: Line) -> list[str]:
+def _values(parameter: Any, line: CompletionLine) -> list[str]:
     find = VALUES.get(parameter.metavar)
     return [] if find is None else find(line)
 
 
 # --- what there is
-def _running(line: Line) -> tuple[Any, Any]:
+def _running(line: CompletionLine) -> tuple[Any, Any]:
     """The home of the topology that is meant, and its lock."""
     from zactor.home.folders import find_running
 
@@ -167,34 +167,34 @@ def _running(line: Line) -> tuple[Any, Any]:
     return find_running(line.get("NAME|FILE"), None if folder is None else Path(folder), "-t")
 
 
-def _topologies(_line: Line) -> list[str]:
+def _topologies(_line: CompletionLine) -> list[str]:
     from zactor.home.folders import running
 
     return [home.name for home, _ in running()]
 
 
-def _instances(line: Line) -> list[Any]:
+def _instances(line: CompletionLine) -> list[Any]:
     home, lock = _running(line)
     return [instance for process in home.read_run(lock.run).processes for instance in process.instances]
 
 
-def _nodes(line: Line) -> list[str]:
+def _nodes(line: CompletionLine) -> list[str]:
     return [instance.name for instance in _instances(line)]
 
 
-def _nodes_and_groups(line: Line) -> list[str]:
+def _nodes_and_groups(line: CompletionLine) -> list[str]:
     """Nodes, and the names that mean all replicas of one."""
     found = _nodes(line)
     return [*found, *(name.partition("/")[0] for name in found if "/" in name)]
 
 
-def _patterns(line: Line) -> list[str]:
+def _patterns(line: CompletionLine) -> list[str]:
     """Nodes, and the patterns that mean all replicas of one."""
     found = _nodes(line)
     return [*found, *(f"{name.partition('/')[0]}/*" for name in found if "/" in name)]
 
 
-def _messages_of(line: Line) -> Mapping[str, Any]:
+def _messages_of(line: CompletionLine) -> Mapping[str, Any]:
     import asyncio
 
     from zactor.cli.message_args import messages_of
@@ -205,49 +205,49 @@ def _messages_of(line: Line) -> Mapping[str, Any]:
     with contextlib.suppress(ForeignCode), only_shipped():
         known = messages_of(node, {each.name: each for each in _instances(line)})
         return {name: described(message) for name, message in known.items()}
-    from zactor.cli.asking import Asking  # slow to import, and shipped kinds need no client
+    from zactor.cli.asking import NodeAsker  # slow to import, and shipped kinds need no client
     from zactor.cli.client import TopologyClient
 
     async def asked() -> Mapping[str, Any]:
         async with TopologyClient(_running(line)[0]) as client:
-            return await Asking(client, node, ANSWER_S).messages()
+            return await NodeAsker(client, node, ANSWER_S).messages()
 
     return asyncio.run(asked())
 
 
-def _messages(line: Line) -> list[str]:
+def _messages(line: CompletionLine) -> list[str]:
     return sorted(_messages_of(line))
 
 
-def _fields(line: Line) -> list[str]:
+def _fields(line: CompletionLine) -> list[str]:
     message = _messages_of(line)[line.get("MESSAGE") or ""]
     return [f"{field.name}=" for field in message.fields]
 
 
-def _runs(line: Line) -> list[str]:
+def _runs(line: CompletionLine) -> list[str]:
     return [*reversed(_running(line)[0].runs()), RUN_ALIAS]
 
 
-def _kinds(_line: Line) -> list[str]:
+def _kinds(_line: CompletionLine) -> list[str]:
     from zactor.plugins import registry
     from zactor.plugins.apart import apart
 
     return apart(registry.names)
 
 
-def _topics(_line: Line) -> list[str]:
+def _topics(_line: CompletionLine) -> list[str]:
     from zactor.cli.commands.help import pages
 
     return list(pages())
 
 
-def _ways(_line: Line) -> list[str]:
+def _ways(_line: CompletionLine) -> list[str]:
     from zactor.topology.model import RECORDS
 
     return list(RECORDS)
 
 
-VALUES: dict[str, Callable[[Line], list[str]]] = {
+VALUES: dict[str, Callable[[CompletionLine], list[str]]] = {
     "FIELD=VALUE...": _fields,
     "KIND": _kinds,
     "MESSAGE": _messages,
@@ -261,3 +261,7 @@ VALUES: dict[str, Callable[[Line], list[str]]] = {
     "WAY": _ways,
 }
 """The completions of a word, by its name in the help. A word with another name may be a file."""
+
+
+# Names of 0.1.0.
+Line = CompletionLine

@@ -203,7 +203,7 @@ def systemd(
     given = given_file(file, set_ or ())
     topology = given.load()
     home = home_for(topology, folder)
-    service = units.Service(topology, home.folder.parent, system, given.overrides, given.piped)
+    service = units.SystemdService(topology, home.folder.parent, system, given.overrides, given.piped)
     checked = [_tried(lambda: check_hosts(topology)), _tried(lambda: check_export(home, topology, SYSTEMD))]
     found = [*service.problems(), *(line for refused, _ in checked for line in refused)]
     warnings = [line for _, lines in checked for line in lines]

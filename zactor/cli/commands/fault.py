@@ -10,7 +10,7 @@ import typer
 from zactor.cli.apply import ask_launcher_of, exit_code
 from zactor.cli.common import DirOption, TimeoutOption, TopologyOption, find_running, say, seconds
 from zactor.errors import UserError
-from zactor.launchers.control import Fault, Heal
+from zactor.launchers.control import FaultRequest, Heal
 from zactor.live.faults import Kind
 from zactor.units import parse_duration
 
@@ -50,7 +50,7 @@ def cut(
     No connection ends by it: both sides find out by silence, after the topology's `peer_timeout`. The nodes that are
     named still reach each other. What was lost meanwhile stays lost when it is over.
     """
-    _ask(Fault("cut", tuple(nodes), seconds(timeout), tuple(others or ("*",)), _for(span)), topology, folder)
+    _ask(FaultRequest("cut", tuple(nodes), seconds(timeout), tuple(others or ("*",)), _for(span)), topology, folder)
 
 
 @app.command()
@@ -62,7 +62,7 @@ def pause(
     folder: DirOption = None,
 ) -> None:
     """Make the processes of nodes stand still, as SIGSTOP does."""
-    _ask(Fault("pause", tuple(nodes), seconds(timeout), for_s=_for(span)), topology, folder)
+    _ask(FaultRequest("pause", tuple(nodes), seconds(timeout), for_s=_for(span)), topology, folder)
 
 
 @app.command()
@@ -98,7 +98,7 @@ def slow(
     kind: Kind = "slow_disk" if disk else "slow"
     by_ns = parse_duration(by)
     _ask(
-        Fault(kind, tuple(nodes), seconds(timeout), tuple(others or ("*",)), _for(span), by_ns),
+        FaultRequest(kind, tuple(nodes), seconds(timeout), tuple(others or ("*",)), _for(span), by_ns),
         topology,
         folder,
     )
@@ -118,7 +118,7 @@ def skew(
     Deadlines and timers go by another clock.
     """
     by_ns = -parse_duration(by[1:]) if by[:1] == "-" else parse_duration(by)
-    _ask(Fault("skew", tuple(nodes), seconds(timeout), for_s=_for(span), by_ns=by_ns), topology, folder)
+    _ask(FaultRequest("skew", tuple(nodes), seconds(timeout), for_s=_for(span), by_ns=by_ns), topology, folder)
 
 
 @app.command()
@@ -141,7 +141,7 @@ def _for(span: str | None) -> float:
     return found
 
 
-def _ask(request: Fault | Heal, topology: str | None, folder: Path | None) -> None:
+def _ask(request: FaultRequest | Heal, topology: str | None, folder: Path | None) -> None:
     home, lock = find_running(topology, folder)
     outcome = ask_launcher_of(home, lock, request)
     for node, word in outcome.done.items():

@@ -96,11 +96,10 @@ def readme_of(kind: str | None) -> str:
     """The README beside the module of a kind's class, or where else it is described; nothing for no kind."""
     if kind is None:
         return ""
-    file = sys.modules[registry.find(kind, None).__module__].__file__
-    readme = None if file is None else Path(file).with_name("README.md")
-    if readme is None or not readme.is_file():
+    found = registry.readme_of(registry.find(kind, None))
+    if found is None:
         return f"There is no page about {kind}. See its settings, links and messages with: zactor kinds {kind}"
-    return read_text(readme)
+    return read_text(found[1])
 
 
 def titled(name: str, sections: list[tuple[str, Section]]) -> str:

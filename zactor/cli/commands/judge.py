@@ -10,7 +10,7 @@ import typer
 
 from zactor.cli.common import FAILED, OK, STANDARD, USAGE, VIOLATION, JsonOption, print_json, say
 from zactor.errors import UserError
-from zactor.judges.history import Operation, Recorded, read
+from zactor.judges.history import HistoryFile, Operation, read
 from zactor.judges.judge import NAMES, holds_for_prefixes, judge_named, model_named
 from zactor.judges.linearizability import STEPS_EACH, STEPS_MAX
 from zactor.judges.models import BUILT_IN
@@ -72,7 +72,7 @@ def judge(
     raise typer.Exit(USAGE if damaged else _CODES[verdict.word])
 
 
-def _read(file: Path) -> Recorded:
+def _read(file: Path) -> HistoryFile:
     if file == STANDARD:
         return read(sys.stdin.buffer, "standard input")
     try:
@@ -82,7 +82,7 @@ def _read(file: Path) -> Recorded:
         raise UserError(f"{file}: cannot be read: {error.strerror}") from None
 
 
-def _as_object(verdict: Verdict, recorded: Recorded, model: str, level: str) -> dict[str, object]:
+def _as_object(verdict: Verdict, recorded: HistoryFile, model: str, level: str) -> dict[str, object]:
     return {
         "verdict": verdict.word,
         "because": verdict.because,

@@ -27,7 +27,7 @@ from zactor.home import client_keys
 from zactor.home.address_books import BOOK
 from zactor.home.folders import KEY_SUFFIX, Home, NotRunning, command_name
 from zactor.kernel.rights import RIGHTS, Right, Rights
-from zactor.launchers.control import Admit, Revoke, ask_launcher
+from zactor.launchers.control import Admit, RevokeRequest, ask_launcher
 from zactor.live.net.curve import KeyPair, new_secret
 from zactor.live.world import Book
 from zactor.plugins.apart import apart
@@ -119,7 +119,7 @@ def list_(as_json: JsonOption = False, topology: TopologyOption = None, folder: 
 def revoke(name: NameArgument, topology: TopologyOption = None, folder: DirOption = None) -> None:
     """Revoke a key: its connections end at once, and nobody comes in with it any more."""
     place = _find(topology, folder)
-    place.change(Revoke(name))
+    place.change(RevokeRequest(name))
     typer.echo(f"{name}: revoked")
     for host, because in (place.book.away if place.book is not None else {}).items():
         say(f"host {host} does not answer ({because}): {name} holds there until it does")
@@ -142,7 +142,7 @@ class _Place(NamedTuple):
         self.home.make()
         return self.home.curve()
 
-    def change(self, request: Admit | Revoke) -> None:
+    def change(self, request: Admit | RevokeRequest) -> None:
         """Have its launcher change the keys, or do it here if there is none."""
         if self.book is None:
             self.home.make()

@@ -10,7 +10,7 @@ from typing import Annotated
 import msgspec
 import typer
 
-from zactor.actor import Actor, Link, describe
+from zactor.actor import Actor, ActorLink, describe
 from zactor.cli.common import JsonOption, OutputOption, print_json, print_table, say, write_out
 from zactor.cli.message_args import describe_fields
 from zactor.plugins import registry
@@ -76,13 +76,12 @@ def _document(kind: type[Actor]) -> str:
 
 def _readme(name: str, kind: type[Actor]) -> tuple[str, str] | None:
     """The README beside the package of a kind, and its first paragraph; None when there is none."""
-    *package, _ = kind.__module__.split(".")
-    file = sys.modules[kind.__module__].__file__
-    if file is None or registry.is_file(name) or not Path(file).with_name("README.md").is_file():
+    found = None if registry.is_file(name) else registry.readme_of(kind)
+    if found is None:
         return None
-    text = Path(file).with_name("README.md").read_text(errors="replace")
+    package, text = found[0], found[1].read_text(errors="replace")
     paragraphs = (part.strip() for part in text.split("\n\n"))
-    return "/".join([*package, "README.md"]), next((part for part in paragraphs if part and part[0] != "#"), "")
+    return f"{package}/README.md".lstrip("/"), next((part for part in paragraphs if part and part[0] != "#"), "")
 
 
 def _about(name: str) -> str:
@@ -145,11 +144,11 @@ def _page(name: str) -> tuple[str, list[list[tuple[str, ...]]]]:
     return text, [[head, *rows] for head, rows in tables if rows]
 
 
-def _sends(link: Link) -> str:
+def _sends(link: ActorLink) -> str:
     return " | ".join(message.__name__ for message in link.messages) or "anything"
 
 
-def _takes(link: Link) -> str:
+def _takes(link: ActorLink) -> str:
     if link.many:
         return "any number"
     return "one or none" if link.optional else "one"

@@ -25,7 +25,7 @@ from zactor.cli.common import (
 )
 from zactor.cli.environment import renewed, warn_of_launcher, warn_of_shared
 from zactor.errors import UserError
-from zactor.home.folders import Home, Lock
+from zactor.home.folders import Home, LockFile
 from zactor.launchers.control import Nodes, Verb, chosen
 from zactor.topology.model import Process, Topology
 
@@ -106,7 +106,7 @@ def _operate(verb: Verb, nodes: list[str], timeout: str | None, topology: str | 
     raise typer.Exit(exit_code(outcome))
 
 
-def _meant(home: Home, lock: Lock, nodes: list[str]) -> tuple[Topology | None, set[str]]:
+def _meant(home: Home, lock: LockFile, nodes: list[str]) -> tuple[Topology | None, set[str]]:
     """Return the topology that runs, and the instances that some words mean. The launcher says what is wrong."""
     with suppress(FileNotFoundError, UserError):  # it has just been started; a word means no node
         running = home.read_run(lock.run)

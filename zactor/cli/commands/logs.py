@@ -30,8 +30,8 @@ from zactor.cli.loglines import HIDDEN, node_of, text_of
 from zactor.cli.loglines import show_event as show_event
 from zactor.cli.nodenames import is_like
 from zactor.cli.terminal import has_colours
-from zactor.debug.runlog import Event, Log, time_ns
-from zactor.debug.where import Condition, check_fields, paths_in
+from zactor.debug.runlog import Event, RunLog, time_ns
+from zactor.debug.where import WhereCondition, check_fields, paths_in
 from zactor.errors import UserError
 from zactor.home.folders import command_name
 from zactor.kernel.events import LEVELS
@@ -81,14 +81,14 @@ def logs(
     """Show what the nodes of a run have logged and printed."""
     if level not in LEVELS:
         raise UserError(f"--level takes {', '.join(LEVELS)}, not {level!r}")
-    conditions = [Condition(each) for each in fields or ()]
+    conditions = [WhereCondition(each) for each in fields or ()]
     number = None if trace is None else parse_id(trace)
     home, where = home_and_run(topology, folder, run, only_logs=number is None)
     tests = [each.holds for each in conditions] + _tests(node, level, span_of(since, until), names or (), grep)
     request = None if number is None else _OfRequest(where, number)
     may_fit = None if request else _sieve(conditions, names or (), grep)
     screen = _Screen(as_json, has_ids=bool(conditions or names or grep or trace))
-    with Log(where) as log:
+    with RunLog(where) as log:
         while True:
             events: Iterable[Event] = log.read(is_last=not follow, may_fit=may_fit)
             for test in tests if request is None else (request.has, *tests):
@@ -134,7 +134,9 @@ def _searched(event: Event) -> str:
     return "\n".join([text_of(event).partition("] ")[2], *texts])
 
 
-def _sieve(conditions: Sequence[Condition], names: Sequence[str], grep: str | None) -> Callable[[bytes], bool] | None:
+def _sieve(
+    conditions: Sequence[WhereCondition], names: Sequence[str], grep: str | None
+) -> Callable[[bytes], bool] | None:
     """Return a quick test that each wanted line passes, by the words in it. Others need not be decoded."""
     texts = [text for each in conditions for text in each.written_words()]
     texts += names[0].split("*")[:1] if len(names) == 1 and not {"?", "["} & {*names[0]} else ()
@@ -178,9 +180,9 @@ class _OfRequest:
     """Selects the events of `--trace`, and counts those of the same root that it leaves out."""
 
     def __init__(self, where: Path, number: int) -> None:
-        from zactor.debug.requests import Request  # slow to import
+        from zactor.debug.requests import RequestMessages  # slow to import
 
-        self._request, self._beside = Request(where, number), 0
+        self._request, self._beside = RequestMessages(where, number), 0
 
     def has(self, event: Event) -> bool:
         has = self._request.has(event)
@@ -193,9 +195,9 @@ class _OfRequest:
             say(f"it came of {root}, which has {self._beside:,} more {events}: {command_name()} logs --trace {root}")
 
 
-def _explain_nothing(where: Path, conditions: Sequence[Condition], names: Sequence[str]) -> None:
+def _explain_nothing(where: Path, conditions: Sequence[WhereCondition], names: Sequence[str]) -> None:
     """Raise `UserError` for a field that no event has, and suggest a name for an event that may be misspelt."""
-    with Log(where) as log:
+    with RunLog(where) as log:
         missing = {each.field for each in conditions}
         is_deep = any("." in each for each in missing)
         known_fields: set[str] = set()

@@ -36,10 +36,10 @@ from zactor.cli.common import (
     seconds,
 )
 from zactor.cli.nodenames import is_like
-from zactor.debug.dead_letters import Loss, Losses
-from zactor.debug.runlog import Event, Log
+from zactor.debug.dead_letters import DeadLetter, Losses
+from zactor.debug.runlog import Event, RunLog
 from zactor.durability.messages import GiveBack, ListAside
-from zactor.durability.parked import SetAside
+from zactor.durability.parked import ParkedMessage
 from zactor.errors import ActorFailed, ConnectionLost, Failure, Overloaded, Refused, Unhandled, UserError
 from zactor.home.folders import Home, NotRunning, command_name
 from zactor.units import format_duration
@@ -71,13 +71,13 @@ def lost(
     """Show dead letters: messages that nobody handled, each with the reason. `-n` selects their receivers."""
     if context.invoked_subcommand is not None:
         return
-    kept: dict[str, Sequence[SetAside]] = {}
+    kept: dict[str, Sequence[ParkedMessage]] = {}
     home, where = home_and_run(topology, folder, run, only_logs=True)
     lock = None if home is None else home.running()
     if home is not None and lock is not None and where == home.run_folder(lock.run):
         asyncio.run(_look_at(home, kept))
-    logged: dict[str, SetAside] = {}
-    with Log(where) as log:
+    logged: dict[str, ParkedMessage] = {}
+    with RunLog(where) as log:
         first_ns, last_ns = span_of(since, until)
         losses = Losses(_noting_aside(log.read(), logged))
         found = [loss for loss in losses if first_ns <= loss.at_ns <= last_ns and is_like(loss.target, node)]
@@ -151,19 +151,19 @@ async def _give_back(name: str, timeout_s: float, drops: bool, client: TopologyC
     typer.echo(f"{name}: {'dropped' if drops else 'given back'}")
 
 
-def _noting_aside(events: Iterable[Event], aside: dict[str, SetAside]) -> Iterator[Event]:
+def _noting_aside(events: Iterable[Event], aside: dict[str, ParkedMessage]) -> Iterator[Event]:
     """Pass events on, and note which messages are set aside after them."""
     for event in events:
         if event.get("event") == "message_set_aside":
             with contextlib.suppress(KeyError, msgspec.ValidationError):  # an actor's own event of that name
-                found = msgspec.convert([event[name] for name in SetAside.__struct_fields__], SetAside)
+                found = msgspec.convert([event[name] for name in ParkedMessage.__struct_fields__], ParkedMessage)
                 aside[found.id] = found
         elif event.get("event") in ("message_given_back", "message_dropped"):
             aside.pop(str(event.get("id")), None)
         yield event
 
 
-async def _look_at(home: Home, aside: dict[str, Sequence[SetAside]]) -> None:
+async def _look_at(home: Home, aside: dict[str, Sequence[ParkedMessage]]) -> None:
     """Inspect the processes: each logs its sums then. One that does not answer in time has its log as it is."""
     with contextlib.suppress(NotRunning, TimeoutError, Failure):
         async with asyncio.timeout(2 * ANSWER_S), TopologyClient(home) as client:
@@ -172,12 +172,12 @@ async def _look_at(home: Home, aside: dict[str, Sequence[SetAside]]) -> None:
                     aside[row["node"]] = await client.ask(row["node"], ListAside()) if row.get("set_aside") else ()
 
 
-def _summed(losses: list[Loss]) -> list[Loss]:
+def _summed(losses: list[DeadLetter]) -> list[DeadLetter]:
     """Return one row for many losses that are alike."""
-    alike: dict[tuple[str, ...], list[Loss]] = {}
+    alike: dict[tuple[str, ...], list[DeadLetter]] = {}
     for each in losses:
         alike.setdefault((each.reason, each.message, each.sender, each.target), []).append(each)
-    rows: list[Loss] = []
+    rows: list[DeadLetter] = []
     for group in alike.values():
         count = sum(each.count for each in group)
         rows += group if count <= SINGLE_MAX else [msgspec.structs.replace(group[-1], count=count)]

@@ -27,8 +27,8 @@ from zactor.cli.common import (
 from zactor.cli.loglines import show_event
 from zactor.cli.message_args import with_fields
 from zactor.cli.replaycode import Project, instances_of
-from zactor.debug.replay import OnLog, Outcome, Replay
-from zactor.debug.runlog import Log
+from zactor.debug.replay import OnLog, Replay, ReplayOutcome
+from zactor.debug.runlog import RunLog
 from zactor.debug.whatif import WhatIf
 from zactor.errors import UserError
 from zactor.home.folders import Home
@@ -205,7 +205,7 @@ def _shower(level: str | None, as_json: bool) -> OnLog:
     return show
 
 
-def _run(trial: Replay, as_json: bool) -> Outcome:
+def _run(trial: Replay, as_json: bool) -> ReplayOutcome:
     """Run a replay. What the actor prints is no JSON, and goes to standard error then."""
     with contextlib.redirect_stdout(sys.stderr if as_json else sys.stdout):
         outcome = trial.run()
@@ -213,14 +213,14 @@ def _run(trial: Replay, as_json: bool) -> Outcome:
     return outcome
 
 
-def _with_logged_event(outcome: Outcome, where: Path) -> Outcome:
+def _with_logged_event(outcome: ReplayOutcome, where: Path) -> ReplayOutcome:
     """Replace the digest of a recorded log event, which is all that a recording has, by the event in the run's log."""
     difference = outcome.difference
     if difference is None or not difference.recorded.startswith("log, digest "):
         return outcome
     text, digest = difference.recorded, int(difference.recorded.split()[-1], 16)
     handled = difference.handling.split()[:2]  # the type and the id of the message
-    with contextlib.suppress(UserError, OSError), Log(where) as log:  # without a log, the digest stays
+    with contextlib.suppress(UserError, OSError), RunLog(where) as log:  # without a log, the digest stays
         for event in log.read(is_last=True):
             logged = (event.get("level"), event.get("event"))
             if event.get("node") == outcome.node and digest_of(logged) == digest:
@@ -235,7 +235,7 @@ def _damage(recording: Recording) -> list[str]:
     return [f"{recording.name}: {damage}" for damage in recording.damage]
 
 
-def _show(recording: Recording, outcome: Outcome, as_json: bool) -> int:
+def _show(recording: Recording, outcome: ReplayOutcome, as_json: bool) -> int:
     """Say what came of it. Returns the exit code."""
     sure = outcome.difference is not None and not outcome.unkept
     has_failed = outcome.difference is not None or recording.damage or outcome.has_new_failure

@@ -34,7 +34,7 @@ from zactor.units import format_duration, format_size
 app = typer.Typer()
 
 
-class About(msgspec.Struct, frozen=True):
+class RunSummary(msgspec.Struct, frozen=True):
     """A run as `runs --json` shows it. Times are nanoseconds since 1970; `ended_ns` is its last sign of life."""
 
     run: str
@@ -116,7 +116,7 @@ def _remove(home: Home, names: list[str]) -> None:
         say("there was nothing to remove")
 
 
-def _abouts(home: Home) -> Iterator[About]:
+def _abouts(home: Home) -> Iterator[RunSummary]:
     lock = home.running()
     for run in home.runs():
         files = [path.stat() for path in home.run_folder(run).iterdir() if path.is_file()]
@@ -127,7 +127,7 @@ def _abouts(home: Home) -> Iterator[About]:
         else:
             name, nodes = topology.name, sum(len(process.instances) for process in topology.processes)
             state = "running" if lock is not None and lock.run == run else "ended"
-        yield About(
+        yield RunSummary(
             run=run,
             topology=name,
             state=state,
@@ -225,3 +225,7 @@ def _named_folder(path: Path) -> Path:
         mend = f"; make one with: {command_name()} sim {path}" if path.suffix == ".json" else ""
         raise UserError(f"{path} is no folder of a run: it has no logs and no recordings{mend}")
     return path
+
+
+# Names of 0.1.0.
+About = RunSummary

@@ -21,7 +21,7 @@ from zactor.home.folders import CLUSTER, AlreadyRunning, Home, NotRunning, make_
 from zactor.launchers.backup.archive import (
     STATE,
     SaveHead,
-    Writer,
+    SaveWriter,
     content_of,
     has_state,
     head_of,
@@ -35,7 +35,7 @@ from zactor.launchers.changes import listing
 from zactor.launchers.control import IsThere, with_image
 from zactor.launchers.remote.engine import check_free, survey
 from zactor.launchers.state.files import states_in
-from zactor.launchers.state.memory import Memory, forget, read_memory, write_memory
+from zactor.launchers.state.memory import StateMemory, forget, read_memory, write_memory
 from zactor.storage.atomic import write_whole
 from zactor.storage.setbacks import SETBACK, Setback
 from zactor.storage.statefolder import DURABLE, STATE_NOTE
@@ -72,7 +72,7 @@ def save(
         if not (about.hosts or has_state(home)):
             raise UserError(f"{home.name} does not run, and has no state") from None
     head = head_of(about, home)
-    known = [name for name, record in (read_memory(home) or Memory()).records.items() if not record.is_released]
+    known = [name for name, record in (read_memory(home) or StateMemory()).records.items() if not record.is_released]
     with new_save(folder, head) as writer, ExitStack() as opened:
         copy = partial(_copy, about, home, head, writer, opened)
         if is_running:
@@ -89,7 +89,7 @@ def save(
 
 
 def _copy(
-    topology: Topology, home: Home, head: SaveHead, writer: Writer, opened: ExitStack, image: int, is_there: IsThere
+    topology: Topology, home: Home, head: SaveHead, writer: SaveWriter, opened: ExitStack, image: int, is_there: IsThere
 ) -> None:
     """Copy the state from all its places, as long as the image is there: else its launcher says why."""
     owners: dict[str, object] = {}

@@ -42,7 +42,7 @@ from zactor.live.process import die_with_parent
 from zactor.plugins.apart import quietly
 from zactor.sim import runner
 from zactor.sim.bundle import Bundle, is_bundle, read_bundle
-from zactor.sim.runner import Plan, Result
+from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.sim.shrink import shrink
 from zactor.sim.world import Log
 from zactor.topology.environment import shared
@@ -144,7 +144,7 @@ def _range(text: str) -> range:
 
 def _results(
     given: GivenTopology, topology: Topology, numbers: range, kept: Path | None, jobs: int, limit_s: float | None
-) -> Iterator[Result]:
+) -> Iterator[SeedResult]:
     end_s = None if limit_s is None else time.monotonic() + limit_s
     if jobs <= 1:
         for number in numbers:
@@ -166,7 +166,7 @@ def _results(
             yield waiting.pop(0).result()
 
 
-def _one(given: GivenTopology, number: int, kept: Path | None) -> Result:
+def _one(given: GivenTopology, number: int, kept: Path | None) -> SeedResult:
     """A seed in a process of its own."""
     topology = given.load_to_run()
     with quietly():
@@ -174,7 +174,7 @@ def _one(given: GivenTopology, number: int, kept: Path | None) -> Result:
     return _run(topology, number, kept)
 
 
-def _stories(topology: Topology, numbers: range, kept: Path | None, as_json: bool) -> Iterator[Result]:
+def _stories(topology: Topology, numbers: range, kept: Path | None, as_json: bool) -> Iterator[SeedResult]:
     for number in numbers:
         with _telling(as_json) as listen:
             result = _run(topology, number, kept, listen)
@@ -182,7 +182,7 @@ def _stories(topology: Topology, numbers: range, kept: Path | None, as_json: boo
 
 
 @capture.listening(InTurns(is_simulated=True))
-def _run(topology: Topology, number: int, kept: Path | None, listen: Callable[[Log], None] | None = None) -> Result:
+def _run(topology: Topology, number: int, kept: Path | None, listen: Callable[[Log], None] | None = None) -> SeedResult:
     """A seed, recorded in a folder of its own below `kept` if there is one."""
     plan = runner.plan_of(topology, number)
     if kept is None:
@@ -220,9 +220,9 @@ class Campaign:
         self._record = record
         self._recorded = 0
         self._as_json = as_json
-        self.results: list[Result] = []
+        self.results: list[SeedResult] = []
 
-    def add(self, result: Result) -> None:
+    def add(self, result: SeedResult) -> None:
         """Show one."""
         self.results.append(result)
         if self._as_json:
@@ -235,7 +235,7 @@ class Campaign:
         elif self._record == "full":
             _say_recorded(result.seed, self.bundles / name_of(result.seed))
 
-    def _keep(self, result: Result) -> None:
+    def _keep(self, result: SeedResult) -> None:
         """Keep what shows a failure again."""
         plan = runner.plan_of(self._topology, result.seed)
         is_recorded = self._record == "full"
@@ -281,7 +281,7 @@ def _say_recorded(seed: int, folder: Path) -> None:
     say(f"seed {seed}: execute one actor of it again with: {command_name()} replay NODE -r {shown(folder)}")
 
 
-def line_of(result: Result) -> str:
+def line_of(result: SeedResult) -> str:
     """A result for people."""
     head = f"seed {result.seed:<4} {result.verdict:<9} {result.trace[:8]}  {result.events:>6} events"
     kinds = len(runner.classes(result.acted))
@@ -289,7 +289,7 @@ def line_of(result: Result) -> str:
     return f"{head}\n  {result.rule or result.verdict}: {result.because}" if result.because else head
 
 
-def summary(results: list[Result]) -> Iterator[str]:
+def summary(results: list[SeedResult]) -> Iterator[str]:
     """A campaign for people."""
     words = Counter(result.verdict for result in results)
     yield f"{len(results)} seeds: {', '.join(f'{count} {word}' for word, count in words.items())}"
@@ -309,7 +309,7 @@ def summary(results: list[Result]) -> Iterator[str]:
         yield f"never: {', '.join(never)}"
 
 
-def never_seen(results: list[Result]) -> list[str]:
+def never_seen(results: list[SeedResult]) -> list[str]:
     """Marks of events that should happen sometimes, and did in none of these runs."""
     return sorted({name for result in results for name in result.marks if not any(r.marks.get(name) for r in results)})
 
@@ -321,7 +321,7 @@ def _sum(counts: Iterable[dict[str, int]]) -> str:
     return ", ".join(f"{name} {count}" for name, count in sorted(total.items()))
 
 
-def _shrunk(topology: Topology, plan: Plan, result: Result, *, quiet: bool) -> tuple[Plan, Result]:
+def _shrunk(topology: Topology, plan: SeedPlan, result: SeedResult, *, quiet: bool) -> tuple[SeedPlan, SeedResult]:
     found = shrink(topology, plan, result)
     if not quiet:
         before, after = len(plan.faults), len(found.plan.faults)
@@ -333,7 +333,7 @@ def _shrunk(topology: Topology, plan: Plan, result: Result, *, quiet: bool) -> t
     return found.plan, found.result
 
 
-def keep(topology: Topology, plan: Plan, result: Result, folder: Path) -> Path:
+def keep(topology: Topology, plan: SeedPlan, result: SeedResult, folder: Path) -> Path:
     """Write a failure down. Returns its file."""
     path = folder / f"{name_of(result.seed)}.json"
     bundle = Bundle(

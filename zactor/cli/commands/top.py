@@ -94,7 +94,7 @@ def top(
     asyncio.run(main())
 
 
-class Look(msgspec.Struct):
+class RunSample(msgspec.Struct):
     """The state of a run at one moment: rows as those of `ps --json`, and the report of each process."""
 
     rows: list[dict[str, Any]]
@@ -107,7 +107,7 @@ class Look(msgspec.Struct):
         return found
 
 
-class Row(msgspec.Struct, frozen=True):
+class TopRow(msgspec.Struct, frozen=True):
     """A node between two looks. A value is None when the node was missing at one of them, or was made anew."""
 
     node: str
@@ -130,17 +130,17 @@ class Row(msgspec.Struct, frozen=True):
 class Picture(msgspec.Struct, frozen=True):
     """The activity between two looks: a row for each node, and in `sums` one line about all processes."""
 
-    rows: list[Row]
+    rows: list[TopRow]
     sums: str
 
 
-async def look(client: TopologyClient) -> Look:
+async def look(client: TopologyClient) -> RunSample:
     """Ask every process."""
     rows, answers = await states(client)
-    return Look(rows, {about["process"]: about for about in answers if "process" in about})
+    return RunSample(rows, {about["process"]: about for about in answers if "process" in about})
 
 
-def between(before: Look, after: Look, pattern: str | None = None) -> Picture:
+def between(before: RunSample, after: RunSample, pattern: str | None = None) -> Picture:
     """The activity between two looks, of the nodes like `pattern`. Raises UserError when no node is."""
     rows = [row for row in after.rows if is_like(row["node"], pattern)]
     if not rows:
@@ -149,14 +149,14 @@ def between(before: Look, after: Look, pattern: str | None = None) -> Picture:
     return Picture([_row(before, after, row) for row in rows], _sums(before, after))
 
 
-def _row(before: Look, after: Look, row: Mapping[str, Any]) -> Row:
+def _row(before: RunSample, after: RunSample, row: Mapping[str, Any]) -> TopRow:
     was, now = before.actor(row), after.actor(row)
     span_ns = _span_ns(before, after, row["process"])
     handled = busy = None
     if span_ns and was and now and now["handled"] >= was["handled"]:
         handled = round((now["handled"] - was["handled"]) * 1e9 / span_ns, 1)
         busy = round((now["busy_ns"] - was["busy_ns"]) / span_ns, 4)
-    return Row(
+    return TopRow(
         node=row["node"],
         process=row["process"],
         state=row["state"],
@@ -189,7 +189,7 @@ def _summary(histogram: Mapping[str, Any]) -> dict[str, float]:
     }
 
 
-def _span_ns(before: Look, after: Look, process: str) -> int:
+def _span_ns(before: RunSample, after: RunSample, process: str) -> int:
     """The time between two looks at a process by its own clock; 0 when it was not the same one, or did not answer."""
     was, now = before.processes.get(process), after.processes.get(process)
     if was is None or now is None or was["incarnation"] != now["incarnation"]:
@@ -198,7 +198,7 @@ def _span_ns(before: Look, after: Look, process: str) -> int:
     return span_ns
 
 
-def _sums(before: Look, after: Look) -> str:
+def _sums(before: RunSample, after: RunSample) -> str:
     if any("books" not in now for now in after.processes.values()):
         return "a program with a key does not get the totals of processes"
     rates: Counter[str] = Counter()
@@ -219,7 +219,7 @@ def _sums(before: Look, after: Look) -> str:
     )
 
 
-def _cells(rows: Iterable[Row]) -> Iterator[tuple[str, ...]]:
+def _cells(rows: Iterable[TopRow]) -> Iterator[tuple[str, ...]]:
     """A line for each; what else a node says of itself stands below it."""
     for row in sorted(rows, key=lambda row: terminal.urgency(row.state)):
         first, *others = [*_lines(row)] or ["-"]
@@ -228,7 +228,7 @@ def _cells(rows: Iterable[Row]) -> Iterator[tuple[str, ...]]:
             yield (*[""] * (len(COLUMNS) - 1), line)
 
 
-def _lines(row: Row) -> Iterator[str]:
+def _lines(row: TopRow) -> Iterator[str]:
     """Yield the lines of the column STATUS."""
     yield from row.status.splitlines()
     yield from (f"WARNING {name}: {text}" for name, text in row.warnings.items())
@@ -238,7 +238,7 @@ def _lines(row: Row) -> Iterator[str]:
         yield f"{name}: mean {each['mean']:.3g}, p50 <= {each['p50']:g}, p99 <= {each['p99']:g}"
 
 
-def _first(row: Row, status: str) -> tuple[str, ...]:
+def _first(row: TopRow, status: str) -> tuple[str, ...]:
     return (
         row.node,
         row.state,
@@ -251,7 +251,7 @@ def _first(row: Row, status: str) -> tuple[str, ...]:
 
 
 # --- on a terminal
-async def _watch(client: TopologyClient, pattern: str | None, interval_s: float, before: Look) -> None:
+async def _watch(client: TopologyClient, pattern: str | None, interval_s: float, before: RunSample) -> None:
     """Show a new picture each time, and at once when the terminal is resized, until the user quits."""
     between(before, before, pattern)  # a pattern that fits nothing is said where it can be read
     name, resized = client.topology.name, asyncio.Event()
@@ -311,7 +311,7 @@ def _screen() -> Iterator[None]:
         termios.tcsetattr(keys, termios.TCSADRAIN, before)
 
 
-def _draw(title: str, before: Look, now: Look, pattern: str | None) -> None:
+def _draw(title: str, before: RunSample, now: RunSample, pattern: str | None) -> None:
     """Draw over what is there, so that nothing flickers; what does not fit is said."""
     size = shutil.get_terminal_size()
     try:
@@ -328,3 +328,8 @@ def _draw(title: str, before: Look, now: Look, pattern: str | None) -> None:
     shown = [*above, *lines]
     sys.stdout.write(HOME + "".join(f"{line}{REST_OF_LINE}\r\n" for line in shown) + REST_OF_SCREEN)
     sys.stdout.flush()
+
+
+# Names of 0.1.0.
+Look = RunSample
+Row = TopRow

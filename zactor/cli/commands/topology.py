@@ -42,7 +42,7 @@ from zactor.cli.common import (
     write_out,
 )
 from zactor.errors import UserError
-from zactor.home.folders import Home, Lock, NotRunning, Unreachable, command_name, running
+from zactor.home.folders import Home, LockFile, NotRunning, Unreachable, command_name, running
 from zactor.topology.diagnostics import Diagnostic
 from zactor.topology.graph import FORMATS
 from zactor.topology.model import Topology
@@ -109,7 +109,7 @@ def up(
     with _uncollected():
         from zactor.cli.launch import part, run_up
         from zactor.cli.prometheus import bound
-        from zactor.launchers.forkserver import Prepared
+        from zactor.launchers.forkserver import ForkServer
         from zactor.launchers.state.memory import Consent
 
     startup_s = seconds(timeout or DEFAULT_TIMEOUT)
@@ -120,7 +120,7 @@ def up(
     if isinstance(apart, int):
         raise typer.Exit(apart)
     # It gets ready while the topology is read.
-    prepared = None if dry_run or inline else Prepared.forked()
+    prepared = None if dry_run or inline else ForkServer.forked()
     with contextlib.nullcontext() if inline else _uncollected():
         topology = (given or given_file(file, set_ or ())).load(inline=inline)
     _check_hosts(topology)
@@ -211,12 +211,12 @@ def _patience_s(topology: Topology | None) -> float:
     return DOWN_S + (0.0 if topology is None else stop_seconds(topology.processes))
 
 
-def _say_cut_short(home: Home, lock: Lock) -> bool:
+def _say_cut_short(home: Home, lock: LockFile) -> bool:
     """Name the nodes of a run that did not stop in time. Return whether one had to be killed."""
-    from zactor.launchers.process_state import STOPPED_FILE, Outcome
+    from zactor.launchers.process_state import STOPPED_FILE, RequestOutcome
 
     try:
-        outcome = msgspec.json.decode((home.run_folder(lock.run) / STOPPED_FILE).read_bytes(), type=Outcome)
+        outcome = msgspec.json.decode((home.run_folder(lock.run) / STOPPED_FILE).read_bytes(), type=RequestOutcome)
     except FileNotFoundError:
         return False
     for node, because in outcome.cut_short.items():
@@ -230,7 +230,7 @@ class _Known(msgspec.Struct):
     away: dict[str, str] = {}
 
 
-def _running(home: Home, lock: Lock) -> Topology | None:
+def _running(home: Home, lock: LockFile) -> Topology | None:
     """Return the topology that runs, or None if it has just been started."""
     try:
         return home.read_run(lock.run)
@@ -238,7 +238,7 @@ def _running(home: Home, lock: Lock) -> Topology | None:
         return None
 
 
-def _with_hosts(home: Home, lock: Lock) -> Topology | None:
+def _with_hosts(home: Home, lock: LockFile) -> Topology | None:
     """The topology that runs, if it has hosts."""
     found = _running(home, lock)
     return found if found is not None and found.hosts else None
@@ -257,7 +257,7 @@ def _end_on_hosts(topology: Topology, home: Home, delete_state: bool) -> None:
     _say_away(away, "; do this again when it is back")
 
 
-def _away(home: Home, lock: Lock) -> dict[str, str]:
+def _away(home: Home, lock: LockFile) -> dict[str, str]:
     """The hosts of a running topology that do not answer its launcher, as its book has them."""
     with contextlib.suppress(OSError, msgspec.MsgspecError):
         return msgspec.json.decode((home.run_folder(lock.run) / "book.json").read_bytes(), type=_Known).away
@@ -271,7 +271,7 @@ def _say_away(away: dict[str, str], mend: str = ": what runs there ends when it 
         raise typer.Exit(FAILED)
 
 
-def _stopped(home: Home, lock: Lock, patience_s: float) -> bool:
+def _stopped(home: Home, lock: LockFile, patience_s: float) -> bool:
     """Stop a launcher, and wait until it has let go of its topology and, where the system can tell, has ended.
 
     A program that launched it goes on, and is not waited for.

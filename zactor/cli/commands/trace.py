@@ -25,10 +25,10 @@ from zactor.cli.common import (
 from zactor.debug.folding import rows_of
 from zactor.debug.formatting import Contents, short_name
 from zactor.debug.trace import MESSAGES_MAX, Hop, Traces
-from zactor.debug.where import Condition
+from zactor.debug.where import WhereCondition
 from zactor.errors import UserError
 from zactor.message import format_id, parse_id
-from zactor.recording.values import Lost
+from zactor.recording.values import LostValue
 from zactor.values.text import did_you_mean, harmless
 
 app = typer.Typer()
@@ -53,7 +53,7 @@ def trace(
     fields: WhereOption = None,
 ) -> None:
     """Show what led to a message and what came of it, as a tree of causes and effects with times."""
-    conditions = [Condition(each) for each in fields or ()]
+    conditions = [WhereCondition(each) for each in fields or ()]
     if conditions and message[:1].isdigit():
         raise UserError(f"--where selects among the messages of a type, and {message} is an id; leave one of them out")
     where = run_folder(topology, folder, run)
@@ -84,7 +84,7 @@ def trace(
     _show(line, number, traces.contents)
 
 
-def _number(traces: Traces, message: str, conditions: list[Condition]) -> int:
+def _number(traces: Traces, message: str, conditions: list[WhereCondition]) -> int:
     if message[:1].isdigit():
         return parse_id(message)
     number = traces.last_of(message, conditions)
@@ -205,7 +205,7 @@ def _text(hop: Hop, contents: Contents) -> str:
     if not hop.wire:
         return "(in no recording)"
     name = short_name(hop.wire)
-    if hop.body is None or isinstance(hop.body, Lost):
+    if hop.body is None or isinstance(hop.body, LostValue):
         return name
     fields = contents.fields(hop.wire + hop.mark, hop.encoded_body())
     text = ", ".join(f"{field}={value}" for field, value in fields.items())

@@ -20,7 +20,7 @@ from zactor.errors import UserError, ZactorError
 from zactor.home.folders import Home, command_name
 
 if TYPE_CHECKING:
-    from zactor.cli.commands.top import Look
+    from zactor.cli.commands.top import RunSample
     from zactor.view.parts import Parts
 
 app = typer.Typer()
@@ -62,11 +62,11 @@ def view(
 
 
 async def _serve(shown: _Shown, port: int) -> int:
-    from zactor.view.server import Server
+    from zactor.view.server import ViewServer
 
     loop = asyncio.get_running_loop()
     try:
-        server = Server(port, shown.read, lambda: asyncio.run_coroutine_threadsafe(shown.look(), loop).result())
+        server = ViewServer(port, shown.read, lambda: asyncio.run_coroutine_threadsafe(shown.look(), loop).result())
     except OSError as problem:
         raise UserError(f"--port {port}: {problem.strerror}; name another one, or none") from None
     ended: asyncio.Queue[int] = asyncio.Queue()
@@ -104,11 +104,11 @@ class _Shown:
         self.has_times = self._times != (None, None)
         self._span: tuple[int, int] | None = None
         self._turn = asyncio.Lock()
-        self._before: Look | None = None
+        self._before: RunSample | None = None
 
     def read(self) -> Parts:
         """Read the files as they are now."""
-        from zactor.debug.run import Run
+        from zactor.debug.run import RunFolder
         from zactor.view.parts import Parts
 
         is_live = self.is_live() and self._times[1] is None
@@ -116,7 +116,7 @@ class _Shown:
             raise UserError(f"{self._where} was removed")
         if self._home is not None and self._span is not None:
             fetch_hosts(self._home, self._where, only_logs=False)
-        run = Run(self._where)
+        run = RunFolder(self._where)
         self._span = self._span or times_of(run, *self._times)
         return Parts(run, self._span, command_name(), is_live=is_live)
 

@@ -18,7 +18,7 @@ from zactor.cli.commands.runs import fetch_hosts, home_and_run, nodes_of
 from zactor.cli.common import DirOption, JsonOption, RunOption, TopologyOption, clock_of, print_json, say, shown
 from zactor.cli.loglines import show_event
 from zactor.debug.crashes import Reports
-from zactor.debug.runlog import Event, Log, stamp_of, time_ns
+from zactor.debug.runlog import Event, RunLog, stamp_of, time_ns
 from zactor.errors import UserError
 from zactor.home.folders import Home, command_name
 from zactor.live.logs import PRINTED
@@ -71,7 +71,7 @@ def why(
     now = {}
     if home is not None and lock is not None and where == home.run_folder(lock.run):
         now = asyncio.run(_now(home, node))
-    with Log(where) as log:
+    with RunLog(where) as log:
         history = history_of(log.read(is_last=True), node, process)
     report = _report(home, where, node, process)
     if as_json:

@@ -15,20 +15,20 @@ import sys
 from collections.abc import Iterator
 
 from zactor.debug.capture import chains, listeners, records
-from zactor.debug.capture.listeners import Listener
+from zactor.debug.capture.listeners import LogListener
 from zactor.kernel import events
 
 
 class _Outlet:
-    """The `zactor.kernel.events.Outlet` of a process in which a listener takes the events of real threads."""
+    """The `zactor.kernel.events.LogOutlet` of a process in which a listener takes the events of real threads."""
 
-    def __init__(self, listener: Listener) -> None:
+    def __init__(self, listener: LogListener) -> None:
         self.beside = listener.beside
         self.processed = chains.processed
         self.has_processors = "structlog" in sys.modules
 
 
-def listen(listener: Listener) -> None:
+def listen(listener: LogListener) -> None:
     """Give events to a listener from now on."""
     records.hook()
     chains.hook()
@@ -39,7 +39,7 @@ def listen(listener: Listener) -> None:
     _renew()
 
 
-def leave(listener: Listener) -> None:
+def leave(listener: LogListener) -> None:
     """Undo `listen`."""
     if listener in listeners.present:
         listeners.present.remove(listener)
@@ -49,7 +49,7 @@ def leave(listener: Listener) -> None:
 
 
 @contextlib.contextmanager
-def listening(listener: Listener) -> Iterator[None]:
+def listening(listener: LogListener) -> Iterator[None]:
     """Give events to a listener within a `with`."""
     listen(listener)
     try:

@@ -17,7 +17,7 @@ Write: TypeAlias = Callable[[str, str, dict[str, Any]], None]
 """Writes an event of a node that is known: its level, its name and its fields."""
 
 
-class Listener(Protocol):
+class LogListener(Protocol):
     """The place to which events go."""
 
     @property
@@ -35,7 +35,7 @@ class Listener(Protocol):
         """Return that function for `self.log` in a thread or a coroutine of a library; None in a handler."""
 
 
-present: list[Listener] = []
+present: list[LogListener] = []
 
 is_echo: ContextVar[bool] = ContextVar("is_echo", default=False)
 """True while a text is written to the console whose event is in the log already."""

@@ -53,7 +53,7 @@ class SavedFile(msgspec.Struct, frozen=True, array_like=True):
     checksum: int
 
 
-class End(msgspec.Struct, frozen=True):
+class SaveTrailer(msgspec.Struct, frozen=True):
     """The last line: the number of files, their bytes, and the checksum of the lines before."""
 
     files: int
@@ -78,7 +78,7 @@ def kinds_of(topology: Topology) -> dict[str, str]:
     return {instance.name: instance.kind for process in topology.processes for instance in process.instances}
 
 
-class Writer:
+class SaveWriter:
     """Writes a save into a new folder. The save is complete when `finish` has returned. Raises OSError."""
 
     def __init__(self, folder: Path, head: SaveHead) -> None:
@@ -94,10 +94,10 @@ class Writer:
         self._files += 1
         self._bytes += file.size
 
-    def finish(self) -> End:
+    def finish(self) -> SaveTrailer:
         """Write the last line, after everything else is on the disk."""
         sync_all(self._folder)
-        end = End(self._files, self._bytes, self._checksum)
+        end = SaveTrailer(self._files, self._bytes, self._checksum)
         self._line(end)
         os.fsync(self._about.fileno())
         return end
@@ -134,7 +134,7 @@ def _write_file(path: Path, name: str, pieces: Iterable[bytes]) -> SavedFile:
 
 
 @contextmanager
-def new_save(folder: Path, head: SaveHead) -> Iterator[Writer]:
+def new_save(folder: Path, head: SaveHead) -> Iterator[SaveWriter]:
     """Begin a save in a folder that is new or empty. If it fails, nothing is left there.
 
     Raises `UserError` when the folder is not empty, and OSError.
@@ -144,7 +144,7 @@ def new_save(folder: Path, head: SaveHead) -> Iterator[Writer]:
     if any(folder.iterdir()):
         raise UserError(f"{folder} is not empty; name a new folder for the save")
     try:
-        with closing(Writer(folder, head)) as writer:
+        with closing(SaveWriter(folder, head)) as writer:
             yield writer
     except BaseException:
         shutil.rmtree(folder, ignore_errors=True)
@@ -163,7 +163,7 @@ def read_save(folder: Path) -> tuple[SaveHead, list[SavedFile]]:
     first, *lines = content.splitlines(keepends=True) or [b""]
     head = _read_head(first, path)
     try:
-        end = msgspec.convert(json.loads(lines.pop()), End)
+        end = msgspec.convert(json.loads(lines.pop()), SaveTrailer)
     except (IndexError, ValueError, msgspec.ValidationError):
         raise UserError(f"{folder}: this save of {head.topology} was not finished, or {ABOUT} lost its end") from None
     if crc32c(b"".join([first, *lines])) != end.checksum or len(lines) != end.files:
@@ -253,3 +253,8 @@ class Replacement:
 
 
 Head = SaveHead  # the former name, which programs may import
+
+
+# Names of 0.1.0.
+End = SaveTrailer
+Writer = SaveWriter

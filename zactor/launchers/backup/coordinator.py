@@ -18,7 +18,7 @@ from zactor.errors import UserError
 from zactor.home.folders import Late
 from zactor.launchers.process_state import LaunchedProcess
 from zactor.live.cow_snapshot import ImageStep, forget_all_images
-from zactor.live.process import Report
+from zactor.live.process import ProcessReport
 
 PATIENCE_S = (0.05, 0.1, 0.2, 0.4, 0.8)
 """Seconds for all disks to stand still, for each attempt. When a process is busy for longer, the others go on, and the
@@ -62,7 +62,7 @@ class Images:
         """Whether an image is being taken or read."""
         return self._is_busy
 
-    def hear(self, member: LaunchedProcess, report: Report) -> None:
+    def hear(self, member: LaunchedProcess, report: ProcessReport) -> None:
         """Handle the report of a step from a process."""
         if report.number != self._last:
             if report.state != "ended":  # a report of an earlier launcher, or of an attempt that was given up

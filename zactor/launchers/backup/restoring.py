@@ -7,8 +7,8 @@ from pathlib import Path
 from zactor.durability.entries import CLASS
 from zactor.errors import Corrupt, UserError
 from zactor.launchers.backup.archive import SaveHead
-from zactor.launchers.state.files import Survey
-from zactor.launchers.state.memory import Memory, Place, Record, place_of
+from zactor.launchers.state.files import StateSurvey
+from zactor.launchers.state.memory import Record, StateMemory, StatePlace, place_of
 from zactor.live import homefiles
 from zactor.topology.model import Instance, Topology
 from zactor.topology.placement import with_replicas
@@ -40,10 +40,10 @@ def _can_take(instance: Instance, name: str, version: int) -> bool:
     return own > version or (own == version and instance.kind.rpartition(":")[2] == name)
 
 
-def memory_of(head: SaveHead, saved: Survey, wanted: Topology) -> Memory:
+def memory_of(head: SaveHead, saved: StateSurvey, wanted: Topology) -> StateMemory:
     """Return the memory of a topology that has got a save. Nodes that the file lacks are on the first host."""
     there = placed(wanted)
-    first = Place(*next(iter(wanted.hosts.items()), ("", None)))
+    first = StatePlace(*next(iter(wanted.hosts.items()), ("", None)))
     records = {}
     for name, found in (saved.plain | saved.durable).items():
         if name in there and not there[name][1].durable:
@@ -57,4 +57,4 @@ def memory_of(head: SaveHead, saved: Survey, wanted: Topology) -> Memory:
         if number.isdecimal() and node in wanted.nodes and wanted.nodes[node].replicas is not None:
             counts[node] = max(counts.get(node, 0), int(number) + 1)
     counts = {node: count for node, count in counts.items() if count != wanted.nodes[node].replicas}
-    return Memory(records=records, last=circles_of(with_replicas(wanted, counts) if counts else wanted))
+    return StateMemory(records=records, last=circles_of(with_replicas(wanted, counts) if counts else wanted))

@@ -2,8 +2,9 @@
 
     python -m zactor.launchers.hand NAME FOLDER --state
 
-is the other end on a host. Both sides send frames, each a length and its bytes. The first is a `Task`; files follow, in
-one direction or the other. Every step is confirmed. An error on the host is the last line on its standard error.
+is the other end on a host. Both sides send frames, each a length and its bytes. The first is a `TransferRequest`; files
+follow, in one direction or the other. Every step is confirmed. An error on the host is the last line on its standard
+error.
 """
 
 from __future__ import annotations
@@ -26,8 +27,8 @@ from zactor.launchers.remote import ssh
 from zactor.launchers.remote.agent import STATE_MODE
 from zactor.launchers.remote.connection import is_this_computer, words_for
 from zactor.launchers.state.files import Files as Files
-from zactor.launchers.state.files import Job, Result, StateFiles
-from zactor.launchers.state.memory import Place
+from zactor.launchers.state.files import StateFiles, StateJob, StateJobResult
+from zactor.launchers.state.memory import StatePlace
 from zactor.live.cow_snapshot import Image, forget_all_images
 from zactor.live.stamps import STAMP
 from zactor.storage.setbacks import SETBACK
@@ -43,7 +44,7 @@ TAKES_JOBS = b"it takes jobs"
 _LENGTH = struct.Struct(">I")
 
 
-class Task(msgspec.Struct, frozen=True, omit_defaults=True):
+class TransferRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     """The first frame to a host: whether to replace its state, which image of it to read, or a job for single nodes.
 
     `without`: nodes that are on other hosts now, so their old state here is useless.
@@ -52,7 +53,7 @@ class Task(msgspec.Struct, frozen=True, omit_defaults=True):
     replace: bool = False
     image: int = 0
     without: tuple[str, ...] = ()
-    job: Job | None = None
+    job: StateJob | None = None
 
 
 class Frames:
@@ -104,7 +105,7 @@ class Source(Protocol):
         """Yield each file's path, with its content in pieces. Read each one before the next."""
 
 
-class Target(Protocol):
+class ReplaceableState(Protocol):
     """State that can be replaced; see `Replacement`."""
 
     @property
@@ -121,7 +122,7 @@ class Target(Protocol):
         """Finish, when all hosts have replaced their state."""
 
 
-class Here:
+class LocalState:
     """The state in a topology's folder: from an image, or with 0 the present one, while nobody can run the topology."""
 
     def __init__(self, home: Home, image: int) -> None:
@@ -143,14 +144,14 @@ class Here:
         return (each for each in files if each[0].rpartition("/")[2] not in (STAMP, SETBACK))  # they are of this place
 
 
-class There:
-    """The state of a topology on a host, to read as from `Here`, or to replace as by `Replacement`.
+class RemoteState:
+    """The state of a topology on a host, to read as from `LocalState`, or to replace as by `Replacement`.
 
     `with` only begins to connect, so that several hosts start at the same time. Raises `UserError` with the host's
     message.
     """
 
-    def __init__(self, name: str, words: Sequence[str], task: Task) -> None:
+    def __init__(self, name: str, words: Sequence[str], task: TransferRequest) -> None:
         self._name = name
         self._words = words
         self._task = task
@@ -225,11 +226,11 @@ class There:
         if self._begun() != TAKES_JOBS:
             raise UserError(f"host {self._name}: its zactor is too old to move state; upgrade it")
 
-    def end_job(self) -> Result:
+    def end_job(self) -> StateJobResult:
         """Wait for the result of the job, after its files."""
         with self._there():
             self._frames.say()
-            return msgspec.json.decode(self._frames.hear(), type=Result)
+            return msgspec.json.decode(self._frames.hear(), type=StateJobResult)
 
     def commit(self, *, is_part: bool) -> None:
         """Replace the state by the added files."""
@@ -248,11 +249,11 @@ class Remote:
         self._name = name
         self._words = words
 
-    def _there(self, job: Job) -> There:
+    def _there(self, job: StateJob) -> RemoteState:
         # An older zactor knows no job. With the number of an image it reads at once, and takes no lock.
-        return There(self._name, self._words, Task(image=1, job=job))
+        return RemoteState(self._name, self._words, TransferRequest(image=1, job=job))
 
-    def do(self, job: Job, files: Files | None = None) -> Result:
+    def do(self, job: StateJob, files: Files | None = None) -> StateJobResult:
         """Do any job but `export`. `files` are for `receive`."""
         with self._there(job) as there:
             there.begin_job()
@@ -260,14 +261,14 @@ class Remote:
                 there.add(path, pieces)
             return there.end_job()
 
-    def export(self, job: Job) -> Files:
+    def export(self, job: StateJob) -> Files:
         """Yield the files of a node's state."""
         with self._there(job) as there:
             there.begin_job()
             yield from there.files()
 
 
-def files_at(place: Place, home: Home) -> StateFiles | Remote:
+def files_at(place: StatePlace, home: Home) -> StateFiles | Remote:
     """Return the operations on the states in a place of a topology."""
     host = place.host
     if host is None:
@@ -278,10 +279,10 @@ def files_at(place: Place, home: Home) -> StateFiles | Remote:
 
 
 def serve(home: Home, source: IO[bytes], sink: IO[bytes]) -> None:
-    """Serve as the other end of a `There`, until that ends."""
+    """Serve as the other end of a `RemoteState`, until that ends."""
     frames = Frames(source, sink)
     with suppress(EOFError, BrokenPipeError):
-        task = msgspec.json.decode(frames.hear(), type=Task)
+        task = msgspec.json.decode(frames.hear(), type=TransferRequest)
         deadline_s = time.monotonic() + HAND_S
         while not task.image and home.running() is not None and time.monotonic() < deadline_s:
             time.sleep(0.01)
@@ -293,7 +294,7 @@ def serve(home: Home, source: IO[bytes], sink: IO[bytes]) -> None:
             _read(home, frames, task)
 
 
-def _work(state: StateFiles, frames: Frames, job: Job) -> None:
+def _work(state: StateFiles, frames: Frames, job: StateJob) -> None:
     frames.say(TAKES_JOBS)
     try:
         if job.do == "export":
@@ -309,10 +310,10 @@ def _work(state: StateFiles, frames: Frames, job: Job) -> None:
         raise UserError(str(problem)) from None
 
 
-def _read(home: Home, frames: Frames, task: Task) -> None:
+def _read(home: Home, frames: Frames, task: TransferRequest) -> None:
     elsewhere = tuple(f"{node}/" for node in task.without)
     try:
-        with Here(home, task.image) as state:
+        with LocalState(home, task.image) as state:
             frames.say()
             for path, pieces in state.files():
                 if (path[0] != "@" or path.startswith(f"{DURABLE}/")) and not path.startswith(elsewhere):
@@ -339,19 +340,24 @@ def _replace(home: Home, frames: Frames) -> None:
 def sources(topology: Topology, home: Home, image: int) -> Sequence[AbstractContextManager[Source]]:
     """Return the places to read a topology's state from: as in an image, or with 0 as it is now."""
     if not topology.hosts:
-        return [Here(home, image)]
+        return [LocalState(home, image)]
     living = _nodes_of(topology) | {durable_folder(process.name): process.host for process in topology.processes}
     return [
-        _there(topology, home, name, Task(image=image, without=tuple(node for node in living if living[node] != name)))
+        _there(
+            topology,
+            home,
+            name,
+            TransferRequest(image=image, without=tuple(node for node in living if living[node] != name)),
+        )
         for name in topology.hosts
     ]
 
 
-def targets(topology: Topology, home: Home) -> Mapping[str, AbstractContextManager[Target]]:
+def targets(topology: Topology, home: Home) -> Mapping[str, AbstractContextManager[ReplaceableState]]:
     """Return the places to replace a topology's state in, by the names of its hosts."""
     if not topology.hosts:
         return {"": Replacement(home)}
-    return {name: _there(topology, home, name, Task(replace=True)) for name in topology.hosts}
+    return {name: _there(topology, home, name, TransferRequest(replace=True)) for name in topology.hosts}
 
 
 def places_of(path: str, topology: Topology) -> list[str]:
@@ -367,5 +373,12 @@ def _nodes_of(topology: Topology) -> dict[str, str]:
     return {instance.name: process.host for process in topology.processes for instance in process.instances}
 
 
-def _there(topology: Topology, home: Home, name: str, task: Task) -> There:
-    return There(name, words_for(topology.hosts[name], topology.name, home.folder.parent, STATE_MODE), task)
+def _there(topology: Topology, home: Home, name: str, task: TransferRequest) -> RemoteState:
+    return RemoteState(name, words_for(topology.hosts[name], topology.name, home.folder.parent, STATE_MODE), task)
+
+
+# Names of 0.1.0.
+Here = LocalState
+There = RemoteState
+Target = ReplaceableState
+Task = TransferRequest

@@ -3,9 +3,9 @@
     python -m zactor.launchers.hand NAME [FOLDER]
 
 connects standard input and output with the hand of that topology, which it starts if there is none. So a launcher needs
-only one ssh for each host: no port, no service, no secret in an argument. `remote/protocol.py` has the hand's record of its
-processes and its launcher. A hand starts processes as a launcher does on its own computer (`local.py`), and they end
-with it.
+only one ssh for each host: no port, no service, no secret in an argument. `remote/protocol.py` has the hand's record of
+its processes and its launcher. A hand starts processes as a launcher does on its own computer (`local.py`), and they
+end with it.
 """
 
 from __future__ import annotations
@@ -26,16 +26,16 @@ from typing import Any
 import msgspec
 
 from zactor.errors import UserError
-from zactor.home.folders import HandHome, file_of
+from zactor.home.folders import AgentHome, file_of
 from zactor.home.runfiles import RunFiles
-from zactor.launchers.forkserver import Prepared
+from zactor.launchers.forkserver import ForkServer
 from zactor.launchers.local import HOST_LOST, Child, Local
-from zactor.launchers.remote.protocol import NEW_S, Desk, Greet, Order, Word
+from zactor.launchers.remote.protocol import NEW_S, AgentCommand, AgentEvent, AgentHello, AgentState
 from zactor.launchers.remote.reachability import unreachable
 from zactor.launchers.remote.sources import checksum
 from zactor.launchers.remote.stream import Garbled
 from zactor.live.net.unixpath import reachable
-from zactor.live.process import Assignment, Report
+from zactor.live.process import Assignment, ProcessReport
 from zactor.live.world import Book
 from zactor.storage.atomic import make_folders, write_whole
 from zactor.topology.model import Instance, Process, Topology
@@ -64,11 +64,11 @@ PLACES = "places"
 TAKE = "hand.take"
 """The file with the number of the last take, which must survive a restart of the host."""
 
-_greet = msgspec.json.Decoder(Greet).decode
-_order = msgspec.json.Decoder(Order).decode
+_greet = msgspec.json.Decoder(AgentHello).decode
+_order = msgspec.json.Decoder(AgentCommand).decode
 
 
-class Hand:
+class Agent:
     """The processes of one topology on this host.
 
     `adapt` may change each assignment. `first_s`: how long it waits for its first launcher; None for ever.
@@ -76,8 +76,8 @@ class Hand:
 
     def __init__(
         self,
-        home: HandHome,
-        prepared: Prepared | None = None,
+        home: AgentHome,
+        prepared: ForkServer | None = None,
         adapt: Callable[[Assignment], Assignment] = lambda assignment: assignment,
         first_s: float | None = NEW_S,
     ) -> None:
@@ -86,7 +86,9 @@ class Hand:
         self._home = home
         take = home.folder / TAKE
         taken = int(take.read_text()) if take.exists() else 0
-        self._desk = Desk(secrets.token_hex(8), VERSION, home.name, home.known_cluster(), taken, _now_s(), first_s)
+        self._desk = AgentState(
+            secrets.token_hex(8), VERSION, home.name, home.known_cluster(), taken, _now_s(), first_s
+        )
         self.processes = self._desk.processes
         self._local = Local(prepared)
         self._children: dict[str, Child] = {}
@@ -112,7 +114,7 @@ class Hand:
                 await asyncio.to_thread(shutil.rmtree, self._home.state)
             server.close()
             if not self._desk.is_wanted:
-                self._say(Word(ended=True))
+                self._say(AgentEvent(ended=True))
         finally:
             server.close()
             for task in self._tasks:
@@ -182,7 +184,7 @@ class Hand:
             self._desk.left(_now_s())
         writer.close()
 
-    def _meet(self, greet: Greet, writer: asyncio.StreamWriter) -> None:
+    def _meet(self, greet: AgentHello, writer: asyncio.StreamWriter) -> None:
         before, session = self._desk.take, self._desk.session
         met = self._desk.greet(greet, time.time_ns())
         if not met.refused and met.take != before:
@@ -191,18 +193,18 @@ class Hand:
         if greet.take and not met.refused:
             if self._launcher is not None:
                 if session is not self._desk.session:  # else the same launcher has renewed its connection
-                    self._launcher.write(session.say(encode(Word(refused=self._desk.taken_over()))))
+                    self._launcher.write(session.say(encode(AgentEvent(refused=self._desk.taken_over()))))
                 self._launcher.close()
             self._launcher = writer
             writer.writelines(self._desk.session.repeat(greet.heard))
 
-    def _say(self, word: Word) -> None:
+    def _say(self, word: AgentEvent) -> None:
         line = self._desk.say(word)
         if self._launcher is not None:
             self._launcher.write(line)
 
     # --- orders
-    def _carry_out(self, order: Order) -> None:
+    def _carry_out(self, order: AgentCommand) -> None:
         child = self._children.get(order.process)
         if order.topology:
             self._desk.topology = order.topology
@@ -222,14 +224,14 @@ class Hand:
             self._is_forgotten = order.forget
             self._ended.set()
 
-    def _begin(self, order: Order, assignment: Assignment) -> None:
+    def _begin(self, order: AgentCommand, assignment: Assignment) -> None:
         """Start a process, in the place of its last incarnation."""
         name = assignment.process
         self._desk.began(name, assignment.run, assignment.incarnation)
         task = self._starting[name] = asyncio.create_task(self._start(assignment, order))
         task.add_done_callback(lambda _task: self._starting.pop(name))
 
-    async def _start(self, assignment: Assignment, order: Order) -> None:
+    async def _start(self, assignment: Assignment, order: AgentCommand) -> None:
         name = assignment.process
         try:
             await self._replace(name)
@@ -247,10 +249,10 @@ class Hand:
                 partial(self._on_exit, name),
             )
         except (OSError, UserError) as problem:
-            self._say(Word(name, failed=str(problem)))
+            self._say(AgentEvent(name, failed=str(problem)))
             return
         self._children[name] = child
-        self._say(Word(name, pid=child.pid))
+        self._say(AgentEvent(name, pid=child.pid))
 
     async def _replace(self, name: str) -> None:
         """End a process of an earlier run: this host was away when its launcher began a new one."""
@@ -263,10 +265,10 @@ class Hand:
         await ended.wait()
         overdue.cancel()
 
-    def _on_report(self, name: str, report: Report) -> None:
+    def _on_report(self, name: str, report: ProcessReport) -> None:
         # Of a host that goes away, a book would call the nodes stopped, and the next launcher would leave them so.
         if not self._leaving and name not in self._replaced:
-            self._say(Word(name, report=report))
+            self._say(AgentEvent(name, report=report))
 
     def _on_exit(self, name: str, code: int) -> None:
         del self._children[name]
@@ -274,9 +276,9 @@ class Hand:
         if name in self._replaced:
             self._replaced.pop(name).set()
         else:
-            self._say(Word(name, code=HOST_LOST if self._leaving else code))
+            self._say(AgentEvent(name, code=HOST_LOST if self._leaving else code))
 
-    def _placed(self, assignment: Assignment, order: Order) -> Assignment:
+    def _placed(self, assignment: Assignment, order: AgentCommand) -> Assignment:
         """Return the assignment with the folders of this host: the launcher's paths are relative to its own folder."""
         paths = {each: str(self._home.folder / getattr(assignment, each)) for each in ("state", "log", "recording")}
         instances = assignment.instances
@@ -306,7 +308,7 @@ class Hand:
     def _code(self, code: str) -> Path:
         return self._home.folder / "code" / code
 
-    def _keep_code(self, order: Order) -> None:
+    def _keep_code(self, order: AgentCommand) -> None:
         folder = self._code(order.code)
         for name, content in order.files.items():
             path = (folder / name).resolve()
@@ -320,7 +322,7 @@ class Hand:
         curve = "" if self._desk.book is None else self._desk.book.curve
         answers = await asyncio.gather(*(asyncio.to_thread(unreachable, address, curve) for address in addresses))
         wrong = {address: because for address, because in zip(addresses, answers, strict=True) if because}
-        self._say(Word(reached=wrong))
+        self._say(AgentEvent(reached=wrong))
 
 
 def seconds_to_stop(instances: tuple[Instance, ...]) -> float:
@@ -343,3 +345,7 @@ def _now_s() -> float:
 
 
 # --- the other end of a launcher's connection
+
+
+# Names of 0.1.0.
+Hand = Agent

@@ -23,11 +23,11 @@ import msgspec
 from zactor.errors import UserError
 from zactor.launchers.remote import relay, ssh
 from zactor.launchers.remote.agent import LINE_BYTES_MAX
-from zactor.launchers.remote.protocol import Greet, Met, Order, Word
+from zactor.launchers.remote.protocol import AgentCommand, AgentEvent, AgentHello, AgentWelcome
 from zactor.launchers.remote.ssh import CONNECT_S, NoAnswer, Tries
 from zactor.launchers.remote.ssh import FIRST as FIRST
 from zactor.launchers.remote.ssh import SSH as SSH
-from zactor.launchers.remote.stream import Garbled, Session
+from zactor.launchers.remote.stream import Garbled, ReliableStream
 from zactor.live.net.unixpath import reachable
 from zactor.topology.model import Host
 from zactor.values.words import encode
@@ -54,8 +54,8 @@ TURN_S = 3.0
 
 _logins: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, asyncio.Semaphore] = weakref.WeakKeyDictionary()
 
-_met = msgspec.json.Decoder(Met).decode
-_word = msgspec.json.Decoder(Word).decode
+_met = msgspec.json.Decoder(AgentWelcome).decode
+_word = msgspec.json.Decoder(AgentEvent).decode
 
 
 def is_here(address: str) -> bool:
@@ -145,7 +145,7 @@ class Stream:
         stream._has_shell = words[0] == SSH
         return stream
 
-    async def greet(self, greet: Greet) -> Met:
+    async def greet(self, greet: AgentHello) -> AgentWelcome:
         """Send the greeting, and wait for the hand's answer."""
         if self._has_shell:
             await self._skip_shell()
@@ -232,7 +232,7 @@ def _pipe() -> tuple[io.FileIO, io.FileIO]:
 
 
 @contextlib.asynccontextmanager
-async def _greeted(name: str, words: Route, greet: Greet) -> AsyncIterator[tuple[Stream, Met]]:
+async def _greeted(name: str, words: Route, greet: AgentHello) -> AsyncIterator[tuple[Stream, AgentWelcome]]:
     """Connect to a hand when few enough other logins are under way, and yield its answer."""
     loop = asyncio.get_running_loop()
     with contextlib.ExitStack() as turn:
@@ -250,20 +250,20 @@ async def _greeted(name: str, words: Route, greet: Greet) -> AsyncIterator[tuple
             await stream.close()
 
 
-class Way:
+class AgentConnection:
     """The connection to one host. `hear` gets each line of its hand; `changed` is called if it is away, back or new."""
 
     def __init__(
         self,
         name: str,
         words: Route,
-        greet: Greet,
-        hear: Callable[[Way, Word], None],
-        changed: Callable[[Way], None],
+        greet: AgentHello,
+        hear: Callable[[AgentConnection, AgentEvent], None],
+        changed: Callable[[AgentConnection], None],
     ) -> None:
         self.name = name
         self.has_sources = isinstance(words, Path) or words[0] != SSH
-        self.met: Met | None = None
+        self.met: AgentWelcome | None = None
         self.away = ""
         """The reason why the host does not answer; empty while it does."""
         self.refused = ""
@@ -277,18 +277,18 @@ class Way:
         self._greet = greet
         self._hear = hear
         self._changed = changed
-        self._session = Session()
+        self._session = ReliableStream()
         self._stream: Stream | None = None
         self._news = asyncio.Event()
         self._keeper = asyncio.get_running_loop().create_task(self._keep())
 
-    def say(self, order: Order) -> None:
+    def say(self, order: AgentCommand) -> None:
         """Send an order to the hand, now or when it answers again."""
         line = self._session.say(encode(order))
         if self._stream is not None:
             self._stream.write(line)
 
-    async def there(self) -> Met:
+    async def there(self) -> AgentWelcome:
         """Wait until the host answers. Raises `UserError` when its hand obeys another launcher."""
         while self.met is None or self.away:
             if self.refused:
@@ -352,13 +352,13 @@ class Way:
                 async with asyncio.timeout(pause_s or (POD_AGAIN_S if self._socket else AGAIN_S)):
                     await self._hurried.wait()
 
-    async def _use(self, stream: Stream, met: Met) -> None:
+    async def _use(self, stream: Stream, met: AgentWelcome) -> None:
         """Use one connection until it ends, which raises `UserError`."""
         if met.refused:
             self.refused = met.refused
             raise UserError(met.refused)
         if self.met is not None and self.met.hand != met.hand:
-            self._session = Session()  # the host was off, or its hand has given up this launcher
+            self._session = ReliableStream()  # the host was off, or its hand has given up this launcher
             self.code.clear()
         self.code.update(met.code)
         self.met, self._stream = met, stream
@@ -395,7 +395,7 @@ class Way:
         self._news.set()
 
 
-async def look(name: str, words: Route, greet: Greet) -> tuple[Met, float]:
+async def look(name: str, words: Route, greet: AgentHello) -> tuple[AgentWelcome, float]:
     """Ask a hand which processes run there, without taking over. Return its answer, and how many seconds its clock is
     ahead.
 
@@ -418,3 +418,7 @@ async def look(name: str, words: Route, greet: Greet) -> tuple[Met, float]:
     ahead_ns = met.wall_ns - (before_ns + after_ns) // 2
     doubt_ns = (after_ns - before_ns) // 2
     return met, max(0, abs(ahead_ns) - doubt_ns) / 1e9 * (1 if ahead_ns > 0 else -1)
+
+
+# Names of 0.1.0.
+Way = AgentConnection

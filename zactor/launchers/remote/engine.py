@@ -20,9 +20,9 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.home.folders import command_name
-from zactor.launchers.local import HOST_LOST, Engine, Handle, Last, OnExit, OnReport, Told
-from zactor.launchers.remote.connection import Way, look, route_to
-from zactor.launchers.remote.protocol import PROTOCOL, Greet, Kept, Met, Order, Word
+from zactor.launchers.local import HOST_LOST, Engine, Handle, Last, OnExit, OnReport, SignalledProcess
+from zactor.launchers.remote.connection import AgentConnection, look, route_to
+from zactor.launchers.remote.protocol import PROTOCOL, AgentCommand, AgentEvent, AgentHello, AgentWelcome, ProcessRecord
 from zactor.launchers.remote.shipping import check_hosts, for_host
 from zactor.launchers.remote.sources import NOTHING
 from zactor.live.net.addresses import SCHEME, split
@@ -43,10 +43,10 @@ TAKE_BITS = 32
 """A book's version is the number of its take and a count, so a later launcher's book is always newer."""
 
 
-class Survey(msgspec.Struct, frozen=True):
+class HostSurvey(msgspec.Struct, frozen=True):
     """The answers of a topology's hosts: by host name, the hands, or why there is no answer; and warnings."""
 
-    met: dict[str, Met]
+    met: dict[str, AgentWelcome]
     away: dict[str, str]
     warnings: tuple[str, ...] = ()
 
@@ -61,7 +61,7 @@ class Survey(msgspec.Struct, frozen=True):
         return max((met.cluster for met in self.met.values()), default="")
 
     @property
-    def newest(self) -> Met | None:
+    def newest(self) -> AgentWelcome | None:
         """The hand with the newest book, if one has any."""
         return max(
             (met for met in self.met.values() if met.book is not None and met.runs),
@@ -70,11 +70,11 @@ class Survey(msgspec.Struct, frozen=True):
         )
 
 
-async def survey(topology: Topology, own: Path) -> Survey:
+async def survey(topology: Topology, own: Path) -> HostSurvey:
     """Ask all hosts of a topology which processes run there."""
-    greet = Greet(PROTOCOL, topology.name)
+    greet = AgentHello(PROTOCOL, topology.name)
 
-    async def ask(name: str, host: Host) -> tuple[Met, float] | UserError:
+    async def ask(name: str, host: Host) -> tuple[AgentWelcome, float] | UserError:
         try:
             return await look(name, route_to(host, topology.name, own), greet)
         except UserError as problem:
@@ -89,10 +89,10 @@ async def survey(topology: Topology, own: Path) -> Survey:
         for name, answer in found.items()
         if isinstance(answer, tuple) and abs(answer[1]) > AHEAD_S
     )
-    return Survey(met, away, warnings)
+    return HostSurvey(met, away, warnings)
 
 
-def check_free(topology: str, found: Survey) -> None:
+def check_free(topology: str, found: HostSurvey) -> None:
     """Raise `UserError` if a host of a topology does not answer, or runs it already."""
     if found.away:
         raise UserError("\n".join(found.away.values()))
@@ -105,7 +105,7 @@ def check_free(topology: str, found: Survey) -> None:
         raise UserError(f"{topology} runs already, on {', '.join(busy)}. {launcher} {mend}")
 
 
-def check_same(topology: Topology, found: Survey, cluster: str) -> None:
+def check_same(topology: Topology, found: HostSurvey, cluster: str) -> None:
     """Raise `UserError` for a host with the state of another topology of the same name."""
     for name, met in found.met.items():
         if met.cluster not in ("", cluster):
@@ -120,10 +120,10 @@ class HostLost(Exception):
     """The host of a process has a new hand, so the process is gone."""
 
 
-class Guest(Told):
+class RemoteProcess(SignalledProcess):
     """A process on a host."""
 
-    def __init__(self, engine: Hosts, way: Way, process: str, on_report: OnReport, on_exit: OnExit) -> None:
+    def __init__(self, engine: Hosts, way: AgentConnection, process: str, on_report: OnReport, on_exit: OnExit) -> None:
         self.pid = 0
         self.began: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._engine = engine
@@ -132,7 +132,7 @@ class Guest(Told):
         self._on_report = on_report
         self._on_exit = on_exit
 
-    def hear(self, word: Word) -> None:
+    def hear(self, word: AgentEvent) -> None:
         """Handle a report of the hand about the process."""
         if word.failed:
             self.began.set_exception(OSError(word.failed))
@@ -154,11 +154,11 @@ class Guest(Told):
 
     def tell(self, command: Command) -> None:
         """Send the process a command, as soon as its host answers."""
-        self._engine.say(self._way, Order(self._process, command=command))
+        self._engine.say(self._way, AgentCommand(self._process, command=command))
 
     def signal(self, number: int) -> None:
         """Send the process a signal, as soon as its host answers."""
-        self._engine.say(self._way, Order(self._process, signal=number))
+        self._engine.say(self._way, AgentCommand(self._process, signal=number))
 
     def push(self, book: Book) -> None:
         """Send the process a book. All processes of its host get it in one line."""
@@ -177,24 +177,24 @@ class Hosts(Engine):
         self._own = own
         self._changed = changed
         self._warn = warn
-        self._guests: dict[str, Guest] = {}
+        self._guests: dict[str, RemoteProcess] = {}
         self._hands: dict[str, str] = {}  # by host, to notice a new hand
-        self._known: dict[str, Kept] = {}  # processes that run without a `Guest` yet
+        self._known: dict[str, ProcessRecord] = {}  # processes that run without a `RemoteProcess` yet
         self._homes: dict[str, str] = {}
         self._ports: dict[str, int] = {}
-        self._books: dict[Way, tuple[Book, dict[str, None]]] = {}  # books to be sent next
+        self._books: dict[AgentConnection, tuple[Book, dict[str, None]]] = {}  # books to be sent next
         self._trying: asyncio.Task[None] | None = None
         self._reached: dict[str, asyncio.Future[dict[str, str]]] = {}
-        self._greet = Greet(PROTOCOL, topology.name)
-        self._ways: dict[str, Way] = {}
+        self._greet = AgentHello(PROTOCOL, topology.name)
+        self._ways: dict[str, AgentConnection] = {}
         self._places: dict[str, tuple[str, str] | None] = {}
-        self._dismissed: dict[Way, asyncio.Task[None]] = {}
-        self._about = Order()
+        self._dismissed: dict[AgentConnection, asyncio.Task[None]] = {}
+        self._about = AgentCommand()
         self._is_ending = False
         self.unused: set[str] = set()
         """The hosts whose present hand has not started any process."""
 
-    async def open(self, cluster: Callable[[str], str], alone_s: float | None, *, take: bool) -> Survey:
+    async def open(self, cluster: Callable[[str], str], alone_s: float | None, *, take: bool) -> HostSurvey:
         """Become the launcher that the hands obey. Raises `UserError` if the topology runs already, unless it may
         `take` over.
 
@@ -209,7 +209,9 @@ class Hosts(Engine):
         who = f"pid {os.getpid()} on {socket.gethostname()}"
         ours = cluster(found.cluster)
         check_same(self._topology, found, ours)
-        self._greet = Greet(PROTOCOL, self._topology.name, ours, secrets.token_hex(8), who, found.take, alone_s=alone_s)
+        self._greet = AgentHello(
+            PROTOCOL, self._topology.name, ours, secrets.token_hex(8), who, found.take, alone_s=alone_s
+        )
         self.use(self._topology)
         return found
 
@@ -224,10 +226,10 @@ class Hosts(Engine):
             if name not in self._ways:
                 self._places[name] = _place(host)
                 words = route_to(host, topology.name, self._own)
-                self._ways[name] = Way(name, words, self._greet, self._hear, self._on_way)
+                self._ways[name] = AgentConnection(name, words, self._greet, self._hear, self._on_way)
             else:
                 self._ways[name].hurry()
-        self._about = Order(topology=encode(topology).decode())
+        self._about = AgentCommand(topology=encode(topology).decode())
         for name in self._hands:
             self._ways[name].say(self._about)
 
@@ -235,7 +237,7 @@ class Hosts(Engine):
         """Dismiss a host that is not in the topology any more. Its hand is told to end when it answers again."""
         way = self._ways.pop(name)
         self._hands.pop(name, None)
-        way.say(Order(end=True))
+        way.say(AgentCommand(end=True))
         self._dismissed[way] = asyncio.get_running_loop().create_task(_tell(way))
 
     @property
@@ -259,7 +261,7 @@ class Hosts(Engine):
         name, way = assignment.process, self._way_of(assignment.process)
         met = await way.there()
         self.unused.discard(way.name)
-        guest = Guest(self, way, name, on_report, on_exit)
+        guest = RemoteProcess(self, way, name, on_report, on_exit)
         kept = self._known.pop(name, None)
         if kept is not None and kept.runs and (kept.run, kept.incarnation) == (assignment.run, assignment.incarnation):
             self._guests[name], guest.pid = guest, kept.pid
@@ -278,7 +280,7 @@ class Hosts(Engine):
             raise
         return guest
 
-    def _order(self, assignment: Assignment, output: Path, met: Met) -> Order:
+    def _order(self, assignment: Assignment, output: Path, met: AgentWelcome) -> AgentCommand:
         """Return the order to start a process. Paths are relative to the topology's folder, which differs by host."""
         name = assignment.process
         host, own = self._homes[name], self._own / self._topology.name
@@ -301,7 +303,7 @@ class Hosts(Engine):
         )
         files = {} if sources.name in way.code else sources.files
         way.code.add(sources.name)
-        return Order(
+        return AgentCommand(
             name,
             start=placed,
             output=output.name,
@@ -326,16 +328,16 @@ class Hosts(Engine):
             self._ports[process] = port
         return self._ports[process]
 
-    def _way_of(self, process: str) -> Way:
+    def _way_of(self, process: str) -> AgentConnection:
         return self._ways[self._homes[process]]
 
     # --- lines to the hands
-    def say(self, way: Way, order: Order) -> None:
+    def say(self, way: AgentConnection, order: AgentCommand) -> None:
         """Send a hand an order, after its waiting book."""
         self._send_books()
         way.say(order)
 
-    def push(self, way: Way, process: str, book: Book) -> None:
+    def push(self, way: AgentConnection, process: str, book: Book) -> None:
         """Send a book to a process. All processes of one host get it in one line."""
         if not self._books:
             asyncio.get_running_loop().call_soon(self._send_books)
@@ -352,10 +354,10 @@ class Hosts(Engine):
     def _send_books(self) -> None:
         books, self._books = self._books, {}
         for way, (book, readers) in books.items():
-            way.say(Order(book=book, readers=tuple(readers)))
+            way.say(AgentCommand(book=book, readers=tuple(readers)))
 
     # --- lines from the hands
-    def _hear(self, way: Way, word: Word) -> None:
+    def _hear(self, way: AgentConnection, word: AgentEvent) -> None:
         if word.reached is not None:
             self._reached[way.name].set_result(word.reached)
         elif word.process in self._guests:
@@ -366,7 +368,7 @@ class Hosts(Engine):
         elif word.process in self._known:
             self._known[word.process].note(word)
 
-    def _on_way(self, way: Way) -> None:
+    def _on_way(self, way: AgentConnection) -> None:
         """Handle a host that is away or back, perhaps with a new hand: then its processes are gone."""
         if way in self._dismissed:
             return
@@ -387,7 +389,7 @@ class Hosts(Engine):
                 self._know(way.met)
         self._changed()
 
-    def _know(self, met: Met) -> None:
+    def _know(self, met: AgentWelcome) -> None:
         """Note the processes of a host that answers for the first time."""
         self._known |= met.processes
         for name, kept in met.processes.items():
@@ -405,7 +407,7 @@ class Hosts(Engine):
         loop = asyncio.get_running_loop()
         self._reached = {host: loop.create_future() for host in wanted if not self._ways[host].away}
         for host in self._reached:
-            self.say(self._ways[host], Order(reach=tuple(wanted[host])))
+            self.say(self._ways[host], AgentCommand(reach=tuple(wanted[host])))
         for host, answer in self._reached.items():
             own = self._topology.hosts[host].address
             failed = {wanted[host][address]: (address, because) for address, because in (await answer).items()}
@@ -429,10 +431,10 @@ class Hosts(Engine):
         """Stop all remaining processes and the hands, and wait for that. For hosts that are away see `owe`."""
         self._is_ending = True
         for way in self._ways.values():
-            way.say(Order(end=True, forget=forget))
+            way.say(AgentCommand(end=True, forget=forget))
             way.hurry()
 
-        async def leave(name: str, way: Way) -> None:
+        async def leave(name: str, way: AgentConnection) -> None:
             await way.ended()
             if way.has_heard:  # at once: the end of its connection must not count as a host that is away
                 await way.left()
@@ -452,7 +454,7 @@ class Hosts(Engine):
             way.close()
 
 
-async def _tell(way: Way) -> None:
+async def _tell(way: AgentConnection) -> None:
     """Wait until a hand has received all orders, or obeys another launcher; then disconnect."""
     with contextlib.suppress(UserError):
         while not way.has_heard:
@@ -464,3 +466,8 @@ async def _tell(way: Way) -> None:
 def _place(host: Host | None) -> tuple[str, str] | None:
     """Return the address and the folder of a host, which identify it."""
     return None if host is None else (host.address, host.folder)
+
+
+# Names of 0.1.0.
+Guest = RemoteProcess
+Survey = HostSurvey

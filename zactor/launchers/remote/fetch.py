@@ -33,7 +33,7 @@ OWN = "@launcher"
 """The beginning of a launcher's log. Each host may have one, with the same name."""
 
 
-class Request(msgspec.Struct, frozen=True):
+class FetchRequest(msgspec.Struct, frozen=True):
     """A run, the checksums of the blocks of its files that are here, and whether only its logs are wanted.
 
     `folder` identifies the requester's folder of the run: an ssh may lead back to it.
@@ -45,7 +45,7 @@ class Request(msgspec.Struct, frozen=True):
     folder: str = ""
 
 
-class Part(msgspec.Struct, frozen=True):
+class FilePart(msgspec.Struct, frozen=True):
     """A header, followed by `length` bytes of a file, which has `size` bytes in all."""
 
     name: str
@@ -54,8 +54,8 @@ class Part(msgspec.Struct, frozen=True):
     length: int
 
 
-_request = msgspec.json.Decoder(Request).decode
-_part = msgspec.json.Decoder(Part).decode
+_request = msgspec.json.Decoder(FetchRequest).decode
+_part = msgspec.json.Decoder(FilePart).decode
 
 
 def answer(folder: Path, request: bytes, out: IO[bytes]) -> None:
@@ -70,7 +70,7 @@ def answer(folder: Path, request: bytes, out: IO[bytes]) -> None:
         size = path.stat().st_size
         for index, block in enumerate(_blocks(path)):
             if known[index : index + 1] != [_digest(block)]:
-                part = Part(path.name, size, index * BLOCK_BYTES, len(block))
+                part = FilePart(path.name, size, index * BLOCK_BYTES, len(block))
                 out.write(msgspec.json.encode(part) + b"\n" + block)
     out.flush()
 
@@ -117,7 +117,7 @@ def _fetch_from(words: list[str], run: Path, host: str, known: dict[str, list[st
         assert process.stdout is not None
         assert process.stderr is not None
         with contextlib.suppress(BrokenPipeError), process.stdin:  # the other side says why it has ended
-            process.stdin.write(msgspec.json.encode(Request(run.name, there, only_logs, _identity(run))) + b"\n")
+            process.stdin.write(msgspec.json.encode(FetchRequest(run.name, there, only_logs, _identity(run))) + b"\n")
         try:
             for line in process.stdout:
                 part = _part(line)
@@ -129,7 +129,7 @@ def _fetch_from(words: list[str], run: Path, host: str, known: dict[str, list[st
     return (said or ["the connection has ended"])[-1] if process.returncode else ""
 
 
-def _keep(path: Path, part: Part, block: bytes) -> None:
+def _keep(path: Path, part: FilePart, block: bytes) -> None:
     """Write a block to its place in a file."""
     if path.suffix not in SUFFIXES or len(block) != part.length:
         raise ValueError(f"a host sent {part.name!r}, which is no file of a run")
@@ -177,3 +177,8 @@ def _digest(block: bytes) -> str:
 def main(folder: Path) -> None:
     """Answer the request on standard input."""
     answer(folder, sys.stdin.buffer.readline(), sys.stdout.buffer)
+
+
+# Names of 0.1.0.
+Part = FilePart
+Request = FetchRequest

@@ -11,8 +11,8 @@ from collections.abc import Mapping
 
 import msgspec
 
-from zactor.launchers.remote.stream import Session
-from zactor.live.process import Assignment, Command, Report
+from zactor.launchers.remote.stream import ReliableStream
+from zactor.live.process import Assignment, Command, ProcessReport
 from zactor.live.world import Book
 from zactor.values.words import encode
 
@@ -23,7 +23,7 @@ NEW_S = 10.0
 """Seconds for a launcher to connect to a hand that was just started."""
 
 
-class Greet(msgspec.Struct, frozen=True, omit_defaults=True):
+class AgentHello(msgspec.Struct, frozen=True, omit_defaults=True):
     """The first line of a launcher. With `take` 0 it only asks, and does not take over.
 
     `cluster` is the topology's id, if the launcher knows it. `who` is a text for people. `alone_s`: how long processes
@@ -40,7 +40,7 @@ class Greet(msgspec.Struct, frozen=True, omit_defaults=True):
     alone_s: float | None = None
 
 
-class Kept(msgspec.Struct, omit_defaults=True):
+class ProcessRecord(msgspec.Struct, omit_defaults=True):
     """A hand's record of a process. It is kept after the process has ended, until the next incarnation is started.
 
     `reports` has the last report of each kind.
@@ -49,7 +49,7 @@ class Kept(msgspec.Struct, omit_defaults=True):
     run: str
     incarnation: int
     pid: int = 0
-    reports: dict[str, Report] = {}
+    reports: dict[str, ProcessReport] = {}
     code: int | None = None
 
     @property
@@ -57,7 +57,7 @@ class Kept(msgspec.Struct, omit_defaults=True):
         """Whether the process has not ended."""
         return self.code is None
 
-    def note(self, word: Word) -> None:
+    def note(self, word: AgentEvent) -> None:
         """Add a report about the process."""
         self.pid = word.pid or self.pid
         self.code = self.code if word.code is None else word.code
@@ -65,7 +65,7 @@ class Kept(msgspec.Struct, omit_defaults=True):
             self.reports[f"{word.report.event} {word.report.node}"] = word.report
 
 
-class Met(msgspec.Struct, frozen=True, omit_defaults=True):
+class AgentWelcome(msgspec.Struct, frozen=True, omit_defaults=True):
     """The answer of a hand: its identity, and its processes. `refused`: why it does not obey this launcher.
 
     `is_whole`: it gives processes their environment, their data files, and code from outside the topology's folder. An
@@ -82,7 +82,7 @@ class Met(msgspec.Struct, frozen=True, omit_defaults=True):
     who: str = ""
     has_launcher: bool = False
     heard: int = 0
-    processes: dict[str, Kept] = {}
+    processes: dict[str, ProcessRecord] = {}
     book: Book | None = None
     topology: str = ""
     code: tuple[str, ...] = ()
@@ -95,7 +95,7 @@ class Met(msgspec.Struct, frozen=True, omit_defaults=True):
         return any(kept.runs for kept in self.processes.values())
 
 
-class Order(msgspec.Struct, frozen=True, omit_defaults=True):
+class AgentCommand(msgspec.Struct, frozen=True, omit_defaults=True):
     """A line to a hand: a process to start, a command or a signal for one, a book for `readers`, or addresses to test.
 
     `topology` is the whole topology as JSON, which the hand keeps for the next launcher. `files` are the topology's own
@@ -121,12 +121,12 @@ class Order(msgspec.Struct, frozen=True, omit_defaults=True):
     fixed: Mapping[str, str] = {}
 
 
-class Word(msgspec.Struct, frozen=True, omit_defaults=True):
+class AgentEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     """A line from a hand about a process: its id, a report, its exit or failed start; or unreachable addresses."""
 
     process: str = ""
     pid: int = 0
-    report: Report | None = None
+    report: ProcessReport | None = None
     code: int | None = None
     failed: str = ""
     reached: dict[str, str] | None = None
@@ -136,7 +136,7 @@ class Word(msgspec.Struct, frozen=True, omit_defaults=True):
     """The last line of a hand that was told to end: its processes have ended, and a state to forget is removed."""
 
 
-class Desk:
+class AgentState:
     """The record of a hand. `take` is the number on its disk; `hand` is a random name for each start of the hand."""
 
     def __init__(
@@ -155,8 +155,8 @@ class Desk:
         self.cluster = cluster
         self.take = take
         self._launcher = self.who = ""
-        self.session = Session()
-        self.processes: dict[str, Kept] = {}
+        self.session = ReliableStream()
+        self.processes: dict[str, ProcessRecord] = {}
         self.book: Book | None = None
         self.topology = ""
         self.code: tuple[str, ...] = ()
@@ -165,16 +165,16 @@ class Desk:
         self.is_wanted = True
 
     # --- launchers
-    def greet(self, greet: Greet, wall_ns: int) -> Met:
+    def greet(self, greet: AgentHello, wall_ns: int) -> AgentWelcome:
         """Answer a launcher. Unless it is refused or only asks, the hand obeys it from now on."""
         refused = self._refusal(greet)
         if not refused and greet.take:
             if greet.launcher != self._launcher:
-                self.session = Session()  # a new session: the answer has all that the last launcher missed
+                self.session = ReliableStream()  # a new session: the answer has all that the last launcher missed
             self.take, self._launcher, self.who = greet.take, greet.launcher, greet.who
             self.cluster = self.cluster or greet.cluster
             self._alone_s, self._left_s, self.is_wanted = greet.alone_s, None, True
-        return Met(
+        return AgentWelcome(
             protocol=PROTOCOL,
             hand=self._hand,
             zactor=self._zactor,
@@ -193,7 +193,7 @@ class Desk:
             is_whole=True,
         )
 
-    def _refusal(self, greet: Greet) -> str:
+    def _refusal(self, greet: AgentHello) -> str:
         if greet.protocol != PROTOCOL:
             return f"this hand speaks protocol {PROTOCOL}, and its launcher {greet.protocol}: use one zactor for both"
         if greet.topology != self._name or (greet.cluster and self.cluster and greet.cluster != self.cluster):
@@ -217,12 +217,21 @@ class Desk:
     # --- processes
     def began(self, process: str, run: str, incarnation: int) -> None:
         """Note that a process is being started, and forget its previous incarnation."""
-        self.processes[process] = Kept(run, incarnation)
+        self.processes[process] = ProcessRecord(run, incarnation)
 
-    def say(self, word: Word) -> bytes:
+    def say(self, word: AgentEvent) -> bytes:
         """Note news of a process. Return the line that reports it to the launcher."""
         if word.failed:
             del self.processes[word.process]
         elif word.process:
             self.processes[word.process].note(word)
         return self.session.say(encode(word))
+
+
+# Names of 0.1.0.
+Greet = AgentHello
+Met = AgentWelcome
+Order = AgentCommand
+Word = AgentEvent
+Kept = ProcessRecord
+Desk = AgentState

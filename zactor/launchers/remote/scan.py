@@ -22,7 +22,7 @@ class Import(NamedTuple):
     is_certain: bool
 
 
-class Scan(NamedTuple):
+class SourceScan(NamedTuple):
     """The imports of a source, the relative paths that it evidently reads, and all texts that look like such paths.
 
     `variables`: those that it takes from the environment by their names.
@@ -35,12 +35,12 @@ class Scan(NamedTuple):
 
 
 @functools.lru_cache(maxsize=2_000)
-def scan(source: bytes) -> Scan:
+def scan(source: bytes) -> SourceScan:
     """Return what a source needs; nothing if it is no Python, since its import will say more."""
     try:
         tree = ast.parse(source)
     except (SyntaxError, ValueError, RecursionError):
-        return Scan()
+        return SourceScan()
     nodes, outermost = list(ast.walk(tree)), set(tree.body)
     values = {_last(target): value for node in nodes for target, value in _assigned(node) if _last(target)}
     used: dict[bool, set[str]] = {True: set(), False: set()}
@@ -48,7 +48,7 @@ def scan(source: bytes) -> Scan:
         if isinstance(node, ast.Call) and (access := _access(node)) is not None:
             used[access[1]].add(posixpath.join("", *_texts(access[0], values)))
     texts = {node.value for node in nodes if isinstance(node, ast.Constant) and isinstance(node.value, str)}
-    return Scan(
+    return SourceScan(
         tuple(each for node in nodes for each in _imports(node, is_certain=node in outermost)),
         frozenset(filter(_is_relative_path, used[True] - used[False])),
         frozenset(text for text in texts - used[False] if _is_relative_path(text) and "." in text.strip("./")),

@@ -1,4 +1,4 @@
-"""Checks that processes on other hosts and in pods get all files that they use here. `remote/sources.py` collects those."""
+"""Checks that processes on other hosts and in pods get all files that they use here. `sources.py` collects them."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from zactor.errors import UserError
 from zactor.launchers.remote import connection
 from zactor.launchers.remote.scan import scan
 from zactor.launchers.remote.sources import Shipment, Sources, gathered
-from zactor.topology.model import Instance, Node, Process, Topology
+from zactor.topology.model import Instance, NodeSpec, Process, Topology
 
 _OF_A_COMPUTER = re.compile(
     r"HOME|PATH|PWD|USER|LOGNAME|SHELL|TERM|TZ|TMPDIR|HOSTNAME|LANG|COLUMNS|NO_COLOR|(LC|XDG|SSH|ZACTOR)_\w+|PYTHON\w+"
@@ -66,7 +66,7 @@ def warnings_of(found: Iterable[Gap]) -> list[str]:
     return [gap.text for gap in unique]
 
 
-def gaps(shipment: Shipment, nodes: Iterable[Node], topology: Topology) -> Iterator[Gap]:
+def gaps(shipment: Shipment, nodes: Iterable[NodeSpec], topology: Topology) -> Iterator[Gap]:
     """Yield what these nodes use here, and would not find among the shipped files."""
     yield from map(_unmatched, shipment.unmatched)
     for module, user in shipment.unfound.items():
@@ -122,12 +122,12 @@ def unset(shipment: Shipment, processes: Iterable[Process], *, is_certain: bool)
         yield Gap(f"{_shown(source, shipment)} reads the variable {name}, which is not shipped; {mend}", is_certain)
 
 
-def nodes_of(instances: Iterable[Instance], topology: Topology) -> list[Node]:
+def nodes_of(instances: Iterable[Instance], topology: Topology) -> list[NodeSpec]:
     """Return the nodes of some instances, each once."""
     return [topology.nodes[name] for name in dict.fromkeys(each.node for each in instances) if name in topology.nodes]
 
 
-def named_files(node: Node, settings: Iterable[str]) -> Iterator[tuple[str, str]]:
+def named_files(node: NodeSpec, settings: Iterable[str]) -> Iterator[tuple[str, str]]:
     """Yield the texts in some settings of a node that may be names of files, each with its setting."""
     for setting in settings:
         yield from ((setting, text) for text in texts_in(node.settings.get(setting)) if text and text.isprintable())

@@ -20,7 +20,7 @@ from zactor.errors import UserError
 from zactor.launchers.remote.scan import Import, scan
 from zactor.plugins import registry, shipped
 from zactor.plugins.registry import is_file, names_class
-from zactor.topology.model import Instance, Node, Topology
+from zactor.topology.model import Instance, NodeSpec, Topology
 from zactor.units import format_size
 
 FILES_MAX = 2_000
@@ -77,7 +77,7 @@ def gathered_in(topology: Topology) -> Shipment:
     return shipment
 
 
-def may_read_data(node: Node) -> bool:
+def may_read_data(node: NodeSpec) -> bool:
     """Return whether a node may read data files. zactor's own kinds read only what a setting names."""
     is_ours = not is_file(node.kind) and os.path.isdir(os.path.join(shipped.FOLDER, node.kind.partition(".")[0]))
     return not is_ours or any(map(names_class, node.settings.values())) or bool({*node.paths} - {*node.secret_files})

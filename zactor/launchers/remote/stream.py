@@ -1,8 +1,8 @@
 """Sessions between a launcher and the hand on a host: their lines outlive a connection.
 
 Each end numbers its lines, keeps them until the other end has confirmed them, and repeats the others over the next
-connection. So a line arrives once and in order, unless an end dies. `Session` is one end. It writes nothing itself: the
-caller writes the returned lines if there is a connection, and may discard them if there is none.
+connection. So a line arrives once and in order, unless an end dies. `ReliableStream` is one end. It writes nothing
+itself: the caller writes the returned lines if there is a connection, and may discard them if there is none.
 
 A line is its number, the number of the last line received, and its body: `17 4 {"process":"store/0"}`. A line that only
 confirms has the number 0.
@@ -19,7 +19,7 @@ class Garbled(ZactorError):
     """A line that the other end cannot have sent: the connection is damaged."""
 
 
-class Session:
+class ReliableStream:
     """One end of a session."""
 
     def __init__(self) -> None:
@@ -69,3 +69,7 @@ class Session:
 
     def _line(self, number: int, body: bytes) -> bytes:
         return b"%d %d %b\n" % (number, self.heard, body)
+
+
+# Names of 0.1.0.
+Session = ReliableStream

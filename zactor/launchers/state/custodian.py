@@ -24,8 +24,17 @@ from zactor.home.address_books import BOOK
 from zactor.home.folders import Home, command_name, file_of
 from zactor.launchers.backup.transfer import files_at
 from zactor.launchers.changes import listing
-from zactor.launchers.state.files import Job, Result, Survey, note_for
-from zactor.launchers.state.memory import MEMORY, Consent, Memory, Place, Record, place_of, read_memory, write_memory
+from zactor.launchers.state.files import StateJob, StateJobResult, StateSurvey, note_for
+from zactor.launchers.state.memory import (
+    MEMORY,
+    Consent,
+    Record,
+    StateMemory,
+    StatePlace,
+    place_of,
+    read_memory,
+    write_memory,
+)
 from zactor.launchers.state.plan import Look, StatePlan, Wish, group_of, named, plan_state
 from zactor.live.stamps import Expected, Stamped
 from zactor.storage.setbacks import Setback
@@ -55,14 +64,14 @@ class Launch(NamedTuple):
     state: StatePlan
 
 
-class Keeper:
+class StateCustodian:
     """The memory of one topology, for its launcher or for a dry run. Raises `UserError` if it cannot be read."""
 
     def __init__(self, home: Home) -> None:
         self._home = home
         found = read_memory(home)
         self._is_new = found is None
-        self.memory = found or Memory()
+        self.memory = found or StateMemory()
         self._inodes: dict[str, int] = {}  # of the stamps of processes that have not stopped in order, by key
         self._timer: asyncio.TimerHandle | None = None
 
@@ -108,12 +117,12 @@ class Keeper:
 
     def _looker(self, away: Mapping[str, str]) -> Look:
         """Return a function that surveys each place once."""
-        found: dict[str, Survey | str] = {}
+        found: dict[str, StateSurvey | str] = {}
 
-        def look(place: Place) -> Survey | str:
+        def look(place: StatePlace) -> StateSurvey | str:
             if place.key not in found:
                 try:
-                    found[place.key] = away.get(place.key) or self._do(place, Job("survey")).survey or "no survey"
+                    found[place.key] = away.get(place.key) or self._do(place, StateJob("survey")).survey or "no survey"
                 except UserError as problem:
                     if place.host is None:
                         raise StateUnreadable(str(problem)) from None
@@ -127,7 +136,7 @@ class Keeper:
         there, last = placed(wanted), _last_run(self._home)
         active = there if last is None else placed(last)
         hosts = [*(last.hosts.items() if last else ()), *wanted.hosts.items()]
-        surveys = _surveyed(look, [*(Place(name, host) for name, host in hosts), Place()])
+        surveys = _surveyed(look, [*(StatePlace(name, host) for name, host in hosts), StatePlace()])
         cluster = self._home.known_cluster() or max((survey.cluster for _, survey in surveys), default="")
         for place, survey in surveys:
             for name, found in (survey.plain | survey.durable).items() if survey.cluster in ("", cluster) else ():
@@ -163,18 +172,18 @@ class Keeper:
         setback = Setback("restored", time.time_ns())
         for name in plan.adopts:
             if not (record := self.memory.records[name]).is_durable:
-                await asyncio.to_thread(self._do, record.place, Job("mark", (name,), setback=setback))
+                await asyncio.to_thread(self._do, record.place, StateJob("mark", (name,), setback=setback))
         if plan.adopts or plan.relocations:
             self._commit()
 
     async def _discard(self, plan: StatePlan, starting: Collection[str]) -> None:
-        jobs: dict[str, tuple[Place, list[str]]] = {}
+        jobs: dict[str, tuple[StatePlace, list[str]]] = {}
         for name, places in plan.discards.items():
             for place in places:
                 jobs.setdefault(place.key, (place, []))[1].append(name)
         for place, names in jobs.values():
             try:
-                await asyncio.to_thread(self._do, place, Job("discard", tuple(names)))
+                await asyncio.to_thread(self._do, place, StateJob("discard", tuple(names)))
             except UserError:
                 if any(plan.discards[name][-1].key == place.key and name in starting for name in names):
                     raise  # else it is the former place, which is out of reach
@@ -199,26 +208,26 @@ class Keeper:
         for old in renames.keys() - durable.keys():
             new = renames[old]
             note = note_for(new, kinds[new], self._home.cluster())
-            await asyncio.to_thread(self._do, records[old].place, Job("rename", (old,), note))
+            await asyncio.to_thread(self._do, records[old].place, StateJob("rename", (old,), note))
             after[old] = replace(after[old], folder=new, kind=kinds[new])
         places = {record.place.key: record.place for record in records.values() if record.is_durable and durable}
         for key, place in places.items():
             actors = tuple(name for name, record in records.items() if record.is_durable and record.place.key == key)
-            result = await asyncio.to_thread(self._do, place, Job("rename_durable", actors, renames=durable))
+            result = await asyncio.to_thread(self._do, place, StateJob("rename_durable", actors, renames=durable))
             after |= {old: replace(after[old], folder=found.folder) for old, found in result.written.items()}
         for old, new in renames.items():
             before = records.pop(old)
             self._put(new, after[old], None if before.is_durable else before)
         self._commit()
 
-    async def _move(self, names: tuple[str, ...], place: Place) -> None:
+    async def _move(self, names: tuple[str, ...], place: StatePlace) -> None:
         """Move one folder, or durable states of one place."""
         records = self.memory.records
         first = records[names[0]]
-        export = Job("export", names, is_durable=first.is_durable)
-        receive = Job("receive", note=note_for(names[0], first.kind, self._home.cluster()))
+        export = StateJob("export", names, is_durable=first.is_durable)
+        receive = StateJob("receive", note=note_for(names[0], first.kind, self._home.cluster()))
 
-        def copy() -> Result:
+        def copy() -> StateJobResult:
             return files_at(place, self._home).do(receive, files_at(first.place, self._home).export(export))
 
         written = (await asyncio.to_thread(_explained, copy)).written
@@ -228,7 +237,7 @@ class Keeper:
             )
         self._commit()
         with contextlib.suppress(UserError):  # a copy that stays behind is older, and is put aside if the node returns
-            await asyncio.to_thread(self._do, first.place, Job("leave", names, generation=written[names[0]].order))
+            await asyncio.to_thread(self._do, first.place, StateJob("leave", names, generation=written[names[0]].order))
 
     def _put(self, name: str, record: Record, before: Record | None) -> None:
         """Give a node a record. Its folder has the stamp of the record `before`."""
@@ -238,7 +247,7 @@ class Keeper:
             self.memory.stamps[record.key] = max(known, self.memory.stamp_of(before))
             self._inodes.pop(record.key, None)
 
-    def _do(self, place: Place, job: Job) -> Result:
+    def _do(self, place: StatePlace, job: StateJob) -> StateJobResult:
         return _explained(functools.partial(files_at(place, self._home).do, job))
 
     def _commit(self) -> None:
@@ -331,11 +340,11 @@ class Keeper:
 def erase_on_hosts(home: Home) -> None:
     """Remove the states that a topology which is down has on hosts. Raises `UserError` if one does not answer."""
     try:
-        records = (read_memory(home) or Memory()).records
+        records = (read_memory(home) or StateMemory()).records
     except UserError:  # it is damaged, and goes with the state
         return
     for place in {record.place.key: record.place for record in records.values() if record.place.host}.values():
-        _explained(functools.partial(files_at(place, home).do, Job("erase")))
+        _explained(functools.partial(files_at(place, home).do, StateJob("erase")))
 
 
 def _explained(work: Callable[[], T]) -> T:
@@ -346,12 +355,12 @@ def _explained(work: Callable[[], T]) -> T:
         raise UserError(str(problem)) from None
 
 
-def _surveyed(look: Look, places: Iterable[Place]) -> list[tuple[Place, Survey]]:
+def _surveyed(look: Look, places: Iterable[StatePlace]) -> list[tuple[StatePlace, StateSurvey]]:
     """Survey places at the same time, and return those that answer."""
     distinct = list({place.key: place for place in places}.values())
     with ThreadPoolExecutor(SURVEYS_MAX) as pool:
         found = list(pool.map(look, distinct) if len(distinct) > 1 else map(look, distinct))
-    return [(place, survey) for place, survey in zip(distinct, found, strict=True) if isinstance(survey, Survey)]
+    return [(place, survey) for place, survey in zip(distinct, found, strict=True) if isinstance(survey, StateSurvey)]
 
 
 def _former_names(home: Home, wanted: Topology) -> list[str]:

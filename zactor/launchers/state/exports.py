@@ -12,9 +12,9 @@ from collections.abc import Collection
 from zactor.errors import UserError
 from zactor.home.folders import Home, command_name, make_folder
 from zactor.launchers.changes import chosen, listing
-from zactor.launchers.state.custodian import Keeper
-from zactor.launchers.state.memory import NO_CONSENT, Memory, Place, Record, read_memory, write_memory
-from zactor.topology.model import Node, Topology
+from zactor.launchers.state.custodian import StateCustodian
+from zactor.launchers.state.memory import NO_CONSENT, Record, StateMemory, StatePlace, read_memory, write_memory
+from zactor.topology.model import NodeSpec, Topology
 from zactor.topology.resizes import circles_of, placed, predecessors, resizes
 
 SYSTEMD = "systemd"
@@ -34,7 +34,7 @@ def check_export(home: Home, topology: Topology, target: str, discard: Collectio
             return [nothing]
         if discard:
             raise UserError(f"the unit calls `up` in this folder; call that first: {command_name()} up --discard-state")
-        return Keeper(home).plan_launch(topology, NO_CONSENT, {}).state.notes
+        return StateCustodian(home).plan_launch(topology, NO_CONSENT, {}).state.notes
     last = read_memory(home, _file(target))
     if last is not None:
         return _compare(last, topology, discard)
@@ -57,19 +57,20 @@ def remember_export(home: Home, topology: Topology, target: str) -> None:
     last, memory = read_memory(home, _file(target)), read_memory(home)
     known = {name for each in (last, memory) if each for name, record in each.records.items() if record.kind != UNKNOWN}
     records = {
-        name: Record(each.place, each.folder, each.kind, False) for name, each in (last or Memory()).records.items()
+        name: Record(each.place, each.folder, each.kind, False)
+        for name, each in (last or StateMemory()).records.items()
     }
     for name, (process, instance) in placed(topology).items():
         node = topology.nodes.get(instance.node)
         if node is not None and (name in known or _keeps_state(node)):
-            records[name] = Record(Place(), process.name, instance.kind)
+            records[name] = Record(StatePlace(), process.name, instance.kind)
         elif node is not None and ":" in node.kind:
-            records[name] = Record(Place(), process.name, UNKNOWN)
+            records[name] = Record(StatePlace(), process.name, UNKNOWN)
     make_folder(home.folder)
-    write_memory(home, Memory(records=records, last=circles_of(topology)), _file(target))
+    write_memory(home, StateMemory(records=records, last=circles_of(topology)), _file(target))
 
 
-def _keeps_state(node: Node) -> bool:
+def _keeps_state(node: NodeSpec) -> bool:
     """Return whether the file shows that a node has state. Of others that is known only when they have run here."""
     return bool(node.durable) or node.repairs or node.inherits or bool(node.resources.disk_bytes)
 
@@ -78,7 +79,7 @@ def _file(target: str) -> str:
     return f"export.{re.sub(r'[^a-z0-9-]', '-', target.lower())}.json"
 
 
-def _compare(last: Memory, topology: Topology, discard: Collection[str]) -> list[str]:
+def _compare(last: StateMemory, topology: Topology, discard: Collection[str]) -> list[str]:
     there = placed(topology)
     circles = {
         name for process in (last.last or topology).processes for name in (each.name for each in process.instances)

@@ -19,7 +19,7 @@ import msgspec
 
 from zactor.durability.batches import States
 from zactor.errors import UserError
-from zactor.home.folders import HandHome, Home
+from zactor.home.folders import AgentHome, Home
 from zactor.live import homefiles
 from zactor.live.cow_snapshot import IMAGES, PIECE_SIZE
 from zactor.live.stamps import STAMP, entries_of, has_content, read_stamp
@@ -37,7 +37,7 @@ ASIDE = "aside"
 Files = Iterator[tuple[str, Iterable[bytes]]]
 
 
-class Found(msgspec.Struct, frozen=True, omit_defaults=True):
+class FoundState(msgspec.Struct, frozen=True, omit_defaults=True):
     """The state of one node as a survey finds it. `order` is higher for a later state of the same node.
 
     `is_empty`: it has only zactor's own files.
@@ -49,7 +49,7 @@ class Found(msgspec.Struct, frozen=True, omit_defaults=True):
     is_empty: bool = False
 
 
-class Survey(msgspec.Struct, frozen=True, omit_defaults=True):
+class StateSurvey(msgspec.Struct, frozen=True, omit_defaults=True):
     """The states in one place by node, and the stamps by folder. No other place has the same `identity`.
 
     `runs`: a hand has processes there. `damaged`: homes of durable actors whose lists cannot be read.
@@ -59,13 +59,13 @@ class Survey(msgspec.Struct, frozen=True, omit_defaults=True):
     identity: str = ""
     cluster: str = ""
     runs: bool = False
-    plain: dict[str, Found] = {}
-    durable: dict[str, Found] = {}
+    plain: dict[str, FoundState] = {}
+    durable: dict[str, FoundState] = {}
     stamps: dict[str, int] = {}
     damaged: tuple[str, ...] = ()
 
 
-def states_in(state: Path) -> Survey:
+def states_in(state: Path) -> StateSurvey:
     """Return the states below a state folder. Raises `UserError` for those of a newer zactor."""
     plain = {}
     for top in _folders(state):
@@ -73,19 +73,21 @@ def states_in(state: Path) -> Survey:
             if has_content(folder):
                 name, note = str(folder.relative_to(state)), read_note(folder)
                 is_empty = all(each.name[0] == "@" for each in _own(folder, name))
-                plain[name] = Found(name, "" if note is None else note.kind, read_stamp(folder), is_empty)
+                plain[name] = FoundState(name, "" if note is None else note.kind, read_stamp(folder), is_empty)
     homes = [f"{DURABLE}/{each.name}" for each in _folders(state / DURABLE)]
     listed = homefiles.listed(state)
-    return Survey(
+    return StateSurvey(
         str(state),
         plain=plain,
-        durable={name: Found(home.folder, "", home.generation) for name, home in listed.items() if not home.has_left},
+        durable={
+            name: FoundState(home.folder, "", home.generation) for name, home in listed.items() if not home.has_left
+        },
         stamps={folder: read_stamp(state / folder) for folder in (*plain, *homes)},
         damaged=tuple(folder for folder in homes if homefiles.is_damaged(state, folder)),
     )
 
 
-class Job(msgspec.Struct, frozen=True, omit_defaults=True):
+class StateJob(msgspec.Struct, frozen=True, omit_defaults=True):
     """An operation on the states of the nodes `names` in one place: a method of `StateFiles`, with its arguments."""
 
     do: Literal["survey", "erase", "discard", "leave", "rename", "rename_durable", "mark", "export", "receive"]
@@ -97,11 +99,11 @@ class Job(msgspec.Struct, frozen=True, omit_defaults=True):
     setback: Setback | None = None
 
 
-class Result(msgspec.Struct, frozen=True, omit_defaults=True):
+class StateJobResult(msgspec.Struct, frozen=True, omit_defaults=True):
     """The result of a job: a survey, or the states that it has written."""
 
-    survey: Survey | None = None
-    written: dict[str, Found] = {}
+    survey: StateSurvey | None = None
+    written: dict[str, FoundState] = {}
 
 
 class StateFiles:
@@ -111,35 +113,35 @@ class StateFiles:
         self._home = home
         self._state = home.state
 
-    def do(self, job: Job, files: Files | None = None) -> Result:
+    def do(self, job: StateJob, files: Files | None = None) -> StateJobResult:
         """Do any job but `export`. `files` are for `receive`."""
         match job:
-            case Job(do="survey"):
-                return Result(self.survey())
-            case Job(do="erase") if self._state.exists():
+            case StateJob(do="survey"):
+                return StateJobResult(self.survey())
+            case StateJob(do="erase") if self._state.exists():
                 with self._home.at_rest("being removed"):
                     shutil.rmtree(self._state)
-            case Job(do="erase"):
+            case StateJob(do="erase"):
                 pass
-            case Job(do="discard"):
+            case StateJob(do="discard"):
                 self.discard(job.names)
-            case Job(do="leave"):
+            case StateJob(do="leave"):
                 self.leave(job.names, job.generation)
-            case Job(do="rename", note=StateNote() as note):
+            case StateJob(do="rename", note=StateNote() as note):
                 self.rename(job.names[0], note)
-            case Job(do="rename_durable"):
-                return Result(written=self.rename_durable(job.renames, job.names))
-            case Job(do="mark", setback=Setback() as setback):
+            case StateJob(do="rename_durable"):
+                return StateJobResult(written=self.rename_durable(job.renames, job.names))
+            case StateJob(do="mark", setback=Setback() as setback):
                 self.mark(job.names, setback)
-            case Job(do="receive", note=StateNote() as note) if files is not None:
-                return Result(written=self.receive(note, files))
+            case StateJob(do="receive", note=StateNote() as note) if files is not None:
+                return StateJobResult(written=self.receive(note, files))
             case _:
                 raise UserError(f"{job.do} is no whole job")
-        return Result()
+        return StateJobResult()
 
-    def survey(self) -> Survey:
+    def survey(self) -> StateSurvey:
         """Return the states that are here."""
-        hand = HandHome(self._home.folder, self._home.name).running()
+        hand = AgentHome(self._home.folder, self._home.name).running()
         about = {"identity": _identity(self._home.folder), "runs": hand is not None and bool(hand.run)}
         return msgspec.structs.replace(states_in(self._state), cluster=self._home.known_cluster(), **about)
 
@@ -168,7 +170,7 @@ class StateFiles:
         elif has_content(self._state / old):
             write_whole(self._state / old / STATE_NOTE, msgspec.json.encode(note), mode=0o600)
 
-    def rename_durable(self, names: Mapping[str, str], actors: Sequence[str]) -> dict[str, Found]:
+    def rename_durable(self, names: Mapping[str, str], actors: Sequence[str]) -> dict[str, FoundState]:
         """Rename durable actors, also in the books of `actors`, which live here. Return the homes of the renamed."""
         listed = homefiles.listed(self._state)
         here = {name: listed[name] for name in actors if name in listed and not listed[name].has_left}
@@ -181,14 +183,14 @@ class StateFiles:
             self._shadow([names[name] for name in here if name in names])
             homefiles.write_home(self._state, changed, tuple(name for name in here if name in names))
         listed = homefiles.listed(self._state)
-        return {name: Found(listed[names[name]].folder) for name in actors if names.get(name) in listed}
+        return {name: FoundState(listed[names[name]].folder) for name in actors if names.get(name) in listed}
 
     def mark(self, names: Sequence[str], setback: Setback) -> None:
         """Leave a setback for these nodes."""
         for name in names:
             leave_setback(self._state / name, setback)
 
-    def export(self, job: Job) -> Files:
+    def export(self, job: StateJob) -> Files:
         """Yield the files of a node's state, or one file with the states of durable nodes."""
         if job.is_durable:
             listed = homefiles.listed(self._state)
@@ -210,7 +212,7 @@ class StateFiles:
             elif path.name != IMAGES:
                 waiting += path.iterdir()
 
-    def receive(self, note: StateNote, files: Files) -> dict[str, Found]:
+    def receive(self, note: StateNote, files: Files) -> dict[str, FoundState]:
         """Take the files of `export` as the state of a note's node. It appears when all are on the disk."""
         self._home.make()
         self._home.cluster(note.cluster)
@@ -232,15 +234,15 @@ class StateFiles:
             return self._receive_durable(durable)
         sync_all(part)
         self._give(part, note)
-        return {note.node: Found(note.node)}
+        return {note.node: FoundState(note.node)}
 
-    def _receive_durable(self, content: bytes) -> dict[str, Found]:
+    def _receive_durable(self, content: bytes) -> dict[str, FoundState]:
         generation, states = msgspec.msgpack.decode(content)
         self._shadow(list(states))
         # One generation stays free, by which the former place lists the actors as gone.
         folder = homefiles.write_home(self._state, states, above=generation + 1)
         listed = homefiles.listed(self._state)
-        return {name: Found(folder, order=listed[name].generation) for name in states}
+        return {name: FoundState(folder, order=listed[name].generation) for name in states}
 
     def _delete(self, name: str) -> None:
         """Remove the files of a node. A folder on another disk stays in its place, empty."""

@@ -34,7 +34,7 @@ class Consent(msgspec.Struct, frozen=True, omit_defaults=True):
 NO_CONSENT = Consent()
 
 
-class Place(msgspec.Struct, frozen=True, omit_defaults=True):
+class StatePlace(msgspec.Struct, frozen=True, omit_defaults=True):
     """A folder with state: that of a host with its name in the file, or without one the topology's own folder."""
 
     name: str = ""
@@ -51,9 +51,9 @@ class Place(msgspec.Struct, frozen=True, omit_defaults=True):
         return f"host {self.name} ({self.key.removesuffix(':')})"
 
 
-def place_of(process: Process, topology: Topology) -> Place:
+def place_of(process: Process, topology: Topology) -> StatePlace:
     """Return the place in which a process keeps the state of its nodes."""
-    return Place(process.host, topology.hosts[process.host]) if process.host else Place()
+    return StatePlace(process.host, topology.hosts[process.host]) if process.host else StatePlace()
 
 
 class Record(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -63,7 +63,7 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
     `becomes`: the new name, from the beginning of a rename to its end.
     """
 
-    place: Place
+    place: StatePlace
     folder: str
     kind: str
     is_active: bool = True
@@ -81,7 +81,7 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
         return f"{self.place.key} {self.folder}"
 
 
-class Memory(msgspec.Struct, kw_only=True):
+class StateMemory(msgspec.Struct, kw_only=True):
     """The records by node, and the last stamps of their folders.
 
     `last` is the part of the last topology that kinds are asked about (`resizes.circles_of`); it may hold secrets.
@@ -99,12 +99,12 @@ class Memory(msgspec.Struct, kw_only=True):
         """Return the stamp that the folder of a record has at least."""
         return self.stamps.get(record.key, 0)
 
-    def copy(self) -> Memory:
+    def copy(self) -> StateMemory:
         """Return a copy that another thread can read."""
-        return Memory(records=dict(self.records), stamps=dict(self.stamps), last=self.last, leaving=self.leaving)
+        return StateMemory(records=dict(self.records), stamps=dict(self.stamps), last=self.last, leaving=self.leaving)
 
 
-def read_memory(home: Home, file: str = MEMORY) -> Memory | None:
+def read_memory(home: Home, file: str = MEMORY) -> StateMemory | None:
     """Return the memory of a topology, or None. Raises `UserError` for one that is damaged or of a newer zactor."""
     path = home.folder / file
     try:
@@ -112,7 +112,7 @@ def read_memory(home: Home, file: str = MEMORY) -> Memory | None:
         if isinstance(about, dict) and isinstance(about.get("format"), int) and about["format"] > FORMAT:
             wrote = f"zactor {about.get('zactor')} wrote it in format {about['format']}"
             raise UserError(f"{path}: {wrote}, and this one reads {FORMAT}; use that version")
-        return msgspec.structs.replace(msgspec.convert(about, Memory), zactor=VERSION)
+        return msgspec.structs.replace(msgspec.convert(about, StateMemory), zactor=VERSION)
     except (FileNotFoundError, NotADirectoryError):
         return None
     except (msgspec.MsgspecError, UnicodeDecodeError) as problem:
@@ -120,7 +120,7 @@ def read_memory(home: Home, file: str = MEMORY) -> Memory | None:
         raise UserError(f"{path}, which says where the state of the nodes is, is damaged: {problem}; {mend}") from None
 
 
-def write_memory(home: Home, memory: Memory, file: str = MEMORY) -> None:
+def write_memory(home: Home, memory: StateMemory, file: str = MEMORY) -> None:
     """Write the memory durably, without the stamps that no record needs. Raises OSError."""
     used = {record.key for record in memory.records.values()}
     stamps = {key: stamp for key, stamp in memory.stamps.items() if key in used}

@@ -14,14 +14,14 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.launchers.changes import NAMES_MAX, chosen, listing
-from zactor.launchers.state.files import Found, Survey
-from zactor.launchers.state.memory import Consent, Memory, Place, Record, place_of
+from zactor.launchers.state.files import FoundState, StateSurvey
+from zactor.launchers.state.memory import Consent, Record, StateMemory, StatePlace, place_of
 from zactor.live.stamps import mend_text, trouble_text
 from zactor.storage.statefolder import durable_folder
-from zactor.topology.model import Node, Topology
+from zactor.topology.model import NodeSpec, Topology
 from zactor.topology.resizes import can_be_renamed, placed, predecessors
 
-Look: TypeAlias = Callable[[Place], Survey | str]
+Look: TypeAlias = Callable[[StatePlace], StateSurvey | str]
 """Returns the survey of a place, or why there is none."""
 
 Cause: TypeAlias = Literal["", "lost", "older"]
@@ -39,15 +39,15 @@ class StatePlan(msgspec.Struct):
     files are copied. `relocations`: only the record changes. `notes` are for the operator.
     """
 
-    discards: dict[str, tuple[Place, ...]] = {}
-    repairing: dict[str, Place] = {}
+    discards: dict[str, tuple[StatePlace, ...]] = {}
+    repairing: dict[str, StatePlace] = {}
     adopts: list[str] = []
     renames: dict[str, str] = {}
-    moves: dict[str, Place] = {}
-    relocations: dict[str, Place] = {}
+    moves: dict[str, StatePlace] = {}
+    relocations: dict[str, StatePlace] = {}
     notes: list[str] = []
 
-    def stops(self, memory: Memory) -> dict[str, str]:
+    def stops(self, memory: StateMemory) -> dict[str, str]:
         """Return the nodes that must not run meanwhile, under their old and new names, each with the reason."""
         found = {}
         if any(memory.records[old].is_durable for old in self.renames):
@@ -69,24 +69,24 @@ class Wish(msgspec.Struct, frozen=True):
     going: Collection[str] = ()
 
 
-def plan_state(memory: Memory, wanted: Topology, wish: Wish, look: Look) -> StatePlan:
+def plan_state(memory: StateMemory, wanted: Topology, wish: Wish, look: Look) -> StatePlan:
     """Return the steps that give each node its state. Raises `StateRefused`, and `UserError` for an unknown name."""
     return _Planner(memory, wanted, wish, look).plan()
 
 
-def named(words: Collection[str], memory: Memory, others: Iterable[str]) -> list[str]:
+def named(words: Collection[str], memory: StateMemory, others: Iterable[str]) -> list[str]:
     """Return the nodes that names and patterns mean. The exact name of a state means that one, and not its replicas."""
     exact = [word for word in words if word in memory.records]
     return exact + chosen([word for word in words if word not in memory.records], {*memory.records, *others})
 
 
-def group_of(node: Node) -> str:
+def group_of(node: NodeSpec) -> str:
     """Return a name for the actors that repair each other: the replicas of a node, or all servers of one kind."""
     return node.name if node.asked else node.kind
 
 
 class _Planner:
-    def __init__(self, memory: Memory, wanted: Topology, wish: Wish, look: Look) -> None:
+    def __init__(self, memory: StateMemory, wanted: Topology, wish: Wish, look: Look) -> None:
         self._memory, self._wanted, self._wish, self._look = memory, wanted, wish, look
         self._placed = placed(wanted)
         self._records = dict(memory.records)  # by their names in `wanted`, as the steps so far leave them
@@ -117,13 +117,13 @@ class _Planner:
         self._note_kept()
         return self._plan
 
-    def _node(self, name: str) -> Node | None:
+    def _node(self, name: str) -> NodeSpec | None:
         return self._wanted.nodes.get(self._placed[name][1].node) if name in self._placed else None
 
-    def _place(self, name: str) -> Place:
+    def _place(self, name: str) -> StatePlace:
         return place_of(self._placed[name][0], self._wanted)
 
-    def _found(self, name: str, record: Record, survey: Survey) -> Found | None:
+    def _found(self, name: str, record: Record, survey: StateSurvey) -> FoundState | None:
         return (survey.durable if record.is_durable else survey.plain).get(self._former.get(name, name))
 
     # --- names
@@ -198,7 +198,7 @@ class _Planner:
             self._plan_kind(name, record)
         if place.key != record.place.key:
             self._plan_move(name, record, place, source)
-        elif isinstance(source, Survey):
+        elif isinstance(source, StateSurvey):
             self._check(name, record, source)
         elif name in self._former:
             self._problems.append(f"{source}; it has the state of {self._former[name]}, which {name} takes over")
@@ -218,7 +218,7 @@ class _Planner:
                     f"it: {up} --adopt-state {name}; or start empty: {up} --discard-state {old}"
                 )
 
-    def _cause(self, name: str, record: Record, survey: Survey) -> Cause:
+    def _cause(self, name: str, record: Record, survey: StateSurvey) -> Cause:
         if record.becomes:
             return ""
         if self._found(name, record, survey) is None and record.folder not in survey.damaged:
@@ -227,7 +227,7 @@ class _Planner:
             return "older"  # an earlier process of the node has left this one
         return "older" if survey.stamps.get(record.folder, 0) < self._memory.stamp_of(record) else ""
 
-    def _check(self, name: str, record: Record, survey: Survey) -> Cause:
+    def _check(self, name: str, record: Record, survey: StateSurvey) -> Cause:
         cause, node = self._cause(name, record, survey), self._node(name)
         if name in self._adopt and cause != "lost" and not (node is not None and node.repairs):
             self._plan.adopts.append(name)
@@ -239,10 +239,10 @@ class _Planner:
             self._troubles[name] = cause, trouble_text(cause, where, *stamps)
         return cause
 
-    def _plan_move(self, name: str, record: Record, place: Place, source: Survey | str) -> None:
+    def _plan_move(self, name: str, record: Record, place: StatePlace, source: StateSurvey | str) -> None:
         target, node = self._look(place), self._node(name)
-        has_source = isinstance(source, Survey) and not self._cause(name, record, source)
-        if isinstance(target, Survey) and self._is_there(name, record, source, target):
+        has_source = isinstance(source, StateSurvey) and not self._cause(name, record, source)
+        if isinstance(target, StateSurvey) and self._is_there(name, record, source, target):
             if not self._check(name, record, target):
                 self._plan.relocations[name] = place
         elif isinstance(target, str) and record.place.name == place.name and not has_source:
@@ -261,9 +261,9 @@ class _Planner:
         if name in self._troubles and node is not None and node.repairs:
             self._plan.relocations[name] = place
 
-    def _is_there(self, name: str, record: Record, source: Survey | str, target: Survey) -> bool:
+    def _is_there(self, name: str, record: Record, source: StateSurvey | str, target: StateSurvey) -> bool:
         """Return whether the new place has the state already: it is the same folder, or somebody has moved it."""
-        if isinstance(source, Survey) and source.identity and source.identity == target.identity:
+        if isinstance(source, StateSurvey) and source.identity and source.identity == target.identity:
             return True
         there = self._found(name, record, target)
         if there is None or (self._cause(name, record, target) and name not in self._adopt):

@@ -1,7 +1,7 @@
 """Inquiries of a program that has its own key: it asks a running topology for its book.
 
-Any process answers (`book_server.py`). So several are asked at a time, and one that is lost is replaced by another. There
-is no thread and no event loop: `look` reads the answers, sends the questions that are due, and never waits.
+Any process answers (`book_server.py`). So several are asked at a time, and one that is lost is replaced by another.
+There is no thread and no event loop: `look` reads the answers, sends the questions that are due, and never waits.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Any
 import zmq
 
 from zactor.kernel.lane import greeting
-from zactor.kernel.wire import BOOK, CONTROL, Route
+from zactor.kernel.wire import BOOK, CONTROL, ConnectionRoute
 from zactor.live.net.addresses import is_ipv6
 from zactor.live.net.curve import KeyPair, secure
 from zactor.live.net.handshakes import FAILED, explain, is_silence
@@ -49,7 +49,9 @@ class _Line:
         self._asked_s = 0.0
         self._socket = context.socket(zmq.DEALER)
         self._socket.linger = 0
-        self._socket.routing_id = str(Route(f"@{secrets.token_hex(6)}", 1, CONTROL, secrets.token_hex(8))).encode()
+        self._socket.routing_id = str(
+            ConnectionRoute(f"@{secrets.token_hex(6)}", 1, CONTROL, secrets.token_hex(8))
+        ).encode()
         self._socket.set(zmq.RECONNECT_IVL, -1)  # another process is asked instead
         self._socket.ipv6 = is_ipv6(address)
         secure(self._socket, pair, is_bound=False, server=server)

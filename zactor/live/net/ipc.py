@@ -20,7 +20,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from zactor.kernel.wire import CONTROL, SOCKET_SIZE_MAX, Route
+from zactor.kernel.wire import CONTROL, SOCKET_SIZE_MAX, ConnectionRoute
 from zactor.live.net import addresses, transport, zmtp
 from zactor.live.net.openfiles import AT_ONCE, CLOSED_S, PLENTY, is_full, raise_limit
 from zactor.live.net.transport import HIGH_WATER_FRAMES, LINGER_MS, PARTS_MAX, Owner
@@ -47,7 +47,7 @@ IN, OUT, HUP = select.EPOLLIN, select.EPOLLOUT, select.EPOLLHUP
 QUIET = int(socket.MSG_NOSIGNAL)
 
 
-class Connection(ABC):
+class UnixConnection(ABC):
     """One Unix socket, with the messages that the system has not taken yet. `source` is its name for the kernel."""
 
     def __init__(self, ipc: Ipc, source: str) -> None:
@@ -185,10 +185,10 @@ class Connection(ABC):
             self._ipc.connections.discard(self)
 
 
-class Dialled(Connection):
+class Dialled(UnixConnection):
     """A lane to another process. It connects whenever it has something to send, until that succeeds."""
 
-    def __init__(self, ipc: Ipc, path: str, identity: bytes, to: Route) -> None:
+    def __init__(self, ipc: Ipc, path: str, identity: bytes, to: ConnectionRoute) -> None:
         super().__init__(ipc, str(to))
         self._path, self._identity, self._to = path, identity, to
         self._pause_ms = transport.RECONNECT_MS
@@ -235,7 +235,7 @@ class Dialled(Connection):
             self._ipc.endings.append(partial(self._ipc.owner.hung_up, self._to))
 
 
-class Accepted(Connection):
+class InboundConnection(UnixConnection):
     """A connection to the inbox. It is a stranger's until the kernel has accepted its first message."""
 
     def __init__(self, ipc: Ipc, accepted: socket.socket) -> None:
@@ -280,8 +280,10 @@ class Ipc:
         self.owner = owner
         self.loop = asyncio.get_running_loop()
         self.epoll = select.epoll()
-        self.connections: set[Connection] = set()
-        self.strangers: dict[Accepted, int] = {}  # those not introduced, oldest first: `_looks` when each one came
+        self.connections: set[UnixConnection] = set()
+        self.strangers: dict[
+            InboundConnection, int
+        ] = {}  # those not introduced, oldest first: `_looks` when each one came
         self.endings: deque[Callable[[], None]] = deque()  # they wait for the last frames of other lanes
         self._handlers: dict[int, Callable[[int], None]] = {}
         self._listeners: dict[socket.socket, Path] = {}
@@ -315,7 +317,7 @@ class Ipc:
             self.epoll.unregister(watched)
         watched.close()
 
-    def dial(self, address: str, identity: bytes, to: Route) -> Dialled:
+    def dial(self, address: str, identity: bytes, to: ConnectionRoute) -> Dialled:
         """Return a lane to the inbox at an address."""
         dialled = Dialled(self, address.removeprefix(SCHEME), identity, to)
         self.connections.add(dialled)
@@ -342,7 +344,7 @@ class Ipc:
             try:
                 if self._files_max < PLENTY and (len(self.strangers) > AT_ONCE * self._files_max or is_full()):
                     break
-                accepted = Accepted(self, listener.accept()[0])
+                accepted = InboundConnection(self, listener.accept()[0])
             except BlockingIOError:
                 return
             except OSError:
@@ -394,3 +396,8 @@ class Ipc:
         for connection in list(self.connections):
             connection.close(0)
         self.epoll.close()
+
+
+# Names of 0.1.0.
+Accepted = InboundConnection
+Connection = UnixConnection

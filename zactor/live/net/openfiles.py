@@ -80,7 +80,7 @@ def is_full() -> bool:
     return count() > FULL * raise_limit()
 
 
-class Door(threading.Thread):
+class AcceptLimiter(threading.Thread):
     """Makes the sockets unreachable while `is_full`, by renaming their files. It checks at each new connection."""
 
     def __init__(self, is_full: Callable[[], bool]) -> None:
@@ -121,3 +121,7 @@ class Door(threading.Thread):
         os.close(self._waking)
         for each in self._sockets.values():
             each.close()
+
+
+# Names of 0.1.0.
+Door = AcceptLimiter

@@ -1,7 +1,7 @@
 """The sockets of one process: an inbox to which all others connect, and a connection for each lane to each process.
 
-This module knows which connection leads to whom. Two transports carry the frames, chosen by the address: `net/ipc.py` and
-`net/tcp.py`. To others both are ZeroMQ: the inbox is a ROUTER, and each lane a DEALER.
+This module knows which connection leads to whom. Two transports carry the frames, chosen by the address: `net/ipc.py`
+and `net/tcp.py`. To others both are ZeroMQ: the inbox is a ROUTER, and each lane a DEALER.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import secrets
 from collections.abc import Callable, Mapping, Sequence
 
 from zactor.kernel.rights import Rights
-from zactor.kernel.wire import BULK, Route
+from zactor.kernel.wire import BULK, ConnectionRoute
 from zactor.live.net import addresses
 from zactor.live.net.curve import KeyPair
 from zactor.live.net.ipc import Ipc
@@ -139,8 +139,8 @@ class Sockets:
         small, large = endpoint.split(BESIDE)
         address = large if lane == BULK else small
         token = self._tokens.setdefault(process, secrets.token_hex(8))
-        identity = str(Route(self._process, self._incarnation, lane, token)).encode()
-        dealer = self._transport(address).dial(address, identity, Route(process, incarnation, lane, ""))
+        identity = str(ConnectionRoute(self._process, self._incarnation, lane, token)).encode()
+        dealer = self._transport(address).dial(address, identity, ConnectionRoute(process, incarnation, lane, ""))
         self._dealers[process, lane] = dealer
         return dealer
 
@@ -155,7 +155,7 @@ class Sockets:
         self._loop.call_later(RETRY_S, self._writable, process)
         return False
 
-    def hung_up(self, to: Route) -> None:
+    def hung_up(self, to: ConnectionRoute) -> None:
         """Handle the end of a control lane. A process learns of it by its inbox, and a client only in this way."""
         if not self.is_bound:
             self.disconnected(str(to), f"the connection to {to.process} has ended")
@@ -178,7 +178,7 @@ class Sockets:
 
     def take_first(self, source: str, frame: bytes, blobs: Sequence[bytes]) -> bool:
         """Give the kernel the first message of a connection. Return whether it was accepted."""
-        route = Route.parse(source) if source[:1] == "@" else None
+        route = ConnectionRoute.parse(source) if source[:1] == "@" else None
         if route is not None:
             self._clients.setdefault((route.process, route.lane), self._callers[source])
         is_welcome = self.take(source, frame, blobs)
@@ -195,7 +195,7 @@ class Sockets:
 
     def ended(self, source: str) -> None:
         """Handle the end of a connection to the inbox."""
-        outlet, route = self._callers.pop(source), Route.parse(source)
+        outlet, route = self._callers.pop(source), ConnectionRoute.parse(source)
         if route is not None and self._clients.get((route.process, route.lane)) is outlet:
             del self._clients[route.process, route.lane]
         self.take_in(self.disconnected, source, "its connection has ended")

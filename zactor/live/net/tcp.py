@@ -19,7 +19,7 @@ from collections.abc import Callable, Mapping
 import zmq
 
 from zactor.kernel.rights import Rights
-from zactor.kernel.wire import BULK, CONTROL, SOCKET_SIZE_MAX, Route
+from zactor.kernel.wire import BULK, CONTROL, SOCKET_SIZE_MAX, ConnectionRoute
 from zactor.live.net import addresses
 from zactor.live.net.curve import RUN, Admission, KeyPair, secure
 from zactor.live.net.handshakes import FAILED, Refusals
@@ -226,7 +226,7 @@ class Tcp:
             return None
         return self._admission.programs.get(key, UNKNOWN)
 
-    def dial(self, address: str, identity: bytes, to: Route) -> OwnOutlet:
+    def dial(self, address: str, identity: bytes, to: ConnectionRoute) -> OwnOutlet:
         """Return a lane to the inbox at an address."""
         dealer, source = self._socket(zmq.DEALER, address), str(to)
         dealer.routing_id = identity
@@ -238,7 +238,7 @@ class Tcp:
         dealer.connect(address)
         return _Outlet(self, dealer)
 
-    def _watch(self, dealer: Socket, to: Route, address: str) -> Monitor:
+    def _watch(self, dealer: Socket, to: ConnectionRoute, address: str) -> Monitor:
         """Notice the end of a connection that this process has opened, and refusals."""
         refusals = Refusals(has_keys=self._keys is not None)
 

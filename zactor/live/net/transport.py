@@ -1,4 +1,4 @@
-"""The interface between `net/sockets.py` and its two transports, `net/ipc.py` and `net/tcp.py`, and the limits that both keep."""
+"""The interface between `sockets.py` and its two transports, `ipc.py` and `tcp.py`, and the limits that both keep."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from zactor.kernel.window import WINDOW_FRAMES
-from zactor.kernel.wire import FRAME_LETTERS, SOCKET_SIZE_MAX, Route
+from zactor.kernel.wire import FRAME_LETTERS, SOCKET_SIZE_MAX, ConnectionRoute
 
 PARTS_MAX = 4 * FRAME_LETTERS
 """Most parts of a message. No process of zactor sends more."""
@@ -66,7 +66,7 @@ class Transport(Protocol):
     def bind(self, address: str) -> tuple[str, str]:
         """Bind the inbox. Return its addresses for small messages and for bulk. Raises OSError."""
 
-    def dial(self, address: str, identity: bytes, to: Route) -> OwnOutlet:
+    def dial(self, address: str, identity: bytes, to: ConnectionRoute) -> OwnOutlet:
         """Return a lane to the inbox at an address. Frames that come back by it have the source `to`."""
 
     def close(self) -> None:
@@ -85,5 +85,5 @@ class Owner(Protocol):
     def take_first(self, source: str, frame: bytes, blobs: Sequence[bytes]) -> bool: ...
     def take(self, source: str, frame: bytes, blobs: Sequence[bytes]) -> bool: ...
     def ended(self, source: str) -> None: ...
-    def hung_up(self, to: Route) -> None: ...
+    def hung_up(self, to: ConnectionRoute) -> None: ...
     def barred(self, process: str, because: str) -> None: ...

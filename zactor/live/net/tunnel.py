@@ -1,7 +1,7 @@
 """A tunnel carries streams of bytes between a launcher and a hand that calls it, over one encrypted connection.
 
-It takes the place of ssh where the addresses of hands change all the time. The `Caller` repeats its *card*, which says
-who it is, and the `Exchange` repeats its answer. Only the exchange opens streams. All streams end with their
+It takes the place of ssh where the addresses of hands change all the time. The `TunnelCaller` repeats its *card*, which
+says who it is, and the `TunnelExchange` repeats its answer. Only the exchange opens streams. All streams end with their
 connection, so none has a gap: the exchange names each connection anew, and the caller notices another name.
 
 A message has three frames: its kind, the name of a stream or connection, and its content.
@@ -133,7 +133,7 @@ class _Socket:
         self.raw.close(linger_ms)
 
 
-class Exchange:
+class TunnelExchange:
     """The launcher's end of all tunnels. It admits only callers with the same secret key.
 
     `greet` gets each card and returns the answer. `part` gets a tunnel that has ended, `refused` the address of a
@@ -195,7 +195,7 @@ class Exchange:
         self._context.term()
 
 
-class Caller:
+class TunnelCaller:
     """The hand's end of a tunnel. It calls until an exchange answers, and again when that falls silent.
 
     `provide` returns a local socket for the purpose of a stream. `answer` is the exchange's last one, or None.
@@ -252,3 +252,8 @@ class Caller:
         self._socket.send(BYE, b"", b"")
         self._socket.close(100)
         self._context.term()
+
+
+# Names of 0.1.0.
+Caller = TunnelCaller
+Exchange = TunnelExchange
