@@ -20,7 +20,7 @@ import msgspec
 from tests.bench import newer
 from tests.bench.chatter import NODES, SPAN_S, chatter
 from tests.bench.harness import Bar, Bench, Measure, Peer, Row, Scale, figure_of
-from tests.judges.making import SERVICES, simulate
+from tests.judges.generators import SERVICES, simulate
 from tests.sim import stage
 from zactor.judges.history import Operation
 from zactor.judges.linearizability import LINEARIZABLE, judge_order

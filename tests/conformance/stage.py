@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Protocol, TypeVar
 
 from tests.conformance.ledger import ledger
-from tests.gate import Waiting
+from tests.support.gate import Waiting
 from zactor.errors import AskCycle, Failure
 from zactor.message import Message
 from zactor.topology import read

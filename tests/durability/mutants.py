@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import sys
 
-from tests.nodes.files.hunt import ROOT, Ground, main
 from tests.nodes.files.mutants import Mutant
+from tests.support.mutation import ROOT, Ground, main
 
 TRIAL = ROOT / "configs" / "durable-trial.yaml"
 UNITS = ("tests/durability/test_kinds.py", "tests/durability/test_values.py")

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.durability.ground import Do, Doer, Ground, Plain, see
+from tests.durability.harness import Do, Doer, Ground, Plain, see
 from zactor import ActorFailed, Refused
 from zactor.durability.export import pieces_of
 from zactor.durability.messages import GetCopy, GiveBack, ListAside

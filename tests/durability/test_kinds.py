@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.durability.ground import Do, Doer, Ground, Plain, see
+from tests.durability.harness import Do, Doer, Ground, Plain, see
 from zactor import (
     Actor,
     ActorFailed,

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.durability.ground import Ground
+from tests.durability.harness import Ground
 from zactor import Actor, Message, Ref, Topic, on
 from zactor.debug.replay import Replay
 from zactor.recording.file import Mapped, read

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.durability.ground import Do, Doer, Ground, see
+from tests.durability.harness import Do, Doer, Ground, see
 from zactor import Duration
 from zactor.durability.messages import ListAside
 from zactor.sim.virtual import VirtualWorld

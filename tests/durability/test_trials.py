@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.durability.mutants import APART, MUTANTS, TRIAL
-from tests.nodes.files.hunt import SEEDS, checkout, hunt_in, patched
 from tests.nodes.files.mutants import Mutant
+from tests.support.mutation import SEEDS, checkout, hunt_in, patched
 from zactor.debug.replay import Replay
 from zactor.kernel import Kernel
 from zactor.recording.file import MemoryRecording, read

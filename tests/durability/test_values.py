@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 import pytest
 from crc32c import crc32c
 
-from tests.durability.ground import Do, Ground
+from tests.durability.harness import Do, Ground
 from zactor import Corrupt, Ref, Refused, Table
 from zactor.durability.batches import parts_of, read_parts
 from zactor.durability.export import FIRST_LINE, attributes_of, read_copy, write_copy

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from tests.judges.brute import in_program, in_real_time, is_ordered, stale
-from tests.judges.making import ALIKE, SERVICES, TICK_NS, Service, edited, simulate, width
+from tests.judges.generators import ALIKE, SERVICES, TICK_NS, Service, edited, simulate, width
 from zactor.judges.history import Operation
 from zactor.judges.linearizability import LINEARIZABLE, SEQUENTIAL, Criterion, judge_order
 from zactor.judges.models import BUILT_IN

@@ -9,7 +9,7 @@ from types import ModuleType
 import pytest
 
 from tests.judges.brute import in_real_time, is_ordered
-from tests.judges.making import ALIKE, SERVICES, Service
+from tests.judges.generators import ALIKE, SERVICES, Service
 from tests.judges.test_brute_force import histories
 from zactor.judges import deductions, linearizability, models, search
 from zactor.judges.linearizability import LINEARIZABLE, judge_order

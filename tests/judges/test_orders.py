@@ -10,8 +10,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.judges.brute import in_real_time, is_ordered
-from tests.judges.making import SERVICES, edited, simulate
-from tests.judges.written import MS_NS, drawn
+from tests.judges.generators import SERVICES, edited, simulate
+from tests.judges.notation import MS_NS, drawn
 from zactor.errors import UserError
 from zactor.judges.convergence import judge_convergence
 from zactor.judges.history import Call, History, Operation

@@ -6,8 +6,8 @@ import random
 
 import pytest
 
-from tests.judges.making import SERVICES, simulate
-from tests.judges.written import drawn
+from tests.judges.generators import SERVICES, simulate
+from tests.judges.notation import drawn
 from zactor.errors import UserError
 from zactor.judges.convergence import judge_convergence
 from zactor.judges.sessions import (

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.kernel.balance import assert_balanced
-from tests.kernel.cables import Cables
+from tests.kernel.fake_network import Cables
 from tests.kernel.raw import RawClient
 from zactor.actor import Actor, Down, Up, on
 from zactor.errors import ActorStopped, ConnectionLost, Failure

@@ -12,10 +12,10 @@ import subprocess
 import sys
 import threading
 
-from tests.gate import Enter
-from tests.gate import Gate as Gate  # kinds and words of the topologies here
-from tests.gate import Open as Open
-from tests.gate import Waiting as Waiting
+from tests.support.gate import Enter
+from tests.support.gate import Gate as Gate  # kinds and words of the topologies here
+from tests.support.gate import Open as Open
+from tests.support.gate import Waiting as Waiting
 from zactor.actor import Actor, Down, Up, on
 from zactor.errors import AskCycle, Overloaded, Refused
 from zactor.message import Message, Ref

@@ -11,7 +11,7 @@ import msgspec
 import pytest
 import zmq
 
-from tests.live.test_host import assignment
+from tests.live.test_process import assignment
 from tests.live.test_sockets import Bare
 from tests.live.test_strangers import is_shut, shake_hands
 from zactor.errors import UserError

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.replication.doors import AskSoon
+from tests.replication.callers import AskSoon
 from zactor.errors import ActorFailed, AskTimeout, ConnectionLost, Corrupt, Failure, Overloaded
 from zactor.message import Message, Ref
 from zactor.replication.client import GATHERED_SIZE, GIVE_UP_S, OutcomeUnknown, SessionClient, forget

@@ -8,7 +8,7 @@ from types import ModuleType
 
 import pytest
 
-from tests.mistakes import mistaken
+from tests.support.mutants import mistaken
 from zactor.sim import world
 from zactor.sim.runner import plan_of, run
 from zactor.storage import statefolder

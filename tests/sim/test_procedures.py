@@ -5,9 +5,9 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from tests.nodes.files.hunt import checkout, hunt_in, patched
 from tests.nodes.files.mutants import Mutant
 from tests.nodes.kv.operator_mutants import MUTANTS, TRIALS
+from tests.support.mutation import checkout, hunt_in, patched
 from zactor.errors import UserError
 from zactor.judges.history import History
 from zactor.sim import runner

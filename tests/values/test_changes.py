@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from tests.durability.ground import Ground
+from tests.durability.harness import Ground
 from tests.values.samples import module
 from zactor import Refused
 from zactor.durability.export import read_copy, write_copy

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from tests.durability.ground import Ground
+from tests.durability.harness import Ground
 from tests.values.samples import Row, changeable, module, picture, table
 from zactor import ActorFailed, Ref
 from zactor.debug.replay import Replay

@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from tests.durability.ground import Ground
+from tests.durability.harness import Ground
 from tests.live.running import private_runtime, unpack, zactor
 from tests.values.samples import module
 from zactor import Refused

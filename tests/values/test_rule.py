@@ -12,7 +12,7 @@ from typing import Any
 import pydantic
 import pytest
 
-from tests.durability.ground import Do, Ground
+from tests.durability.harness import Do, Ground
 from tests.values.samples import Money, module, picture
 from zactor import Actor, ActorFailed, Message, Overloaded, on
 from zactor.durability.export import attributes_of

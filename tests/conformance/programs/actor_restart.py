@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 
 from tests.conformance.stage import Stage, crowd, outcome
-from tests.gate import Enter, Gate, Open
+from tests.support.gate import Enter, Gate, Open
 from zactor.actor import Actor, Down, Up, on
 from zactor.context import Later
 from zactor.message import Message, Ref

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from typing import ClassVar
 
 from tests.conformance.stage import Stage, crowd, told
-from tests.gate import Enter, Gate, Open
+from tests.support.gate import Enter, Gate, Open
 from zactor.actor import Actor, on
 from zactor.errors import Overloaded
 from zactor.message import Envelope, Message, Ref

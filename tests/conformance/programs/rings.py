@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 
 from tests.conformance.stage import Stage, crowd, outcome, told
-from tests.gate import Enter, Gate, Open
+from tests.support.gate import Enter, Gate, Open
 from zactor.actor import Actor, on
 from zactor.errors import AskCycle
 from zactor.message import Message, Ref

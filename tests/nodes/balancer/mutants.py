@@ -1,6 +1,6 @@
 """Mistakes that somebody could make in the balancer, each as a patch, for trials that must find them.
 
-`tests.nodes.files.hunt` has how. `seed` shows it in `configs/balancer-trial.yaml`, where one is known.
+`tests.support.mutation` has how. `seed` shows it in `configs/balancer-trial.yaml`, where one is known.
 
 python -m tests.nodes.balancer.mutants stall --starts 1 --seeds 25
 """
@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import sys
 
-from tests.nodes.files.hunt import ROOT, Ground, main
 from tests.nodes.files.mutants import Mutant
+from tests.support.mutation import ROOT, Ground, main
 
 TRIAL = ROOT / "configs" / "balancer-trial.yaml"
 UNITS = (

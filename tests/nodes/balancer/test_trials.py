@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from tests.nodes.balancer.mutants import CALM, MUTANTS, TRIAL
-from tests.nodes.files.hunt import checkout, hunt_in
 from tests.nodes.files.mutants import Mutant
+from tests.support.mutation import checkout, hunt_in
 from zactor.sim.runner import plan_of, run
 from zactor.topology.model import Topology
 from zactor.topology.read import load, read

@@ -29,7 +29,7 @@ from nodes.files.messages import (
 )
 from nodes.files.metaserver.namespace import Namespace
 from nodes.files.operations import Configure, Format, Lost, Operation, Report
-from tests.replication.doors import AskSoon
+from tests.replication.callers import AskSoon
 from zactor.errors import ConnectionLost, Corrupt, Failure, Refused
 from zactor.message import Message, Ref, encode
 from zactor.replication.messages import EndSession, OpenSession, Query, Renew, SessionExpired, Submit

@@ -19,10 +19,10 @@ from nodes.files.messages import (
 )
 from nodes.files.metaserver.inodes import ChunkVerdict
 from nodes.files.metaserver.tables import Tables
-from tests.mistakes import mistaken
 from tests.nodes.files.conftest import CHUNK_SIZE, DoClose, DoRead, System
 from tests.nodes.files.machine import MIB, Machine, expected, restored
 from tests.nodes.files.test_files import content_of
+from tests.support.mutants import mistaken
 from zactor.errors import Corrupt
 
 

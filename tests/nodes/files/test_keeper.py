@@ -34,7 +34,7 @@ from nodes.files.metaserver.repair import (
     RepairPlanner,
     RepairSettings,
 )
-from tests.mistakes import mistaken
+from tests.support.mutants import mistaken
 from zactor.errors import AskTimeout, Corrupt, Failure
 from zactor.message import encode
 from zactor.replication.statemachine import Entry

@@ -32,8 +32,8 @@ from nodes.files.messages import (
 from nodes.files.metaserver.inodes import Inodes
 from nodes.files.metaserver.namespace import Namespace
 from nodes.files.metaserver.tree import NameTree
-from tests.mistakes import mistaken
 from tests.nodes.files.machine import Machine, expected
+from tests.support.mutants import mistaken
 from zactor.errors import Failure, Refused
 from zactor.message import encode
 

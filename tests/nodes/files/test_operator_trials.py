@@ -11,8 +11,8 @@ from nodes.files.metaserver import draining
 from nodes.files.metaserver.leadership import MetadataLeadership
 from nodes.files.metaserver.namespace import Namespace
 from nodes.files.metaserver.repair import RepairPlanner
-from tests.mistakes import mistaken
-from tests.nodes.files.hunt import TRIAL, WRONG
+from tests.support.mutants import mistaken
+from tests.support.mutation import TRIAL, WRONG
 from zactor.sim.runner import plan_of, run
 from zactor.topology.read import load
 

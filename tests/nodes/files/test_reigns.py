@@ -28,8 +28,8 @@ from nodes.files.metaserver.repair import (
     RepairSettings,
 )
 from nodes.files.metaserver.servers import Servers
-from tests.mistakes import mistaken
 from tests.nodes.files.test_keeper import Store
+from tests.support.mutants import mistaken
 from zactor.errors import AskTimeout
 from zactor.message import encode
 from zactor.replication.statemachine import Entry

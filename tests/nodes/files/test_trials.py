@@ -9,9 +9,9 @@ import msgspec
 import pytest
 
 from nodes.files.metaserver.repair import RepairPlanner
-from tests.mistakes import mistaken
-from tests.nodes.files.hunt import TRIAL, checkout, hunt_in, patched
 from tests.nodes.files.mutants import LEFT_BEHIND, MOVING, MUTANTS, Mutant
+from tests.support.mutants import mistaken
+from tests.support.mutation import TRIAL, checkout, hunt_in, patched
 from zactor.sim.heap import SECOND_NS
 from zactor.sim.runner import plan_of, run
 from zactor.sim.world import Log

@@ -1,4 +1,4 @@
-"""How mistakes in Raft and the store on it are found: each in a copy of the checkout. See `tests.nodes.files.hunt`.
+"""How mistakes in Raft and the store on it are found: each in a copy of the checkout. See `tests.support.mutation`.
 
 python -m tests.nodes.kv.hunt                # all of them, which takes hours
 python -m tests.nodes.kv.hunt vote           # those with this in their names
@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import sys
 
-from tests.nodes.files.hunt import ROOT, Ground, main
 from tests.nodes.kv.mutants import MUTANTS
+from tests.support.mutation import ROOT, Ground, main
 
 TRIAL = ROOT / "configs" / "raft-trial.yaml"
 

@@ -10,8 +10,8 @@ from __future__ import annotations
 
 import sys
 
-from tests.nodes.files.hunt import ROOT, Ground, main
 from tests.nodes.files.mutants import Mutant
+from tests.support.mutation import ROOT, Ground, main
 
 FOUNDING, REGROUPING, SESSIONS = (f"zactor/replication/{stem}.py" for stem in ("founding", "regrouping", "sessions"))
 

@@ -9,7 +9,7 @@ import pytest
 from nodes.kv import operations as op
 from nodes.kv.client import HeldLease, KvClient, LeaseLost
 from nodes.kv.locks import Election, Lock, holder, observe
-from tests.nodes.kv.town import Town
+from tests.nodes.kv.cluster import Town
 from zactor.testing.stage import Simulated, Stage
 
 

@@ -14,7 +14,7 @@ from nodes.kv import export as saving
 from nodes.kv import operations as op
 from nodes.kv.client import KvClient
 from nodes.kv.store import Store
-from tests.replication.doors import AskSoon
+from tests.replication.callers import AskSoon
 from zactor.errors import ConnectionLost, Failure, UserError
 from zactor.judges.history import History
 from zactor.judges.judge import judge_named, model_named

@@ -5,10 +5,10 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from tests.nodes.files.hunt import checkout, hunt_in, patched
 from tests.nodes.files.mutants import Mutant
 from tests.nodes.kv.hunt import TRIAL
 from tests.nodes.kv.mutants import MUTANTS
+from tests.support.mutation import checkout, hunt_in, patched
 from zactor.sim.heap import SECOND_NS
 from zactor.sim.runner import plan_of, run
 from zactor.topology.read import load

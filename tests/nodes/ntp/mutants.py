@@ -1,6 +1,6 @@
 """Mistakes that somebody could make with clocks, each as a patch, for trials that must find them.
 
-`tests.nodes.files.hunt` has how. `seed` shows it in `configs/ntp-trial.yaml`, where one is known.
+`tests.support.mutation` has how. `seed` shows it in `configs/ntp-trial.yaml`, where one is known.
 
 python -m tests.nodes.ntp.mutants liar --starts 1 --seeds 25
 """
@@ -9,19 +9,19 @@ from __future__ import annotations
 
 import sys
 
-from tests.nodes.files.hunt import ROOT, Ground, main
 from tests.nodes.files.mutants import Mutant
+from tests.support.mutation import ROOT, Ground, main
 
 TRIAL = ROOT / "configs" / "ntp-trial.yaml"
 UNITS = (
     "tests/nodes/ntp",
-    "tests/test_estimator.py",
-    "tests/test_clock.py",
+    "tests/clocks/test_estimator.py",
+    "tests/clocks/test_clock.py",
     "--ignore=tests/nodes/ntp/test_trials.py",
     "-m=not live",
 )
 
-CHANCE = ("tests/test_estimator.py",)
+CHANCE = ("tests/clocks/test_estimator.py",)
 """Here chance is drawn in place of crashes."""
 
 SYSTEM, ASSOCIATION, CLIENT, STAMPER = (

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tests.nodes.files.hunt import ROOT, checkout, hunt_in
 from tests.nodes.files.mutants import Mutant
 from tests.nodes.ntp.mutants import CALM, MUTANTS, TRIAL
+from tests.support.mutation import ROOT, checkout, hunt_in
 from zactor.sim.runner import plan_of, run
 from zactor.sim.world import Log
 from zactor.topology.read import load

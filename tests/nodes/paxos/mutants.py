@@ -8,7 +8,7 @@ from typing import NamedTuple
 from nodes.paxos.acceptor import Acceptor
 from nodes.paxos.proposer import Proposer
 from nodes.paxos.quorums import Quorums
-from tests.mistakes import mistaken
+from tests.support.mutants import mistaken
 
 
 class Mutant(NamedTuple):

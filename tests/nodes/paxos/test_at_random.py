@@ -14,8 +14,8 @@ from nodes.paxos.messages import PValue
 from nodes.paxos.quorums import Quorums, flexible
 from nodes.paxos.scout import Scout
 from nodes.paxos.slots import Slots
-from tests.mistakes import mistaken
 from tests.nodes.paxos.group import MS, Group, Peer, all_agree, happened
+from tests.support.mutants import mistaken
 
 
 def happen(group: Group, chance: Random) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from nodes.paxos.quorums import flexible
-from tests.nodes.paxos.council import ACCEPTORS, LEARNER, PROPOSERS, Council
+from tests.nodes.paxos.cluster import ACCEPTORS, LEARNER, PROPOSERS, Council
 
 
 def duel(crash_at: int = 0) -> Council:

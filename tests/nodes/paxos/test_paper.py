@@ -12,7 +12,7 @@ from nodes.paxos.decree import Accept, Accepted, Chosen, Preempted, Prepare, Pro
 from nodes.paxos.learner import Learner
 from nodes.paxos.proposer import AGAIN, DOUBLINGS_MAX, Proposer
 from nodes.paxos.quorums import majority
-from tests.nodes.paxos.council import ACCEPTORS, LEARNER, PATIENCE_NS, PROPOSERS, Council
+from tests.nodes.paxos.cluster import ACCEPTORS, LEARNER, PATIENCE_NS, PROPOSERS, Council
 from zactor.message import Message
 from zactor.sansio.effects import CancelTimer, Effect, Note, Save, Send, SetTimer
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.nodes.files.hunt import checkout, hunt_in, patched
 from tests.nodes.files.mutants import Mutant
-from tests.nodes.paxos.slips import MUTANTS, TRIAL
+from tests.nodes.paxos.log_mutants import MUTANTS, TRIAL
+from tests.support.mutation import checkout, hunt_in, patched
 from zactor.sim.runner import plan_of, run
 from zactor.topology.read import load
 

@@ -1,6 +1,6 @@
 """Mistakes that somebody could make with masters and slaves, each as a patch, for trials that must find them.
 
-`tests.nodes.files.hunt` has how. `seed` shows it in `configs/ptp-trial.yaml`, where one is known.
+`tests.support.mutation` has how. `seed` shows it in `configs/ptp-trial.yaml`, where one is known.
 
 python -m tests.nodes.ptp.mutants grandmaster --starts 1 --seeds 25
 """
@@ -9,14 +9,14 @@ from __future__ import annotations
 
 import sys
 
-from tests.nodes.files.hunt import ROOT, Ground, main
 from tests.nodes.files.mutants import Mutant
+from tests.support.mutation import ROOT, Ground, main
 
 TRIAL = ROOT / "configs" / "ptp-trial.yaml"
 UNITS = (
     "tests/nodes/ptp",
-    "tests/test_estimator.py",
-    "tests/test_clock.py",
+    "tests/clocks/test_estimator.py",
+    "tests/clocks/test_clock.py",
     "--ignore=tests/nodes/ptp/test_trials.py",
     "-m=not live",
 )

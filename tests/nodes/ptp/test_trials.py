@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tests.nodes.files.hunt import checkout, hunt_in
 from tests.nodes.files.mutants import Mutant
 from tests.nodes.ptp.mutants import MUTANTS, TRIAL
+from tests.support.mutation import checkout, hunt_in
 from zactor.sim.runner import plan_of, run
 from zactor.topology.read import load
 

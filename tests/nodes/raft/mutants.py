@@ -9,7 +9,7 @@ from nodes.raft.core import Raft
 from nodes.raft.election import VoteTally
 from nodes.raft.leader import RaftLeadership
 from nodes.raft.log import RaftLog
-from tests.mistakes import mistaken
+from tests.support.mutants import mistaken
 
 
 class Mutant(NamedTuple):

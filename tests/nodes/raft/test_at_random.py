@@ -7,8 +7,8 @@ from random import Random
 import pytest
 
 from nodes.raft.core import Raft
-from tests.mistakes import mistaken
 from tests.nodes.raft.group import MS, Group, Peer
+from tests.support.mutants import mistaken
 
 
 def happen(group: Group, chance: Random, owing_max: int = 1) -> None:

@@ -1,8 +1,8 @@
 """What stands in replicated logs and journals means the same for ever: structs in them only grow at their end.
 
 `stored_operations.txt` has an example of each as it was written, and what its fields were. The first ones are of
-d150354. `python -m tests.nodes.test_stored_operations` prints examples of what is new or longer, to be added; a line
-that is there never changes.
+d150354. `python -m tests.compatibility.test_stored_operations` prints examples of what is new or longer, to be added; a
+line that is there never changes.
 """
 
 from __future__ import annotations
@@ -129,7 +129,7 @@ def test_what_was_written_is_read_as_it_was_meant(line: str) -> None:
 def test_there_is_an_example_of_all_that_is_written_today() -> None:
     missing = set(examples()) - set(LINES)
 
-    assert not missing, "add what `python -m tests.nodes.test_stored_operations` prints"
+    assert not missing, "add what `python -m tests.compatibility.test_stored_operations` prints"
 
 
 if __name__ == "__main__":

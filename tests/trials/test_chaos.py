@@ -15,7 +15,7 @@ from zactor.home.folders import Home
 
 pytestmark = pytest.mark.live
 
-MEMORY = str(Path(__file__).with_name("memory.py"))
+MEMORY = str(Path(__file__).parents[1] / "live" / "memory.py")
 
 TOPOLOGY = f"""\
 name: trial

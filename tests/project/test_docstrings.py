@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-ROOT = Path(__file__).parent.parent
+ROOT = Path(__file__).parents[2]
 
 RIDDLE = re.compile(r"\W*(What|Who|Of|That|It|There|Those|Whoever)\b")
 """How a docstring begins that speaks of a thing before it names it, such as "Of one peer."."""

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.live.conftest import runtime  # noqa: F401 - a fixture of every test
 from tests.live.running import zactor
 
 pytestmark = pytest.mark.live

@@ -6,7 +6,7 @@ import ast
 import re
 from pathlib import Path
 
-HERE = Path(__file__).parent
+HERE = Path(__file__).parents[1]
 NAMED = re.findall(r"`([a-z_/]+\.py)::(test_\w+)`", (HERE / "README.md").read_text())
 
 

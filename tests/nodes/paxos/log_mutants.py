@@ -1,18 +1,18 @@
 """Mistakes that somebody could make in Paxos for a log, each as a patch, for trials that must find them.
 
-`tests.nodes.files.hunt` has how. `seed` shows it in `configs/paxos-kv-trial.yaml`, where one is known. Those in the
+`tests.support.mutation` has how. `seed` shows it in `configs/paxos-kv-trial.yaml`, where one is known. Those in the
 cores of Paxos for one value are in `mutants`.
 
-python -m tests.nodes.paxos.slips promise --starts 1 --seeds 25
+python -m tests.nodes.paxos.log_mutants promise --starts 1 --seeds 25
 """
 
 from __future__ import annotations
 
 import sys
 
-from tests.nodes.files.hunt import ROOT, Ground, main
 from tests.nodes.files.mutants import Mutant
 from tests.nodes.kv.mutants import MUTANTS as SHARED
+from tests.support.mutation import ROOT, Ground, main
 
 TRIAL = ROOT / "configs" / "paxos-kv-trial.yaml"
 CHANCE = tuple(f"tests/nodes/paxos/test_{each}.py" for each in ("at_random", "crashes", "explorer"))

@@ -1,6 +1,6 @@
 """Measures how soon a store answers after `kubectl apply`, and a peer after its pod was deleted.
 
-python -m tests.kubernetes.soon
+python -m tests.kubernetes.recovery_time
 """
 
 from __future__ import annotations
@@ -49,7 +49,9 @@ def one_round(store: Applied) -> tuple[float, list[float]]:
     until(lambda: sh(f"zactor kv put a b {store.target}", check=False).returncode == 0, every_s=0.1)
     applied_s = time.monotonic() - began_s
     store.ready()
-    return applied_s, [*map(float, sh(f"python -m tests.kubernetes.soon {store.key()} {store.space}").stdout.split())]
+    return applied_s, [
+        *map(float, sh(f"python -m tests.kubernetes.recovery_time {store.key()} {store.space}").stdout.split())
+    ]
 
 
 def main() -> None:

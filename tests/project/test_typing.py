@@ -111,7 +111,7 @@ async def outside_with_asyncio(client: AsyncClient, greeter: Ref[Greet]) -> None
     number: int = await client.ask("greeter", Greet(name="world"))  # another answer
     await client.send(greeter, Bye())  # not what it takes
 """
-ROOT = Path(__file__).parents[1]
+ROOT = Path(__file__).parents[2]
 
 
 def _wrong_lines() -> set[int]:

@@ -1,8 +1,8 @@
 """How mistakes are found: each mutant in a copy of the checkout, hunted by unit tests, crash tests and seeds.
 
-    python -m tests.nodes.files.hunt             # all of them, which takes an hour
-    python -m tests.nodes.files.hunt lease       # those with this in their names
-    python -m tests.nodes.files.hunt --starts 1 --seeds 50
+    python -m tests.support.mutation             # all of them, which takes an hour
+    python -m tests.support.mutation lease       # those with this in their names
+    python -m tests.support.mutation --starts 1 --seeds 50
 
 A mutant counts when the unit tests stay green, when from each of several starts the trial finds it within `SEEDS`
 seeds, and when the same seeds without faults do not. A trial ends with the first judge who speaks; of the seed that it
@@ -34,7 +34,7 @@ from zactor.topology.read import load
 
 T = TypeVar("T")
 
-ROOT = Path(__file__).parents[3]
+ROOT = Path(__file__).parents[2]
 TRIAL = ROOT / "configs" / "files-trial.yaml"
 
 SEEDS = 500
@@ -44,7 +44,7 @@ CRASHES = ("tests/nodes/files/test_crashes.py", "tests/nodes/files/test_server_c
 UNITS = (
     "tests/nodes/files",
     "tests/replication",
-    "tests/test_journal.py",
+    "tests/storage/test_journal.py",
     "--ignore=tests/nodes/files/test_trials.py",
     "--ignore=tests/nodes/files/s3",
     "-m=not live",  # real processes would run the code that is installed, not the copy
@@ -158,7 +158,7 @@ def all_rules_in(copy: Path, seed: int, trial: Path = TRIAL) -> tuple[str, ...]:
 
 
 def _in(copy: Path, asked: str, kind: type[T]) -> T:
-    code = f"import sys; from tests.nodes.files.hunt import *; print(msgspec.json.encode({asked}).decode())"
+    code = f"import sys; from tests.support.mutation import *; print(msgspec.json.encode({asked}).decode())"
     done = subprocess.run([sys.executable, "-c", code], cwd=copy, capture_output=True, check=True)
     return msgspec.json.decode(done.stdout, type=kind)
 

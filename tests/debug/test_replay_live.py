@@ -18,6 +18,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from tests.live.conftest import runtime  # noqa: F401 - a fixture of every test
 from tests.live.running import Launched, alive, command, eventually, zactor
 from zactor.message import format_id
 from zactor.recording.extract import ActorExtract

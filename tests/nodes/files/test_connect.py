@@ -16,6 +16,7 @@ import pytest
 from nodes.files.clients.connect import AsyncFiles, Files
 from nodes.files.messages import AlreadyExists, NotFound, OtherVersion
 from nodes.files.operations import Create
+from tests.live.conftest import runtime  # noqa: F401 - a fixture of every test
 from tests.live.running import Launched, eventually
 from zactor.clients.blocking import AsyncClient, Client
 from zactor.errors import UserError

@@ -1,4 +1,4 @@
-"""How soon all goes on when a host is cut off, or a launcher killed: `python -m tests.hosts.soon`, on an idle machine.
+"""The time until all goes on after a host is cut off or a launcher killed: `python -m tests.hosts.recovery_time`.
 
 A program on host `a` puts into a store again and again, and watches a node on `c`. The leader's host is cut off, then
 the one of the node; then the launcher is killed, and another computer takes over. Printed are medians of some rounds.
