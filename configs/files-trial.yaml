@@ -1,4 +1,4 @@
-# A small file system in which everything happens often: servers go and come, leases run out, copies are made anew. For
+# A small file system in which everything happens often: servers go and come, leases run out, copies are made again. For
 # trials. Run with: zactor sim configs/files-trial.yaml
 name: files-trial
 nodes:

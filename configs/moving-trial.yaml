@@ -28,7 +28,7 @@ sim:
   judges: [linearizable, files.is_sound]
   settles: [files.is_whole]
 nemesis:
-  - {at: 2s, do: slow, host: a, for: 20s, by: 10ms}  # so that there is always a copy under way
+  - {at: 2s, do: slow, host: a, for: 20s, by: 10ms}  # so that there is always a copy in progress
   - {at: 3s, do: partition, host: b, for: 6s}
   - {at: 13s, do: power, host: c, writing: true}
   - {at: 15s, do: kill, host: b}

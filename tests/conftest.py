@@ -1,4 +1,4 @@
-"""Golden files: `pytest --rewrite` writes them anew, so that a change of what people see is read as a diff.
+"""Golden files: `pytest --rewrite` writes them again, so that a change of what people see is read as a diff.
 
 `--all` runs what `bin/test` leaves out: of a test with many cases that are alike all (`@pytest.mark.share(3)`: else one
 of three), and what takes minutes, or needs programs that `.ci/run` does not install (`@pytest.mark.extra`). A test that
@@ -29,7 +29,7 @@ settings.load_profile("zactor")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--rewrite", action="store_true", help="write golden files anew instead of comparing with them")
+    parser.addoption("--rewrite", action="store_true", help="write golden files again instead of comparing with them")
     parser.addoption("--all", action="store_true", help="run also what takes minutes, or needs more programs")
 
 

@@ -382,7 +382,7 @@ class Actor:
     def then(self, answer: Awaitable[A], function: Callable[[A | None, Exception | None], None]) -> None:
         """Have `function(value, error)` called when that is there, rather than a handler that awaits it.
 
-        For who has much under way: nothing is held up, and no coroutine waits. One that fails, fails as a handler does.
+        For who has much in flight: nothing is held up, and no coroutine waits. One that fails, fails as a handler does.
         """
         self._cell.kernel.then(answer, function)
 
@@ -397,7 +397,7 @@ class Actor:
         return wait
 
     def take_back(self, ask: Awaitable[Any]) -> None:
-        """Have an ask that is under way end with `NotBegun`, if nobody has begun it; else it goes on as if nothing was.
+        """Have an ask that is in flight end with `NotBegun`, if nobody has begun it; else it goes on as if nothing was.
 
         So it is known that it can be asked of somebody else without being done twice.
         """

@@ -270,7 +270,7 @@ class BalancerGateway:
         broker.log.info("worker_gone", worker=worker.name, because=because)
 
     def _dismiss(self, hired: ExternalWorker, because: str) -> None:
-        """Tell a worker to connect anew. After that nothing more is sent to it by this connection (7/MDP)."""
+        """Tell a worker to connect again. After that nothing more is sent to it by this connection (7/MDP)."""
         self._left(hired, because)
         if hired.dialect.goodbye:
             self._said.append([*hired.address, *hired.dialect.goodbye])

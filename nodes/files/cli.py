@@ -1,6 +1,6 @@
-"""`zactor fs`: the files of a running topology, by the verbs of a shell.
+"""`zactor fs`: the files of a running topology, by the commands of a shell.
 
-Each verb finds the topology and its metadata server and hands over to `FilesClient`, `folders` or `archive`. Where a
+Each command finds the topology and its metadata server and hands over to `FilesClient`, `folders` or `archive`. Where a
 verb is called as one of POSIX it does what that one does: what is copied or moved to a folder that is there goes into
 it, and a slash at the end of a name means a folder. Several sources are done one after the other, and one that fails
 does not keep the others from it.
@@ -426,7 +426,7 @@ def drain(
 ) -> None:
     """Empty a file server, to take it away: its copies go to others, and it gets nothing new.
 
-    Ctrl-C leaves that under way; `zactor fs undrain` takes it back.
+    Ctrl-C leaves that in progress; `zactor fs undrain` takes it back.
     """
 
     async def work(files: FilesClient) -> int:

@@ -124,7 +124,7 @@ def ids_are_given_once(namespace: Namespace, held: Iterable[tuple[str, int]]) ->
 
 
 def room_adds_up(namespace: Namespace) -> str | None:
-    """The bytes reserved on the servers are those of puts under way, and their expected chunks are those of files."""
+    """The bytes reserved on the servers are those of puts in progress, and their expected chunks are those of files."""
     table, loads = namespace.servers.table, namespace.servers.loads
     reserved = [0] * len(table)
     for put in namespace.writes.puts.values():
@@ -156,7 +156,7 @@ def is_whole(actors: Actors) -> str | None:
         return "the metadata server is not there"
     namespace, servers = metadata.namespace, _servers(actors)
     if namespace.writes.puts or namespace.pins.counts:
-        return f"{len(namespace.writes.puts)} puts are under way, {len(namespace.pins.counts)} files are being read"
+        return f"{len(namespace.writes.puts)} puts are in progress, {len(namespace.pins.counts)} files are being read"
     zones = len({server.zone for server in servers.values()})
     for chunk in chunks_of(namespace):
         missing = [name for name in chunk.servers if name not in servers]

@@ -439,7 +439,7 @@ class Dated(msgspec.Struct, frozen=True, array_like=True, tag="dated"):
 
 
 class ServerSpace(msgspec.Struct, frozen=True, array_like=True):
-    """A file server. `room`: bytes that it can still be given, so neither used nor `reserved` for puts under way."""
+    """A file server. `room`: bytes that it can still be given, so neither used nor `reserved` for puts in progress."""
 
     server: str
     zone: str

@@ -51,7 +51,7 @@ FOR_GOOD = 3
 """Files that a client puts at its start and never touches, where operators are at work."""
 
 AT_ONCE = 64
-"""Changes of a long life that are under way together."""
+"""Changes of a long life that are in progress together."""
 
 LOOKS, LOOK_S = 20, 0.5
 """How often a file is looked at again that cannot be read."""

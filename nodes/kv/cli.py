@@ -1,6 +1,6 @@
 """`zactor kv`: read and change the keys of a running store.
 
-Each verb finds the topology and the store in it, and calls `KvClient`. Keys and values are words; `-` stands for
+Each command finds the topology and the store in it, and calls `KvClient`. Keys and values are words; `-` stands for
 standard input.
 """
 
@@ -403,7 +403,7 @@ def grant(
 def keep(
     lease: LeaseArgument, node: StoreOption = None, topology: TopologyOption = None, folder: DirOption = None
 ) -> None:
-    """Keep a lease alive: its time begins anew."""
+    """Keep a lease alive: its time begins again."""
 
     async def work(kv: KvClient) -> int:
         kept = await kv.keep_alive(lease)
@@ -613,7 +613,7 @@ def load_(
 ) -> None:
     """Run many clients at once, and show how fast the store answers. The exit code is 1 when nothing was answered."""
     from . import load
-    from .cli_load import drive  # other verbs do not need histories and their judges
+    from .cli_load import drive  # other commands do not need histories and their judges
 
     if reads + swaps > 1:
         raise UserError(f"--reads {reads:g} and --swaps {swaps:g} are more than 1 together")
@@ -632,7 +632,7 @@ def load_(
     _run(lambda kv: drive(kv, asked_for, history, as_json), node, timeout, topology, folder)
 
 
-# --- what the verbs share
+# --- what the commands share
 def _level(read: str) -> Level:
     if read not in get_args(Level):
         raise UserError(f"--read takes {', '.join(get_args(Level))}, not {read!r}")

@@ -1,7 +1,7 @@
 """A client of the store, for actors and for programs. It finds the leader, and each change is made exactly once.
 
 It sends through a door (`zactor.replication.client`): an actor's `self`, or an `AsyncClient`. Changes and reads are
-sent as soon as they are called, so many can be under way before the first is awaited; all of them must be awaited.
+sent as soon as they are called, so many can be in flight before the first is awaited; all of them must be awaited.
 Locks and elections are in `locks`.
 
 To read what you wrote without asking the leader, read at the level `session`: `revision` is the token.
@@ -224,7 +224,7 @@ class KvClient:
         return granted
 
     def keep_alive(self, lease: int) -> Awaitable[op.Granted]:
-        """Keep a lease alive: its time begins anew. Raises `NoLease`."""
+        """Keep a lease alive: its time begins again. Raises `NoLease`."""
         return self.change(op.KeepAlive(lease))
 
     def revoke(self, lease: int) -> Awaitable[op.Deleted]:

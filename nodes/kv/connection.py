@@ -1,4 +1,4 @@
-"""A client of the store in a running topology, for the verbs of the command line, and for programs."""
+"""A client of the store in a running topology, for the commands of the command line, and for programs."""
 
 from __future__ import annotations
 

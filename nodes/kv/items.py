@@ -106,7 +106,7 @@ class Items:
     # --- snapshots
     def freeze(self) -> Generator[list[Item]]:
         """Yield all items as they are at this call, in order, in blocks. Only one such view may exist; `close` it."""
-        assert self._frozen is None, "there is a snapshot under way"
+        assert self._frozen is None, "there is a snapshot in progress"
         self._frozen = Frozen(self.by_key, lambda key: self._keys.irange(key, inclusive=(False, False)))
         blocks = self._blocks(self._frozen)
         next(blocks)  # run up to the `try`, so that `close` drops the view

@@ -83,7 +83,7 @@ class LeaseTable:
         heappush(self._ends, (time_ns + ttl_ns, lease))
 
     def keep(self, lease: int, time_ns: int) -> StoredLease:
-        """Keep a lease alive: its time begins anew. Raises `NoLease`."""
+        """Keep a lease alive: its time begins again. Raises `NoLease`."""
         held = self.find(lease)
         self.weight -= weight(held)
         kept = StoredLease(lease, held.ttl_ns, time_ns + held.ttl_ns)

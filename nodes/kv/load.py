@@ -1,7 +1,7 @@
 """A load test of the store: many clients read, put and compare-and-set at once, to measure speed and check guarantees.
 
-Each client has one operation under way, and a session of its own. With a history, each operation is recorded before it
-is sent and when it is answered, for the model `kv.items` and the judges of this folder. All values are different, so
+Each client has one operation in progress, and a session of its own. With a history, each operation is recorded before
+it is sent and when it is answered, for the model `kv.items` and the judges of this folder. All values are different, so
 that a judge knows which write a read saw. An operation with an unknown outcome is recorded as such.
 """
 

@@ -223,7 +223,7 @@ class Grant(msgspec.Struct, frozen=True, array_like=True, tag="grant"):
 
 
 class KeepAlive(msgspec.Struct, frozen=True, array_like=True, tag="keep"):
-    """Keep a lease alive: its time begins anew. Answer: `Granted`. Raises `NoLease`."""
+    """Keep a lease alive: its time begins again. Answer: `Granted`. Raises `NoLease`."""
 
     lease: LeaseId
 

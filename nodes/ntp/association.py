@@ -50,7 +50,7 @@ else `unconfirmed`. `loop`: the server has its time from this client.
 
 
 class _Asked:
-    """A request under way."""
+    """A request in flight."""
 
     __slots__ = ("receive", "t1", "transmit")
 

@@ -87,7 +87,7 @@ class MeasureOn(Message[None]):
 
 
 class _Measured:
-    """A measurement of another clock under way, and the answer that it will give."""
+    """A measurement of another clock in progress, and the answer that it will give."""
 
     def __init__(self, ref: Ref[Request], later: Later[Skew | None]) -> None:
         self.ref = ref
@@ -196,7 +196,7 @@ class NtpClient(Actor):
         self._send(source, source.ask(self.clock.raw_ns()))
 
     def _ask_after(self, wait_s: float, name: str) -> None:
-        """Set the timer of a server's next poll anew."""
+        """Set the timer of a server's next poll again."""
         if name in self._timers:
             self.cancel(self._timers[name])
         self._timers[name] = self.after(wait_s, Poll(server=name))
@@ -210,7 +210,7 @@ class NtpClient(Actor):
 
     @on
     def ask_again(self, message: Poll) -> None:
-        """Ask, and look at everything anew: who has not answered may be gone."""
+        """Ask, and look at everything again: who has not answered may be gone."""
         if self.steers and self._system.steering is not None and self.clock.now().status == "unsynced":
             self._system.forget()
             self.clock.steer(None)
@@ -263,7 +263,7 @@ class NtpClient(Actor):
         self._note(was)
 
     def _look(self) -> None:
-        """Select anew from all servers. Not while some of them may have applied a leap second and others not."""
+        """Select again from all servers. Not while some of them may have applied a leap second and others not."""
         if self._is_leaping:
             return
         now_ns = self.clock.raw_ns()
@@ -317,7 +317,7 @@ class NtpClient(Actor):
 
     @on
     def leap(self, message: Leap) -> None:
-        """Widen the bounds by a second when a leap second may have come. When it is over, ask all servers anew."""
+        """Widen the bounds by a second when a leap second may have come. When it is over, ask all servers again."""
         if message.is_over:
             self._is_leaping = False
             self._begin_anew("a leap second")

@@ -49,7 +49,7 @@ class System:
         self._tallies: dict[str, str] = {}
 
     def update(self, now_ns: int, sources: Sequence[Association]) -> tuple[bool, list[Event]]:
-        """Look at all servers anew. Returns whether the time made a step, and what has changed."""
+        """Look at all servers again. Returns whether the time made a step, and what has changed."""
         events: list[Event] = []
         for each in sources:
             if each.is_loop:
@@ -185,7 +185,7 @@ class System:
                 events.append(Event("contradicted", {"source": source.name, "because": because, "rule": SELECTION}))
 
     def apply_leap(self, raw_ns: int, by_ns: int) -> Steering | None:
-        """Widen the bounds by a leap second, so that they hold with and without it until the servers are asked anew."""
+        """Widen the bounds by a leap second, so that they hold with and without it until the next poll."""
         known = self.steering
         if known is not None:
             interval, time_ns = known.interval(raw_ns), known.guess(raw_ns) + by_ns

@@ -139,7 +139,7 @@ class MultiPaxos:
         self._send_after: list[Sent] = []
         self._saved_promise = slots.promised
         self._number = 0
-        self._saves: deque[tuple[int, Ballot, int, int]] = deque()  # under way: the state that each makes durable
+        self._saves: deque[tuple[int, Ballot, int, int]] = deque()  # in progress: the state that each makes durable
         self._durable = (slots.promised, slots.arrived)
         self._reads: list[tuple[int, int]] = []
         self._refused_reads: list[int] = []

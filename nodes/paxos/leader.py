@@ -23,10 +23,10 @@ if TYPE_CHECKING:
     from .core import MultiPaxos
 
 INFLIGHT_MAX = 64
-"""Most messages with values that are under way to one peer."""
+"""Most messages with values that are in flight to one peer."""
 
 INFLIGHT_SIZE_MAX = 8 << 20
-"""Most bytes of values that are under way to one peer, unless a single message is larger."""
+"""Most bytes of values that are in flight to one peer, unless a single message is larger."""
 
 
 class AcceptorProgress(msgspec.Struct, eq=False):

@@ -112,7 +112,7 @@ class PaxosMember(member.Member[MultiPaxos]):
         yield Need(acceptors, max(quorums.phase1, quorums.phase2), role, "stops the store")
 
     async def on_start(self) -> None:
-        """Recover the state from the disk, or join anew. Raises `Corrupt`, `UserError`."""
+        """Recover the state from the disk, or join again. Raises `Corrupt`, `UserError`."""
         name = self.machine_name
         self._storage = PaxosStorage(self.disk, name, (self.phase1, self.phase2))
         self._reconfiguring = Reconfiguring(self)

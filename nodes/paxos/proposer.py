@@ -40,7 +40,7 @@ class Proposer:
         self._failures = 0  # ballots that failed since a value was chosen
 
     def propose(self, value: str) -> list[Effect]:
-        """Get a value chosen: this one, if none is yet. While an earlier proposal is under way, that one goes on."""
+        """Get a value chosen: this one, if none is yet. While an earlier proposal is in progress, that one goes on."""
         if self.value is not None:
             return []
         self.value = value

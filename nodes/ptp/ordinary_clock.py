@@ -222,7 +222,7 @@ class OrdinaryClock:
         if decision == "S1" and self.state in SLAVES and self.parent is not None and best is not None:
             if best.source == self.parent.source:
                 return []
-            self.state = "LISTENING"  # of another master it is a slave anew
+            self.state = "LISTENING"  # of another master it is a slave again
         self.parent = None
         self._heeded = None if best is None or decision in ("M1", "M2", "M3") else best.source
         if decision == "S1" and best is not None:

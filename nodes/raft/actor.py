@@ -116,7 +116,7 @@ class RaftPeer(ServingMember[Raft]):
         yield Need(peers, len(peers) // 2 + 1, "peers", "stops the store")
 
     async def on_start(self) -> None:
-        """Recover the state from the disk, or join anew. Raises `Corrupt`, `UserError`."""
+        """Recover the state from the disk, or join again. Raises `Corrupt`, `UserError`."""
         self._is_claiming_name = False
         self._storage = RaftStorage(self.disk, self.machine)
         self._joining = Joining(self, self._storage)

@@ -73,7 +73,7 @@ class RaftAdmin:
         return await self._client.ask(AddPeer(node=node), attempt_s=CHANGE_S)
 
     async def add_in_turn(self, node: str) -> Members:
-        """Add a node after the change that is under way: the node before it may be joining, or becoming a voter."""
+        """Add a node after the change that is in progress: the node before it may be joining, or becoming a voter."""
         return await self._in_turn(lambda: self.add(node))
 
     async def _in_turn(self, change: Callable[[], Awaitable[Members]]) -> Members:

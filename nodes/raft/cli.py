@@ -67,7 +67,7 @@ def status(
             if isinstance(peer, RaftStatus) and peer.trouble:
                 say(f"{name}: {peer.trouble}")
         if not leaders:
-            say("nobody leads: no majority of the peers can be reached, or an election is under way")
+            say("nobody leads: no majority of the peers can be reached, or an election is in progress")
         return OK if leaders else FAILED
 
     _run(work, node, topology, folder)

@@ -154,7 +154,7 @@ class Raft:
         self._saved_state = hard_state
         self._unsaved: int | None = None  # the first index that changed since the last save
         self._number = 0
-        self._saves: deque[tuple[int, int]] = deque()  # under way: number, and the last index that it makes durable
+        self._saves: deque[tuple[int, int]] = deque()  # in progress: number, and the last index that it makes durable
         self.durable_index = log.last_index
         self._reads: list[tuple[int, int]] = []
         self._refused_reads: list[int] = []
@@ -190,7 +190,7 @@ class Raft:
         if self.leadership is not None or self.election is not None or leader != self.leader or not self.roles:
             self.roles.append(Role("follower", self.term, leader, because, rule))
         if self.leadership is not None or self.election is not None or not self._election_ns:
-            self.wait_for_leader()  # who followed waits on: only a vote or a leader makes it wait anew
+            self.wait_for_leader()  # who followed waits on: only a vote or a leader makes it wait again
         self.election = self.leadership = None
         self.leader = leader
 
@@ -366,7 +366,7 @@ class Raft:
     def install(self, members: Members, index: int, term: int) -> bool:
         """Go on behind a durable snapshot. Returns whether it replaces the log; False: the log has all of it.
 
-        The host has made the state that of the snapshot, and its journal begins anew, before it says so here.
+        The host has made the state that of the snapshot, and its journal begins again, before it says so here.
         """
         if index <= self.commit_index:
             return False

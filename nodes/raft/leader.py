@@ -265,7 +265,7 @@ class RaftLeadership:
         if not self._has_committed:
             return "no entry of this leader's term is committed yet"  # Ongaro 2015: or two changes may not overlap
         if raft.log.members_index > raft.commit_index or raft.members.is_joint:
-            return "another change of the members is under way"
+            return "another change of the members is in progress"
         if not voters:
             return "there must be a voter"
         if self._transfer:

@@ -23,7 +23,7 @@ class Members(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def is_joint(self) -> bool:
-        """Whether a change of the voters is under way."""
+        """Whether a change of the voters is in progress."""
         return bool(self.outgoing)
 
     @property

@@ -1,4 +1,4 @@
-"""A leader's progress with one other peer: how far its log agrees, and the entries under way to it (paper 5.3, 7).
+"""A leader's progress with one other peer: how far its log agrees, and the entries in flight to it (paper 5.3, 7).
 
 Three states, as in etcd's tracker. *Probe*: it is unknown where the logs agree; one message at a time asks.
 *Replicate*: entries are sent without waiting, up to a window in messages and in bytes. *Snapshot*: the entries that it
@@ -13,10 +13,10 @@ from enum import Enum
 import msgspec
 
 INFLIGHT_MAX = 64
-"""Most messages with entries that are under way to one peer."""
+"""Most messages with entries that are in flight to one peer."""
 
 INFLIGHT_SIZE_MAX = 8 << 20
-"""Most bytes of entries that are under way to one peer, unless a single message is larger."""
+"""Most bytes of entries that are in flight to one peer, unless a single message is larger."""
 
 
 class ProgressState(Enum):

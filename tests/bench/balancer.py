@@ -36,10 +36,10 @@ MEND = "apt-get install gcc libzmq3-dev"
 MISSING = shutil.which("gcc") is None or not Path("/usr/include/zmq.h").exists()
 
 SOCKETS, CREDIT = 4, 32
-"""Of clients and of workers; and what each has under way."""
+"""Of clients and of workers; and what each has in progress."""
 
 WIDTH = 128
-"""Asks of actors that are under way."""
+"""Asks of actors that are in flight."""
 
 CAPACITY = 840.0
 """Requests a second that ten workers can do of which two are slow."""
@@ -64,7 +64,7 @@ nodes:
 
 @dataclass(frozen=True)
 class Case:
-    """Clients, what each has under way, the bytes of a request, and how many there are."""
+    """Clients, what each has in progress, the bytes of a request, and how many there are."""
 
     sockets: int
     window: int
@@ -268,7 +268,7 @@ def _rows(client: AsyncClient, our: Side | None, their: Side | None, scale: Scal
     if our is None or their is None:
         return rows
     cases: Sequence[tuple[str, Measure, Measure, float]] = (
-        (f"64 B, {SOCKETS * CREDIT} under way", our.rate(small), their.rate(small), 0.4),
+        (f"64 B, {SOCKETS * CREDIT} in progress", our.rate(small), their.rate(small), 0.4),
         ("64 KiB", our.rate(large), their.rate(large), 0.9),
     )
     rows += [Row(name, "1/s", ours, peer(theirs), Bar(ratio=ratio)) for name, ours, theirs, ratio in cases]

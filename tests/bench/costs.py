@@ -106,7 +106,7 @@ def _stats() -> Iterable[tuple[int, list[str]]]:
 
 
 def forget_peak(pid: int) -> None:
-    """From here on the peak of a process counts anew (proc(5), clear_refs)."""
+    """From here on the peak of a process counts again (proc(5), clear_refs)."""
     Path(f"/proc/{pid}/clear_refs").write_text("5")
 
 

@@ -39,7 +39,7 @@ async def _costing(count: int, rate: Awaitable[float]) -> Figure:
 
 
 async def _many(clients: Sequence[AsyncClient], each: int) -> float:
-    """Answers a second, with one ask of each client under way."""
+    """Answers a second, with one ask of each client in flight."""
 
     async def work(client: AsyncClient) -> list[int]:
         return [await client.ask("tally", Add(), PATIENCE_S) for _ in range(each)]

@@ -36,7 +36,7 @@ COPIES = 3
 CLIENTS = 8
 
 PIPELINE = 256
-"""Requests under way, where a client does not wait for one before the next."""
+"""Requests in flight, where a client does not wait for one before the next."""
 
 THROUGH_BYTES = 4 << 30
 INTERRUPTED_BYTES = 2 << 30

@@ -35,7 +35,7 @@ CASE_S = 60.0
 GREETING = "Hello, world!\n"
 
 CROWD = 100
-"""Asks under way at a time."""
+"""Asks in flight at a time."""
 
 
 async def zactor(folder: Path, *words: str, inside: Sequence[str] = ()) -> str:

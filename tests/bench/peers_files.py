@@ -131,7 +131,7 @@ class Filer:
             if answer.status != status:
                 raise OSError(f"{verb} {path} gave {answer.status}: {answer.read(200)!r}")
         except OSError:
-            connection.close()  # so that the next request opens it anew
+            connection.close()  # so that the next request opens it again
             raise
         return answer
 

@@ -106,7 +106,7 @@ async def load(book: Path, verb: str, *words: str) -> None:
 
 
 async def probe(book: Path) -> None:
-    """Begin a put now and again, whether others are under way or not, until standard input ends."""
+    """Begin a put now and again, whether others are in progress or not, until standard input ends."""
     over = asyncio.get_running_loop().run_in_executor(None, sys.stdin.buffer.read)
     under_way: set[asyncio.Task[None]] = set()
     async with AsyncExitStack() as stack:
@@ -117,7 +117,7 @@ async def probe(book: Path) -> None:
                 under_way.add(task)
                 task.add_done_callback(under_way.discard)
             await asyncio.sleep(PROBE_EVERY_S)
-        os._exit(0)  # what is under way need not end
+        os._exit(0)  # what is in progress need not end
 
 
 async def _probe(client: KvClient) -> None:

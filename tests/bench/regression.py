@@ -34,7 +34,7 @@ class Regression:
         self._at = self._offset = self._frequency = 0.0
 
     def add(self, exchange: Exchange) -> None:
-        """Take in an exchange, and draw the line anew."""
+        """Take in an exchange, and draw the line again."""
         middle_ns = (exchange.t1 + exchange.t4) // 2
         if self._zero is None:
             self._zero = middle_ns, exchange.offset_ns

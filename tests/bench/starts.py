@@ -96,7 +96,7 @@ class _Frail:
             try:
                 await self._client.ask("greeter", Greet(name="world"), PATIENCE_S)
                 return (time.perf_counter_ns() - started_ns) / 1e9
-            except Failure:  # it was under way to the one that has ended
+            except Failure:  # it was in progress to the one that has ended
                 await asyncio.sleep(0.001)
         raise RuntimeError("the greeter did not come back")
 

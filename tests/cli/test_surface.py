@@ -1,4 +1,4 @@
-"""Every verb and flag with its help line, in one file: a change of the command line is seen as a diff."""
+"""Every command and flag with its help line, in one file: a change of the command line is seen as a diff."""
 
 from __future__ import annotations
 

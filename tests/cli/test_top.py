@@ -54,7 +54,7 @@ def test_rates_are_by_the_clock_of_the_process() -> None:
 @pytest.mark.parametrize(
     "after",
     [look(2 * S, incarnation=2, handled=150), look(2 * S, handled=50), look(2 * S, node="b"), look(S, answers=False)],
-    ids=["its process is another", "it was made anew", "it was not there", "no answer"],
+    ids=["its process is another", "it was made again", "it was not there", "no answer"],
 )
 def test_what_cannot_be_known_has_no_rate(after: RunSample) -> None:
     found = row(look(S, handled=100), after)

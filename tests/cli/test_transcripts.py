@@ -1,4 +1,4 @@
-"""Every verb as people use it: rightly, wrongly, and with nothing running. See `transcript.py` for the form."""
+"""Every command as people use it: rightly, wrongly, and with nothing running. See `transcript.py` for the form."""
 
 from __future__ import annotations
 

@@ -207,7 +207,7 @@ class Threaded:
         return asyncio.wrap_future(self._call(work()))
 
     def pause(self) -> None:
-        """Hang. What was asked for before is under way by then."""
+        """Hang. What was asked for before is in progress by then."""
         hangs = threading.Event()
         self._go_on.clear()
         # A second lap of the loop: what the first began has left then.

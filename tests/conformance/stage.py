@@ -34,10 +34,10 @@ class Door(Protocol):
     """A program outside of the topology, which talks to its nodes."""
 
     def ask(self, node: str, message: Message[A], timeout_s: float = PATIENCE_S) -> Awaitable[A]:
-        """Ask a node. The ask is under way when this returns."""
+        """Ask a node. The ask is in flight when this returns."""
 
     def send(self, node: str, message: Message[Any]) -> Awaitable[None]:
-        """Tell a node, waiting for room. The message is under way when this returns."""
+        """Tell a node, waiting for room. The message is in flight when this returns."""
 
 
 class Stage(Door, Protocol):

@@ -1,7 +1,7 @@
 """Each program tells its story, in every world.
 
 `ZACTOR_TEST_CONFORMANCE=100` lets all of it go round as often, in the simulated world under as many more seeds;
-`--rewrite` writes the stories anew.
+`--rewrite` writes the stories again.
 """
 
 from __future__ import annotations

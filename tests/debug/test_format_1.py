@@ -1,6 +1,6 @@
 """Recordings that an older zactor made, with frames of the first protocol, are read and replayed.
 
-`format-1` is a run of `configs/quickstart.yaml`, with some verbs of the file system, made by d150354.
+`format-1` is a run of `configs/quickstart.yaml`, with some commands of the file system, made by d150354.
 """
 
 from __future__ import annotations

@@ -27,7 +27,7 @@ TOPOLOGIES = DOCS / "topologies.md"
 COMMANDS = DOCS / "commands.md"
 
 SHARED = 6
-"""Verbs that must have a flag with the same meaning, so that it is described once."""
+"""Commands that must have a flag with the same meaning, so that it is described once."""
 
 EXIT_CODES = {
     common.OK: "Success.",
@@ -48,7 +48,7 @@ _PART = re.compile(r"(<!-- keys: (.+?) -->\n).*?(<!-- end -->)", re.DOTALL)
 
 # --- topologies
 def topologies() -> str:
-    """The page with its tables made anew."""
+    """The page with its tables made again."""
     tables = {name: "\n".join(_keys(name)) for name in KEYS} | {"faults": "\n".join(_faults())}
     return _PART.sub(lambda found: f"{found[1]}{tables[found[2]]}\n{found[3]}", TOPOLOGIES.read_text())
 
@@ -124,7 +124,7 @@ def _faults() -> Iterator[str]:
 
 # --- the command line
 def commands() -> str:
-    """The page of all verbs."""
+    """The page of all commands."""
     verbs = list(_verbs(typer.main.get_command(app), ""))
     flags = Counter((_flag(each), each.help) for _, command in verbs for each in command.params if _is_flag(each))
     often = [each for each, count in flags.items() if count >= SHARED]
@@ -132,11 +132,11 @@ def commands() -> str:
     lines = [
         "# Command line",
         "",
-        "All verbs of `zactor`, their arguments and their flags.",
+        "All commands of `zactor`, their arguments and their flags.",
         "",
         "This page is generated from the command line itself: `python -m tests.docs.generated`.",
         "",
-        "| verb | meaning |",
+        "| command | meaning |",
         "| --- | --- |",
         *(_row(f"[{name}](#{slug(name)})", _first_line(command)) for name, command in verbs),
         "",
@@ -160,7 +160,7 @@ def commands() -> str:
 
 
 def _verbs(command: Any, path: str) -> Iterator[tuple[str, Any]]:
-    """Each verb with its full name, groups before their verbs."""
+    """Each command with its full name, groups before their commands."""
     if path:
         yield path, command
     if hasattr(command, "list_commands"):

@@ -22,7 +22,7 @@ EXAMPLES = [(part, key) for part, keys in KEYS.items() for key in keys]
 
 
 def test_the_tables_of_keys_are_up_to_date(golden: Callable[[Path, str], None]) -> None:
-    """The page of all verbs is compared where their other texts are: in `tests/cli/test_surface.py`."""
+    """The page of all commands is compared where their other texts are: in `tests/cli/test_surface.py`."""
     golden(TOPOLOGIES, topologies())
 
 

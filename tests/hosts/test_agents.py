@@ -1,4 +1,4 @@
-"""Two hosts on one computer, each with a hand and a folder of its own: what outlives whom."""
+"""Two hosts on one computer, each with an agent and a folder of its own: what outlives whom."""
 
 from __future__ import annotations
 

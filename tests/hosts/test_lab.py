@@ -207,7 +207,7 @@ def test_another_computer_takes_the_place_of_one_whose_disk_is_lost(hosts: Lab) 
     assert "~ kv/2: address of host c 10.0.0.3 -> 10.0.0.4" in said
     eventually(all_are_ready(hosts, "a"), PATIENCE_S)
     eventually(lambda: hosts.zactor("a", "raft", "status").stdout.count("voter") == 3, PATIENCE_S)
-    hosts.power_on("c")  # its hand ended with it; what a cut had spared is told to end
+    hosts.power_on("c")  # its agent ended with it; what a cut had spared is told to end
     assert hosts.zactor("d", "kv", "get", "greeting").stdout == "hello\n"
     hosts.zactor("a", "down")
     file.write_text(THREE)

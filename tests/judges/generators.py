@@ -100,7 +100,7 @@ def _renumbered(operations: list[Operation], events: Sequence[tuple[int, int, bo
 
 
 def width(operations: Sequence[Operation]) -> int:
-    """The most operations that were under way at one time; those without an answer are, from their invocation on."""
+    """The most operations that were in flight at one time; those without an answer are, from their invocation on."""
     events = sorted((place, 1 if begins else -1) for place, _, begins in _events(operations))
     return max(itertools.accumulate(change for _, change in events))
 

@@ -32,7 +32,7 @@ def parts() -> dict[str, str]:
 
 
 def drawn(text: str) -> str:
-    """The README with its parts drawn anew."""
+    """The README with its parts drawn again."""
     for name, part in parts().items():
         before, start, rest = text.partition(f"<!-- {name} -->\n")
         _, end, after = rest.partition("<!-- end -->\n")

@@ -441,7 +441,7 @@ def test_inspection_overtakes_all() -> None:
     front.mailroom.post_control(peer, "$inspect", "", "", None, 0)
     virtual.run()
 
-    assert seen.index(CONTROL) < 64 + 16  # what was under way already: a window of mail, and of bulk
+    assert seen.index(CONTROL) < 64 + 16  # what was in progress already: a window of mail, and of bulk
     assert len(seen) > 115 + 15
     assert back.peers.strangers == {}
 

@@ -1,4 +1,4 @@
-"""Who has much under way: asks for others who wait, answers that call a function, and askers who have gone."""
+"""Who has much in flight: asks for others who wait, answers that call a function, and askers who have gone."""
 
 from __future__ import annotations
 

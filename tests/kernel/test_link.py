@@ -305,7 +305,7 @@ def test_a_session_that_is_lost_forgets_the_connection_and_says_how_much_waited_
 
 
 def lost(link: PeerLink) -> tuple[int, int]:
-    """Lose a link. Returns how many messages waited, and how many were under way."""
+    """Lose a link. Returns how many messages waited, and how many were in flight."""
     ended = link.lose("the cable broke")
     assert isinstance(ended, SessionLost)
     return ended.waiting, ended.under_way

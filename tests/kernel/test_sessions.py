@@ -273,7 +273,7 @@ def test_the_higher_of_two_sessions_holds_however_far_they_are_apart(times: tupl
 
 
 def test_a_greeting_of_a_higher_session_is_answered_in_it_though_ours_is_under_way() -> None:
-    """HELLO of session 1 is under way, or was lost, when the other side, which had lost us before, says HELLO of 2."""
+    """HELLO of session 1 is in flight, or was lost, when the other side, which had lost us before, says HELLO of 2."""
     virtual = Virtual()
     front, back = virtual.add("front"), virtual.add("back")
     front.life.add("near", Receiver)

@@ -1,4 +1,4 @@
-"""A hand finds its folder again, also where several hosts are one computer."""
+"""An agent finds its folder again, also where several hosts are one computer."""
 
 from __future__ import annotations
 

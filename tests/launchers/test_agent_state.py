@@ -1,4 +1,4 @@
-"""To which launcher a hand listens, and what it tells the next one."""
+"""To which launcher an agent listens, and what it tells the next one."""
 
 from __future__ import annotations
 

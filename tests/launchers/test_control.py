@@ -127,7 +127,7 @@ def test_a_turn_that_does_not_come_in_time_is_late(tmp_path: Path) -> None:
         first = asyncio.ensure_future(asked(story, Nodes("stop", ("a",), 20.0)))
         await story.turns(lambda: story.engine.last("a").stopped)
 
-        with pytest.raises(Late, match="still under way"):
+        with pytest.raises(Late, match="still in progress"):
             await asked(story, Nodes("start", ("b",), 0.01))
 
         story.engine.last("a").on_exit(0)

@@ -30,7 +30,7 @@ def command_line(pid: int) -> list[str]:
 
 
 def prepared_of(parent: int) -> list[int]:
-    """The prepared processes that a process has made."""
+    """The fork servers that a process has made."""
     found = subprocess.run(["pgrep", "-P", str(parent), "-f", "zactor.live.prepared"], capture_output=True, text=True)
     return [int(line) for line in found.stdout.split()]
 

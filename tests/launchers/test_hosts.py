@@ -1,4 +1,4 @@
-"""What a launcher and the hands on its hosts tell each other."""
+"""What a launcher and the agents on its hosts tell each other."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def assigned(folder: Path, node: Instance) -> Assignment:
 
 
 class Remote(AgentConnection):
-    """A way to another computer, whose hand answers at once."""
+    """A way to another computer, whose agent answers at once."""
 
     def __init__(self, name: str, _words: Any, _greet: Any, hear: Any, _changed: Any) -> None:
         self.name, self.has_sources, self.code = name, False, set()
@@ -108,7 +108,7 @@ def test_sources_are_sent_again_when_a_host_could_not_start_anything(
 
 
 class Short:
-    """A connection to a hand that ends as soon as that was greeted."""
+    """A connection to an agent that ends as soon as that was greeted."""
 
     def __init__(self, hand: str) -> None:
         self._hand = hand

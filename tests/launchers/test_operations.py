@@ -294,7 +294,7 @@ def test_changes_wait_for_each_other_but_not_for_ever(tmp_path: Path) -> None:
         first = asyncio.ensure_future(story.run.stop_nodes(["a"], "enough", FULL_S))
         await story.turns(lambda: story.engine.last("a").stopped)
 
-        with pytest.raises(Busy, match="another change of t is still under way"):
+        with pytest.raises(Busy, match="another change of t is still in progress"):
             await story.run.start_nodes(["b"], 0.001)
 
         story.engine.last("a").on_exit(0)

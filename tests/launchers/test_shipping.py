@@ -138,7 +138,7 @@ def test_the_keys_of_a_gateway_go_to_its_process_alone(project: Project) -> None
 
 
 def started(folder: Path, **order: object) -> tuple[list[Assignment], bytes]:
-    """Give a hand an order. Return what it was about to start, and what it says."""
+    """Give an agent an order. Return what it was about to start, and what it says."""
     placed: list[Assignment] = []
 
     def adapt(assignment: Assignment) -> Assignment:

@@ -18,7 +18,7 @@ from zactor.topology.model import Host, Instance, Process, Topology
 
 @pytest.fixture(autouse=True)
 def user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A hand notes in the user's folder where it was last."""
+    """An agent notes in the user's folder where it was last."""
     monkeypatch.setenv("HOME", str(tmp_path / "user"))
 
 

@@ -80,7 +80,7 @@ def test_up_and_down_leave_nothing_behind_however_often(tmp_path: Path, runtime:
     before = {path for path in runtime.rglob("*") if path.name != "zactor"}  # of launchers that a test has killed
     for _ in range(UPS):
         zactor("up", "-d", "t.yaml", folder=tmp_path)
-        assert len(processes_here()) == 3  # the launcher, the prepared process, and the node
+        assert len(processes_here()) == 3  # the launcher, the fork server, and the node
         assert zactor("ask", "greeter", "Greet", "name=world", folder=tmp_path).stdout == "Hello, world!\n"
         zactor("down", folder=tmp_path)
 

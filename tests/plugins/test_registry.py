@@ -172,7 +172,7 @@ def test_two_packages_that_bring_one_kind_are_refused(
         registry.find("bakery.oven", None)
 
 
-# --- verbs
+# --- commands
 def test_groups_of_verbs_are_named_without_importing_them(shelf: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     put_package(shelf, "bakery", "COMMANDS = {'bake': 'nodes.bakery.cli:app'}")
     put_entry_point(monkeypatch, "zactor.commands", "fry", "no_such_shop:app")

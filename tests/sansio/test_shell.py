@@ -38,7 +38,7 @@ LISTS: dict[str, list[Effect]] = {
     "save": [Send(READER, Told(text="before")), Save(7), Send(READER, Told(text="behind"))],
     "tell": [Send(READER, Told(text="later"))],
     "wait": [SetTimer("bell", SECOND_NS), SetTimer("gong", 2 * SECOND_NS)],
-    "wait anew": [SetTimer("bell", 3 * SECOND_NS)],
+    "wait again": [SetTimer("bell", 3 * SECOND_NS)],
     "forget": [CancelTimer("bell"), CancelTimer("a timer that nobody has set")],
     "at once": [SetTimer("bell", 0), CancelTimer("bell"), SetTimer("gong", 0)],
     "note": [Note("written_down", {"because": "it was to be"})],
@@ -95,7 +95,7 @@ def test_what_stands_behind_a_save_waits_until_it_is_durable_also_in_a_later_lis
 def test_a_timer_that_is_set_anew_or_cancelled_is_not_heard_of(virtual: Stage) -> None:
     reader = virtual.probe(READER)
     scribe = virtual.add("scribe", Scribe, reader=reader)
-    for name in ("wait", "wait anew"):
+    for name in ("wait", "wait again"):
         virtual.tell(scribe, Do(name=name))
     assert reader.expect(Told, within=2.1).text == "gong"
     assert reader.expect(Told, within=1.1).text == "bell"

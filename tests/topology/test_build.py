@@ -153,7 +153,7 @@ def test_a_class_that_only_this_program_has_is_taken_inline_alone(folder: Path) 
 
 
 def test_of_two_classes_of_one_name_the_last_counts(folder: Path) -> None:
-    """A cell of a notebook that is run again makes its class anew."""
+    """A cell of a notebook that is run again makes its class again."""
     for setting in ("first", "second"):
         again: type[Actor] = type("Again", (Actor,), {"__annotations__": {setting: "int"}, "__module__": __name__})
         build.load(Topology(name="t", nodes={"a": Node(again, settings={setting: 1})}), inline=True)

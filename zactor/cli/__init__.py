@@ -1,1 +1,1 @@
-"""The command line: one file for each group of verbs that hold for every topology, imported when it is called."""
+"""The command line: one file for each group of commands that hold for every topology, imported when it is called."""

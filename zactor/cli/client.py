@@ -1,4 +1,4 @@
-"""A client of the running topology, for the verbs of the command line."""
+"""A client of the running topology, for the commands of the command line."""
 
 from __future__ import annotations
 

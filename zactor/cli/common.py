@@ -102,7 +102,7 @@ def load_file(file: Path, *, inline: bool = False, overrides: Sequence[str] = ()
 
 def given_file(file: Path, overrides: Sequence[str] = ()) -> GivenTopology:
     """Read the text of a topology's file, and the overrides. Raises `UserError`."""
-    from zactor.topology.loading import GivenTopology  # reading YAML takes a while to import, and most verbs do not
+    from zactor.topology.loading import GivenTopology  # reading YAML takes a while to import, and most commands do not
 
     if file == DEFAULT_FILE and not file.exists():
         raise UserError(f"there is no {DEFAULT_FILE} in this folder; say which file is meant")
@@ -162,7 +162,7 @@ def print_json(value: Any) -> None:
 
 
 def write_out(text: str, output: Path | None) -> None:
-    """Write the output of a verb to the file of `-o`, or to standard output."""
+    """Write the output of a command to the file of `-o`, or to standard output."""
     if output is None or output == STANDARD:
         sys.stdout.write(text)
         return
@@ -173,7 +173,7 @@ def write_out(text: str, output: Path | None) -> None:
 
 
 def say(problem: str) -> None:
-    """Write one line on standard error, for messages that are no answer of a verb."""
+    """Write one line on standard error, for messages that are no answer of a command."""
     with contextlib.suppress(OSError, ValueError):  # so that both streams keep their order in one file
         sys.stdout.flush()
     sys.stderr.write(f"zactor: {harmless(problem)}\n")

@@ -1,4 +1,4 @@
-"""The command `zactor`. A verb's module is imported when the verb is called, a kind's verbs by the registry."""
+"""The command `zactor`. Each subcommand is imported when it is called; the registry finds those of kinds."""
 
 from __future__ import annotations
 
@@ -69,10 +69,10 @@ _GROUPS = {
     "Find out what happened": "logs runs lost trace why replay view diagram diff",
     "Test with faults": "sim chaos fault judge",
 }
-"""The headings of `--help`. A verb that is in no group stands under the first one; verbs of kinds come last."""
+"""The headings of `--help`. A command that is in no group stands under the first one; commands of kinds come last."""
 
 _STARTING = ("up", "chaos")
-"""Verbs that start processes, and so need Linux."""
+"""Commands that start processes, and so need Linux."""
 
 COMPLETE = "ZACTOR_COMPLETE"
 """In the environment when a shell's completion calls; see `zactor.cli.commands.completion`."""
@@ -89,7 +89,7 @@ class _Lazy(TyperGroup):
     def get_command(self, _context: Any, name: str) -> Any:
         if name in _VERBS:
             app = _command_of(f"zactor.cli.commands.{_VERBS[name]}", "app")
-            return getattr(app, "commands", {}).get(name, app)  # an app of one verb, or of one with verbs, is that verb
+            return getattr(app, "commands", {}).get(name, app)  # an app with one command is that command
         from zactor.plugins import registry
 
         where = registry.commands().get(name)
@@ -101,7 +101,7 @@ class _Lazy(TyperGroup):
         return group
 
     def format_commands(self, context: Any, formatter: Any) -> None:
-        """The list of verbs. To import all of them for their help would take longer than people wait for it."""
+        """The list of commands. To import all of them for their help would take longer than people wait for it."""
         names = self.list_commands(context)
         width = max(map(len, names))
         commands = {name: _stand_in(name) or self.get_command(context, name) for name in names}
@@ -120,13 +120,13 @@ class _Lazy(TyperGroup):
             from zactor.plugins.registry import did_you_mean
 
             known = self.list_commands(context)
-            hint = did_you_mean(words[0], known) or f" The verbs are: {', '.join(known)}."
-            raise UserError(f"there is no verb {words[0]!r}.{hint}")
+            hint = did_you_mean(words[0], known) or f" The commands are: {', '.join(known)}."
+            raise UserError(f"there is no command {words[0]!r}.{hint}")
         return super().resolve_command(context, words)
 
 
 def _stand_in(name: str) -> TyperCommand | None:
-    """A command with a verb's help, which is the text of its function, as its file has it; None: it is not found so."""
+    """Return a stand-in with a command's help, read from its source; None if it is not found so."""
     file = Path(__file__).with_name("commands") / f"{_VERBS.get(name)}.py"
     if not file.is_file():
         return None
@@ -136,7 +136,7 @@ def _stand_in(name: str) -> TyperCommand | None:
 
 def _command_of(module: str, attribute: str) -> Any:
     found: typer.Typer = getattr(importlib.import_module(module), attribute)
-    # For the verbs of plugins, too: help looks the same on a terminal and in a pipe, and rich is not loaded.
+    # For the commands of plugins, too: help looks the same on a terminal and in a pipe, and rich is not loaded.
     found.rich_markup_mode = None
     found._add_completion = False
     return typer.main.get_command(found)
@@ -260,7 +260,7 @@ def _to_cluster(words: list[str]) -> None:
 
 
 def _refuse(problem: TyperException) -> int:
-    """Say what is wrong with the words and flags. A group that is called without a verb shows its help."""
+    """Say what is wrong with the words and flags. A group that is called without a command shows its help."""
     from zactor.cli.common import USAGE
 
     text = problem.format_message().rstrip(".")

@@ -1,4 +1,4 @@
-"""The meaning of `-n` in the verbs that read a run or a running topology."""
+"""The meaning of `-n` in the commands that read a run or a running topology."""
 
 from __future__ import annotations
 

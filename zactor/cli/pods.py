@@ -21,7 +21,7 @@ ELSEWHERE = {
     "down": "Kubernetes would start it again; stop it with: kubectl delete -f DIR",
     "restore": "pods always use their volumes; use `kv restore`, `fs restore`, or snapshots of the volumes",
 }
-"""Verbs that cannot work in a cluster, and what to do instead."""
+"""Commands that cannot work in a cluster, and what to do instead."""
 
 
 def run_there(target: str, words: list[str]) -> NoReturn:

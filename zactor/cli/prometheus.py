@@ -60,7 +60,7 @@ OF_NODES: tuple[tuple[str, str, str, Value], ...] = (
     (
         "zactor_restarts_total",
         "counter",
-        "Times that a node was made anew after a failure, within its process.",
+        "Times that a node was made again after a failure, within its process.",
         lambda actor: actor["restarts"],
     ),
 )

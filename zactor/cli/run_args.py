@@ -1,4 +1,4 @@
-"""Shared parts of the verbs that read a whole run: which run a word means, which time, and the file to write."""
+"""Shared parts of the commands that read a whole run: which run a word means, which time, and the file to write."""
 
 from __future__ import annotations
 

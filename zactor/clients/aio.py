@@ -110,7 +110,7 @@ class AsyncClient:
         await self.close()
 
     async def close(self) -> None:
-        """Leave: what was sent goes out, asks under way fail with `ActorStopped`, watches end."""
+        """Leave: what was sent goes out, asks in flight fail with `ActorStopped`, watches end."""
         if self._closed or self._joined is None or self._pid != os.getpid():
             return
         self._closed = True
@@ -132,7 +132,7 @@ class AsyncClient:
     def ask(
         self, node: str | Ref[Any], message: Message[A], timeout_s: TimeSpan = 5.0, *, retry: bool = False
     ) -> Awaitable[A]:
-        """Ask a node, as `Actor.ask` does; the ask is under way when this returns, and ends when it is cancelled.
+        """Ask a node, as `Actor.ask` does; the ask is in flight when this returns, and ends when it is cancelled.
 
         Raises UserError for a name that the topology does not have, TypeError for what is no message, and `Forbidden`
         for what its key file does not let this client do; and at the await `AskTimeout`, `ActorFailed`, `ActorStopped`,

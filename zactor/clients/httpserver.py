@@ -85,7 +85,7 @@ class HttpServer(uvicorn.Server):
         self._idle: dict[HttpConnection, float] = {}
 
     async def run_at(self, listener: socket.socket) -> None:
-        """Serve. Requests that are under way at the end are broken off, and clients repeat them."""
+        """Serve. Requests that are in flight at the end are broken off, and clients repeat them."""
         try:
             await self.serve([listener])
         finally:

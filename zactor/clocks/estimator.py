@@ -234,7 +234,7 @@ class Estimator:
     """Estimates the offset and frequency of one other clock.
 
     `frequency`: seconds that the other clock gains in one, if known from before. `least`: exchanges until the first
-    estimate. Until there are `WARM_COUNT`, each further one starts the filters anew with all of them.
+    estimate. Until there are `WARM_COUNT`, each further one starts the filters again with all of them.
     """
 
     def __init__(self, frequency: float = 0.0, least: int = WARM_COUNT) -> None:

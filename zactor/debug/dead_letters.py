@@ -18,7 +18,7 @@ from zactor.kernel.mailroom import TAKEN_BACK
 
 
 class DeadLetter(msgspec.Struct, frozen=True):
-    """A dead letter: a message that has no `target` any more, finds it full, or was under way when a process died."""
+    """A dead letter: a message that has no `target` any more, finds it full, or was in progress when a process died."""
 
     at_ns: int
     reason: str

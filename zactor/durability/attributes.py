@@ -75,7 +75,7 @@ class Attributes:
     def load(self, source: Entries) -> None:
         """Set the attributes that `source` has; the others stay. Raises `UserError` for classes that do not fit them.
 
-        Values that a new name of a class, a field or a member concerns are written into `source` anew.
+        Values that a new name of a class, a field or a member concerns are written into `source` again.
         """
         self._load(source, is_upgrade=False)
 

@@ -26,7 +26,7 @@ SHAPES = LAYOUT + "$shapes"  # of the classes in attributes and rows; zactor 0.1
 OWN = CLASS + ATTRIBUTES + ROW + CHANCE + TIMER + LAYOUT
 """The entries of a copy. All others are about the exchange with others, and never go back in time."""
 
-EPOCH = "e"  # drawn at the first start: an actor that lost its state numbers its messages anew
+EPOCH = "e"  # drawn at the first start: an actor that lost its state numbers its messages again
 NUMBER = "n"  # with what is counted: the last number
 OUTGOING = "o"  # with number and receiver: a message that was not acknowledged
 HEARD = "h"  # with a sender: its epoch, and the number of its last message
@@ -77,7 +77,7 @@ class Entries:
         self.changes[key] = None
 
     def record(self) -> Changes:
-        """Return the changes, and begin anew."""
+        """Return the changes, and begin again."""
         changes, self.changes = self.changes, {}
         return changes
 

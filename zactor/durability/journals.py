@@ -53,7 +53,7 @@ class Journals:
 
     @property
     def is_copying(self) -> bool:
-        """Whether a snapshot is under way, so that `write` has something to do without a batch."""
+        """Whether a snapshot is in progress, so that `write` has something to do without a batch."""
         return bool(self._older)
 
     async def recover(self) -> None:
@@ -92,7 +92,7 @@ class Journals:
             await self._begin_snapshot()
 
     def write_now(self, batch: Batch) -> bool:
-        """Make a small batch durable before returning, if the world can do that quickly. No other may be under way."""
+        """Make a small batch durable before returning, if the world can do that quickly. No other may be pending."""
         journal = self._journal
         if self._quick is None or (content := journal.in_room(whole(batch))) is None:
             return False

@@ -15,7 +15,7 @@ MESSAGES_MAX, SIZE_MAX = 10_000, 64 << 20
 """Messages and bytes from which on an outbox is full."""
 
 WINDOW_FIRST, WINDOW_MAX = 64, 512
-"""Messages that are under way: at first, and at most. Each acknowledgement allows one more."""
+"""Messages that are in flight: at first, and at most. Each acknowledgement allows one more."""
 
 
 class Outgoing(NamedTuple):
@@ -39,7 +39,7 @@ class Outbox:
         self.messages: deque[Outgoing] = deque()
         self.synced = 0
         self._size = 0
-        self._sent = 0  # the count of messages at the head that are under way
+        self._sent = 0  # the count of messages at the head that are in flight
         self._window = WINDOW_FIRST
 
     def is_full(self, count: int, size: int) -> bool:

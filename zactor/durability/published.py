@@ -55,7 +55,7 @@ class Publications:
         self._entries.values[key] = self.changes[key] = entry
 
     def record(self) -> Changes:
-        """Return the changes of the marks, and begin anew."""
+        """Return the changes of the marks, and begin again."""
         changes, self.changes = self.changes, {}
         return changes
 

@@ -26,7 +26,7 @@ class NumberedAsks:
 
     def __init__(self, target: str, wall_ns: int, lot: int) -> None:
         self.target, self.name = target, f"${wall_ns >> 20:011x}{lot:016x}"
-        self.last, self.lowest = 0, 1  # the lowest is that of the oldest call under way
+        self.last, self.lowest = 0, 1  # the lowest is that of the oldest call in progress
         self.ended: set[int] = set()  # those above it
 
 

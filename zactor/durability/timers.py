@@ -195,7 +195,7 @@ class Timers:
             if timer.sort == CANCELLED:
                 continue
             left_ns = self._left_ns(timer)
-            if timer.due_ns - (kernel.hlc & WALL_MASK) > left_ns + SKEW_NS:  # else it would begin anew at each start
+            if timer.due_ns - (kernel.hlc & WALL_MASK) > left_ns + SKEW_NS:  # else it would begin again at each start
                 entries.put(f"{TIMER}{number}", tuple(self._due_in(left_ns, timer)))
                 has_changed = True
             self._wake(number, timer, left_ns)

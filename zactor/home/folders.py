@@ -4,7 +4,7 @@
 names the launcher and the folder of sockets. So a command that knows the file finds the running topology in any
 environment. For other commands, a note in the user's runtime folder leads to it.
 
-A topology with hosts has such a folder on each of them. There its hand has a lock of its own, `hand.lock`, which holds
+A topology with hosts has such a folder on each of them. There its agent has a lock of its own, `hand.lock`, which holds
 when the launcher is on another host, or has died.
 """
 
@@ -64,7 +64,7 @@ class LockFile(msgspec.Struct, frozen=True):
     """The content of a running topology's lock file. `sockets` is their folder, relative to that of the topology.
 
     `is_program`: it was launched by a program that has other work, and goes on when the topology is stopped. `is_hand`:
-    it is the lock of a hand, and `launcher` is the last one that it obeyed, perhaps on another host. `doing`: the
+    it is the lock of an agent, and `launcher` is the last one that it obeyed, perhaps on another host. `doing`: the
     topology does not run and cannot be started now, for instance because it is being saved.
     """
 
@@ -101,7 +101,7 @@ class Late(ZactorError):
 
 
 class Busy(ZactorError):
-    """Another change of a run is still under way."""
+    """Another change of a run is still in progress."""
 
 
 class NotRunning(UserError):
@@ -162,12 +162,12 @@ class Home:
         return True
 
     def running(self) -> LockFile | None:
-        """Return the lock of the launcher that runs this topology, or else of its hand on this host; or None."""
+        """Return the lock of the launcher that runs this topology, or else of its agent on this host; or None."""
         launcher = _holder(self.folder / LOCK)
         if launcher is not None:
             return launcher
         hand = _holder(self.folder / HAND_LOCK)
-        return hand if hand is not None and hand.run else None  # else the hand is idle
+        return hand if hand is not None and hand.run else None  # else the agent is idle
 
     def books(self) -> Books:
         """Return the books of the current runs, for a client."""
@@ -243,7 +243,7 @@ class Home:
         write_whole(place / NOTE, str(self.folder).encode(), durable=False)
 
     def note(self, run: str, file: str, launcher: str = "") -> None:
-        """Write the run into the lock, which must be ours. A hand adds its launcher."""
+        """Write the run into the lock, which must be ours. An agent adds its launcher."""
         assert self._handle is not None, "only who has acquired it says so"
         is_hand = self._lock_name == HAND_LOCK
         about = (self._is_program, self._sockets, is_hand, launcher)
@@ -333,13 +333,13 @@ class Home:
 
 
 class AgentHome(Home):
-    """The folder of a topology on the host of a hand."""
+    """The folder of a topology on the host of an agent."""
 
     _lock_name = HAND_LOCK
     _sockets_name = "hand"
 
     def running(self) -> LockFile | None:
-        """Return the lock of the hand."""
+        """Return the lock of the agent."""
         return _holder(self.folder / HAND_LOCK)
 
     def has_launcher(self) -> bool:
@@ -392,7 +392,7 @@ def find_running(topology: str | None, folder: Path | None, mend: str) -> tuple[
     `mend` says in that error how to choose one. `topology` may also be the key file of a program.
     """
     if topology is not None and topology.endswith(KEY_SUFFIX):
-        from zactor.home.keyfile import KeyHome  # slow to import, and most verbs do not need it
+        from zactor.home.keyfile import KeyHome  # slow to import, and most commands do not need it
 
         program = KeyHome(Path(topology))
         return program, program.running()

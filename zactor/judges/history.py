@@ -1,12 +1,12 @@
 """The history of a run: the operations of all clients and their answers, recorded as JSON lines for the judges.
 
-An operation is recorded *before* it is sent: one that is under way when everything ends may have taken effect, and
+An operation is recorded *before* it is sent: one that is in progress when everything ends may have taken effect, and
 without it a correct system would look wrong. It ends in one of four ways:
 
 - `ok`: it was answered;
 - `failed`: it certainly did not happen, and is judged as if it had never been asked;
 - `unknown`: it may have happened, or may happen at any later time (a deadline passed, a connection was lost);
-- `pending`: it was still under way when the history ended; judged as `unknown`.
+- `pending`: it was still in progress when the history ended; judged as `unknown`.
 
 The order of the lines is the order in which things happened; time is for people, and for bounds on staleness. The lines
 before a damaged one are a history themselves, of a run that ended there. A violation in them is a real one.

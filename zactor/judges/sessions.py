@@ -106,7 +106,7 @@ class _Facts:
         # By write: the writes that must be seen with it, and those before it.
         self._along: dict[int, int] = {}
         self._before: dict[int, int] = {}
-        # By read that is under way: the writes that it must see.
+        # By read that is in progress: the writes that it must see.
         self._due: dict[int, int] = {}
         self.wrong = False
 

@@ -113,7 +113,7 @@ def _mended(tree: ast.AST, start: tuple[int, int], end: tuple[int, int]) -> str:
         head = ast.unparse(statement).partition("\n")[0]
         return f"await self.call(work()), where `async def work()` does what `{head}` does"
     if re.search(r"\bself\.(ask|send|sleep|call|in_thread)\(", ast.unparse(awaited)):
-        return "an await for each call of self; begin them all first, then they are under way together"
+        return "an await for each call of self; begin them all first, then they are in progress together"
     awaited.value = ast.Call(ast.Attribute(ast.Name("self"), "call"), [awaited.value], [])
     return ast.unparse(statement).partition("\n")[0]
 

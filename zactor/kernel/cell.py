@@ -161,7 +161,8 @@ class DiskState(msgspec.Struct, eq=False):
     wanted: list[int | Wait]  # write ids to report, waits to settle
     under_way: bool = False
     replacing: set[int] = msgspec.field(default_factory=set)
-    # The message during which the last commit was requested, and the same for the sync that is under way or just done.
+    # The message during which the last commit was requested, and the same for the sync that is in progress or just
+    # done.
     cause: Mail = msgspec.field(default_factory=lambda: NOTHING)
     synced_cause: Mail = msgspec.field(default_factory=lambda: NOTHING)
 

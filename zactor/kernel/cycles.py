@@ -24,7 +24,7 @@ PROBE_NS = 20_000_000
 """How long an ask waits until it is probed. Nearly all answers come sooner, and so need no probe."""
 
 PROBE_NS_MAX = 1_280_000_000
-"""The longest time between two probes. It doubles each time: the last probe may have missed an ask under way."""
+"""The longest time between two probes. It doubles each time: the last probe may have missed an ask in flight."""
 
 
 class Cycles:

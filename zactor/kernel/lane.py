@@ -1,7 +1,7 @@
 """One lane of a link: a stream of letters to another process, and the number of frames that came the other way.
 
 Frames with letters are numbered from 1 and acknowledged by number. At most `WINDOW_FRAMES` or the bytes of the window
-are under way unacknowledged. So the messages of a fast sender wait in its own process, where `tell` can raise
+are in flight unacknowledged. So the messages of a fast sender wait in its own process, where `tell` can raise
 `Overloaded`, and not in hidden queues.
 """
 
@@ -31,7 +31,7 @@ from zactor.message import MESSAGE_SIZE_MAX, Load, encode
 from zactor.values.plain import Unkeepable, encoded
 
 WINDOW_BYTES = 8 << 20
-"""Most bytes under way on a lane for small messages: enough for a full loopback at 4 ms a turn, and not much to hold.
+"""Most bytes in flight on a lane for small messages: enough for a full loopback at 4 ms a turn, and not much to hold.
 For bulk, `window.py` decides."""
 
 LETTERS_FIRST = 32
@@ -143,7 +143,7 @@ class FrameBuilder:
             del self.names[name]
 
     def close(self) -> bytes:
-        """Return the names and letters as encoded at the end of a frame, and begin anew. The blobs travel beside it."""
+        """Return the names and letters as encoded at the end of a frame, and begin again. Blobs travel beside it."""
         if self.bodies:
             self.fold()
         letters, known = self.letters, len(self.names)
@@ -327,7 +327,7 @@ class Lane:
         return self._sealed()
 
     def renew(self, left_ns: Callable[[int], int]) -> list[tuple[str, str, str, Letter]]:
-        """Encode all unsent letters anew, each ask with the remaining time that `left_ns` returns for its id.
+        """Encode all unsent letters again, each ask with the remaining time that `left_ns` returns for its id.
 
         Asks without remaining time are removed, and returned with their kind, target and sender.
         """

@@ -43,7 +43,7 @@ def reason_of(reason: str, wire: str, ask: Wait | RemoteAsk | Letter | None) -> 
 
 
 def sent_again(asks: Iterable[Wait], lanes: Sequence[Lane]) -> int:
-    """Return how many of these asks were under way in the lanes of a lost session, and will be sent again."""
+    """Return how many of these asks were in flight in the lanes of a lost session, and will be sent again."""
     count = 0
     for ask in asks:
         lane = lanes[lane_of(ask.message)]

@@ -550,7 +550,7 @@ class Mailroom:
         return RemoteAsk(link.process, number, deadline_ns, (*asked.chain, (sender, number)), asked.wants_load)
 
     def _pause(self, cell: Cell, link: PeerLink) -> None:
-        """Have a process hold its messages for an actor whose mailbox is full. Tells under way are still accepted."""
+        """Have a process hold its messages for an actor whose mailbox is full. Tells in progress are still accepted."""
         if cell.paused is None:
             cell.paused = set()
         if link.process not in cell.paused:

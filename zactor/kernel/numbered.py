@@ -1,7 +1,7 @@
 """The kernel's part in messages to durable actors: asks with a session and a number, and the answer to `IsDurable`.
 
 The numbers are the first two links of the ask's chain: (session, number) and (`FIRST`, `AGAIN` or `TOLD`, the lowest
-number under way). So the message itself travels, is recorded and is traced as any other, and other asks pay nothing.
+number in progress). So the message itself travels, is recorded and is traced as any other, and other asks pay nothing.
 """
 
 from __future__ import annotations

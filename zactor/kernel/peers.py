@@ -414,7 +414,7 @@ class Peers:
         self._say(source, greeting(hello.session, "$goaway", (because, superseded), hello.version))
 
     def _follow(self, source: str, link: PeerLink, events: list[Event], *, again: bool) -> None:
-        """Carry out the events of a greeting. `again`: greet anew after a loss."""
+        """Carry out the events of a greeting. `again`: greet again after a loss."""
         for event in events:
             if isinstance(event, ControlFrame):
                 self._say(event.to or link.process, event.frame)
@@ -580,7 +580,7 @@ class Peers:
         self._forget(link, link.close(because, is_over=is_over), "stopped", ActorStopped(because))
 
     def left(self) -> bool:
-        """Return whether no frame is under way in either direction any more."""
+        """Return whether no frame is in flight in either direction any more."""
         return not any(map(_remains, self.links.values()))
 
     def _part(self, link: PeerLink) -> None:

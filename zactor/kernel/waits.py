@@ -249,7 +249,7 @@ class Waits:
         return cell.disk
 
     def replacing(self, cell: Cell) -> set[int]:
-        """Return the numbers of the calls of `Disk.replace` that are under way."""
+        """Return the numbers of the calls of `Disk.replace` that are in flight."""
         return self._disk(cell).replacing
 
     def commit(self, cell: Cell, write_id: int, wait: Wait | None) -> None:

@@ -1,4 +1,4 @@
-"""The window of a bulk lane: the number of bytes that may be under way, unacknowledged.
+"""The window of a bulk lane: the number of bytes that may be in flight, unacknowledged.
 
 Three blocks keep two processes busy: one is written, one is read, one is acknowledged. A long route also holds bytes:
 as many as it carries in a round trip. The window is the sum of both. It grows with each round trip until the route is
@@ -11,7 +11,7 @@ from __future__ import annotations
 from zactor.kernel.wire import FRAME_BYTES
 
 WINDOW_FRAMES = 64
-"""Most frames under way on one lane, of any size."""
+"""Most frames in flight on one lane, of any size."""
 
 BLOCKS_BYTES = 768 << 10
 """Three blocks of 256 KiB. More in the system's buffers delays small messages (see tests/bench), and is hardly
@@ -32,11 +32,11 @@ EASE = 16
 """The largest part of itself by which the window shrinks at a time, since one late acknowledgement says little."""
 
 ROUTE_NS = 30_000_000_000
-"""The time after which the window begins anew: a full route does not show that it has become longer."""
+"""The time after which the window begins again: a full route does not show that it has become longer."""
 
 
 class Window:
-    """Measures the round trip of one frame at a time, and sets how many `bytes` may be under way."""
+    """Measures the round trip of one frame at a time, and sets how many `bytes` may be in flight."""
 
     __slots__ = ("_began_ns", "_frame", "_left_ns", "_near_ns", "_shortest_ns", "_under_way", "bytes")
 
@@ -50,7 +50,7 @@ class Window:
         self._began_ns = 0
 
     def sent(self, frame: int, under_way: int, now_ns: int) -> None:
-        """Note that a frame was sent, with so many bytes under way."""
+        """Note that a frame was sent, with so many bytes in flight."""
         if not self._frame:
             self._frame, self._under_way, self._left_ns = frame, under_way, now_ns
         elif under_way > self._under_way:
@@ -75,7 +75,7 @@ class Window:
         self._follow(trip_ns)
 
     def _follow(self, trip_ns: int) -> None:
-        """Adapt the window to the route: it had room for the bytes under way if the trip took no longer."""
+        """Adapt the window to the route: it had room for the bytes in flight if the trip took no longer."""
         distance_ns = max(0, self._shortest_ns - self._near_ns)
         distance_ns += distance_ns // SLACK
         wanted = min(BLOCKS_BYTES + self._under_way * distance_ns // trip_ns, WINDOW_BYTES_MAX)

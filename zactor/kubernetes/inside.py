@@ -1,4 +1,4 @@
-"""The inside of a pod: what its manifest gives it, and the card by which its hand introduces itself."""
+"""The inside of a pod: what its manifest gives it, and the card by which its agent introduces itself."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ class Speaks(msgspec.Struct, frozen=True):
 
 
 class Card(msgspec.Struct, frozen=True):
-    """The introduction of a hand. Of two pods with one name, the one that began later counts."""
+    """The introduction of an agent. Of two pods with one name, the one that began later counts."""
 
     pod: str
     process: str

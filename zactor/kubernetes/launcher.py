@@ -1,7 +1,7 @@
 """The launcher in a pod: it takes over what runs, starts what does not, and leaves all of it running at its end.
 
-It keeps nothing. The run and its keys are in the Secret, and all else is with the hands. So the first launcher does the
-same as every later one.
+It keeps nothing. The run and its keys are in the Secret, and all else is with the agents. So the first launcher does
+the same as every later one.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from zactor.launchers.run import Run
 from zactor.live.world import Book
 
 GATHER_S = 4.0
-"""Seconds to wait for missing pods. A hand whose launcher has vanished calls again after `tunnel.SILENT_S`."""
+"""Seconds to wait for missing pods. An agent whose launcher has vanished calls again after `tunnel.SILENT_S`."""
 
 RESUME_S = 2.0
 """Seconds for processes to bind before the first book. A later one is in the next book."""
@@ -51,7 +51,7 @@ async def _lead(given: Inside, home: Home, tell: Tell, board: Switchboard, asked
 
 
 async def _take(given: Inside, home: Home, tell: Tell, asked: asyncio.Event) -> None:
-    """Take over, and return when a hand refuses this take."""
+    """Take over, and return when an agent refuses this take."""
     changed = asyncio.Event()
     hosts = Hosts(
         given.topology, home.folder.parent, changed.set, lambda text: tell("hosts", LAUNCHER, "warning", text)

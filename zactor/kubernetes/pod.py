@@ -1,4 +1,4 @@
-"""The program of a pod: a hand that runs one process, calls the launcher, and answers probes.
+"""The program of a pod: an agent that runs one process, calls the launcher, and answers probes.
 
     python -m zactor.kubernetes.pod FILE
 
@@ -44,7 +44,7 @@ SHOW_S = 0.25
 
 
 class Pod:
-    """The hand of one pod."""
+    """The agent of one pod."""
 
     def __init__(self, given: Inside, home: AgentHome, prepared: ForkServer) -> None:
         process = next((each for each in given.topology.processes if each.host == given.pod), None)
@@ -96,7 +96,7 @@ class Pod:
         return msgspec.json.encode(Card(self._given.pod, self._process.name, self._began_ns, runs, Speaks()))
 
     def _provide(self, purpose: bytes) -> socket.socket:
-        """Return a connection to the hand, or to the program that sends logs or state."""
+        """Return a connection to the agent, or to the program that sends logs or state."""
         here, there = socket.socketpair()
         if purpose.decode() not in (FILES, STATE_MODE):
             self._hand.attach(there)

@@ -1,4 +1,4 @@
-"""The launcher's side of the prepared process, from which others are forked; see `zactor.live.prepared`."""
+"""The launcher's side of the fork server, from which others are forked; see `zactor.live.prepared`."""
 
 from __future__ import annotations
 
@@ -39,11 +39,11 @@ LATE_ANSWER_S = 2.0
 
 
 class Gone(Exception):
-    """The prepared process does not answer: it was killed, or this system cannot have one."""
+    """The fork server does not answer: it was killed, or this system cannot have one."""
 
 
 class ForkServer:
-    """A prepared process. It ends when it is closed or no longer referenced, and with its launcher."""
+    """A fork server. It ends when it is closed or no longer referenced, and with its launcher."""
 
     def __init__(self, channel: socket.socket, pid: int, source: Mapping[str, object]) -> None:
         channel.setblocking(False)
@@ -131,7 +131,7 @@ def marks_of_environment() -> dict[str, int]:
 
 
 def read_at_start(environment: Mapping[str, str]) -> Variables:
-    """Return the variables that a prepared process must have from its start. A fork sets all others itself."""
+    """Return the variables that a fork server must have from its start. A fork sets all others itself."""
     return frozenset(each for each in environment.items() if _READ_AT_START.fullmatch(each[0]))
 
 

@@ -26,7 +26,7 @@ from zactor.storage.atomic import make_folders, write_whole
 
 
 def _home_of(name: str, folder: str) -> AgentHome:
-    """Return the folder of a topology here: the named one, or the last one of its hand, or one in `~/.zactor`."""
+    """Return the folder of a topology here: the named one, or the last one of its agent, or one in `~/.zactor`."""
     usual = Path("~/.zactor").expanduser()
     last = usual / PLACES / name
     if not folder and last.exists():
@@ -40,7 +40,7 @@ def _home_of(name: str, folder: str) -> AgentHome:
 
 
 def _connected(home: AgentHome) -> socket.socket:
-    """Connect to the hand, and start it if there is none. Raises `UserError`."""
+    """Connect to the agent, and start it if there is none. Raises `UserError`."""
     deadline_s = _now_s() + START_S
     is_started = False
     while True:
@@ -51,7 +51,7 @@ def _connected(home: AgentHome) -> socket.socket:
         except OSError as problem:
             connection.close()
             if _now_s() > deadline_s:
-                raise UserError(f"the hand in {home.folder} does not listen: {problem}") from None
+                raise UserError(f"the agent in {home.folder} does not listen: {problem}") from None
         if not is_started and home.running() is None:
             is_started = True
             home.make()
@@ -80,7 +80,7 @@ def _join(connection: socket.socket) -> None:
     try:
         while part := os.read(0, 1 << 16):
             connection.sendall(part)
-    except OSError:  # the hand has ended, and its last words may still be on their way
+    except OSError:  # the agent has ended, and its last words may still be on their way
         answers.join(START_S)
     os._exit(0)
 
@@ -97,7 +97,7 @@ def _serve(home: AgentHome) -> None:
 
 
 def main() -> None:
-    """Connect to the hand of a topology, or be the hand."""
+    """Connect to the agent of a topology, or be the agent."""
     name, folder, *serve = [*sys.argv[1:], ""][:3]
     home = _home_of(name, folder)
     try:

@@ -1,7 +1,7 @@
 """The inline engine: nodes run in the launcher's own process, for a debugger, and for kinds that only this program has.
 
 A run uses it like any other engine, so starting, stopping and restarting work here, too. There are two differences:
-code is never loaded anew, and an actor that hangs blocks its launcher.
+code is never loaded again, and an actor that hangs blocks its launcher.
 """
 
 from __future__ import annotations

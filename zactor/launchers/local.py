@@ -164,8 +164,8 @@ class Engine:
 class Local(Engine):
     """Starts processes on this computer, in sessions of their own, so that only the launcher gets Ctrl-C.
 
-    They are forked from a prepared process, which is created for the first of them unless it is given. Processes whose
-    environment has other variables for the start of Python have another prepared process.
+    They are forked from a fork server, which is created for the first of them unless it is given. Processes whose
+    environment has other variables for the start of Python have another fork server.
     """
 
     def __init__(self, prepared: ForkServer | None = None) -> None:
@@ -242,7 +242,7 @@ class Local(Engine):
             await self._listeners.close()
 
     def close(self) -> None:
-        """End the prepared processes. Those that were forked from them go on."""
+        """End the fork servers. Those that were forked from them go on."""
         while self._prepared:
             self._prepared.popitem()[1].close()
 

@@ -119,7 +119,7 @@ class LaunchedProcess:
         return tuple(node.instance for node in self.nodes.values() if node.wanted)
 
     def runs_only(self, names: Collection[str]) -> bool:
-        """Return whether no other nodes than these run in it, so that it begins anew when these do."""
+        """Return whether no other nodes than these run in it, so that it begins again when these do."""
         return all(name in names for name, node in self.nodes.items() if node.runs)
 
     def inside(self) -> tuple[ProcessFault, ...]:

@@ -286,14 +286,14 @@ class Run(Processes):
     # --- single nodes
     @contextlib.asynccontextmanager
     async def _one_at_a_time(self, timeout_s: float) -> AsyncIterator[float]:
-        """Wait until no other change is under way, and yield the deadline. Raises `Busy`."""
+        """Wait until no other change is in progress, and yield the deadline. Raises `Busy`."""
         deadline_s = asyncio.get_running_loop().time() + timeout_s
         try:
             async with asyncio.timeout_at(deadline_s):
                 await self.prepared.wait()
                 await self._turn.acquire()
         except TimeoutError:
-            raise Busy(f"another change of {self._topology.name} is still under way; try again") from None
+            raise Busy(f"another change of {self._topology.name} is still in progress; try again") from None
         try:
             yield deadline_s
         finally:

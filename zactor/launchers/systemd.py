@@ -30,7 +30,7 @@ GRACE_S = 10
 """Seconds for the launcher to end, beside those of its processes."""
 
 LAUNCHER_BYTES = 128 << 20
-"""The memory of a launcher and its prepared process, beside that of the nodes."""
+"""The memory of a launcher and its fork server, beside that of the nodes."""
 
 START_S = 90
 """Seconds for a start or a reload, beside those for which a reload may wait for nodes to stop. systemd's default."""
@@ -200,7 +200,7 @@ class SystemdService:
         return "\n".join(lines) + "\n"
 
     def _written(self) -> list[str]:
-        """Return the folders of this topology alone, in which the launcher and the hands of this computer write."""
+        """Return the folders of this topology alone, in which the launcher and the agents of this computer write."""
         above = [str(self._folder), *filter(None, (self._topology.hosts[name].folder for name in self._here))]
         own = (os.path.expanduser(re.sub(r"^~(?=/|$)", f"~{self._user}", each)) for each in above)
         return list(dict.fromkeys(os.path.join(self._topology.folder, each, self._topology.name) for each in own))

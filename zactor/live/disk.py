@@ -100,7 +100,7 @@ class LiveDisk:
         self._threads: list[Thread] = []
         self._image = 0  # the number of the present one
         self._held: asyncio.TimerHandle | None = None  # while the disk stands still
-        self._unsettled: set[LiveFolder] = set()  # folders with operations under way at the moment of the image
+        self._unsettled: set[LiveFolder] = set()  # folders with operations in flight at the moment of the image
         self._settled: Callable[[], None] = lambda: None
 
     def begin(self, token: int, operation: DiskOperation) -> None:
@@ -217,7 +217,7 @@ class LiveDisk:
     def use_image(self, number: int, settled: Callable[[], None] = lambda: None) -> None:
         """Begin to keep for that image the old content of files that change, or with 0 nothing more; and go on.
 
-        `settled` is called when all operations that were under way have ended: from then on the image can be read.
+        `settled` is called when all operations that were in flight have ended: from then on the image can be read.
         """
         self._image = number
         self._unsettled = {folder for folder in self._folders.values() if folder.busy}

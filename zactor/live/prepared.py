@@ -1,4 +1,4 @@
-"""The prepared process, from which the processes of a topology are forked. It has imported zactor, and no code of
+"""The fork server, from which the processes of a topology are forked. It has imported zactor, and no code of
 users.
 
 It gets requests by a socket: the name of a process, its mark and the packages of its shipped kinds, with its three
@@ -6,8 +6,8 @@ standard streams. It imports those packages, forks, and answers with the process
 thread, no loop and no socket of ZeroMQ, so a fork can break nothing.
 
 A new process is a child of the launcher, which adopts it: the launcher waits for it, it dies with the launcher, and it
-does not notice when the prepared process ends. When the launcher was killed, no other process is there to end the
-programs that those processes had started: the prepared process does that last. See `zactor.launchers.forkserver` for
+does not notice when the fork server ends. When the launcher was killed, no other process is there to end the
+programs that those processes had started: the fork server does that last. See `zactor.launchers.forkserver` for
 the launcher's side.
 """
 
@@ -41,7 +41,7 @@ ANSWER_BYTES_MAX = 32
 STREAMS = 3
 
 ROOM = " " * 256
-"""The last argument of a prepared process that was not forked. Its children write their own arguments over it."""
+"""The last argument of a fork server that was not forked. Its children write their own arguments over it."""
 
 
 class LauncherGone(BaseException):

@@ -449,7 +449,7 @@ def calm_collector() -> None:
 def calm_allocator() -> None:
     """Have the C library keep freed memory for the next large message, as it does for small ones. glibc only.
 
-    It would return the memory, and the system would have to provide every page anew. For a block of 256 KiB that takes
+    It would return the memory, and the system would have to provide every page again. For a block of 256 KiB that takes
     three times as long as copying it.
     """
     import ctypes

@@ -57,7 +57,7 @@ def inherit(state: Path, node: str, kind: str, cluster: str) -> None:
         entry.rename(moving / entry.name)
     sync(moving)
     sync(former)
-    (moving / STATE_NOTE).unlink(missing_ok=True)  # it is written anew, with the new name
+    (moving / STATE_NOTE).unlink(missing_ok=True)  # it is written again, with the new name
     sync(moving)
     moving.rename(folder)
     sync(former)

@@ -211,7 +211,7 @@ class LiveWorld:
         self._faults.use(faults, because)
 
     async def leave(self, deadline_s: float = LEAVE_S) -> None:
-        """Say goodbye to all processes, and wait until all frames under way have arrived, in both directions."""
+        """Say goodbye to all processes, and wait until all frames in flight have arrived, in both directions."""
         self._left = self.loop.create_future()
         self.kernel.peers.leave()
         self.wake()

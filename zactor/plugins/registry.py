@@ -124,7 +124,7 @@ def broken() -> dict[str, str]:
 
 
 def commands() -> dict[str, str]:
-    """The groups of verbs that kinds bring: name to `module:attribute` of a typer app, not imported yet."""
+    """The groups of commands that kinds bring: name to `module:attribute` of a typer app, not imported yet."""
     return _announced("COMMANDS", COMMANDS_GROUP)
 
 

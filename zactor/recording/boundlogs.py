@@ -1,4 +1,4 @@
-"""A log with bound fields may be an attribute of an actor. A checkpoint has its fields; a replay binds them anew."""
+"""A log with bound fields may be an attribute of an actor. A checkpoint has its fields; a replay binds them again."""
 
 from __future__ import annotations
 

@@ -335,7 +335,7 @@ class ActorExtract:
             if kind[:6] == "$reply":
                 self.replies[letter.id] = (letter, kind[6:], pieces)
             elif self.name in targets_of(frame.names[letter.target]) and kind[:1] != "$":
-                self._dropped.discard(letter.id)  # a kept message comes again for a subscriber that starts anew
+                self._dropped.discard(letter.id)  # a kept message comes again for a subscriber that starts again
                 self._frames.pop(letter.id, None)
                 self._frames[letter.id] = _fed_by(frame, letter, heard_ns, pieces)
 

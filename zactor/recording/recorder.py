@@ -603,7 +603,7 @@ class Recorder:
         self._room = self._sink.payload_max * 2 // CHECKPOINTS_SHARE
 
     def _checkpoint(self, cell: Cell) -> None:
-        """CHECKPOINT, name, class, generation, children spawned, state, chance, mailbox: if nothing is under way."""
+        """CHECKPOINT, name, class, generation, children spawned, state, chance, mailbox: if nothing is in progress."""
         actor, disk = cell.actor, cell.disk
         if actor is None or cell.state != "ready" or cell.tasks or cell.laters or cell.outstanding or cell.inputs:
             return

@@ -168,7 +168,7 @@ class Founding(Generic[A, R]):
 
     # --- with a log
     def suspect(self) -> None:
-        """Ask the peers soon whether the log here still counts, unless that is under way."""
+        """Ask the peers soon whether the log here still counts, unless that is in progress."""
         if not self._is_inquiring and not self._is_recovering and (self._actor.others or self._is_older):
             self._is_inquiring = True
             self._actor.after(0.0, Inquire())

@@ -1,6 +1,6 @@
 """A client of a replicated state machine: its changes happen exactly once, however often they are sent.
 
-It talks through a door, which is whatever has an `ask` that is under way as soon as it is called, a clock and a
+It talks through a door, which is whatever has an `ask` that is in flight as soon as it is called, a clock and a
 pause: an actor's `self`, or a client of a running topology. So it needs no event loop of its own, and many changes are
 in flight when many are asked for before the first is awaited. Those that are asked for at once travel as one: on them
 lies the cost of one message and of one record in the log.
@@ -98,7 +98,7 @@ class Backoff:
         self.progress()
 
     def progress(self) -> None:
-        """Note progress: the pauses begin anew."""
+        """Note progress: the pauses begin again."""
         self._pause_s = PAUSE_S
         self._until_ns = self._door.now_ns() + self._give_up_ns
 
@@ -186,7 +186,7 @@ class SessionClient:
     def query(
         self, body: bytes, level: Level = "linearizable", *, at_least: int = 0, bound_s: TimeSpan = 0.0
     ) -> Awaitable[bytes]:
-        """Ask a question. It is under way when this returns. See `Query` for the levels."""
+        """Ask a question. It is in progress when this returns. See `Query` for the levels."""
         message = Query(body=body, level=level, at_least=at_least, bound_ns=int(to_seconds(bound_s) * 1e9))
         return _Question(self, message)
 
@@ -218,7 +218,7 @@ class SessionClient:
     ) -> A:
         """Ask whoever leads, or `target` first, and again when no answer comes: for what may be done twice.
 
-        `attempt_s`: how long an attempt may take, if that is known. `first`: the first one, which is under way.
+        `attempt_s`: how long an attempt may take, if that is known. `first`: the first one, which is in progress.
         """
         patience = self._patience()
         number = 0
@@ -309,7 +309,7 @@ class SessionClient:
 
 
 class _Attempt:
-    """One sending of a submit. `answer` may be awaited by all its changes; it is under way when the turn ends."""
+    """One sending of a submit. `answer` may be awaited by all its changes; it is in progress when the turn ends."""
 
     __slots__ = ("answer", "target")
 
@@ -390,7 +390,7 @@ class _Submit:
 
 
 class _Change:
-    """A change under way."""
+    """A change in progress."""
 
     __slots__ = ("_body", "_client", "_place", "_submit")
 
@@ -472,7 +472,7 @@ class _Change:
 
 
 class _Question:
-    """A question under way."""
+    """A question in progress."""
 
     def __init__(self, client: SessionClient, message: Query) -> None:
         self._client = client

@@ -1,4 +1,4 @@
-"""What the verbs of `zactor raft` and `zactor paxos` share. It returns texts, and prints nothing."""
+"""What the commands of `zactor raft` and `zactor paxos` share. It returns texts, and prints nothing."""
 
 from __future__ import annotations
 

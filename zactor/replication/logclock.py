@@ -23,7 +23,7 @@ class LogClock:
         """Go on from the time of an entry that another leader has made, or this peer before it lost the lead.
 
         The clock does not go further: its own entries would then end leases too early, if the other leader's clock was
-        drawn back. The time that the entry was under way is lost.
+        drawn back. The time that the entry was in progress is lost.
         """
         self._time_ns, self._at_ns = time_ns, now_ns
 

@@ -2,7 +2,7 @@
 
 It connects a pure core with messages, disk and time. During a turn, all messages are given to the core, or kept for the
 end of the turn. Then the core returns once what to send, save and apply. Requests of clients are in the `Service`,
-saves under way in `Saving`, snapshots in `Snapshots`, `Founding` finds the group, and `Regrouping` changes its
+saves in progress in `Saving`, snapshots in `Snapshots`, `Founding` finds the group, and `Regrouping` changes its
 members. Only a leader that has applied all that was committed before it led answers clients (Raft thesis 6.4).
 
 A `Member` says what its messages are, and what a `CoreReady` of its core means; a `ServingMember` also answers clients.
@@ -127,7 +127,7 @@ class Member(Actor, Generic[C]):
         self._snapshots = Snapshots(self, *self._files)
 
     async def find_group(self, founding: Founding[Any, Any], found: Any) -> None:
-        """Go on with the state from the disk, or join anew. Raises `Corrupt`."""
+        """Go on with the state from the disk, or join again. Raises `Corrupt`."""
         self._founding = founding
         await founding.start(found)
         self._service.replica.start_beating()
@@ -191,7 +191,7 @@ class Member(Actor, Generic[C]):
 
     @property
     def saving(self) -> Saving:
-        """The saves that are under way to the disk."""
+        """The saves that are in progress to the disk."""
         return self._saving
 
     def restored(self, head: InstalledHead) -> None:
@@ -247,7 +247,7 @@ class Member(Actor, Generic[C]):
         self._floor = self._service.floor = lineage[0] if lineage else 0
 
     async def leave(self) -> None:
-        """Stop working with the peers, and wait until nothing is under way on the disk."""
+        """Stop working with the peers, and wait until nothing is in progress on the disk."""
         self._lineage, self._founding.doubt = None, self._founding.doubt or ElectionDoubt()
         self.core.follow("", because="its group is given up", rule="a log counts in one lineage only")
         self.go_on()
@@ -428,7 +428,7 @@ class Member(Actor, Generic[C]):
         if not isinstance(error, DiskFull) or not (saving.is_writing or saving.is_full):
             raise error
         if not saving.is_writing:
-            return  # it was under way with the first one, and is kept with it
+            return  # it was in progress with the first one, and is kept with it
         is_still_full = saving.on_full(error)
         for other in self._refs.values():
             self.tell(other, Full())

@@ -106,7 +106,7 @@ class NotLeader(Refused):
 
 
 class Deposed(NotLeader):
-    """Another replica leads now, while a change was under way here: it may be made, or not."""
+    """Another replica leads now, while a change was in progress here: it may be made, or not."""
 
 
 class Query(Message[bytes]):

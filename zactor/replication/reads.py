@@ -264,7 +264,7 @@ class Reads:
                 self._watches.pop(event.token)[1].reply(event.answer)
 
     def restart(self) -> None:
-        """End all watches: the state is that of a snapshot, whose machine does not know them. Clients ask anew."""
+        """End all watches: the state is that of a snapshot, whose machine does not know them. Clients ask again."""
         watches, self._watches = self._watches, {}
         for _, later in watches.values():
             later.reply(b"")

@@ -163,7 +163,7 @@ class Regrouping(Generic[A]):
 
     @property
     def _is_settled(self) -> bool:
-        """Whether no change of the members is under way."""
+        """Whether no change of the members is in progress."""
         raise NotImplementedError
 
     def _heard(self) -> list[tuple[str, int, bool]]:

@@ -1,6 +1,6 @@
-"""Saves under way to the disk, and the messages that wait for them, so that nothing is promised before it is durable.
+"""Saves in progress to the disk, and the messages that wait for them, so that nothing is promised before it is durable.
 
-Each save is one record and one commit; commits that are asked for while one is under way become the next. A save that
+Each save is one record and one commit; commits that are asked for while one is in progress become the next. A save that
 finds no room is kept with all after it, in order, until there is room.
 """
 
@@ -65,7 +65,7 @@ class Saving:
 
     @property
     def is_writing(self) -> bool:
-        """Whether a save is under way."""
+        """Whether a save is in progress."""
         return bool(self._writes)
 
     def save(self, number: int, write: Callable[[], None]) -> None:
@@ -121,7 +121,7 @@ class Saving:
 
     @asynccontextmanager
     async def hold(self) -> AsyncIterator[None]:
-        """Wait until no save is under way, and allow none meanwhile; nothing is applied either. Raises `DiskFull`."""
+        """Wait until no save is in progress, and allow none meanwhile; nothing is applied either. Raises `DiskFull`."""
         self.is_held = True
         try:
             while self._writes:

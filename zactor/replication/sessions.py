@@ -5,7 +5,7 @@ number n; or the host makes a change of its own. The answers of a session are pa
 has them, so that what stands in the log twice is made once, and what is sent again after a restart gets the answers of
 the first time (Raft thesis 6.3). The host asks `check` first, so that in the usual case it is not even logged twice.
 
-Pure: the state is that which the log says. What is under way is known to `check` alone, and is no part of the state.
+Pure: the state is that which the log says. What is in progress is known to `check` alone, and is no part of the state.
 """
 
 from __future__ import annotations
@@ -125,7 +125,7 @@ class Standing(enum.Enum):
 
     NEW = "new"
     """Log it."""
-    UNDER_WAY = "under way"
+    UNDER_WAY = "in progress"
     """The submit is in the log, or about to be: answer it when that one is answered."""
 
 
@@ -189,7 +189,7 @@ class Sessions:
 
     # --- before the log
     def check(self, submit: Submit) -> Answers | Standing:
-        """Return the answers to a submit, or its state. A new submit must be logged, and counts as under way from now
+        """Return the answers to a submit, or its state. A new submit must be logged, and counts as in progress from now
         on.
 
         Raises `SessionExpired`, `OutOfWindow`.

@@ -94,7 +94,7 @@ class Shell:
             self._carry_out(self._waiting.popleft()[1])
 
     def is_due(self, message: Due) -> bool:
-        """Return whether a timer is still valid: it was not cancelled or set anew while its message was under way."""
+        """Return whether a timer is still valid: it was not cancelled or set again while its message was in flight."""
         if self._timers.get(message.name, (0, 0))[0] != message.number:
             return False
         del self._timers[message.name]

@@ -2,7 +2,7 @@
 
 A **way** leads from one process to another and has a latency. A **connection** is opened by one process to one
 incarnation of another and carries frames on three lanes. Frames arrive whole and, on each lane, in order, until the
-connection ends. Frames under way are lost when a process dies or the connection is cut. The process that received
+connection ends. Frames in flight are lost when a process dies or the connection is cut. The process that received
 frames by the connection is told of its end. The process that opened it is not: it goes on with a new connection of the
 same name, and only after `disconnect` with one of another token. Frames that are sent into a partition wait, as in the
 buffers of TCP, until ZeroMQ's heartbeats end the connection.

@@ -231,7 +231,7 @@ class VirtualWorld:
         return True
 
     def disconnect(self, process: str) -> None:
-        pass  # frames already under way arrive, in an old session
+        pass  # frames already in flight arrive, in an old session
 
     def begin(self, token: int, operation: Operation) -> None:
         value: Any = None

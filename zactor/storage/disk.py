@@ -45,7 +45,7 @@ class Disk:
     def write(self, file: str, offset: int, data: bytes, *, follows: bool = False) -> Awaitable[None]:
         """Write at `offset` bytes. `follows`: a gap behind the end of the file is `DiskFull`.
 
-        So if there is no room for one of several writes that are under way, there is none for those after it.
+        So if there is no room for one of several writes that are in flight, there is none for those after it.
         """
         return self._begin(Write(self._cell.folder, file, offset, data, follows), file)
 
@@ -84,7 +84,7 @@ class Disk:
     def commit(self, write_id: int) -> None:
         """Make all that was written so far durable; `on_synced(write_id)` follows.
 
-        What this turn sends leaves first. One commit is under way at a time: those asked for meanwhile become
+        What this turn sends leaves first. One commit is in progress at a time: those asked for meanwhile become
         the next, and only the last `write_id` is reported.
         """
         self._cell.kernel.waits.commit(self._cell, write_id, None)

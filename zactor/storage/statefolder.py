@@ -2,7 +2,7 @@
 
 The live world, the simulated one and actors use the same operations; nothing here touches a file. The note says whose
 the folder is, so that no node takes the state of another for its own. Whoever starts the node knows all that the note
-says: so a note that is missing or damaged is no reason to refuse a state, and is written anew. So is one of another
+says: so a note that is missing or damaged is no reason to refuse a state, and is written again. So is one of another
 version of zactor: the note says which one opened the folder last, for all files in it.
 """
 

@@ -157,7 +157,7 @@ class Probe:
     def start_ask(
         self, target: Any, message: Message[A], timeout_s: TimeSpan = 5.0, *, retry: bool = False
     ) -> Answer[A]:
-        """Ask somebody, and go on: the ask is under way when time passes. `retry` is as in `Actor.ask`.
+        """Ask somebody, and go on: the ask is in flight when time passes. `retry` is as in `Actor.ask`.
 
         A client repeats an ask to a durable node, as a program does: it takes effect once, or raises `OutcomeUnknown`.
         """

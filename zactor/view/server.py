@@ -21,7 +21,7 @@ from zactor.view.document import document
 from zactor.view.parts import Parts
 
 READINGS_KEPT = 3
-"""Readings of a live run that are kept for the pages that show them. A page with an older one reads anew."""
+"""Readings of a live run that are kept for the pages that show them. A page with an older one reads again."""
 
 
 class ViewServer(socketserver.ThreadingTCPServer):

@@ -96,12 +96,12 @@ class Maglev(_Bounded):
         self._table: list[Worker] = []
 
     def on_joined(self, worker: Worker) -> None:
-        """Fill the table anew: every other worker gives up a little."""
+        """Fill the table again: every other worker gives up a little."""
         self._workers[worker.name] = worker
         self._table = []
 
     def on_gone(self, worker: Worker) -> None:
-        """Fill the table anew: every other worker takes over a little."""
+        """Fill the table again: every other worker takes over a little."""
         del self._workers[worker.name]
         self._table = []
 

@@ -1,7 +1,7 @@
 """Chains of file servers: each server forwards a request to the next one, and names it in the error if it fails.
 
 Time is shared out from behind: each server gives those behind it less than it has itself, so the one next to a dead
-server notices first, and says who it was. Frames for one server that are under way at a time are bounded, since an
+server notices first, and says who it was. Frames for one server that are in flight at a time are bounded, since an
 outbox that is full would break a chain in which nobody failed.
 """
 
@@ -29,10 +29,10 @@ SHARE = 0.8
 """The share of the remaining time that the further servers in the chain may take."""
 
 UNDER_WAY_MAX = 8 << 20
-"""Most bytes under way to one server: as many as one client has in flight, and half of an outbox."""
+"""Most bytes in flight to one server: as many as one client has in flight, and half of an outbox."""
 
 RETRY_S = 0.005
-"""Seconds between two checks by those that wait for room. At 1 GB/s 5 MB are sent in it, less than are under way."""
+"""Seconds between two checks by those that wait for room. At 1 GB/s 5 MB are sent in it, less than are in flight."""
 
 
 class Neighbour(msgspec.Struct, eq=False):
@@ -132,7 +132,7 @@ class Passed:
             raise ChainBroken(f"{self._ref.name}: {type(error).__name__}: {error}") from error
 
     def settle(self) -> None:
-        """Note that the request is no longer under way."""
+        """Note that the request is no longer in flight."""
         if self._neighbour is not None:
             self._neighbour.under_way -= self._size
             self._size = 0

@@ -116,7 +116,7 @@ class ChunkFiles:
     def _found(self, partial: Partial) -> None:
         other = self.partials.get(partial.chunk)
         if other is not None and other.version > partial.version:
-            # A chunk begun anew, or copied here, whose older file outlived a crash.
+            # A chunk begun again, or copied here, whose older file outlived a crash.
             self._disk.remove(partial.file)
             return
         if other is not None:

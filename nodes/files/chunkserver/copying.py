@@ -28,7 +28,7 @@ from ..messages import BLOCK_SIZE, READ_SIZE, SMALL_SIZE_MAX, CopyChunk, Missing
 from .store import ChunkStore
 
 WINDOW = 4
-"""Pieces that are under way: enough to keep a disk and a connection busy, and 4 MiB of memory."""
+"""Pieces that are in flight: enough to keep a disk and a connection busy, and 4 MiB of memory."""
 
 ANSWER_TIMEOUT_S = 30.0
 
@@ -84,7 +84,7 @@ async def _checksums(actor: Actor, wanted: CopyChunk) -> tuple[int, ...]:
 
 
 async def _fetch_pieces(actor: Actor, wanted: CopyChunk, checksums: tuple[int, ...], file: str) -> None:
-    """Write all pieces into a file. Several are under way, all from the first source; another mends what fails."""
+    """Write all pieces into a file. Several are in progress, all from the first source; another mends what fails."""
     asked: deque[tuple[_Range, Awaitable[Piece]]] = deque()
     offset = 0
     while asked or offset < wanted.size:

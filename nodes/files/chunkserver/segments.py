@@ -191,7 +191,7 @@ class Segment(msgspec.Struct):
 
     @property
     def spare(self) -> int:
-        """The bytes that are free after it was written anew."""
+        """The bytes that are free after it was written again."""
         return self.size - self.closing - self.needed
 
 
@@ -266,7 +266,7 @@ class SegmentUsage:
         self._tombstones[entry.chunk] = (number, entry.offset)
 
     def to_merge(self, sealed: list[int], segment_size: int) -> list[int]:
-        """Neighbours among the sealed segments that are worth being written anew as one; [] if there are none.
+        """Neighbours among the sealed segments that are worth being written again as one; [] if there are none.
 
         Those in which less than half is needed, and four small ones. Together they make at most half a segment, so
         that what is written does not soon have to be written again. They must be neighbours: a record keeps its age.

@@ -2,10 +2,10 @@
 
 The open segment (`NUMBER.open`) grows; when it is full its index is written and synced, and it is renamed to
 `NUMBER.segment`. A crash leaves an open one, which is read whole at the next start and sealed then: nothing of it is
-cut off, and a new one is begun. Segments with little in them are written anew as one, with the lowest of their numbers:
-written, synced, read back, and only then put in the place of the first; the others go after that. At every moment
-each record that is needed is in some file, and one that is there twice does no harm. The less room the
-server has, the sooner a segment is written anew for the deleted chunks in it.
+cut off, and a new one is begun. Segments with little in them are written again as one, with the lowest of their
+numbers: written, synced, read back, and only then put in the place of the first; the others go after that. At every
+moment each record that is needed is in some file, and one that is there twice does no harm. The less room the server
+has, the sooner a segment is written again for the deleted chunks in it.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ FREE_TO_MERGE = 1 << 20
 
 ROOM_PARTS, SIZE_PARTS = 16, 128
 """Deleted chunks may take this part of a server's room, or that part of its size. The second one keeps a full server
-from writing a segment anew for each chunk that is deleted."""
+from writing a segment again for each chunk that is deleted."""
 
 
 class Growing(msgspec.Struct, eq=False):
@@ -244,7 +244,7 @@ class SegmentStore:
 
     @property
     def reserve(self) -> int:
-        """The bytes that must stay free on the disk, so that any segment can be written anew."""
+        """The bytes that must stay free on the disk, so that any segment can be written again."""
         largest = max((each.needed for each in self._ledger.segments.values()), default=0)
         return largest + FREE_TO_MERGE if largest else 0
 
@@ -299,7 +299,7 @@ class SegmentStore:
         return [number] if number in sealed and number is not None else run
 
     async def _merge(self, run: list[int]) -> bool:
-        """Write neighbours anew as one. Returns whether it was done."""
+        """Write neighbours again as one. Returns whether it was done."""
         if not run:
             return False
         needed = sum(self._ledger.segments[number].needed for number in run)

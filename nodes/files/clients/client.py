@@ -1,9 +1,9 @@
 """A file system to its users: put, get, list, rename, remove, from inside an actor or from any program.
 
 It sends through a door (`zactor.replication.client.Caller`): an actor's `self`, or an `AsyncClient`. All changes of
-names go through one session, so each happens exactly once, and all that a client holds (puts under way, pins) is freed
-when it is silent for the lease, 8 s. So call `renew` now and then if you keep a `Reader` for long without reading. Many
-coroutines may use one client at once.
+names go through one session, so each happens exactly once, and all that a client holds (puts in progress, pins) is
+freed when it is silent for the lease, 8 s. So call `renew` now and then if you keep a `Reader` for long without
+reading. Many coroutines may use one client at once.
 """
 
 from __future__ import annotations
@@ -319,7 +319,7 @@ class FilesClient:
         return await self._names.change(file.create(), Stat)
 
     def change(self, operations: Sequence[Operation]) -> Awaitable[Outcomes]:
-        """Make several changes, each by itself, in one exchange, exactly once. It is under way when this returns.
+        """Make several changes, each by itself, in one exchange, exactly once. It is in progress when this returns.
 
         Refusals are among the outcomes, as `Denied`.
         """
@@ -359,7 +359,7 @@ class FilesClient:
         await self._names.catch_up()
 
     async def close(self) -> None:
-        """End the session: what is under way is given up, and its bytes are free."""
+        """End the session: what is in progress is given up, and its bytes are free."""
         self._small.clear()
         await self._names.close()
 

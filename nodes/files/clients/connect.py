@@ -117,7 +117,7 @@ class Files:
         self.close()
 
     def close(self) -> None:
-        """End the session and leave. What is under way in other threads fails."""
+        """End the session and leave. What is in progress in other threads fails."""
         try:
             self.run(self._leave)
         finally:

@@ -31,7 +31,7 @@ KNOWN_MAX = 256
 """Chunks whose checksums are kept, 4 KiB each at most: who reads here and there asks for them once."""
 
 Locate = Callable[[Chunk], Awaitable[Chunk]]
-"""Says anew where a chunk is, when no server had it; or raises what is to be raised for it."""
+"""Says again where a chunk is, when no server had it; or raises what is to be raised for it."""
 
 Take = Callable[[bytes], Awaitable[None]]
 

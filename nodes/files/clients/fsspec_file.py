@@ -59,7 +59,7 @@ class ZactorFile(AbstractBufferedFile):
     ) -> None:
         if mode not in ("rb", "wb", "xb"):
             raise NotImplementedError(
-                f"a file is written once, from its beginning, and not by mode {mode!r}; write it anew with 'wb'"
+                f"a file is written once, from its beginning, and not by mode {mode!r}; write it again with 'wb'"
             )
         self._reader: Any = None
         self._upload: _Upload | None = None

@@ -114,7 +114,7 @@ class MetadataClient:
 
     # --- changes and questions
     def change_all(self, operations: Sequence[Operation]) -> Awaitable[list[Outcome]]:
-        """Make several changes in one exchange. It is under way when this returns, and has to be awaited."""
+        """Make several changes in one exchange. It is in progress when this returns, and has to be awaited."""
         if self.level == "session" and len(operations) < OPERATIONS_MAX:
             operations = (*operations, Where())
         return _Outcomes(self._session.submit(encode(tuple(map(spelled, operations)))), self.saw)

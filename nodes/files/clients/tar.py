@@ -359,7 +359,7 @@ class _Restoring:
                     self._moved.problems.append(f"{path}: has no time of its own: {outcome.text}")
 
     async def _settle(self, path: str | None = None) -> None:
-        """Wait for the put of a path that is under way; without one, for all."""
+        """Wait for the put of a path that is in progress; without one, for all."""
         for each in [path] if path is not None else list(self._puts):
             if each in self._puts:
                 await self._puts[each]

@@ -41,7 +41,7 @@ REMOVED_AT_ONCE = 256
 """Names that one request removes."""
 
 TreeProgress: TypeAlias = Callable[[int, int], None]
-"""Called with the files and the bytes so far; of files under way, too."""
+"""Called with the files and the bytes so far; of files in flight, too."""
 
 
 class PathProblem(msgspec.Struct, frozen=True):
@@ -228,7 +228,7 @@ def _opened_if_read(local: Path) -> int | None:
 class _Work:
     """Copies files at the same time, up to a limit for small and one for large ones, and notes failures.
 
-    Use it by `async with`: when the block fails, the copies under way are cancelled.
+    Use it by `async with`: when the block fails, the copies in progress are cancelled.
     """
 
     def __init__(self, progress: TreeProgress | None) -> None:
@@ -261,7 +261,7 @@ class _Work:
             self.failed(path, error)
 
     async def finish(self) -> TreeReport:
-        """Wait for all files under way."""
+        """Wait for all files in progress."""
         if self._tasks:
             await asyncio.wait(self._tasks)
         return self._report

@@ -112,7 +112,7 @@ class Metadata(RaftPeer):
     def status(self) -> str:
         """Show the number of files and of puts, and the servers that are up."""
         names, reign = self.namespace, self._reign
-        line = f"files: {names.file_count}, puts under way: {len(names.writes.puts)}"
+        line = f"files: {names.file_count}, puts in progress: {len(names.writes.puts)}"
         if reign is not None:
             up = len(reign.keeper.up())
             few = f", too few for {self.copies} copies" if up < self.copies else ""

@@ -60,7 +60,7 @@ def let_go(namespace: Namespace, health: Health, going: Collection[str]) -> tupl
     if stranded := _stranded(namespace, health, going, ["lost"]):
         return ResizeVerdict("no", stranded), []
     left = [
-        f"{each.server} has {each.chunks} chunks left" if each.chunks else f"{each.server} has puts under way"
+        f"{each.server} has {each.chunks} chunks left" if each.chunks else f"{each.server} has puts in progress"
         for each in known
         if each.chunks or each.reserved
     ]

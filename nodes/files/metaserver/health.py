@@ -125,7 +125,7 @@ class Audit:
 
     @property
     def is_waiting(self) -> bool:
-        """Whether puts are under way whose chunks the server may have lost."""
+        """Whether puts are in progress whose chunks the server may have lost."""
         return bool(self._puts)
 
     def on_compared(self, buckets: Iterable[int]) -> None:

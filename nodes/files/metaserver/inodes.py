@@ -19,7 +19,7 @@ class ChunkVerdict(enum.Enum):
     """The decision about a chunk that a file server holds."""
 
     LIVE = "live"
-    """The chunk belongs there, as it is; or a put under way may have written it."""
+    """The chunk belongs there, as it is; or a put in progress may have written it."""
     WRONG = "wrong"
     """The chunk belongs there, but with another size or checksum."""
     GARBAGE = "garbage"

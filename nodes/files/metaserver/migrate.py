@@ -2,7 +2,7 @@
 
 `journal.N` held batches of changes that followed on `snapshot.N`, under indices without a gap. Its state becomes the
 snapshot of a Raft peer, with a number that leaves one out, so that no older file seems to precede it. Until that
-snapshot has its name, nothing of the former state is removed or changed, and an interrupted start begins anew.
+snapshot has its name, nothing of the former state is removed or changed, and an interrupted start begins again.
 """
 
 from __future__ import annotations

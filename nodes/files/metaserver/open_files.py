@@ -1,4 +1,4 @@
-"""Puts under way and files being read: what sessions hold until they let go of it, or end.
+"""Puts in progress and files being read: what sessions hold until they let go of it, or end.
 
 A put is an inode that no name points to yet. Each of its chunks has a chain of servers with a version, which every
 change of the chain raises, and room reserved on them. What was given to a put is nobody's garbage while it is open.
@@ -15,7 +15,7 @@ from .servers import Servers
 from .tables import Stored
 
 PUTS_MAX = 4_096
-"""Puts under way of one session."""
+"""Puts in progress of one session."""
 
 PINS_MAX = 65_536
 """Files that one session reads at once."""
@@ -47,7 +47,7 @@ class Freed(msgspec.Struct, frozen=True):
 
 
 class Writes:
-    """All puts under way, by inode."""
+    """All puts in progress, by inode."""
 
     def __init__(self, servers: Servers) -> None:
         self.puts: dict[int, OpenPut] = {}
@@ -58,14 +58,14 @@ class Writes:
         """A put of that session. Raises `LeaseExpired`."""
         put = self.puts.get(inode)
         if put is None or put.session != session:
-            raise LeaseExpired(f"inode {inode} is not a put under way of this session; begin again")
+            raise LeaseExpired(f"inode {inode} is not a put in progress of this session; begin again")
         return put
 
     # --- its life
     def begin(self, session: int, sizes: tuple[int | None, ...], inode: int, copies: int, chunk_size: int) -> Begun:
         """Puts with inodes from that one on. Raises `NoRoom`, `FileTooLarge`, `TooMany`: for all of them, or none."""
         if len(self._held.get(session, ())) + len(sizes) > PUTS_MAX:
-            raise TooMany(f"a session has at most {PUTS_MAX} puts under way; commit or abandon some")
+            raise TooMany(f"a session has at most {PUTS_MAX} puts in progress; commit or abandon some")
         self._check_room(sizes, copies, chunk_size)
         places: list[ChunkPlace] = []
         try:

@@ -36,7 +36,7 @@ class Balance:
         self._unequal_ns: int | None = None  # since when servers are; in the future: try no sooner
 
     def look(self, up: Collection[str], coming: Mapping[str, int], now_ns: int) -> None:
-        """Note which servers are there, and how full each will be with the bytes under way to it."""
+        """Note which servers are there, and how full each will be with the bytes in flight to it."""
         servers, self._up = self._namespace.servers, up
         sites = []
         for number, server in enumerate(servers.table):

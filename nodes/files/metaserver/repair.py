@@ -66,7 +66,7 @@ STOPPED_NS, AWAY_NS = 3 * 10**9, 30 * 10**9
 
 BUSY_NS = 30 * 10**9
 """So long a bucket whose digest differs is left alone while the difference changes, which is what puts and removals
-under way look like."""
+in progress look like."""
 
 QUIET_NS_MAX = 60 * 10**9
 """A bucket in which nothing was wrong though its digest differs, as with a put that waits, is listed after twice the
@@ -421,7 +421,7 @@ class RepairPlanner:
         return actions + self._advance(now_ns)
 
     def _advance(self, now_ns: int) -> list[Action]:
-        """Begin copies while fewer are under way than may be; look at the next names when nothing is known to do."""
+        """Begin copies while fewer are in progress than may be; look at the next names when nothing is known to do."""
         actions: list[Action] = []
         while self._heals:
             if len(self._copying) >= self._settings.repairs:

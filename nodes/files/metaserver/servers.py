@@ -1,8 +1,8 @@
 """The table of file servers: who is there, how much room each has, and what each should hold.
 
 A server has a number, given once, which is what inodes say. Its free room is what it reported, less what is reserved
-for puts under way and what was committed since. What it should hold is kept as one XOR a bucket (`held_digest`), which
-follows every change and can be derived again from the inodes.
+for puts in progress and what was committed since. What it should hold is kept as one XOR a bucket (`held_digest`),
+which follows every change and can be derived again from the inodes.
 """
 
 from __future__ import annotations

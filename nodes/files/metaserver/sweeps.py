@@ -20,7 +20,7 @@ class Comparison(msgspec.Struct):
     buckets: tuple[int, ...]
     next_inode: int
     young: set[int]  # inodes whose chunks may have come after their bucket was listed, as those from `next_inode` on
-    is_final: bool  # no put was under way whose chunks the server may have lost
+    is_final: bool  # no put was in progress whose chunks the server may have lost
     listed: int = 0  # of them
     held: set[int] = msgspec.field(default_factory=set)
     cursor: bytes = b""
@@ -52,9 +52,9 @@ class Sweep(msgspec.Struct):
 
     finds: Callable[[Chunk], object]
     mend: Callable[[Chunk, int], list[Action]]
-    is_due: bool = False  # begin again, if one is under way when it has ended
+    is_due: bool = False  # begin again, if one is in progress when it has ended
     retry_ns: int = 0  # or at this time, if there is one
-    cursor: bytes | None = None  # None: none is under way
+    cursor: bytes | None = None  # None: none is in progress
     queue: list[Chunk] = msgspec.field(default_factory=list)  # found
     is_over: bool = False  # all names were looked at; what was found may still be in the queue
     pause_ns: int = 0  # nothing is begun before this time

@@ -76,7 +76,7 @@ class S3Gateway:
                 await S3HttpServer(self._answer, self._context()).run_at(listener)
 
     def _context(self) -> ssl.SSLContext | None:
-        """Return a context that hands each new connection to the present certificate."""
+        """Return a context that agents each new connection to the present certificate."""
         if (tls := self._tls) is None:
             return None
         tls.value.sni_callback = lambda connection, _name, _first: setattr(connection, "context", tls.value)

@@ -28,7 +28,7 @@ class LessonWorkload(Workload):
     needed = ("propose",)
 
     async def run(self) -> None:
-        """Propose, ask, and begin anew."""
+        """Propose, ask, and begin again."""
         drink = DRINKS[self.number % len(DRINKS)]
         while True:
             proposer = self.proposers[self.rng.randrange(len(self.proposers))]

@@ -1,4 +1,4 @@
-"""An actor that fails is made anew behind the same mailbox: only the message that it failed on is lost."""
+"""An actor that fails is made again behind the same mailbox: only the message that it failed on is lost."""
 
 from __future__ import annotations
 

@@ -236,7 +236,7 @@ MUTANTS = (
         "[worker]",
     ),
     Mutant(
-        "what is to be sent again is not under way",
+        "what is to be sent again is not in progress",
         CORE,
         "        yield from self._again\n",
         "",

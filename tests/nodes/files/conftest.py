@@ -193,7 +193,7 @@ class System:
 
     # --- what a user does
     def begin(self, message: Message[Any], name: str = "user", timeout_s: float = ASK_S) -> Any:
-        """An ask that is under way."""
+        """An ask that is in flight."""
         outside = self.virtual.outside("user")
         wait = outside.ask(outside.to(name), message, timeout_s)
         wait.notify = lambda _wait: None  # type: ignore[attr-defined]

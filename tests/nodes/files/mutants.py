@@ -160,7 +160,7 @@ MUTANTS = (
     ),
     # --- the log
     Mutant(
-        "a change that found no room counts as under way",
+        "a change that found no room counts as in progress",
         REPLICA,
         "            if change.key is not None:\n                self.sessions.withdraw(*change.key)\n",
         "",
@@ -252,13 +252,13 @@ MUTANTS = (
         "        if is_possible and key not in self._copying:\n",
     ),
     Mutant(
-        "only the chain of a put under way may have its chunks",
+        "only the chain of a put in progress may have its chunks",
         INODES,
         "            return Verdict.LIVE if place is not None and server in place.given else Verdict.GARBAGE\n",
         "            return Verdict.LIVE if place is not None and server == place.servers[0] else Verdict.GARBAGE\n",
     ),
     Mutant(
-        "a copy that was not made stays under way",
+        "a copy that was not made stays in progress",
         REIGN,
         "return keeper.on_copy_failed(deed, answer, now_ns) if failed else keeper.on_copied(deed, now_ns)",
         "return [] if failed else keeper.on_copied(deed, now_ns)",
@@ -315,7 +315,7 @@ MUTANTS = (
         "        self.next_inode = self.next_inode",
     ),
     Mutant(
-        "puts that are under way are not brought over",
+        "puts that are in progress are not brought over",
         FORMER,
         "    state, number = sessions.snapshot(), journals[-1] + 2\n",
         "    sessions.machine.writes.puts.clear()\n    state, number = sessions.snapshot(), journals[-1] + 2\n",
@@ -328,7 +328,7 @@ MUTANTS = (
         3,
     ),
     Mutant(
-        "a replica's drop that failed stays under way for its whole reign",
+        "a replica's drop that failed stays in progress for its whole reign",
         REIGN,
         "                return keeper.on_dropped(deed, now_ns)",
         "                is_lost = self._actor.peers and isinstance(answer, Failure)\n"

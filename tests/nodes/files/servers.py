@@ -64,7 +64,7 @@ class Stage:
 
     # --- what one asks
     def begin(self, name: str, message: Message[Any], timeout_s: float = ASK_S) -> Any:
-        """An ask that is under way."""
+        """An ask that is in flight."""
         wait = self._outside.ask(self._outside.to(name), message, timeout_s)
         wait.notify = lambda _wait: None  # type: ignore[attr-defined]
         return wait

@@ -53,7 +53,7 @@ class Former:
         await write_snapshot(self.disk, self.number, encode(head), self.sessions.snapshot())
 
     async def live(self, *, with_snapshot: bool) -> None:
-        """A file is there, a put is under way, and answers wait for their client."""
+        """A file is there, a put is in progress, and answers wait for their client."""
         await self.log(
             encode_own(encode((op.Format(7), op.Configure(1, 1 << 20), op.Report("s0", 3, "", 99, 0, 99_999))))
         )

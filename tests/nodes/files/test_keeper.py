@@ -214,7 +214,7 @@ class Yard:
                 assert is_right, f"{action.server}: {type(action).__name__} {chunk:x}, which is {verdict}"
 
     def lead_anew(self, chance: Random) -> None:
-        """Another metadata server leads. Copies that were under way are made or not, and nobody hears of it."""
+        """Another metadata server leads. Copies that were in progress are made or not, and nobody hears of it."""
         for action in self.todo:
             if isinstance(action, Copy) and self.stores[action.server].is_up and chance.random() < 0.5:
                 self._copy(action, self.stores[action.server])

@@ -459,7 +459,7 @@ def test_a_verdict_says_what_to_do_with_what_a_server_holds(machine: Machine) ->
     assert verdict(other, chunk.chunk, 10, chunk.crc) is ChunkVerdict.GARBAGE
     assert verdict("nobody", chunk.chunk, 10, chunk.crc) is ChunkVerdict.GARBAGE
     assert verdict(chunk.servers[0], chunk_id(stat.inode, 1), 10, 0) is ChunkVerdict.GARBAGE
-    # Whatever a put was ever given may be under way to its server.
+    # Whatever a put was ever given may be in progress to its server.
     assert verdict(first, chunk_id(begun.inodes[0], 0), 0, 0) is ChunkVerdict.LIVE
     assert verdict(first, chunk_id(begun.inodes[0], 1), 0, 0) is ChunkVerdict.GARBAGE
     assert verdict(first, chunk_id(begun.inodes[0] + 1, 0), 5, 5) is ChunkVerdict.FOREIGN

@@ -432,7 +432,7 @@ MUTANTS = (
         "            start = answer.revision + 2\n\n    async def _watched",
     ),
     Mutant(
-        "a watch begins anew at the revision that it showed",
+        "a watch begins again at the revision that it showed",
         KV_CLIENT,
         "            start = answer.revision + 1\n\n    async def _watched",
         "            start = answer.revision\n\n    async def _watched",
@@ -592,13 +592,13 @@ MUTANTS = (
         "index, self._raft.term, members=log",
     ),
     Mutant(
-        "a journal that begins anew lacks its first entry",
+        "a journal that begins again lacks its first entry",
         SNAPSHOTS,
         "raft.log.slice(head.index + 1, raft.log.last_index)",
         "raft.log.slice(head.index + 2, raft.log.last_index)",
     ),
     Mutant(
-        "a journal that begins anew has the snapshot's last entry again",
+        "a journal that begins again has the snapshot's last entry again",
         SNAPSHOTS,
         "raft.log.slice(head.index + 1, raft.log.last_index)",
         "raft.log.slice(head.index, raft.log.last_index)",

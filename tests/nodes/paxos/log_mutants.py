@@ -142,13 +142,13 @@ MUTANTS = (
         "actor.applied, actor.wall_ns(), actor",
     ),
     Mutant(
-        "a journal that begins anew forgets the promise",
+        "a journal that begins again forgets the promise",
         SNAPSHOTS,
         "Save(0, slots.promised, slots.chosen, slots.after(head.index))",
         "Save(0, slots.promised.__class__(0, ''), slots.chosen, slots.after(head.index))",
     ),
     Mutant(
-        "a journal that begins anew forgets what is accepted and not chosen",
+        "a journal that begins again forgets what is accepted and not chosen",
         SNAPSHOTS,
         "slots.after(head.index)",
         "slots.range(head.index + 1, slots.chosen)",

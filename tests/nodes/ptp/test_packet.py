@@ -57,7 +57,7 @@ def test_a_message_comes_as_it_was_sent(message: PtpMessage) -> None:
 
 
 def test_a_conversation_with_ptp4l_ends_with_its_time() -> None:
-    """The packets of ptp4l are captured ones. Ours are encoded anew, and must equal the captured ones."""
+    """The packets of ptp4l are captured ones. Ours are encoded again, and must equal the captured ones."""
     (first,) = next(decode(packet) for _, source, packet in CAPTURED if source == "ours")
     clock = OrdinaryClock(Defaults(OURS, priority1=200), ["all"], lambda: (first.sequence - 1) / 65536)
     clock.start()

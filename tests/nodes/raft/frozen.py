@@ -49,7 +49,7 @@ ITSELF = "itself"
 
 
 class Peer(NamedTuple):
-    """One peer between two steps. `saves`: writes under way, each with what is sent when it is done."""
+    """One peer between two steps. `saves`: writes in flight, each with what is sent when it is done."""
 
     core: Frozen
     hard_state: HardState
@@ -125,7 +125,7 @@ def read(core: Raft, committed: int) -> None:
 
 
 def synced(peer: Peer) -> tuple[Peer, tuple[Sent, ...]]:
-    """The oldest write under way is done."""
+    """The oldest write in progress is done."""
     core: Raft = thaw(peer.core)
     (save, after), *rest = peer.saves
     hard_state, entries = taken(peer, save)
@@ -170,7 +170,7 @@ def _in_order(sent: list[Sent]) -> tuple[Sent, ...]:
 def _counted_from_one(
     core: Raft, saves: tuple[tuple[RaftSave, tuple[Sent, ...]], ...]
 ) -> tuple[tuple[RaftSave, tuple[Sent, ...]], ...]:
-    """Call the oldest write under way the first, and let heartbeats have no other number than reads wait for."""
+    """Call the oldest write in progress the first, and let heartbeats have no other number than reads wait for."""
     before = core._number - len(saves)
     core._number = len(saves)
     core._saves = deque((number - before, last) for number, last in core._saves)

@@ -107,7 +107,7 @@ def test_one_change_at_a_time_and_only_in_a_term_that_has_committed() -> None:
     assert change(group, leader, ("p0", "p1", "p2", "p3")) == "no entry of this leader's term is committed yet"
     group.run(50)
     assert isinstance(change(group, leader, ("p0", "p1", "p2", "p3")), int)
-    assert change(group, leader, ("p0", "p1", "p2")) == "another change of the members is under way"
+    assert change(group, leader, ("p0", "p1", "p2")) == "another change of the members is in progress"
     group.run(50)
     assert change(group, leader, ()) == "there must be a voter"
 

@@ -1,4 +1,4 @@
-"""An operator waits for a change of the members that is under way, and for nothing else."""
+"""An operator waits for a change of the members that is in progress, and for nothing else."""
 
 from __future__ import annotations
 

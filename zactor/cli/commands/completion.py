@@ -2,7 +2,7 @@
 
 The shell calls `zactor` with the words up to the cursor and `ZACTOR_COMPLETE` in its environment, and gets a candidate
 a line; when there is none it offers files. What a word can be is known by how the help calls it: a `NODE` is one of the
-topology that runs, a `KIND` one that can be imported. So a verb that uses these names need do nothing for it.
+topology that runs, a `KIND` one that can be imported. So a command that uses these names need do nothing for it.
 """
 
 from __future__ import annotations
@@ -135,7 +135,7 @@ def _walk(command: Any, words: Iterable[str]) -> tuple[Any, CompletionLine, Any,
         elif hasattr(command, "list_commands"):
             command = command.get_command(typer.Context(command), word)
             if command is None:
-                raise UserError(f"there is no verb {word!r}")
+                raise UserError(f"there is no command {word!r}")
             arguments = _arguments(command)
         elif arguments:
             line.values.setdefault(_name(arguments[0]), word)

@@ -42,7 +42,7 @@ app = typer.Typer()
 
 
 @app.command()
-def help(  # noqa: A001 - the verb has this name
+def help(  # noqa: A001 - the command has this name
     topic: Annotated[
         list[str] | None,
         typer.Argument(metavar="TOPIC...", help="A page such as actors, a section such as timers, or any word."),

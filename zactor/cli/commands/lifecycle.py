@@ -64,7 +64,7 @@ def restart(
 ) -> None:
     """Stop nodes in order and start them again.
 
-    Their code, env_file and secrets are read anew. If others go on in the same process, they restart inside it, with
+    Their code, env_file and secrets are read again. If others go on in the same process, they restart inside it, with
     the code and the environment that it has.
     """
     _operate("restart", nodes, timeout, topology, folder)

@@ -68,7 +68,7 @@ def top(
 ) -> None:
     """Show what the nodes do: rates, mailboxes, time in handlers.
 
-    On a terminal it is shown anew until q or Ctrl-C, else once. MSG/S are messages that were handled in a second, BUSY
+    On a terminal it is shown again until q or Ctrl-C, else once. MSG/S are messages that were handled in a second, BUSY
     is the share of the time that the node's turns took; STATUS is what the kind says of itself.
     """
     interval_s = seconds(interval)
@@ -108,7 +108,7 @@ class RunSample(msgspec.Struct):
 
 
 class TopRow(msgspec.Struct, frozen=True):
-    """A node between two looks. A value is None when the node was missing at one of them, or was made anew."""
+    """A node between two looks. A value is None when the node was missing at one of them, or was made again."""
 
     node: str
     process: str

@@ -25,7 +25,7 @@ PATIENCE_S = (0.05, 0.1, 0.2, 0.4, 0.8)
 image is tried again."""
 
 SETTLE_S = 30.0
-"""Seconds for operations that were under way at the moment of an image: a disk may be slow."""
+"""Seconds for operations that were in flight at the moment of an image: a disk may be slow."""
 
 TAKE_S = SETTLE_S + 2 * sum(PATIENCE_S)
 """Seconds for an image to be taken or to fail."""

@@ -36,7 +36,7 @@ from zactor.storage.statefolder import DURABLE, durable_folder
 from zactor.topology.model import Topology
 
 HAND_S = 5.0
-"""Seconds for a hand to end after it was told to. State is read or replaced only when no process uses it."""
+"""Seconds for an agent to end after it was told to. State is read or replaced only when no process uses it."""
 
 HAS_STATE = b"it has state"
 TAKES_JOBS = b"it takes jobs"

@@ -1,11 +1,11 @@
-"""The hand of a topology on one host: it runs the processes there, and outlives the connection to their launcher.
+"""The agent of a topology on one host: it runs the processes there, and outlives the connection to their launcher.
 
     python -m zactor.launchers.hand NAME [FOLDER]
 
-connects standard input and output with the hand of that topology, which it starts if there is none. So a launcher needs
-only one ssh for each host: no port, no service, no secret in an argument. `remote/protocol.py` has the hand's record of
-its processes and its launcher. A hand starts processes as a launcher does on its own computer (`local.py`), and they
-end with it.
+connects standard input and output with the agent of that topology, which it starts if there is none. So a launcher
+needs only one ssh for each host: no port, no service, no secret in an argument. `remote/protocol.py` has the agent's
+record of its processes and its launcher. An agent starts processes as a launcher does on its own computer (`local.py`),
+and they end with it.
 """
 
 from __future__ import annotations
@@ -52,11 +52,11 @@ KILLED_S = 2.0
 """Seconds for a killed process to end. One that waits for a dead disk never does."""
 
 START_S = 10.0
-"""Seconds for a new hand to listen."""
+"""Seconds for a new agent to listen."""
 
 SOCKET = "hand"
 SERVE, STATE_MODE, FILES = "--serve", "--state", "--files"
-"""The last argument of the command, for other tasks than connecting to the hand."""
+"""The last argument of the command, for other tasks than connecting to the agent."""
 
 PLACES = "places"
 """The folder in `~/.zactor` that has, for each topology with a folder elsewhere, a file with its path."""
@@ -127,7 +127,7 @@ class Agent:
         self._ended.set()
 
     async def _news(self, within_s: float) -> None:
-        """Wait until a process has ended, or the hand is told to end, for `within_s` at most."""
+        """Wait until a process has ended, or the agent is told to end, for `within_s` at most."""
         self._ended.clear()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(within_s):
@@ -150,7 +150,7 @@ class Agent:
 
     # --- launchers
     def attach(self, connection: socket.socket) -> None:
-        """Serve a launcher that has come by another way than the hand's socket file."""
+        """Serve a launcher that has come by another way than the agent's socket file."""
 
         async def attached() -> None:
             await self._attached(*await asyncio.open_unix_connection(sock=connection, limit=LINE_BYTES_MAX))

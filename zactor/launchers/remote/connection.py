@@ -1,4 +1,4 @@
-"""The connection from a launcher to the hand of one host: an ssh, a local process, or a socket file for a pod.
+"""The connection from a launcher to the agent of one host: an ssh, a local process, or a socket file for a pod.
 
 It is renewed when it breaks. Meanwhile the host is **away**: the state of its processes is unknown, so none of them
 counts as crashed, and their commands wait.
@@ -33,7 +33,7 @@ from zactor.topology.model import Host
 from zactor.values.words import encode
 
 BEAT_S = 0.5
-"""Seconds between two lines to a hand, by which each side knows that the other is there."""
+"""Seconds between two lines to an agent, by which each side knows that the other is there."""
 
 SILENT_S = 3.0
 """Seconds without a line after which a host is away, and the connection is renewed."""
@@ -44,7 +44,7 @@ AGAIN_S, POD_AGAIN_S = 0.5, 0.1
 PODS = "pods"
 
 Route = list[str] | Path
-"""The command that connects to a hand, or a socket file that leads to it."""
+"""The command that connects to an agent, or a socket file that leads to it."""
 
 LAST_WORDS_S = 1.0
 """Seconds to wait for the end of ssh's standard error, which a master connection or a proxy may keep open."""
@@ -87,15 +87,15 @@ def socket_of(home: Path, pod: str, purpose: str = "") -> Path:
 
 
 def route_to(host: Host, topology: str, own: Path) -> Route:
-    """Return the route to the hand of a host."""
+    """Return the route to the agent of a host."""
     return socket_of(own / topology, host.pod) if host.pod else words_for(host, topology, own)
 
 
 def words_for(host: Host, topology: str, own: Path, *more: str) -> list[str]:
-    """Return the command that connects to the hand of a host. `own`: the folder where this computer keeps its
+    """Return the command that connects to the agent of a host. `own`: the folder where this computer keeps its
     topologies.
 
-    `more`: arguments for other tasks of the hand's command.
+    `more`: arguments for other tasks of the agent's command.
     """
     if host.pod:
         return [sys.executable, "-I", "-S", relay.__file__, str(socket_of(own / topology, host.pod, *more))]
@@ -105,7 +105,7 @@ def words_for(host: Host, topology: str, own: Path, *more: str) -> list[str]:
 
 
 class Stream:
-    """One connection to a hand. Raises `UserError` when it fails or has ended."""
+    """One connection to an agent. Raises `UserError` when it fails or has ended."""
 
     def __init__(self, host: str, reader: asyncio.StreamReader, writer: asyncio.WriteTransport) -> None:
         self._host = host
@@ -146,7 +146,7 @@ class Stream:
         return stream
 
     async def greet(self, greet: AgentHello) -> AgentWelcome:
-        """Send the greeting, and wait for the hand's answer."""
+        """Send the greeting, and wait for the agent's answer."""
         if self._has_shell:
             await self._skip_shell()
         self.write(encode(greet) + b"\n")
@@ -154,7 +154,7 @@ class Stream:
         try:
             return _met(line)
         except msgspec.MsgspecError:
-            raise UserError(f"something else than a hand answers: {line[:200].decode(errors='replace')!r}") from None
+            raise UserError(f"something else than an agent answers: {line[:200].decode(errors='replace')!r}") from None
 
     async def _skip_shell(self) -> None:
         printed, deadline_s = b"", time.monotonic() + CONNECT_S
@@ -233,7 +233,7 @@ def _pipe() -> tuple[io.FileIO, io.FileIO]:
 
 @contextlib.asynccontextmanager
 async def _greeted(name: str, words: Route, greet: AgentHello) -> AsyncIterator[tuple[Stream, AgentWelcome]]:
-    """Connect to a hand when few enough other logins are under way, and yield its answer."""
+    """Connect to an agent when few enough other logins are in progress, and yield its answer."""
     loop = asyncio.get_running_loop()
     with contextlib.ExitStack() as turn:
         if not isinstance(words, Path) and words[0] == SSH:
@@ -251,7 +251,7 @@ async def _greeted(name: str, words: Route, greet: AgentHello) -> AsyncIterator[
 
 
 class AgentConnection:
-    """The connection to one host. `hear` gets each line of its hand; `changed` is called if it is away, back or new."""
+    """The connection to one host. `hear` gets its agent's lines; `changed` is called if it is away, back or new."""
 
     def __init__(
         self,
@@ -267,9 +267,9 @@ class AgentConnection:
         self.away = ""
         """The reason why the host does not answer; empty while it does."""
         self.refused = ""
-        """The reason why its hand no longer obeys this launcher."""
+        """The reason why its agent no longer obeys this launcher."""
         self.code: set[str] = set()
-        """The names of the sets of sources that its hand has, or was sent."""
+        """The names of the sets of sources that its agent has, or was sent."""
         self._socket = words if isinstance(words, Path) else None
         self._tries = Tries([str(words)] if isinstance(words, Path) else words)
         self._hurried = asyncio.Event()
@@ -283,13 +283,13 @@ class AgentConnection:
         self._keeper = asyncio.get_running_loop().create_task(self._keep())
 
     def say(self, order: AgentCommand) -> None:
-        """Send an order to the hand, now or when it answers again."""
+        """Send an order to the agent, now or when it answers again."""
         line = self._session.say(encode(order))
         if self._stream is not None:
             self._stream.write(line)
 
     async def there(self) -> AgentWelcome:
-        """Wait until the host answers. Raises `UserError` when its hand obeys another launcher."""
+        """Wait until the host answers. Raises `UserError` when its agent obeys another launcher."""
         while self.met is None or self.away:
             if self.refused:
                 raise UserError(f"host {self.name}: {self.refused}")
@@ -299,17 +299,17 @@ class AgentConnection:
 
     @property
     def has_heard(self) -> bool:
-        """Whether the hand has received all orders, or has ended."""
+        """Whether the agent has received all orders, or has ended."""
         return self._has_ended or not self._session.is_waiting
 
     async def heard(self) -> None:
-        """Wait until the hand has received all orders, or does not answer."""
+        """Wait until the agent has received all orders, or does not answer."""
         while not self.has_heard and not self.away:
             self._news.clear()
             await self._news.wait()
 
     async def ended(self) -> None:
-        """Wait until a hand that was told to end has done so, or does not answer. An older hand does not say it."""
+        """Wait until an agent that was told to end has done so, or does not answer. An older agent does not say it."""
         await self.heard()
         while self.met is not None and self.met.is_whole and not self._has_ended and not self.away:
             self._news.clear()
@@ -320,7 +320,7 @@ class AgentConnection:
         self._hurried.set()
 
     def close(self) -> None:
-        """Disconnect. The hand goes on."""
+        """Disconnect. The agent goes on."""
         self._is_closed = True  # a timeout that ends at the same moment swallows the cancellation
         self._keeper.cancel()
 
@@ -358,7 +358,7 @@ class AgentConnection:
             self.refused = met.refused
             raise UserError(met.refused)
         if self.met is not None and self.met.hand != met.hand:
-            self._session = ReliableStream()  # the host was off, or its hand has given up this launcher
+            self._session = ReliableStream()  # the host was off, or its agent has given up this launcher
             self.code.clear()
         self.code.update(met.code)
         self.met, self._stream = met, stream
@@ -376,7 +376,7 @@ class AgentConnection:
                         self.refused = word.refused
                         raise UserError(word.refused)
                     if word.ended:
-                        self._has_ended = self._is_closed = True  # another connection would start a new hand
+                        self._has_ended = self._is_closed = True  # another connection would start a new agent
                         return
                     self._hear(self, word)
         finally:
@@ -388,7 +388,7 @@ class AgentConnection:
             await asyncio.sleep(BEAT_S)
 
     def _note(self, away: str) -> None:
-        """Report a change, also that the host is back, since its hand may be a new one."""
+        """Report a change, also that the host is back, since its agent may be a new one."""
         was, self.away = self.away, away
         if not was or not away or self.refused:
             self._changed(self)
@@ -396,7 +396,7 @@ class AgentConnection:
 
 
 async def look(name: str, words: Route, greet: AgentHello) -> tuple[AgentWelcome, float]:
-    """Ask a hand which processes run there, without taking over. Return its answer, and how many seconds its clock is
+    """Ask an agent which processes run there, without taking over. Return its answer, and how many seconds its clock is
     ahead.
 
     Raises `UserError` with what ssh or Python said.

@@ -1,4 +1,4 @@
-"""Processes on several computers. Each host has a hand (`remote/agent.py`), and the launcher has a connection to each
+"""Processes on several computers. Each host has an agent (`remote/agent.py`), and the launcher has a connection to each
 (`remote/connection.py`).
 
 A launcher first asks which processes run where (`survey`), and then takes over. The first launcher finds none. The next
@@ -44,7 +44,7 @@ TAKE_BITS = 32
 
 
 class HostSurvey(msgspec.Struct, frozen=True):
-    """The answers of a topology's hosts: by host name, the hands, or why there is no answer; and warnings."""
+    """The answers of a topology's hosts: by host name, the agents, or why there is no answer; and warnings."""
 
     met: dict[str, AgentWelcome]
     away: dict[str, str]
@@ -62,7 +62,7 @@ class HostSurvey(msgspec.Struct, frozen=True):
 
     @property
     def newest(self) -> AgentWelcome | None:
-        """The hand with the newest book, if one has any."""
+        """The agent with the newest book, if one has any."""
         return max(
             (met for met in self.met.values() if met.book is not None and met.runs),
             key=lambda met: 0 if met.book is None else met.book.version,
@@ -117,7 +117,7 @@ def check_same(topology: Topology, found: HostSurvey, cluster: str) -> None:
 
 
 class HostLost(Exception):
-    """The host of a process has a new hand, so the process is gone."""
+    """The host of a process has a new agent, so the process is gone."""
 
 
 class RemoteProcess(SignalledProcess):
@@ -133,7 +133,7 @@ class RemoteProcess(SignalledProcess):
         self._on_exit = on_exit
 
     def hear(self, word: AgentEvent) -> None:
-        """Handle a report of the hand about the process."""
+        """Handle a report of the agent about the process."""
         if word.failed:
             self.began.set_exception(OSError(word.failed))
         if word.pid:
@@ -178,7 +178,7 @@ class Hosts(Engine):
         self._changed = changed
         self._warn = warn
         self._guests: dict[str, RemoteProcess] = {}
-        self._hands: dict[str, str] = {}  # by host, to notice a new hand
+        self._hands: dict[str, str] = {}  # by host, to notice a new agent
         self._known: dict[str, ProcessRecord] = {}  # processes that run without a `RemoteProcess` yet
         self._homes: dict[str, str] = {}
         self._ports: dict[str, int] = {}
@@ -195,7 +195,7 @@ class Hosts(Engine):
         """The hosts whose present hand has not started any process."""
 
     async def open(self, cluster: Callable[[str], str], alone_s: float | None, *, take: bool) -> HostSurvey:
-        """Become the launcher that the hands obey. Raises `UserError` if the topology runs already, unless it may
+        """Become the launcher that the agents obey. Raises `UserError` if the topology runs already, unless it may
         `take` over.
 
         `cluster` returns the topology's id, and gets the id that the hosts know. `alone_s`: how long processes go on
@@ -331,9 +331,9 @@ class Hosts(Engine):
     def _way_of(self, process: str) -> AgentConnection:
         return self._ways[self._homes[process]]
 
-    # --- lines to the hands
+    # --- lines to the agents
     def say(self, way: AgentConnection, order: AgentCommand) -> None:
-        """Send a hand an order, after its waiting book."""
+        """Send an agent an order, after its waiting book."""
         self._send_books()
         way.say(order)
 
@@ -356,7 +356,7 @@ class Hosts(Engine):
         for way, (book, readers) in books.items():
             way.say(AgentCommand(book=book, readers=tuple(readers)))
 
-    # --- lines from the hands
+    # --- lines from the agents
     def _hear(self, way: AgentConnection, word: AgentEvent) -> None:
         if word.reached is not None:
             self._reached[way.name].set_result(word.reached)
@@ -369,13 +369,13 @@ class Hosts(Engine):
             self._known[word.process].note(word)
 
     def _on_way(self, way: AgentConnection) -> None:
-        """Handle a host that is away or back, perhaps with a new hand: then its processes are gone."""
+        """Handle a host that is away or back, perhaps with a new agent: then its processes are gone."""
         if way in self._dismissed:
             return
         if not way.away and way.met is not None and self._hands.get(way.name) != way.met.hand:
             is_first = way.name not in self._hands
             self._hands[way.name] = way.met.hand
-            if not self._is_ending:  # the hand would end without confirming it
+            if not self._is_ending:  # the agent would end without confirming it
                 way.say(self._about)
             lost = [name for name, host in self._homes.items() if host == way.name]
             for name in lost:
@@ -428,7 +428,7 @@ class Hosts(Engine):
         return pairs | {(other, one) for one, other in pairs}
 
     async def end(self, *, forget: bool = False) -> None:
-        """Stop all remaining processes and the hands, and wait for that. For hosts that are away see `owe`."""
+        """Stop all remaining processes and the agents, and wait for that. For hosts that are away see `owe`."""
         self._is_ending = True
         for way in self._ways.values():
             way.say(AgentCommand(end=True, forget=forget))
@@ -455,7 +455,7 @@ class Hosts(Engine):
 
 
 async def _tell(way: AgentConnection) -> None:
-    """Wait until a hand has received all orders, or obeys another launcher; then disconnect."""
+    """Wait until an agent has received all orders, or obeys another launcher; then disconnect."""
     with contextlib.suppress(UserError):
         while not way.has_heard:
             await way.there()

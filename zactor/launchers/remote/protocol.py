@@ -1,6 +1,6 @@
-"""The pure part of a hand: its record of the processes on its host, and the launcher that it obeys.
+"""The pure part of an agent: its record of the processes on its host, and the launcher that it obeys.
 
-A hand belongs to one topology. It obeys the launcher with the highest **take**, whose number it writes to its disk
+An agent belongs to one topology. It obeys the launcher with the highest **take**, whose number it writes to its disk
 before it answers. So of two launchers on the sides of a broken network, the older one is refused when the network works
 again. Without a launcher the processes go on for as long as the last launcher allowed.
 """
@@ -20,7 +20,7 @@ PROTOCOL = 1
 """The version of this protocol. Unknown fields are ignored, so that new ones can be added."""
 
 NEW_S = 10.0
-"""Seconds for a launcher to connect to a hand that was just started."""
+"""Seconds for a launcher to connect to an agent that was just started."""
 
 
 class AgentHello(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -41,7 +41,7 @@ class AgentHello(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class ProcessRecord(msgspec.Struct, omit_defaults=True):
-    """A hand's record of a process. It is kept after the process has ended, until the next incarnation is started.
+    """An agent's record of a process. It is kept after the process has ended, until the next incarnation is started.
 
     `reports` has the last report of each kind.
     """
@@ -66,10 +66,10 @@ class ProcessRecord(msgspec.Struct, omit_defaults=True):
 
 
 class AgentWelcome(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The answer of a hand: its identity, and its processes. `refused`: why it does not obey this launcher.
+    """The answer of an agent: its identity, and its processes. `refused`: why it does not obey this launcher.
 
     `is_whole`: it gives processes their environment, their data files, and code from outside the topology's folder. An
-    older hand would ignore those without a word. It also says when it has `ended`.
+    older agent would ignore those without a word. It also says when it has `ended`.
     """
 
     protocol: int
@@ -96,11 +96,12 @@ class AgentWelcome(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class AgentCommand(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A line to a hand: a process to start, a command or a signal for one, a book for `readers`, or addresses to test.
+    """A line to an agent: a process to start, a command or signal for one, a book for `readers`, or addresses to test.
 
-    `topology` is the whole topology as JSON, which the hand keeps for the next launcher. `files` are the topology's own
-    sources, and `code` is the name of the set of them that the process uses; `within`, `programs` and `fixed` are as in
-    `Sources`. `end`: all processes stop, and the hand with them. `forget`: the state of the nodes here is removed then.
+    `topology` is the whole topology as JSON, which the agent keeps for the next launcher. `files` are the topology's
+    own sources, and `code` is the name of the set of them that the process uses; `within`, `programs` and `fixed` are
+    as in `Sources`. `end`: all processes stop, and the agent with them. `forget`: the state of the nodes here is
+    removed then.
     """
 
     process: str = ""
@@ -122,7 +123,7 @@ class AgentCommand(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class AgentEvent(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A line from a hand about a process: its id, a report, its exit or failed start; or unreachable addresses."""
+    """A line from an agent about a process: its id, a report, its exit or failed start; or unreachable addresses."""
 
     process: str = ""
     pid: int = 0
@@ -133,11 +134,11 @@ class AgentEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     refused: str = ""
     """The last line to a launcher that was replaced says who has taken over."""
     ended: bool = False
-    """The last line of a hand that was told to end: its processes have ended, and a state to forget is removed."""
+    """The last line of an agent that was told to end: its processes have ended, and a state to forget is removed."""
 
 
 class AgentState:
-    """The record of a hand. `take` is the number on its disk; `hand` is a random name for each start of the hand."""
+    """The record of an agent. `take` is the number on its disk; `hand` is a random name for each start of the agent."""
 
     def __init__(
         self,
@@ -166,7 +167,7 @@ class AgentState:
 
     # --- launchers
     def greet(self, greet: AgentHello, wall_ns: int) -> AgentWelcome:
-        """Answer a launcher. Unless it is refused or only asks, the hand obeys it from now on."""
+        """Answer a launcher. Unless it is refused or only asks, the agent obeys it from now on."""
         refused = self._refusal(greet)
         if not refused and greet.take:
             if greet.launcher != self._launcher:
@@ -195,7 +196,7 @@ class AgentState:
 
     def _refusal(self, greet: AgentHello) -> str:
         if greet.protocol != PROTOCOL:
-            return f"this hand speaks protocol {PROTOCOL}, and its launcher {greet.protocol}: use one zactor for both"
+            return f"this agent speaks protocol {PROTOCOL}, and its launcher {greet.protocol}: use one zactor for both"
         if greet.topology != self._name or (greet.cluster and self.cluster and greet.cluster != self.cluster):
             return f"its folder is that of another topology {self._name!r}: name another folder for this host"
         if greet.take and (greet.take, greet.launcher) < (self.take, self._launcher):

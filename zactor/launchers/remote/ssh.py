@@ -1,4 +1,4 @@
-"""The use of ssh: the command that starts a hand on a host, and when to try it again.
+"""The use of ssh: the command that starts an agent on a host, and when to try it again.
 
 sshd gives a command to the user's login shell, which may be fish or tcsh, and may print before it runs it. So the
 command has one form that all shells read alike, and the host prints `MARK` before it says anything else.
@@ -82,7 +82,7 @@ class NoAnswer(UserError):
 
 
 def command(host: Host, arguments: Sequence[str], *, packed: bool = False) -> list[str]:
-    """Return the ssh that runs the hand's program on a host with these arguments."""
+    """Return the ssh that runs the agent's program on a host with these arguments."""
     tilde = re.match(r"(~[\w.-]*/)?(.*)", host.python or sys.executable, re.DOTALL)
     assert tilde is not None
     chosen = f"p={tilde[1] or ''}{_word(tilde[2])}"
@@ -174,7 +174,7 @@ def kill(pid: int) -> None:
 
 
 def connect(words: Sequence[str]) -> subprocess.Popen[bytes]:
-    """Start a command that leads to a hand. Return it with three pipes, when the host's shell is past.
+    """Start a command that leads to an agent. Return it with three pipes, when the host's shell is past.
 
     Raises `UserError` with what ssh said.
     """

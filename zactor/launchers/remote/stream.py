@@ -1,4 +1,4 @@
-"""Sessions between a launcher and the hand on a host: their lines outlive a connection.
+"""Sessions between a launcher and the agent on a host: their lines outlive a connection.
 
 Each end numbers its lines, keeps them until the other end has confirmed them, and repeats the others over the next
 connection. So a line arrives once and in order, unless an end dies. `ReliableStream` is one end. It writes nothing

@@ -52,7 +52,7 @@ class FoundState(msgspec.Struct, frozen=True, omit_defaults=True):
 class StateSurvey(msgspec.Struct, frozen=True, omit_defaults=True):
     """The states in one place by node, and the stamps by folder. No other place has the same `identity`.
 
-    `runs`: a hand has processes there. `damaged`: homes of durable actors whose lists cannot be read.
+    `runs`: an agent has processes there. `damaged`: homes of durable actors whose lists cannot be read.
     """
 
     path: str

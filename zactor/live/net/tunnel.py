@@ -1,8 +1,8 @@
-"""A tunnel carries streams of bytes between a launcher and a hand that calls it, over one encrypted connection.
+"""A tunnel carries streams of bytes between a launcher and an agent that calls it, over one encrypted connection.
 
 It takes the place of ssh where the addresses of hands change all the time. The `TunnelCaller` repeats its *card*, which
 says who it is, and the `TunnelExchange` repeats its answer. Only the exchange opens streams. All streams end with their
-connection, so none has a gap: the exchange names each connection anew, and the caller notices another name.
+connection, so none has a gap: the exchange names each connection again, and the caller notices another name.
 
 A message has three frames: its kind, the name of a stream or connection, and its content.
 """
@@ -196,7 +196,7 @@ class TunnelExchange:
 
 
 class TunnelCaller:
-    """The hand's end of a tunnel. It calls until an exchange answers, and again when that falls silent.
+    """The agent's end of a tunnel. It calls until an exchange answers, and again when that falls silent.
 
     `provide` returns a local socket for the purpose of a stream. `answer` is the exchange's last one, or None.
     """
