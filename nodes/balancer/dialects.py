@@ -120,7 +120,7 @@ class WorkerDialect:
     needed."""
 
     goodbye: Frames = ()
-    """A message that makes the worker connect again and send `READY` again. Empty: there is none."""
+    """A message that makes the worker reconnect and send `READY`. Empty: there is none."""
 
     def told(self, said: Frames) -> Told | None:
         """Read a message. Return None if it is none in this dialect."""

@@ -75,7 +75,7 @@ class Delay:
         return True
 
     def may_ask(self) -> bool:
-        """Whether the master wants to be asked again (7.7.2.4). Then what is measured begins again."""
+        """Whether the master wants to be asked again (7.7.2.4). Then the measurement restarts."""
         if self._told is None:
             return False
         least_ns = 0 if self._interval == ANY_INTERVAL else int(1_000_000_000 * 2.0**self._interval) * 3 // 4

@@ -47,7 +47,7 @@ def test_the_list_of_verbs_says_what_the_verbs_say() -> None:
 
 
 def test_help_loads_nothing_that_it_does_not_need() -> None:
-    heavy = {"zmq", "structlog", "rich", "ruamel.yaml", "zactor.kernel", "zactor.clients.blocking"}
+    heavy = {"zmq", "structlog", "rich", "ruamel.yaml", "zactor.kernel.scheduler", "zactor.clients.blocking"}
     code = f"import sys; from zactor.cli.main import run; run(['--help']); print(sorted(set(sys.modules) & {heavy}))"
     done = subprocess.run([sys.executable, "-P", "-c", code], capture_output=True, text=True, check=True)
 

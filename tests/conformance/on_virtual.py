@@ -6,8 +6,8 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator
 from typing import Any, TypeVar
 
 from tests.conformance.stage import PATIENCE_S, Program
-from zactor.kernel import Kernel
 from zactor.kernel.cell import Wait
+from zactor.kernel.scheduler import Kernel
 from zactor.kernel.wire import Inspect
 from zactor.message import Message, Ref
 from zactor.sim.virtual import Outside, Virtual

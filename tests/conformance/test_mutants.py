@@ -12,13 +12,13 @@ from tests.conformance import on_sim, on_virtual
 from tests.conformance.stage import Program
 from zactor.actor import Up
 from zactor.errors import Failure
-from zactor.kernel import Kernel
 from zactor.kernel.cell import NOTHING
 from zactor.kernel.cycles import Cycles
 from zactor.kernel.life import Lifecycle
 from zactor.kernel.link import PeerLink, SessionLost
 from zactor.kernel.mailroom import Mailroom
 from zactor.kernel.peers import Peers
+from zactor.kernel.scheduler import Kernel
 from zactor.kernel.waits import Waits
 from zactor.kernel.watching import Watching
 from zactor.sim.virtual import Virtual

@@ -11,7 +11,7 @@ from tests.durability.mutants import APART, MUTANTS, TRIAL
 from tests.nodes.files.mutants import Mutant
 from tests.support.mutation import SEEDS, checkout, hunt_in, patched
 from zactor.debug.replay import Replay
-from zactor.kernel import Kernel
+from zactor.kernel.scheduler import Kernel
 from zactor.recording.file import MemoryRecording, read
 from zactor.recording.recorder import Recorder
 from zactor.sim.runner import plan_of, run

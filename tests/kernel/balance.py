@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from zactor.kernel import Kernel
+from zactor.kernel.scheduler import Kernel
 from zactor.sim.virtual import Virtual
 
 

@@ -7,8 +7,8 @@ from typing import Any
 
 import msgspec
 
-from zactor.kernel import Kernel
 from zactor.kernel.lane import FrameBuilder, frame
+from zactor.kernel.scheduler import Kernel
 from zactor.kernel.wire import CONTROL, MAIL, PROTOCOL_VERSION, PROTOCOLS, ConnectionRoute, Frame, Welcome, decode_frame
 from zactor.sim.virtual import Virtual
 

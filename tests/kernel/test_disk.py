@@ -9,7 +9,7 @@ import pytest
 from tests.kernel.balance import assert_all_balanced
 from zactor.actor import Actor, on
 from zactor.errors import ActorFailed, DiskFailed, DiskFull
-from zactor.kernel import Kernel
+from zactor.kernel.scheduler import Kernel
 from zactor.message import Envelope, Message, Ref
 from zactor.sim.disk import MemoryDisk
 from zactor.sim.escapes import SimulationEscape

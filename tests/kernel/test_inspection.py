@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from zactor.actor import Actor, on
-from zactor.kernel import Kernel
 from zactor.kernel.inspection import SLOW_EVERY_NS, SLOW_NS, STATUS_LENGTH_MAX, STATUS_LINES_MAX
+from zactor.kernel.scheduler import Kernel
 from zactor.message import Bulk, Message
 from zactor.sim.virtual import Virtual
 

@@ -12,7 +12,7 @@ from zactor.actor import Actor, on
 from zactor.context import Later
 from zactor.debug.replay import Replay
 from zactor.errors import ActorFailed, Failure, Refused
-from zactor.kernel import Kernel
+from zactor.kernel.scheduler import Kernel
 from zactor.message import Envelope, Message, Opaque, Ref
 from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder

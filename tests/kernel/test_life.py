@@ -12,8 +12,8 @@ from tests.kernel.balance import assert_all_balanced
 from zactor.actor import Actor, Down, on
 from zactor.context import Later
 from zactor.errors import ActorFailed, ActorStopped, Overloaded
-from zactor.kernel import Kernel
 from zactor.kernel.cell import Cell, Wait
+from zactor.kernel.scheduler import Kernel
 from zactor.message import NAME_LENGTH_MAX, Message, Ref
 from zactor.sim.virtual import Virtual
 from zactor.supervision import Supervision

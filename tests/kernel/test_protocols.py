@@ -9,8 +9,8 @@ import pytest
 from nodes.hello.actor import Greeter
 from nodes.hello.messages import Greet
 from zactor.errors import ConnectionLost
-from zactor.kernel import Kernel
 from zactor.kernel.link import PeerLink
+from zactor.kernel.scheduler import Kernel
 from zactor.kernel.wire import Hello
 from zactor.sim.virtual import Virtual
 

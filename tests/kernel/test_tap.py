@@ -13,7 +13,7 @@ from zactor.actor import Actor, Down, Up, on
 from zactor.context import Later
 from zactor.debug.replay import Replay, ReplayOutcome
 from zactor.errors import AskCycle, Cancelled, Failure, Overloaded, Refused
-from zactor.kernel import Kernel
+from zactor.kernel.scheduler import Kernel
 from zactor.message import Envelope, Message, Ref
 from zactor.recording.extract import ActorExtract
 from zactor.recording.file import Mapped, MemoryRecording, Recording, read

@@ -8,7 +8,7 @@ import pytest
 
 from tests.kernel.balance import assert_all_balanced
 from zactor.actor import Actor, on
-from zactor.kernel import Kernel
+from zactor.kernel.scheduler import Kernel
 from zactor.message import Envelope, Message
 from zactor.sim.virtual import Virtual
 

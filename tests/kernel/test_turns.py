@@ -9,9 +9,8 @@ import pytest
 from tests.kernel.balance import assert_all_balanced
 from zactor.actor import Actor, on
 from zactor.errors import ActorFailed
-from zactor.kernel import Kernel
 from zactor.kernel.cell import Cell
-from zactor.kernel.scheduler import TURN_NS
+from zactor.kernel.scheduler import TURN_NS, Kernel
 from zactor.message import Envelope, Message, Ref
 from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder

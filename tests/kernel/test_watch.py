@@ -9,8 +9,8 @@ import pytest
 from tests.kernel.balance import assert_all_balanced
 from zactor.actor import Actor, Down, Up, on
 from zactor.errors import ActorFailed, ConnectionLost
-from zactor.kernel import Kernel
 from zactor.kernel.peers import ProcessEntry
+from zactor.kernel.scheduler import Kernel
 from zactor.message import Message, Ref
 from zactor.sim.virtual import Virtual
 from zactor.supervision import Supervision

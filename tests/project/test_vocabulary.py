@@ -11,7 +11,7 @@ import zactor
 from zactor.actor import describe
 from zactor.plugins import registry
 
-HEAVY = {"zmq", "asyncio", "threading", "structlog", "typer", "zactor.kernel"}
+HEAVY = {"zmq", "asyncio", "threading", "structlog", "typer", "zactor.kernel.scheduler"}
 
 PROGRAM = f"""\
 import sys

@@ -22,7 +22,7 @@ from tests.kernel.test_versions import Coins, Money, drawn, is_read_right, writt
 from zactor.actor import Actor, on
 from zactor.errors import Failure
 from zactor.judges.workload import Workload
-from zactor.kernel import Kernel
+from zactor.kernel.scheduler import Kernel
 from zactor.message import Message, Ref, Refs
 from zactor.sim import runner
 from zactor.sim.world import ProcessWorld, Simulation

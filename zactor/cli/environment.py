@@ -1,4 +1,4 @@
-"""The environment of nodes that a command starts again: what it reads again, and what stays as `up` left it."""
+"""The environment of nodes that a command starts again: what it rereads, and what stays as `up` left it."""
 
 from __future__ import annotations
 

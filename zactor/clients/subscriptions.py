@@ -16,8 +16,8 @@ from typing import Any, Generic, Self, TypeVar
 
 from zactor.actor import SYNC, Actor, Handler
 from zactor.errors import UserError
-from zactor.kernel import Kernel
 from zactor.kernel.cell import Cell
+from zactor.kernel.scheduler import Kernel
 from zactor.kernel.subscribing import SubscriptionFeed
 from zactor.message import Message, bulk_fields, decoder
 from zactor.topics import PATTERN_LENGTH_MAX, Interest

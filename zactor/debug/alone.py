@@ -13,8 +13,8 @@ from typing import Any
 
 from zactor.debug.outcome import Differs
 from zactor.debug.shown import code_of
-from zactor.kernel import Kernel
 from zactor.kernel.cell import Cell, Wait
+from zactor.kernel.scheduler import Kernel
 from zactor.message import format_id
 from zactor.recording.values import ElidedBytes, checksum_of
 from zactor.world import Operation, Read

@@ -17,8 +17,8 @@ from zactor.durability.journals import Journals
 from zactor.durability.migration import Homes
 from zactor.durability.parked import SLATE, SUSPECTS_MAX
 from zactor.errors import Corrupt, DiskFull
-from zactor.kernel import Kernel
 from zactor.kernel.cell import Cell, Wait
+from zactor.kernel.scheduler import Kernel
 from zactor.message import encode
 from zactor.storage.statefolder import durable_folder
 from zactor.world import Map

@@ -9,8 +9,8 @@ import os
 from collections.abc import Collection
 from pathlib import Path
 
-from zactor.kernel import Kernel
 from zactor.kernel.inspection import early_warnings
+from zactor.kernel.scheduler import Kernel
 
 LOOK_S = 1.0
 

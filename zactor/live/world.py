@@ -16,9 +16,9 @@ from typing import Any
 import msgspec
 
 from zactor.clocks import hlc
-from zactor.kernel import Kernel
 from zactor.kernel.peers import ProcessEntry
 from zactor.kernel.rights import Rights
+from zactor.kernel.scheduler import Kernel
 from zactor.live import stdout
 from zactor.live.book_server import Reception
 from zactor.live.calls import CallCancelled as CallCancelled

@@ -21,9 +21,9 @@ from itertools import islice
 from typing import Any
 
 from zactor.errors import DiskFull
-from zactor.kernel import Kernel
 from zactor.kernel.cell import Cell, Mail, Wait, chain_of, sender_name
 from zactor.kernel.layouts import layout_of
+from zactor.kernel.scheduler import Kernel
 from zactor.kernel.versions import read_message
 from zactor.kernel.wire import split, split_answer
 from zactor.message import Opaque, encode, is_idempotent

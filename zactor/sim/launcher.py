@@ -12,9 +12,9 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from zactor.errors import ZactorError
-from zactor.kernel import Kernel
 from zactor.kernel.following import FollowedLinks
 from zactor.kernel.peers import ProcessEntry
+from zactor.kernel.scheduler import Kernel
 from zactor.sim.heap import MILLISECOND_NS, Chance
 from zactor.sim.world import ProcessWorld, Simulation
 from zactor.storage.statefolder import STATE_FORMAT, StateNote

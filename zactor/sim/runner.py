@@ -22,7 +22,7 @@ from zactor.judges.invariants import Invariant, broken, invariant_named
 from zactor.judges.judge import is_judge, judge_named, model_named
 from zactor.judges.verdict import lines
 from zactor.judges.workload import Workload
-from zactor.kernel import Kernel
+from zactor.kernel.scheduler import Kernel
 from zactor.message import CLIENT_NUMBER
 from zactor.plugins import registry
 from zactor.sim import swarm

@@ -13,9 +13,9 @@ from functools import partial
 from typing import Any
 
 from zactor.actor import Actor
-from zactor.kernel import Kernel
 from zactor.kernel.cell import Wait
 from zactor.kernel.peers import ProcessEntry
+from zactor.kernel.scheduler import Kernel
 from zactor.kernel.wire import ConnectionRoute
 from zactor.message import Message, Ref
 from zactor.sim.disk import MemoryDisk

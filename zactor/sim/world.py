@@ -21,10 +21,10 @@ from typing import Any
 
 import msgspec
 
-from zactor.kernel import Kernel
 from zactor.kernel.cell import NOTHING, Cell, Mail
 from zactor.kernel.following import FollowedLinks
 from zactor.kernel.peers import ProcessEntry
+from zactor.kernel.scheduler import Kernel
 from zactor.sim.clock import SimClock
 from zactor.sim.datagrams import Datagrams, SimUdpPort
 from zactor.sim.disk import Machine

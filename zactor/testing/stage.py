@@ -22,8 +22,8 @@ import msgspec
 from zactor.actor import Actor, describe
 from zactor.debug import capture
 from zactor.debug.capture.listeners import InTurns
-from zactor.kernel import Kernel
 from zactor.kernel.cell import Cell
+from zactor.kernel.scheduler import Kernel
 from zactor.message import Message, Ref
 from zactor.plugins.registry import did_you_mean
 from zactor.sim import swarm

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Protocol
 
-from zactor.kernel import Kernel
+from zactor.kernel.scheduler import Kernel
 from zactor.message import CLIENT_NUMBER
 from zactor.sim.escapes import StandIns
 from zactor.sim.heap import Heap

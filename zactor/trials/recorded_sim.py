@@ -18,7 +18,7 @@ from zactor.clocks.hlc import from_wall
 from zactor.debug.crashes import Reports
 from zactor.debug.sim_info import FILE, TRUE_NS, Hit, SimProcessInfo, TrialNote
 from zactor.home.folders import command_name, make_folder
-from zactor.kernel import Kernel
+from zactor.kernel.scheduler import Kernel
 from zactor.launchers.processes import file_stem
 from zactor.live.logs import Lines
 from zactor.recording.file import MemoryRecording

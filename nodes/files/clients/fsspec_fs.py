@@ -479,7 +479,7 @@ def _connect(meant: _Meant) -> Files:
 
 
 def disconnect() -> None:
-    """Close the clients of this program; file systems that are used again connect again."""
+    """Close the clients of this program; file systems that are used later reconnect."""
     with _connecting:
         for (process, _), files in list(_connections.items()):
             if process == os.getpid():

@@ -9,9 +9,9 @@ from contextvars import ContextVar
 from types import FrameType
 from typing import Any, Protocol, TypeAlias
 
-from zactor.kernel import Kernel
 from zactor.kernel.cell import Cell
 from zactor.kernel.events import stamps
+from zactor.kernel.scheduler import Kernel
 
 Write: TypeAlias = Callable[[str, str, dict[str, Any]], None]
 """Writes an event of a node that is known: its level, its name and its fields."""
