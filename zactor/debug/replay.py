@@ -30,10 +30,11 @@ from zactor.debug.outcome import ReplayOutcome as ReplayOutcome
 from zactor.debug.shown import code_of, output_after, own_message, place_of, recorded_text, same_value
 from zactor.debug.shown import text_of as text_of
 from zactor.errors import ActorFailed, Failure, UserError
-from zactor.kernel import Kernel, events
+from zactor.kernel import events
 from zactor.kernel.asks import unsendable_answer
 from zactor.kernel.cell import NOTHING, Cell, Mail, RemoteAsk, Wait
 from zactor.kernel.layouts import MARK, Layout, layout_of
+from zactor.kernel.scheduler import Kernel
 from zactor.kernel.tap import digest_of
 from zactor.kernel.versions import read_answer
 from zactor.kernel.wire import split, split_answer, unsplit, unwrap
