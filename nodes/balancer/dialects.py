@@ -6,7 +6,8 @@ with an envelope (RFC 28/REQREP), which goes back with the answer: REQ sockets a
 is. `learn` finds the dialect by the frames behind the envelope. In each dialect a request is for a service, and its
 last frames are the body.
 
-A worker is given a `tag` with each request, which comes back with the answer.
+A worker is given a `tag` with each request, which comes back with the answer. Only a frame that equals the header of a
+protocol chooses that protocol: all else is a plain request, or an answer with a tag.
 """
 
 from __future__ import annotations
@@ -197,6 +198,7 @@ MAJORDOMO: dict[bytes, ClientDialect | WorkerDialect] = {
     each.header: each for each in (OldClient(), NewClient(), OldWorker(), NewWorker())
 }
 FAMILY = b"MDP"
+"""The beginning of all headers. A longer frame is not hashed unless it begins so."""
 
 
 def envelope_size(frames: Frames) -> int:
@@ -213,16 +215,15 @@ def envelope_size(frames: Frames) -> int:
     return 0
 
 
-def learn(said: Frames, *, has_envelope: bool) -> ClientDialect | WorkerDialect | None:
-    """Find the dialect of the frames behind an envelope. Return None if it is unknown.
+def learn(said: Frames, *, has_envelope: bool, tag_start: bytes | None = None) -> ClientDialect | WorkerDialect:
+    """Find the dialect of the frames behind an envelope.
 
-    An answer of a plain worker looks like a plain request, so the caller must remember the connections of plain
-    workers.
+    An answer of a plain worker differs from a plain request only by its tag, which begins with `tag_start`.
     """
     header = said[0]
-    if header[:3] == FAMILY:
-        return MAJORTOMO if header == NewClient.header and MAJORTOMO.asks in said[1:2] else MAJORDOMO.get(header)
-    if len(said) == 1 and header == READY:
+    if header[:3] == FAMILY and header in MAJORDOMO:
+        return MAJORTOMO if header == NewClient.header and MAJORTOMO.asks in said[1:2] else MAJORDOMO[header]
+    if (len(said) == 1 and header == READY) or (tag_start and header.startswith(tag_start)):
         return REQ if has_envelope else BARE
     return PLAIN
 

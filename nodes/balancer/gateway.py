@@ -3,10 +3,14 @@
 Each message has an envelope, the return address of its answer, and a dialect (`dialects`); bodies are forwarded
 unchanged. So one connection may carry several clients and workers, as that of a `zmq.proxy` does. A worker is gone when
 its connection ends, which the balancer notices within a millisecond, or when its heartbeats stop.
+
+A tag names the balancer's address, its start, and a number. So the answer to a job from before a restart is neither
+taken for a request, nor for the answer to a new job.
 """
 
 from __future__ import annotations
 
+import zlib
 from collections import deque
 from collections.abc import Sequence
 from itertools import count
@@ -84,6 +88,8 @@ class BalancerGateway:
         self._tags: dict[bytes, tuple[ExternalWorker, Request, Worker]] = {}
         self._parts: dict[bytes, list[bytes]] = {}  # parts of answers, by tag, for clients that take answers only whole
         self._numbers = count(1)
+        self._tag_start = b"job-%08x-" % zlib.crc32(broker.listen.encode())
+        self._tag_own = b"%b%x-" % (self._tag_start, broker.wall_ns() >> 16)
         self._said: list[Frames] = []
         self._is_beating = False
 
@@ -99,12 +105,11 @@ class BalancerGateway:
 
     def _on_message(self, name: bytes, frames: Frames, now_ns: int) -> None:
         plain = self._plain.get(name)
-        size = 0 if plain is not None and plain.dialect is BARE else envelope_size(frames)
+        is_bare = frames[0].startswith(self._tag_start) if plain is None else plain.dialect is BARE
+        size = 0 if is_bare else envelope_size(frames)
         address, said = (name, *frames[:size]), frames[size:]
-        dialect = learn(said, has_envelope=size > 0) if plain is None else plain.dialect
-        if dialect is None:
-            self._stranger(name, frames)
-        elif isinstance(dialect, ClientDialect):
+        dialect = learn(said, has_envelope=size > 0, tag_start=self._tag_start) if plain is None else plain.dialect
+        if isinstance(dialect, ClientDialect):
             self._on_client(dialect, address, said, now_ns)
         else:
             self._on_worker(dialect, address, said)
@@ -181,12 +186,17 @@ class BalancerGateway:
             self._on_ready(hired, address, body[0].decode(errors="replace") or self._broker.plain)
         elif what is Said.GOODBYE:
             self._left(hired, "it said goodbye")
+        elif dialect.wants is None and (is_new or self._is_former(tag)):  # its job is lost, and its place is free
+            self._on_ready(hired, address, self._broker.plain)
         elif is_new:
             self._dismiss(hired, "it knows us from before we were started, or was silent for long")
         elif what is Said.ANSWER:
             self._on_answer(hired, address, tag, body)
         elif what is Said.PART:
             self._on_part(hired, tag, body)
+
+    def _is_former(self, tag: bytes) -> bool:
+        return not tag.startswith(self._tag_own) and tag.startswith(self._tag_start)
 
     def _meet(self, dialect: WorkerDialect, address: Address) -> ExternalWorker:
         if dialect.heartbeat:
@@ -221,7 +231,7 @@ class BalancerGateway:
 
     def ask(self, service: Balancer, request: Request, worker: Worker) -> None:  # noqa: ARG002
         """Send a request to a worker."""
-        tag = b"%x" % next(self._numbers)
+        tag = b"%b%x" % (self._tag_own, next(self._numbers))
         hired: ExternalWorker = worker.host
         self._tags[tag] = hired, request, worker
         message = request.message

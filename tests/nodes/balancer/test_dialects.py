@@ -130,9 +130,9 @@ def test_majordomo_0_2_answers_in_parts() -> None:
     assert NEW.told([b"MDPW02", b"\3", b"7", b"", b"half"]) == (Said.PART, b"7", [b"half"])
 
 
-@pytest.mark.parametrize("frames", [[b"MDPX09", b"\1"], [b"MDPC"]])
-def test_what_nobody_speaks_is_not_learned(frames: Frames) -> None:
-    assert learn(frames, has_envelope=False) is None
+@pytest.mark.parametrize("frames", [[b"MDPX09", b"\1"], [b"MDPC"], [b"MDPC01 is a header"], [b"READY?"]])
+def test_only_a_whole_header_chooses_a_protocol(frames: Frames) -> None:
+    assert type(learn(frames, has_envelope=False)) is ClientDialect
 
 
 @pytest.mark.parametrize(

@@ -292,3 +292,59 @@ def test_a_client_of_majordomo_hears_the_error_that_a_worker_outside_answers(out
     assert head == [b"c", b"", OLD, b"cook", b"!error"]
     assert b"ActorFailed" in name
     assert text.endswith(b"Closed: at night")
+
+
+class Crash(Message[None]):
+    pass
+
+
+class Mortal(Door):
+    @on
+    def crash(self, message: Crash) -> None:
+        raise RuntimeError("crash")
+
+
+def restarted(outside):
+    outside.stage.tell("door", Crash())
+    outside.stage.run(1.0)
+
+
+@pytest.fixture
+def mortal(virtual):
+    outside = Outside.__new__(Outside)
+    outside.stage = virtual
+    virtual.add("door", Mortal)
+    return outside
+
+
+@pytest.mark.parametrize("answer", [(b"done",), (b"",), (b"one", b"", b"two"), (b"!error", b"Burnt", b"no tea")])
+@pytest.mark.parametrize(
+    ("before", "behind"), [((), ()), ((b"",), (b"",)), ((b"\0\0\0\1", b""), (b"",))], ids=["DEALER", "REQ", "CORRELATE"]
+)
+def test_the_answer_to_a_job_from_before_a_restart_is_no_request(mortal, before, behind, answer):
+    mortal.say(b"w", *before, b"READY")
+    tag = mortal.say(b"c", b"tea")[0][1 + len(before)]
+    restarted(mortal)
+    mortal.say(b"other", b"READY")
+
+    assert mortal.say(b"w", *before, tag, *behind, *answer) == []
+
+    assert {mortal.say(b"c", b"coffee")[0][0] for _ in range(2)} == {b"w", b"other"}, "its place is free again"
+
+
+def test_the_answer_to_a_job_from_before_a_restart_answers_no_new_job(mortal):
+    mortal.say(b"w", b"READY")
+    ((_, old, _),) = mortal.say(b"c", b"tea")
+    restarted(mortal)
+    mortal.say(b"w", b"READY")
+    ((_, new, _),) = mortal.say(b"c", b"coffee")
+
+    assert mortal.say(b"w", old, b"tea is done") == []
+    assert mortal.say(b"w", new, b"coffee is done") == [(b"c", b"coffee is done")]
+
+
+@pytest.mark.parametrize("body", [b"MDP is a protocol", b"MDPC03", b"job-1"])
+def test_a_plain_request_may_begin_like_a_header(outside, body):
+    outside.say(b"w", b"READY")
+
+    assert outside.say(b"c", b"", body)[0][-1] == body
