@@ -175,6 +175,10 @@ class SessionClient:
         """Seconds since the host last answered in this session, which is how long it has surely lived since."""
         return (self._door.now_ns() - self._heard_ns) / 1e9
 
+    def follow(self, targets: Sequence[Ref[Any]]) -> None:
+        """Use these replicas from now on, also for retries of requests in flight. The session stays open."""
+        self._route.follow(targets)
+
     def submit(self, body: bytes) -> Awaitable[bytes]:
         """Make a change, exactly once. If a session is open, it is sent together with other changes that begin now.
 

@@ -47,6 +47,14 @@ class Route:
         self.first_attempt_s = self.attempt_s(0)
         """How long a first attempt may take. Known beforehand: each change and question has one."""
 
+    def follow(self, targets: Sequence[Ref[Any]]) -> None:
+        """Use these replicas from now on. The current one stays if it is among them."""
+        assert targets, "there must be a replica to ask"
+        self._targets = tuple(targets)
+        self.first_attempt_s = self.attempt_s(0)
+        if self.current not in self._targets:
+            self.current, self._is_named = self._targets[0], False
+
     @property
     def is_of_many(self) -> bool:
         """Whether there are several replicas."""
