@@ -78,6 +78,10 @@ UNSIGNED = "$unsigned"
 """The value of `Message.signed` until `layouts.py` is first asked for it: when a class is made, the types that its
 fields name may not exist yet. No letter has this name."""
 
+NEVER_SIGNED = "$stream"
+"""The value of `signed` for a `Stream`. With it and `_may_change`, the fast paths of `tell` and `ask` leave a stream to
+the mailroom, which checks that somebody reads it."""
+
 
 if typing.TYPE_CHECKING:
     # Checkers see no Struct here: mypy lets the transform declared on msgspec's own metaclass win over
@@ -97,6 +101,14 @@ if typing.TYPE_CHECKING:
         """Whether a receiver in this process needs a copy. It is True until `may_change` has looked at the class."""
         idempotent: ClassVar[bool]
         """To handle it twice does no harm: `class Get(Message[str], idempotent=True)`. A balancer may then do so."""
+        _is_stream: ClassVar[bool]
+
+    # For checkers a stream is no message. So they refuse `ask` and `tell` of a stream, and `stream` of a message.
+    class Stream(Generic[A_co], metaclass=MessageType):
+        """A message whose handler yields items of the type `A_co`."""
+
+        wire: ClassVar[str]
+        idempotent: ClassVar[bool]
 
 else:
 
@@ -111,16 +123,14 @@ else:
             if bases != (msgspec.Struct, Generic):
                 cls.wire = wire or f"{plugin_name(cls.__module__)}.{name}"
                 cls.idempotent = idempotent
-                cls.signed = UNSIGNED
+                cls.signed = NEVER_SIGNED if cls._is_stream else UNSIGNED
                 cls.former_names = former_names_of.__wrapped__(cls) | former
                 cls._may_change = True
-                answers = [
-                    typing.get_args(base)[0]
-                    for base in cls.__orig_bases__
-                    if typing.get_args(base) and typing.get_origin(base) is Message
-                ]
-                if answers:
-                    cls.answer = answers[0]
+                for base in reversed(cls.__orig_bases__):
+                    if typing.get_origin(base) is Message:
+                        cls.answer = typing.get_args(base)[0]
+                    elif "_is_stream" in vars(typing.get_origin(base) or object):
+                        cls._item_type = typing.get_args(base)[0]
             return cls
 
     class Message(msgspec.Struct, Generic[A_co], metaclass=MessageType):
@@ -132,6 +142,20 @@ else:
         answer: ClassVar[Any] = None
         idempotent: ClassVar[bool] = False
         _may_change: ClassVar[bool] = True
+        _is_stream: ClassVar[bool] = False
+
+    class Stream(Message[int], Generic[A_co]):
+        """A message whose handler yields items of the type `A_co`. `stream` of an actor or a client reads them.
+
+            class Generate(Stream[str]):
+                prompt: str
+
+        Fields are those of a `Message`. With `idempotent=True`, a balancer may give it to another worker as long as
+        no item has left. `ask` and `tell` of it raise TypeError. `zactor help streams` has the guarantees.
+        """
+
+        _is_stream: ClassVar[bool] = True  # its answer is the count of its items
+        _item_type: ClassVar[Any] = Any
 
 
 class Load(msgspec.Struct, frozen=True, array_like=True):
@@ -159,9 +183,12 @@ class Opaque(Message["Opaque"], wire="zactor.Opaque"):
     load: Load | None = None
     layout: Any = None
     """The layout that its sender gave it: a `zactor.kernel.layouts.Layout`."""
+    is_stream: bool = False
+    """Whether it holds a `Stream`. Its items are then `Opaque`, too."""
 
 
 Opaque.answer = Opaque
+Opaque._is_stream = Opaque.is_stream  # the descriptor of the field
 Opaque._may_change = False
 
 
@@ -169,6 +196,16 @@ def is_idempotent(message: Any) -> bool:
     """Whether it may be handled twice, as its class says, or as it came."""
     answer: bool = message.is_idempotent if message.__class__ is Opaque else message.idempotent
     return answer
+
+
+def is_stream(message: Any) -> bool:
+    """Return whether a message or its class is a `Stream`, or whether an `Opaque` holds one."""
+    return getattr(message, "_is_stream", False) is True
+
+
+def item_type(kind: Any) -> Any:
+    """Return the type of the items of a `Stream` class."""
+    return kind._item_type
 
 
 class Envelope(msgspec.Struct, frozen=True):
@@ -195,10 +232,10 @@ def may_change(kind: type[Message[Any]]) -> bool:
     """Return whether the messages of a class can change after they were sent, so that each receiver needs a copy."""
     if kind._may_change and kind not in _copiers:
         copy = struct_copier(kind)
-        if copy is None:
+        if copy is None and not is_stream(kind):
             kind._may_change = False
         else:
-            _copiers[kind] = copy
+            _copiers[kind] = copy or (lambda message: message)
     return kind._may_change
 
 
@@ -228,6 +265,8 @@ def check_sendable(kind: type[Message[Any]]) -> None:
     for name, part in types_of(kind).items():
         _check(f"{kind.__name__}.{name}", part, (kind,))
     _check(f"the answer to {kind.__name__}", kind.answer, ())
+    if is_stream(kind):
+        _check(f"an item of {kind.__name__}", item_type(kind), ())
 
 
 check_immutable = check_sendable  # its name in zactor 0.1.0

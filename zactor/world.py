@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import inspect
 import random
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Protocol, runtime_checkable
 
 import msgspec
@@ -138,15 +138,37 @@ class InThread(msgspec.Struct, frozen=True, repr_omit_defaults=True):
     threads: Threads | None = None
 
 
-class Given:
-    """Stands for the function of a `Call` or an `InThread` when an actor has given the coroutine itself."""
+class Iteration:
+    """One generator of `self.iterate`, over all its steps. `state` belongs to the world."""
 
-    def __init__(self, awaitable: Awaitable[Any]) -> None:
+    def __init__(self, threads: Threads | None) -> None:
+        self.threads = threads
+        self.state: Any = None
+
+    def __repr__(self) -> str:
+        return "Iteration()"
+
+
+class Iterate(Call, frozen=True):
+    """Take the next item of a generator; the first step calls the function that makes it.
+
+    Completes with a list of the item, or with an empty one at the end. With `is_last` it closes the generator instead,
+    and completes with None. That may be done several times, and with the token 0.
+    """
+
+    iteration: Any = None
+    is_last: bool = False
+
+
+class Given:
+    """Stands for the function of an operation when an actor has given the coroutine or the generator itself."""
+
+    def __init__(self, awaitable: Any) -> None:
         self.awaitable = awaitable
         self.__qualname__ = getattr(awaitable, "__qualname__", type(awaitable).__qualname__)
 
-    def __call__(self) -> Awaitable[Any]:
-        """Return the coroutine."""
+    def __call__(self) -> Any:
+        """Return the coroutine or the generator."""
         return self.awaitable
 
     def __repr__(self) -> str:

@@ -22,6 +22,7 @@ from zactor.kernel.wire import (
     FRAME_SIZE_MAX,
     NAMES_KEPT,
     PROTOCOL_VERSION,
+    Asked,
     Asking,
     Letter,
     decode_frame,
@@ -178,6 +179,12 @@ def greeting(session: int, kind: str, body: Any, protocol: int = PROTOCOL_VERSIO
     return frame(session, 0, (0, 0, 0), batch.close(), protocol)
 
 
+def _asking(ask: Asked, left_ns: int) -> Asking:
+    """Return the fields of an ask that was decoded, with another remaining time."""
+    fields = left_ns, ask.chain, ask.is_idempotent, ask.wants_load
+    return (*fields, ask.flags, ask.is_stream) if ask.flags or ask.is_stream else fields
+
+
 class Lane:
     """One stream to another process, and the number of frames that came the other way."""
 
@@ -198,6 +205,7 @@ class Lane:
         "renewed_ns",
         "room",
         "sequence",
+        "streamed",
         "unacknowledged",
         "unacknowledged_bytes",
         "waiters",
@@ -222,6 +230,7 @@ class Lane:
         self.asked = 0  # the id of the last ask that was sent
         self.arrived = 0  # the id of the last ask that was acknowledged
         self.renewed_ns = 0  # the last search for asks that nobody waits for
+        self.streamed = 0  # the most bytes of `size` that are parts of streams; their windows limit those
         self.sequence = 0
         self.unacknowledged: deque[tuple[int, int, int, int]] = deque()  # (sequence, bytes, messages, last ask)
         self.unacknowledged_bytes = 0
@@ -350,7 +359,7 @@ class Lane:
                     *names,
                     (letter.id, letter.cause, letter.root, letter.hlc),
                     letter.body,
-                    None if ask is None else (left, ask.chain, ask.is_idempotent, ask.wants_load),
+                    None if ask is None else _asking(ask, left),
                     pieces,
                     is_message=ask is not None or names[0][:1] != "$",
                     size_max=FRAME_SIZE_MAX,

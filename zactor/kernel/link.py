@@ -31,6 +31,7 @@ from zactor.kernel.wire import (
     LANES,
     LETTER_BYTES,
     MAIL,
+    PART,
     PROTOCOL_VERSION,
     PROTOCOLS,
     Asking,
@@ -73,6 +74,9 @@ LAYOUTS_MAX = 4096
 
 ENVELOPE_BYTES = 16 << 10
 """More bytes than any letter has besides its body. A message near the limit is measured in its own letter."""
+
+STREAMED_BYTES_MAX = 256 << 20
+"""Bytes of streams in an outbox that do not count against its limit: the windows of 256 streams."""
 
 Send = Callable[[str, int, bytes, "list[bytes]"], bool]
 """`World.send`: process, lane, frame, blobs."""
@@ -437,6 +441,21 @@ class PeerLink:
         if layout is not None:
             self.explain(bulk, kind, layout)
         bulk.post(kind, "", sender, numbers, body, None, blobs, load=load)
+
+    def part(
+        self,
+        sender: str,
+        numbers: tuple[int, int, int, int],
+        body: Any,
+        blobs: tuple[bytes, ...],
+        layout: Layout | None,
+    ) -> None:
+        """Post a part of a stream, as an answer travels."""
+        control, _, bulk = self.lanes
+        before = control.size, bulk.size
+        self.answer(PART, sender, numbers, body, blobs, None, layout)
+        for lane, size in zip((control, bulk), before, strict=True):
+            lane.streamed = min(min(lane.streamed, size) + lane.size - size, STREAMED_BYTES_MAX)
 
     def explain(self, lane: Lane, kind: str, layout: Layout) -> None:
         """Send the fields of a kind, before its first message on a lane."""

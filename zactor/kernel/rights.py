@@ -12,14 +12,14 @@ from typing import Literal
 
 import msgspec
 
-from zactor.kernel.wire import AGAIN, FIRST, Chain, Letter
+from zactor.kernel.wire import AGAIN, CREDIT, FIRST, Chain, Letter
 from zactor.message import BUILT_IN, CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS
 
 Right = Literal["ask", "tell", "watch"]
 RIGHTS: tuple[Right, ...] = ("ask", "tell", "watch")
 
 _OWN = ("$beat", "$bye", "$layout", "$pause", "$resume", "$cancel", "$take_back", "$unwatch", "$reply", "$error")
-CONTROLS = frozenset((*_OWN, "$taken", "$layouts", "$inspect", "$progress", "$describe", "$write", "$show"))
+CONTROLS = frozenset((*_OWN, CREDIT, "$taken", "$layouts", "$inspect", "$progress", "$describe", "$write", "$show"))
 """Letters between kernels that any program may send: each concerns only its own asks and its own connection, or gets an
 answer that its rights allow. The others are for processes, which trust each other."""
 

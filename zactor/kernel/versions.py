@@ -51,9 +51,18 @@ def read_message(cell: Cell, message: Opaque) -> Message[Any]:
     kind = message.name if layout is None else message.name + layout.mark
     handler = cell.wires.get(kind) or find_handler(cell, kind, layout)
     assert handler is not None
+    if message.is_stream != handler.message._is_stream:
+        raise LayoutMismatch(other_sort(handler.message))
     value = read(handler.decode, handler.message, message.body)
     blobs = arranged(message.blobs, handler.places) if handler.places else message.blobs
     return unsplit(value, blobs) if blobs or handler.is_bulk else value  # type: ignore[no-any-return]
+
+
+def other_sort(kind: type[Message[Any]]) -> str:
+    """Explain why a message that came as a stream, or as none, does not fit its class here."""
+    if kind._is_stream:
+        return f"{kind.wire} is a Stream here, and its sender wants one answer: read it with stream(...)"
+    return f"{kind.wire} has one answer here, and its sender wants a stream: use ask(...)"
 
 
 def read_body(kind: type[Message[Any]], message: Opaque) -> Any:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.errors import AskTimeout, DiskFailed
 from zactor.kernel.cell import NOTHING, Cell, DiskState, Mail, Wait
+from zactor.kernel.wire import ENDLESS_NS
 from zactor.message import Message, detached, format_id
 from zactor.world import Call, Given, InThread, Operation, Remove, Rename, Say, Sync, SyncFolder, Threads
 
@@ -131,7 +132,7 @@ class Waits:
 
     def watch_deadline(self, deadline_ns: int) -> None:
         """Check for expired asks at that time, unless an earlier check is planned."""
-        if not self.first_deadline_ns or deadline_ns < self.first_deadline_ns:
+        if deadline_ns < (self.first_deadline_ns or ENDLESS_NS):
             self.first_deadline_ns = deadline_ns
             if deadline_ns not in self._looks:
                 self._looks.add(deadline_ns)
@@ -230,12 +231,16 @@ class Waits:
         return self.operate(cell, Call(_callable("call", function, values, named), values, named), None)
 
     def in_thread(self, cell: Cell, function: Any, values: tuple[Any, ...], named: dict[str, Any]) -> Wait:
-        """Do an `Actor.in_thread`. The threads of an actor outlive its restarts."""
+        """Do an `Actor.in_thread`."""
+        function = _callable("in_thread", function, values, named)
+        return self.operate(cell, InThread(function, values, named, self.threads_of(cell)), None)
+
+    def threads_of(self, cell: Cell) -> Threads | None:
+        """Return the threads of an actor with the setting `thread_pool_size`. They outlive its restarts."""
         count = getattr(cell.actor, "thread_pool_size", None)
         if cell not in self.threads and isinstance(count, int) and count > 0:
             self.threads[cell] = Threads(cell.name, count)
-        function = _callable("in_thread", function, values, named)
-        return self.operate(cell, InThread(function, values, named, self.threads.get(cell)), None)
+        return self.threads.get(cell)
 
     def say(self, cell: Cell, operation: Say) -> None:
         """Do a `Port.say`, for whose end nobody waits."""

@@ -26,11 +26,17 @@ from zactor.message import (
 )
 from zactor.values.codec import packed
 
-PROTOCOLS = (3, 3)
+PROTOCOLS = (3, 4)
 """The lowest and the highest version of the protocol between kernels that this one speaks. Two kernels use the highest
 one that both know, as their greetings say. Greetings are only ever extended at the end."""
 
 PROTOCOL_VERSION = PROTOCOLS[1]
+
+STREAMS_PROTOCOL = 4
+"""The first version that has streams."""
+
+ENDLESS_NS = 1 << 61
+"""A deadline from which on an ask has none: 73 years. The reader of a stream cancels it instead."""
 
 FRAME_LETTERS = 128
 """Letters after which a frame is closed. A larger frame would not be faster (see tests/bench)."""
@@ -57,6 +63,9 @@ connection ends."""
 
 BOOK = "$book"
 """The kind of a greeting by which a program asks for the book, before it knows any process by name."""
+
+PART, CREDIT = "$part", "$credit"
+"""The kinds of the letters of a stream: see `stream_parts.py`."""
 
 CONTROL, MAIL, BULK = range(3)
 LANES = ("control", "mail", "bulk")
@@ -195,20 +204,26 @@ CHAIN_LENGTH_MAX = 64
 """Most nested asks. No protocol needs more, and each of them sends the whole chain."""
 
 
+PATIENT, SHIELDED = 1, 2
+"""The flags of an ask: it waits and is never shed; it came through a balancer or a gateway, and so ends no node."""
+
+
 class Asked(msgspec.Struct, array_like=True, gc=False):
     """The part of a letter that only an ask has. It has the remaining time and no deadline, since the clocks of two
     hosts differ.
 
-    `chain` ends before the letter, whose sender and id are its last link. The other two fields are for balancers.
+    `chain` ends before the letter, whose sender and id are its last link. The next two fields are for balancers.
     """
 
     left_ns: int
     chain: typing.Annotated[tuple[tuple[_Name, _Id], ...], msgspec.Meta(max_length=CHAIN_LENGTH_MAX - 1)]
     is_idempotent: bool = False
     wants_load: bool = False
+    flags: int = 0
+    is_stream: bool = False
 
 
-Asking: typing.TypeAlias = tuple[int, Chain] | tuple[int, Chain, bool, bool]
+Asking: typing.TypeAlias = tuple[int, Chain] | tuple[int, Chain, bool, bool] | tuple[int, Chain, bool, bool, int, bool]
 """The fields of an `Asked` when it is sent."""
 
 
