@@ -1,12 +1,13 @@
-"""The vocabulary of an actor's author: `from zactor import Actor, Message, Ref, on`.
+"""The public API of zactor: `from zactor import Actor, Message, Ref, on`.
 
-Each name is loaded when it is asked for, so that who imports one part of zactor, such as the pytest plugin, pays for
-no other; only names for programs outside of any topology, such as `Client`, `launch` and `NotRunning`, load sockets or
-an event loop. Inside zactor a name is imported from where it is defined.
+`zactor.testing`, `zactor.judges`, `zactor.replication`, `zactor.sansio`, `zactor.cli` and the packages of `nodes` have
+the rest, each in its `__all__`. Every other module is private.
+
+A name is loaded when it is first used, so only a program that takes `Client` or `launch` loads sockets and an event
+loop. Inside zactor a name is imported from the module that defines it.
 """
 
-import importlib
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from zactor import moved
 from zactor.plugins import shipped
@@ -16,7 +17,7 @@ shipped.install()
 
 if TYPE_CHECKING:
     from nodes.balancer.policies.policy import Policy
-    from zactor.actor import Actor, Down, LinkChanged, Up, Zone, link, on
+    from zactor.actor import Actor, Down, LinkChanged, Need, NodeConfig, Up, Zone, link, on
     from zactor.clients.blocking import AsyncClient, Client, ClientClosed
     from zactor.context import Later
     from zactor.durability.session import Session
@@ -45,50 +46,49 @@ if TYPE_CHECKING:
     from zactor.launchers.launch import launch
     from zactor.launchers.processes import StartFailed
     from zactor.message import Bulk, Envelope, Message, Opaque, Ref, Refs, field
+    from zactor.plugins.registry import MachineName
     from zactor.replication.client import SessionClient
     from zactor.replication.replicated import Replicated
     from zactor.replication.statemachine import Entry, StateMachine
     from zactor.storage.disk import Disk
+    from zactor.storage.journal import Journal
     from zactor.supervision import Supervision
     from zactor.table import Table
     from zactor.topics import Topic
     from zactor.topology.build import Node, Topology
-    from zactor.units import ByteSize, Duration
+    from zactor.units import ByteSize, Duration, LocalAddress, Nanoseconds, UdpAddress
     from zactor.values.secret import Secret
-else:
-    _NAMES = {
-        "actor": "Actor Down LinkChanged Up Zone link on",
-        "context": "Disk Later",
-        "errors": "ActorFailed ActorStopped AskCycle AskTimeout Cancelled ConnectionLost Corrupt DiskFailed DiskFull"
-        " Failure Forbidden NeverAnswered OutcomeUnknown Overloaded Refused TooLarge Unhandled UserError",
-        "message": "Bulk Envelope Message Opaque Ref Refs field",
-        "supervision": "Supervision",
-        "table": "Table",
-        "durability.session": "Session",
-        "topics": "Topic",
-        "units": "ByteSize Duration",
-        "values.secret": "Secret",
-        "replication.statemachine": "Entry StateMachine",
-        "judges.workload": "Workload",
-        "replication.replicated": "Replicated",
-        "replication.client": "SessionClient",
-        "clients.blocking": "AsyncClient Client ClientClosed",
-        "topology.build": "Node Topology",
-        "launchers.launch": "launch",
-        "home.folders": "AlreadyRunning NotRunning",
-        "launchers.processes": "StartFailed",
-    }
-    _HOMES = {name: f"zactor.{home}" for home, names in _NAMES.items() for name in names.split()}
-    _HOMES["Policy"] = "nodes.balancer.policies.policy"
 
-    def __getattr__(name: str) -> Any:
-        if f"zactor.{name}" in moved.MOVED:
-            return importlib.import_module(f"zactor.{name}")
-        if name not in _HOMES:
-            raise AttributeError(f"module 'zactor' has no attribute {name!r}")
-        value = globals()[name] = getattr(importlib.import_module(_HOMES[name]), name)
-        return value
-
+moved.lend_names(
+    __name__,
+    {
+        "nodes.balancer.policies.policy": "Policy",
+        "zactor.actor": "Actor Down LinkChanged Up Zone link on Need NodeConfig",
+        "zactor.clients.blocking": "AsyncClient Client ClientClosed",
+        "zactor.context": "Later",
+        "zactor.durability.session": "Session",
+        "zactor.errors": "ActorFailed ActorStopped AskCycle AskTimeout Cancelled ConnectionLost"
+        " Corrupt DiskFailed DiskFull Failure Forbidden NeverAnswered"
+        " OutcomeUnknown Overloaded Refused TooLarge Unhandled UserError",
+        "zactor.home.folders": "AlreadyRunning NotRunning",
+        "zactor.judges.workload": "Workload",
+        "zactor.launchers.launch": "launch",
+        "zactor.launchers.processes": "StartFailed",
+        "zactor.message": "Bulk Envelope Message Opaque Ref Refs field",
+        "zactor.replication.client": "SessionClient",
+        "zactor.replication.replicated": "Replicated",
+        "zactor.replication.statemachine": "Entry StateMachine",
+        "zactor.storage.disk": "Disk",
+        "zactor.supervision": "Supervision",
+        "zactor.table": "Table",
+        "zactor.topics": "Topic",
+        "zactor.topology.build": "Node Topology",
+        "zactor.units": "ByteSize Duration LocalAddress Nanoseconds UdpAddress",
+        "zactor.values.secret": "Secret",
+        "zactor.plugins.registry": "MachineName",
+        "zactor.storage.journal": "Journal",
+    },
+)
 
 __all__ = [
     "Actor",
@@ -114,11 +114,17 @@ __all__ = [
     "Envelope",
     "Failure",
     "Forbidden",
+    "Journal",
     "Later",
     "LinkChanged",
+    "LocalAddress",
+    "MachineName",
     "Message",
+    "Nanoseconds",
+    "Need",
     "NeverAnswered",
     "Node",
+    "NodeConfig",
     "NotRunning",
     "Opaque",
     "OutcomeUnknown",
@@ -138,6 +144,7 @@ __all__ = [
     "TooLarge",
     "Topic",
     "Topology",
+    "UdpAddress",
     "Unhandled",
     "Up",
     "UserError",

@@ -229,6 +229,9 @@ MOVED = {f"zactor.{name}": f"zactor.kernel.{name}" for name in _KERNEL.split()} 
 
 MOVED_NAMES: dict[str, dict[str, str]] = {
     "nodes.balancer.gate": {"nodes.balancer.actor": "SERVICES_MAX"},
+    "nodes.files.keeper": {
+        "nodes.files.metaserver.actions": "Note=RepairEvent Propose=ProposeChange Settings=RepairSettings"
+    },
     "nodes.files.metadata": {
         "nodes.files.metaserver.leadership": "FIRST_SURVEY_S SURVEY_TIMEOUT_S LIST_TIMEOUT_S DROP_TIMEOUT_S"
         " COPY_TIMEOUT_S WORK_EVERY_S Look"
@@ -254,7 +257,7 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
         " Lost FUNCTIONS operation_digest RECENT checksum_of freeze BYTES extension thaw",
         "zactor.recording.objects": "Unfrozen find_class",
     },
-    "zactor.debug.replay": {"zactor.debug.shown": "TEXT_LENGTH_MAX"},
+    "zactor.debug.replay": {"zactor.debug.outcome": "Outcome=ReplayOutcome", "zactor.debug.shown": "TEXT_LENGTH_MAX"},
     "zactor.debug.trace": {"zactor.recording.extract": "TIMER_FIELDS"},
     "zactor.durability.attributes": {"zactor.durability.opening": "rows_by_table"},
     "zactor.kernel": {"zactor.kernel.scheduler": "Kernel TURN_NS STRIDE RUN_TURNS LOUD_DEAD_LETTERS"},
@@ -290,11 +293,19 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
 
 
 def keep_former_names(name: str) -> None:
-    """Let a module answer for its rows in `MOVED_NAMES`. Each name is imported when it is first used."""
-    names = vars(sys.modules[MOVED.get(name, name)])
+    """Let a module answer for its rows in `MOVED_NAMES`."""
+    lend_names(MOVED.get(name, name), MOVED_NAMES[name])
+
+
+def lend_names(name: str, homes: dict[str, str]) -> None:
+    """Let the module `name` give the names of other modules, each imported when it is first used.
+
+    The public modules are made so: a program that imports one of them pays only for the names that it takes.
+    """
+    names = vars(sys.modules[name])
     places = {
         each.partition("=")[0]: (module, each.rpartition("=")[2])
-        for module, several in MOVED_NAMES[name].items()
+        for module, several in homes.items()
         for each in several.split()
     }
     earlier = names.get("__getattr__")
@@ -302,7 +313,9 @@ def keep_former_names(name: str) -> None:
     def find(attribute: str) -> Any:
         if attribute in places:
             module, today = places[attribute]
-            return getattr(importlib.import_module(module), today)
+            return names.setdefault(attribute, getattr(importlib.import_module(module), today))
+        if f"{name}.{attribute}" in MOVED:
+            return importlib.import_module(f"{name}.{attribute}")
         if earlier is None:
             raise AttributeError(f"module {names['__name__']!r} has no attribute {attribute!r}")
         return earlier(attribute)

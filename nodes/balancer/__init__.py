@@ -7,7 +7,11 @@ from zactor.actor import Actor
 from .actor import Broker
 from .demo_worker import DemoWorker
 from .load import LoadGenerator
+from .policies.policy import Policy
+from .workers import Request, Workers
 from .workload import BalancerWorkload
+
+__all__ = ["Policy", "Request", "Workers"]
 
 KINDS: dict[str, type[Actor]] = {
     "balancer.broker": Broker,
@@ -21,3 +25,7 @@ INVARIANTS = {
     "balancer.orders_begin_once": "nodes.balancer.invariants:OrdersBeginOnce",
     "balancer.requests_add_up": "nodes.balancer.invariants:RequestsAddUp",
 }
+
+# Names of 0.1.0.
+Load = LoadGenerator
+Worker = DemoWorker

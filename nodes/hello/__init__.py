@@ -5,5 +5,11 @@ from __future__ import annotations
 from zactor.actor import Actor
 
 from .actor import Greeter, GreetingCaller
+from .messages import Greet
+
+__all__ = ["Greet", "Greeter"]
 
 KINDS: dict[str, type[Actor]] = {"hello.greeter": Greeter, "hello.caller": GreetingCaller}
+
+# Names of 0.1.0.
+Caller = GreetingCaller

@@ -2,10 +2,31 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
+from zactor import moved
 from zactor.actor import Actor
 
 from .fenced import Fenced
 from .workload import KvWorkload
+
+if TYPE_CHECKING:
+    from nodes.kv.client import KvClient
+    from nodes.kv.connection import connect
+    from nodes.kv.locks import Election, Lock
+    from nodes.kv.operations import Condition, Delete, Get, Item, Put, Range
+
+moved.lend_names(
+    __name__,
+    {
+        "nodes.kv.client": "KvClient",
+        "nodes.kv.connection": "connect",
+        "nodes.kv.locks": "Election Lock",
+        "nodes.kv.operations": "Condition Delete Get Item Put Range",
+    },
+)
+
+__all__ = ["Condition", "Delete", "Election", "Get", "Item", "KvClient", "Lock", "Put", "Range", "connect"]
 
 KINDS: dict[str, type[Actor]] = {"kv.fenced": Fenced, "kv.workload": KvWorkload}
 MACHINES = {"kv.store": "nodes.kv.store:Store"}

@@ -9,6 +9,8 @@ from .lesson.actors import LessonAcceptor, LessonLearner, LessonProposer
 from .lesson.workload import LessonWorkload
 from .workload import PaxosOperator
 
+__all__ = ["PaxosPeer"]
+
 KINDS: dict[str, type[Actor]] = {
     "paxos.peer": PaxosPeer,
     "paxos.acceptor": AcceptorAlone,
@@ -28,3 +30,8 @@ INVARIANTS = {
     "paxos.lesson.one_value": "nodes.paxos.lesson.judging:OneValue",
 }
 JUDGES = {"paxos.lesson.answers": "nodes.paxos.lesson.judging:judge_answers"}
+
+# Names of 0.1.0.
+Learner = LearnerReplica
+Peer = PaxosPeer
+Restless = PaxosOperator

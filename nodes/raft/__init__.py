@@ -7,9 +7,15 @@ from zactor.actor import Actor
 from .actor import RaftPeer
 from .workload import RaftOperator
 
+__all__ = ["RaftPeer"]
+
 KINDS: dict[str, type[Actor]] = {"raft.peer": RaftPeer, "raft.restless": RaftOperator}
 INVARIANTS = {
     "raft.is_safe": "nodes.raft.invariants:RaftIsSafe",
     "raft.agree": "nodes.raft.invariants:agree",
 }
 COMMANDS = {"raft": "nodes.raft.cli:app"}
+
+# Names of 0.1.0.
+Peer = RaftPeer
+Restless = RaftOperator

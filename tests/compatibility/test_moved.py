@@ -1,17 +1,71 @@
-"""Programs that name a module by its old name get the module of today."""
+"""Programs and processes of earlier versions find modules, names and messages by the names that they know."""
 
 from __future__ import annotations
 
 import importlib
+import pkgutil
+import subprocess
+import sys
+from pathlib import Path
 
-import pytest
-
+import nodes
+import zactor
+from zactor.errors import Failure
+from zactor.message import Message
 from zactor.moved import MOVED
+from zactor.values.classes import class_named, without_imports
+
+HERE = Path(__file__).parent
 
 
-@pytest.mark.parametrize("name", MOVED)
-def test_an_old_name_is_the_same_module(name: str) -> None:
-    today = importlib.import_module(MOVED[name])
-    assert importlib.import_module(name) is today
-    assert today.__spec__ is not None
-    assert today.__spec__.name == MOVED[name]
+def test_an_old_name_is_the_same_module():
+    for name, today in MOVED.items():
+        module = importlib.import_module(today)
+        assert importlib.import_module(name) is module, name
+        assert module.__spec__.name == today
+
+
+def test_every_name_of_the_earlier_versions_can_be_imported():
+    missing = []
+    for line in (HERE / "names.txt").read_text().splitlines()[1:]:
+        name, *names = line.split()
+        module = importlib.import_module(name)
+        missing += [f"{name}.{each}" for each in names if each[0] != "-" and not hasattr(module, each)]
+
+    assert missing == []
+
+
+def test_no_wire_name_changes_and_each_new_one_is_noted(golden):
+    shipped = {
+        each.wire
+        for package in (zactor, nodes)
+        for found in pkgutil.walk_packages(package.__path__, f"{package.__name__}.")
+        if "-" not in found.name  # compiled files
+        for each in vars(importlib.import_module(found.name)).values()
+        if isinstance(each, type) and issubclass(each, Message | Failure) and each.__module__ == found.name
+    }
+
+    assert set((HERE / "wire_names.txt").read_text().split()) - shipped == set()
+    golden(HERE / "wire_names.txt", "".join(f"{name}\n" for name in sorted(shipped)))
+
+
+def test_a_stored_class_is_found_under_its_old_module_and_name(monkeypatch):
+    from zactor.replication import WatchAnswer
+
+    monkeypatch.delitem(sys.modules, "zactor.statemachine", raising=False)
+    with without_imports():
+        assert class_named("zactor.statemachine", "Told") is WatchAnswer
+
+
+def test_the_modules_that_units_manifests_and_other_hosts_start_stay_where_they_are():
+    started = "launchers/hand live/main live/prepared kubernetes/pod cli/main"
+    for name in started.split():
+        assert '\nif __name__ == "__main__":' in Path(zactor.__file__).parent.joinpath(f"{name}.py").read_text(), name
+
+
+def test_python_runs_a_module_by_its_old_name():
+    done = subprocess.run(
+        [sys.executable, "-P", "-m", "zactor.debug.compile"], env={"CC": "false"}, capture_output=True, text=True
+    )
+
+    assert done.stderr.startswith("the C code was not compiled")

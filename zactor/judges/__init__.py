@@ -1,1 +1,37 @@
 """Judges: they check whether a correct system could have shown its clients what they saw. See README.md."""
+
+from typing import TYPE_CHECKING
+
+from zactor import moved
+
+if TYPE_CHECKING:
+    from zactor.judges.history import Call, History, Operation
+    from zactor.judges.models import Counter, Model, Register
+    from zactor.judges.search import NEVER, CallFacts, SearchItem
+    from zactor.judges.verdict import Verdict
+    from zactor.judges.workload import Workload
+
+moved.lend_names(
+    __name__,
+    {
+        "zactor.judges.history": "Call History Operation",
+        "zactor.judges.verdict": "Verdict",
+        "zactor.judges.models": "Model Counter Register",
+        "zactor.judges.search": "NEVER CallFacts SearchItem",
+        "zactor.judges.workload": "Workload",
+    },
+)
+
+__all__ = [
+    "NEVER",
+    "Call",
+    "CallFacts",
+    "Counter",
+    "History",
+    "Model",
+    "Operation",
+    "Register",
+    "SearchItem",
+    "Verdict",
+    "Workload",
+]

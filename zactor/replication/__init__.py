@@ -1,1 +1,61 @@
-"""Replication: messages, sessions, a host and a client for any state machine. Raft and Paxos are in `nodes`."""
+"""Replication: messages, sessions, a member and a client for any state machine. Raft and Paxos are in `nodes`."""
+
+from typing import TYPE_CHECKING
+
+from zactor import moved
+
+if TYPE_CHECKING:
+    from zactor.replication.client import SessionClient
+    from zactor.replication.logfiles import LogFiles
+    from zactor.replication.member import Member, ServingMember
+    from zactor.replication.messages import (
+        EndSession,
+        Level,
+        NotLeader,
+        OpenSession,
+        Query,
+        Renew,
+        Submit,
+        Unavailable,
+        Watch,
+    )
+    from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
+    from zactor.replication.statemachine import Entry, Rewindable, StateMachine, Timed, WatchAnswer, Watched
+
+moved.lend_names(
+    __name__,
+    {
+        "zactor.replication.statemachine": "Entry Rewindable StateMachine Timed WatchAnswer Watched",
+        "zactor.replication.client": "SessionClient",
+        "zactor.replication.messages": "EndSession Level NotLeader OpenSession Query Renew Submit Unavailable Watch",
+        "zactor.replication.member": "Member ServingMember",
+        "zactor.replication.logfiles": "LogFiles",
+        "zactor.replication.resizing": "LetGo MayGo ResizeVerdict Welcome",
+    },
+)
+
+__all__ = [
+    "EndSession",
+    "Entry",
+    "LetGo",
+    "Level",
+    "LogFiles",
+    "MayGo",
+    "Member",
+    "NotLeader",
+    "OpenSession",
+    "Query",
+    "Renew",
+    "ResizeVerdict",
+    "Rewindable",
+    "ServingMember",
+    "SessionClient",
+    "StateMachine",
+    "Submit",
+    "Timed",
+    "Unavailable",
+    "Watch",
+    "WatchAnswer",
+    "Watched",
+    "Welcome",
+]

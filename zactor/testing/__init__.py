@@ -7,30 +7,33 @@ The kernel is loaded when the first test asks for one of them, so that other tes
 from __future__ import annotations
 
 import contextlib
-import importlib
 import os
 import shlex
 from collections.abc import Generator, Iterator
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import pytest
 
+from zactor import moved
 from zactor.testing.tally import NO_FAULT, PROPERTY, Tally
 
 if TYPE_CHECKING:
     from zactor.testing.probe import Answer, Probe
     from zactor.testing.s3 import S3Server
     from zactor.testing.stage import Simulated, Stage
-else:
-    _HOMES = {"Answer": "probe", "Probe": "probe", "S3Server": "s3", "Simulated": "stage", "Stage": "stage"}
+    from zactor.topology.read import load
 
-    def __getattr__(name: str) -> Any:
-        if name in _HOMES:
-            return getattr(importlib.import_module(f"zactor.testing.{_HOMES[name]}"), name)
-        raise AttributeError(f"module 'zactor.testing' has no attribute {name!r}")
+moved.lend_names(
+    __name__,
+    {
+        "zactor.testing.probe": "Answer Probe",
+        "zactor.testing.s3": "S3Server",
+        "zactor.testing.stage": "Simulated Stage",
+        "zactor.topology.read": "load",
+    },
+)
 
-
-__all__ = ["Answer", "Probe", "S3Server", "Simulated", "Stage"]
+__all__ = ["Answer", "Probe", "S3Server", "Simulated", "Stage", "load"]
 
 SEED = 1
 """The seed of a test in the simulated world, unless the command line names another."""
