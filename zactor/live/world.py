@@ -13,13 +13,13 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-import msgspec
-
 from zactor.clocks import hlc
 from zactor.kernel.peers import ProcessEntry
-from zactor.kernel.rights import Rights
 from zactor.kernel.scheduler import Kernel
 from zactor.live import stdout
+from zactor.live.book import PEER_TIMEOUT_NS as PEER_TIMEOUT_NS
+from zactor.live.book import Book as Book
+from zactor.live.book import BookEntry as BookEntry
 from zactor.live.book_server import Reception
 from zactor.live.calls import CallCancelled as CallCancelled
 from zactor.live.calls import LibraryCalls
@@ -31,59 +31,10 @@ from zactor.live.ports import Ports
 from zactor.live.rawclock import clocks, raw_ns
 from zactor.world import Call, InThread, Operation, PortOperation, Write
 
-PEER_TIMEOUT_NS = 5_000_000_000
-"""How long another process may be silent before it counts as lost, unless the topology sets another time."""
-
 LEAVE_S = 0.5
 
 ALARM_SLACK_S = 0.0002
 """Seconds added to an alarm, since a loop's timer may come a little early, and an alarm must not."""
-
-
-class BookEntry(msgspec.Struct, frozen=True):
-    """A process in the book. `endpoint` is None while it is not running."""
-
-    number: int
-    incarnation: int
-    endpoint: str | None = None
-    gone: str | None = None
-    pid: int | None = None
-    host: str = ""
-
-
-class Book(msgspec.Struct, frozen=True):
-    """The addresses of all processes, with their nodes. Each change has a higher version."""
-
-    version: int
-    run: str
-    nodes: dict[str, str]
-    processes: dict[str, BookEntry]
-    stopped: dict[str, str] = {}  # by node: the reason, also if its process has ended
-    key: str = ""
-    """A secret that only readers of this book know: each HELLO shows it."""
-    peer_timeout_ns: int = PEER_TIMEOUT_NS
-    curve: str = ""
-    """The secret key by which processes and clients encrypt their connections (CURVE); empty for none."""
-    away: dict[str, str] = {}
-    """The hosts that do not answer their launcher, and why. The entries of their processes may be outdated."""
-    programs: dict[str, Rights] = {}
-    """The programs with keys of their own, by their public keys. A program whose key was revoked has no rights."""
-    kinds: dict[str, tuple[str, str]] = {}
-    """For those programs: the kind of each node, and the state machine that it hosts, if it does."""
-    rights: Rights | None = None
-    """In the book for such a program: its own rights."""
-    server: str = ""
-    """In the book for such a program: the public key of the processes, since `curve` is the program's secret key."""
-    errors: dict[str, str] = {}
-    """The last error of each node that has had one, which outlives its process."""
-    dead_letters: dict[str, int] = {}
-    """The dead letters of processes that have ended, by reason."""
-    lost: dict[str, int] = {}
-    """The messages that those processes may have lost with others, by the other process."""
-    durable: tuple[str, ...] = ()
-    """The durable nodes, which clients ask in a session."""
-    links: dict[str, dict[str, tuple[str, ...]]] = {}
-    """The targets of the links that follow replicas, by node and role: see `zactor.topology.following`."""
 
 
 def own_generators() -> None:
@@ -165,7 +116,7 @@ class LiveWorld:
             curve,
             server,
         )
-        self._reception = Reception(self)
+        self._book_server = Reception(self)
         self.kernel.peers.crowded = self.sockets.crowded
         self.sockets.refused = self.kernel.peers.mend
         self._ports = Ports(self._port_done)
@@ -201,7 +152,7 @@ class LiveWorld:
         }
         self.kernel.peers.on_book(book.nodes, entries, book.links)
         self.sockets.admit(book.programs)
-        self._reception.use(book)
+        self._book_server.use(book)
 
     def use_faults(self, faults: tuple[ProcessFault, ...], because: str) -> None:
         """Set the faults, in place of the ones before."""
