@@ -12,6 +12,7 @@ import types
 from typing import Any, Generic, NamedTuple, TypeVar
 
 import msgspec
+import numpy
 import pydantic
 from typing_extensions import TypedDict
 
@@ -21,18 +22,19 @@ from zactor import Ref, Secret, Table
 T = TypeVar("T")
 
 IMPORTS = """
-import dataclasses, enum, functools, msgspec, pydantic
+import dataclasses, enum, functools, msgspec, numpy, pydantic
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Sequence
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
+from http import HTTPMethod, HTTPStatus
 from pathlib import Path, PurePath, PureWindowsPath
 from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeVar
 from uuid import UUID
 from zoneinfo import ZoneInfo
 from pydantic import BaseModel, Field, PrivateAttr, SecretBytes, SecretStr
 from zactor import Actor, Message, Ref, Secret, Table, Topic, field, on
-from tests.values.samples import Box, Colour, Connection, Email, Money, Options, Page, Point, Tip
+from tests.values.samples import Box, Celsius, Colour, Connection, Email, Money, Options, Page, Point, Tip
 """
 
 
@@ -72,6 +74,10 @@ class Email(str):
     pass
 
 
+class Celsius(float):
+    pass
+
+
 class Connection:
     def __init__(self) -> None:
         self.is_open = True
@@ -80,7 +86,7 @@ class Connection:
 class Row(NamedTuple):
     type: str
     example: str
-    travels: bool
+    travels: str
     is_kept: bool
 
 
@@ -88,8 +94,9 @@ def table() -> list[Row]:
     """The rows of the manual."""
     text = (DOCS / "values.md").read_text().partition("<!-- types -->")[2].partition("<!-- end -->")[0]
     rows = [re.split(r" \| ", line[2:-2]) for line in text.strip().splitlines()[2:]]
+    assert {c for _, _, c, _ in rows} == {"yes", "equal", "no"}
     said = {"yes": True, "no": False}
-    return [Row(a.split("`")[1].replace("\\|", "|"), b.strip("`"), said[c], said[d]) for a, b, c, d in rows]
+    return [Row(a.split("`")[1].replace("\\|", "|"), b.strip("`"), c, said[d]) for a, b, c, d in rows]
 
 
 def module(source: str, name: str = "generated") -> Any:
@@ -132,4 +139,6 @@ def picture(value: Any, *, has_secrets: bool = True) -> Any:
 def changeable(value: Any) -> dict[int, Any]:
     """The parts of a value that can be changed, by identity."""
     found = {key: each for _, part in parts_of(value) for key, each in changeable(part).items()}
+    if isinstance(value, numpy.ndarray):  # one that has arrived cannot change
+        return {id(value): value} if value.flags.writeable else {}
     return found | {id(value): value} if type(value).__hash__ is None and not isinstance(value, Ref) else found

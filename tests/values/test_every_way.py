@@ -26,7 +26,7 @@ from zactor.values.copying import copied
 SEEDS = int(os.environ.get("ZACTOR_TEST_VALUES", "40"))
 
 ROWS = table()
-LEAVES = [row for row in ROWS if row.travels and row.is_kept]
+LEAVES = [row for row in ROWS if row.travels == "yes" and row.is_kept]
 
 MORE = {
     "int": ["0", "True", "2**63", "2**64"],
@@ -237,7 +237,12 @@ def keep(made: Any) -> None:
 
 @pytest.mark.parametrize("row", ROWS, ids=[row.type for row in ROWS])
 def test_the_manual_says_whether_a_type_travels_and_is_kept(row: Row, tmp_path: Path) -> None:
-    if row.travels:
+    if row.travels == "equal":
+        made = of_row(row, ACTORS)
+        body = codec.encoded(codec.packed(made.Put(value=made.make()), made.Put))
+        came = codec.read(codec.decoder(made.Put), made.Put, body).value
+        assert (came, type(came).__name__) == (made.make(), row.type.partition("[")[0])
+    elif row.travels == "yes":
         made = of_row(row, ACTORS)
         travel(made, tmp_path, "p")
         travel(made, tmp_path, "q")

@@ -17,6 +17,7 @@ from zactor.errors import TooLarge, UserError
 from zactor.table import Row, Table, changed_rows, rows_of, settle, undo
 from zactor.values.comparing import same
 from zactor.values.copying import copied
+from zactor.values.shapes import is_array
 from zactor.values.stored import Unkeepable, ValueWriter, dumps, loads, refuse
 
 STATE_SIZE_MAX = 64 << 10
@@ -26,7 +27,7 @@ STATE_SIZE_MAX = 64 << 10
 def _differs(value: Any, given: Any) -> bool:
     """Return whether the actor has changed a setting. A copy of NaN, or of a class without `==`, is no change."""
     try:
-        if value == given:
+        if value == given and not is_array(value):
             return False
     except ValueError:  # arrays compare by item
         pass

@@ -12,9 +12,10 @@ from msgspec import Raw
 
 from zactor.errors import TooLarge
 from zactor.kernel.layouts import MARK, Layout, answer_layout, layout_of
-from zactor.message import MESSAGE_SIZE_MAX, Message, Opaque, bulk_fields
+from zactor.message import MESSAGE_SIZE_MAX, Message, Opaque
 from zactor.values.changes import Shapes, decode_shapes, enums_in, shapes_of
 from zactor.values.codec import PLAIN, check_readable, encoded, packed
+from zactor.values.shapes import byte_fields
 
 CLASS = "c"  # the name of the class, and its version
 ATTRIBUTES = "a"
@@ -33,6 +34,7 @@ HEARD = "h"  # with a sender: its epoch, and the number of its last message
 PUBLISHED = "p"  # with a publisher: the last message that was taken of it
 SESSION = "s"  # with its id: the lowest number that may come again, and the order of use
 ANSWER = "q"  # with number and session
+IDEMPOTENT = "i"  # with an idempotency key: when it expires, the hashes of message and request, the answer
 FORGOTTEN = "f"  # the highest id of a session that was dropped
 ASIDE = "x"  # with its number: a message that was set aside
 STRIKES = "k"  # messages during which the process has died: source, number, how often
@@ -93,7 +95,7 @@ class Entries:
 
     def message(self, message: Message[Any]) -> Kept:
         """Encode a message. Raises TypeError and `TooLarge`."""
-        if not isinstance(message, Message) or message.__class__ is Opaque or bulk_fields(message.__class__):
+        if not isinstance(message, Message) or message.__class__ is Opaque or byte_fields(message.__class__):
             mend = "let a plain actor beside it send the others"
             raise TypeError(f"a durable actor sends messages without Bulk, not a {type(message).__name__}: {mend}")
         kind = message.__class__

@@ -18,11 +18,11 @@ from zactor.durability.messages import Due, GetCopy, GiveBack, ListAside, PutCop
 from zactor.durability.shell import HELD, DurableShell
 from zactor.durability.store import SNAPSHOT_BYTES, SNAPSHOT_BYTES_MIN
 from zactor.kernel.cell import Cell
-from zactor.message import Message, Opaque, Ref, bulk_fields, decoder
+from zactor.message import Message, Opaque, Ref, decoder
 from zactor.table import Table
 from zactor.topics import Topic
 from zactor.units import TimeSpan, to_ns
-from zactor.values.shapes import arms_of
+from zactor.values.shapes import arms_of, byte_fields
 
 BESIDE = "do that in a plain actor beside it, which tells it the result"
 
@@ -212,9 +212,9 @@ def _check_message(kind: type, message: Any) -> None:
     if message is Opaque:
         raise TypeError(f"{kind.__name__} has Opaque messages, but a durable actor passes nothing on unread; {BESIDE}")
     for each in (message, *arms_of(getattr(message, "answer", None))):
-        if isinstance(each, type) and bulk_fields(each):
+        if isinstance(each, type) and byte_fields(each):
             mend = "let a plain actor beside it store the bytes, and tell it where they are"
-            field = f"{each.__name__}.{bulk_fields(each)[0]}"
+            field = f"{each.__name__}.{byte_fields(each)[0]}"
             raise TypeError(f"{field} is Bulk, which the durable actor {kind.__name__} cannot keep; {mend}")
 
 

@@ -12,7 +12,17 @@ from collections.abc import Collection, Mapping
 from typing import Any
 
 from zactor.values.classes import attributes_in, field_names, fields_in, generic_of
-from zactor.values.shapes import arms_of, class_of, is_model, is_typed_dict, item_types, pair_types, resolved, types_of
+from zactor.values.shapes import (
+    arms_of,
+    class_of,
+    is_array_type,
+    is_model,
+    is_typed_dict,
+    item_types,
+    pair_types,
+    resolved,
+    types_of,
+)
 from zactor.values.times import zone_of
 
 COLLECTIONS = (list, tuple, set, frozenset)
@@ -39,6 +49,8 @@ def same(one: Any, other: Any) -> bool:
     if isinstance(one, set | frozenset):
         theirs = {each: each for each in other}
         return one == other and all(same(each, theirs[each]) for each in one)
+    if is_array_type(kind) and not one.dtype.hasobject:
+        return bool((one.dtype, one.shape, one.tobytes()) == (other.dtype, other.shape, other.tobytes()))
     with contextlib.suppress(Exception):  # arrays compare by item, and raise if their shapes differ
         equal = one == other
         return bool(equal.all() and one.shape == other.shape if hasattr(equal, "all") else equal)

@@ -17,78 +17,95 @@ import typing
 import uuid
 from collections import Counter, OrderedDict, defaultdict, deque
 from pathlib import Path, PurePath
-from typing import Any
+from typing import Any, TypeAlias
 
 import msgspec
 
 from zactor.units import Nanoseconds
-from zactor.values import classes
+from zactor.values import arrays, classes
 from zactor.values.classes import attributes_in, field_names, fields_in, is_shipped, with_attributes, with_subclasses
 from zactor.values.comparing import is_handle
 from zactor.values.plain import PLAIN, TOO_DEEP, Pack, Unkeepable, refusal
 from zactor.values.secret import Secret, is_secret
-from zactor.values.shapes import Ref, arms_of, class_of, is_model, is_row, resolved, types_in, types_of
+from zactor.values.shapes import (
+    Ref,
+    arms_of,
+    class_of,
+    is_model,
+    is_optional_array,
+    is_row,
+    resolved,
+    types_in,
+    types_of,
+)
 
 _VALUES = (datetime.date, datetime.time, datetime.timedelta, decimal.Decimal, uuid.UUID, Secret, Ref, msgspec.Raw)
 _FIXED = PLAIN | {*_VALUES, datetime.datetime, type(Path()), Nanoseconds, msgspec.UnsetType, msgspec.msgpack.Ext}
 """Types whose values cannot change, and have no parts that can."""
+
+_Mode: TypeAlias = int
+_SENT, _SHARING, _SETTING = range(3)
+"""A value is a part of a message; such a part that may hold a handle, as a model may; or a part of a setting."""
 
 
 def copied(value: Any, *, shares_handles: bool = False) -> Any:
     """Return a copy of a value, or the value itself if nothing in it can change.
 
     Raises `Unkeepable` for an object that is equal only to itself, such as a connection, unless `shares_handles`.
+    That is for settings, whose arrays also stay writeable.
     """
     try:
-        return _copied(value, shares_handles)
+        return _copied(value, _SETTING if shares_handles else _SENT)
     except RecursionError:
         if shares_handles:
             return copy.deepcopy(value)
         raise Unkeepable(TOO_DEEP) from None
 
 
-def _copied(value: Any, shares_handles: bool) -> Any:
+def _copied(value: Any, mode: _Mode) -> Any:
     kind = value.__class__
     if kind in _FIXED:
         return value
     if kind in (list, set, tuple, frozenset):
         if _FIXED.issuperset(map(type, value)):
             return kind(value)
-        items = [_copied(item, shares_handles) for item in value]
+        items = [_copied(item, mode) for item in value]
         return value if kind.__hash__ and all(map(operator.is_, items, value)) else kind(items)
     if kind in (dict, OrderedDict, Counter, defaultdict):
         if _FIXED.issuperset(map(type, value)) and _FIXED.issuperset(map(type, value.values())):
             return value.copy()
-        pairs = {_copied(key, shares_handles): _copied(item, shares_handles) for key, item in value.items()}
+        pairs = {_copied(key, mode): _copied(item, mode) for key, item in value.items()}
         return pairs if kind is dict else kind(value.default_factory, pairs) if kind is defaultdict else kind(pairs)
     if kind is bytearray:
         return value.copy()
     if kind is deque:
-        return deque([_copied(item, shares_handles) for item in value], value.maxlen)
+        return deque([_copied(item, mode) for item in value], value.maxlen)
     if isinstance(value, enum.Enum):
         return value
     if field_names(kind) is not None:
-        return _object(value, shares_handles)
+        return _object(value, mode)
+    if mode != _SETTING and arrays.is_array(value):
+        return arrays.read_only(value)
     if not is_handle(value):
-        return _by_python(value, shares_handles)
-    if shares_handles or callable(value) or not hasattr(value, "__dict__"):
+        return _by_python(value, mode)
+    if mode != _SENT or callable(value) or not hasattr(value, "__dict__"):
         return value
     raise Unkeepable(refusal(value, "sent"))
 
 
-def _by_python(value: Any, shares_handles: bool) -> Any:
+def _by_python(value: Any, mode: _Mode) -> Any:
     """Copy a value of any other class that has `==`."""
     if classes.can_be_derived(value):  # `deepcopy` would run its constructor again
-        value_ = classes.derived(value.__class__, _copied(classes.base_value(value), shares_handles))
-        return with_attributes(value_, _copied(attributes_in(value), True))
+        value_ = classes.derived(value.__class__, _copied(classes.base_value(value), mode))
+        return with_attributes(value_, _copied(attributes_in(value), max(mode, _SHARING)))
     with contextlib.suppress(TypeError, copy.Error):
         return value if callable(value) else copy.deepcopy(value)
-    if shares_handles:
+    if mode != _SENT:
         return value
     raise Unkeepable(refusal(value, "sent"))
 
 
-def _object(value: Any, shares_handles: bool) -> Any:
+def _object(value: Any, mode: _Mode) -> Any:
     kind, attributes = value.__class__, attributes_in(value)
     try:
         fields = fields_in(value)
@@ -98,7 +115,7 @@ def _object(value: Any, shares_handles: bool) -> Any:
     for name, item in fields.items():
         if item.__class__ not in _FIXED:
             try:
-                if (own := _copied(item, shares_handles or is_model(kind))) is not item:
+                if (own := _copied(item, max(mode, _SHARING) if is_model(kind) else mode)) is not item:
                     changes[name] = own
             except Unkeepable as problem:
                 raise Unkeepable(f"{kind.__name__}.{name}: {problem}") from None
@@ -108,7 +125,7 @@ def _object(value: Any, shares_handles: bool) -> Any:
         result = with_attributes(value.__copy__(), changes)  # type: ignore[attr-defined]
     else:
         result = classes.made(kind, fields | changes, getattr(value, "__pydantic_fields_set__", None))
-    return with_attributes(result, _copied(attributes, True)) if attributes else result
+    return with_attributes(result, _copied(attributes, max(mode, _SHARING))) if attributes else result
 
 
 @functools.lru_cache(maxsize=4096)
@@ -153,6 +170,8 @@ def copier(annotation: Any) -> Pack | None:
     """Return a function that copies values of a type, or None if they cannot change."""
     if not may_change(annotation):
         return None
+    if is_optional_array(annotation):
+        return lambda value: None if value is None else arrays.read_only(value)
     kind = resolved(annotation)
     if (
         class_of(kind) in (list, set, dict)

@@ -22,9 +22,10 @@ import msgspec
 from msgspec.msgpack import Ext
 
 from zactor.units import Duration, Nanoseconds
-from zactor.values import models, stored
+from zactor.values import arrays, models, stored
 from zactor.values.classes import attributes_in, field_names, is_shipped, may_change_when_made, without_imports
 from zactor.values.comparing import COLLECTIONS, fits, same
+from zactor.values.origins import module_for_receiver
 from zactor.values.plain import (
     PLAIN,
     TOO_DEEP,
@@ -35,9 +36,10 @@ from zactor.values.plain import (
     encoded,
     exactly,
     is_scalar_of_library,
+    plain_of,
     refusal,
 )
-from zactor.values.reading import DECLARED, LOOSE, OBJECTS, concrete, reader_of
+from zactor.values.reading import DECLARED, LOOSE, OBJECTS, ValueReader, concrete, reader_of
 from zactor.values.secret import Secret
 from zactor.values.shapes import (
     Ref,
@@ -45,6 +47,7 @@ from zactor.values.shapes import (
     class_of,
     hints_of,
     is_model,
+    is_optional_array,
     is_row,
     is_struct,
     is_typed_dict,
@@ -145,24 +148,23 @@ class _Packers:
             return self._collection(kind)
         if is_model(own):
             return functools.partial(self._model, kind)
+        if arrays.is_array_type(own):
+            return lambda value: None if value is None else arrays.as_map(value)
         if own in (datetime.datetime, datetime.date, datetime.time) or (own is kind and _is_path(own)):
             return functools.partial(self._text, kind)
         return functools.partial(self._other, kind)
 
     # --- values that the plain form would change
     def _exact(self, kind: Any, value: Any) -> Any:
-        writer = stored.ValueWriter(_number, self._reader.find)
-        content = writer.dumps(value)
+        content = _SentWriter(self._reader).dumps(value)
         if not fits(kind, value):
             raise Unkeepable(f"a {type(value).__name__} has a part that is not of its declared type")
-        declared = {getattr(class_of(each), "__module__", "") for each in types_in(self._kind)}
-        for each in writer.classes:
-            if each.__module__ == "__main__" and "__main__" not in declared:
-                raise Unkeepable(f"only this program knows {each.__name__}: define it in a module that others import")
         return Ext(DECLARED, content)
 
     def _loose(self, value: Any) -> Any:
-        if value.__class__ in (Ext, msgspec.Raw, msgspec.UnsetType) or is_scalar_of_library(value):
+        if value.__class__ in (Ext, msgspec.Raw, msgspec.UnsetType) or (
+            is_scalar_of_library(value) and not arrays.is_array(value)
+        ):
             return value
         return Ext(LOOSE, stored.ValueWriter(_number, self._reader.find).dumps(value))
 
@@ -201,6 +203,8 @@ class _Packers:
         if Any in by_class:
             return by_class[Any]
         by_class |= {each: pack for own, pack in arms if concrete(own) not in (None, dict) for each in COLLECTIONS}
+        if is_optional_array(kind):
+            return next(pack for own, pack in arms if own is not type(None))
         classes = [(own, pack) for own, pack in by_class.items() if isinstance(own, type)]
 
         def pack_one(value: Any) -> Any:
@@ -281,6 +285,17 @@ class _Packers:
         return False
 
 
+class _SentWriter(stored.ValueWriter):
+    """Writes a value whose classes the receiver has to find."""
+
+    def __init__(self, reader: ValueReader) -> None:
+        super().__init__(_number, reader.find)
+        self._declared = reader.declared
+
+    def _name(self, kind: type) -> tuple[str, str]:
+        return module_for_receiver(kind, self._declared), super()._name(kind)[1]
+
+
 def _with_fields(fields: list[tuple[str, Pack]], value: Any) -> Any:
     changes = _changes(value.__class__, fields, functools.partial(getattr, value)) if fields else None
     if changes and isinstance(value, tuple):
@@ -317,7 +332,7 @@ def _is_path(kind: Any) -> bool:
 def _number(value: Any) -> Any:
     if not is_scalar_of_library(value):
         raise Unkeepable(refusal(value, "sent"))
-    return value.item()
+    return plain_of(value)
 
 
 def _same(value: Any) -> Any:

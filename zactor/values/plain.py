@@ -89,12 +89,12 @@ def plain_of(value: Any) -> Any:
         return marked(value)
     if is_model(type(value)):
         return dump_of(value)
-    if isinstance(value, int):  # a subclass; others of libraries, such as numpy's, give the number that they are
-        return int(value)
-    if isinstance(value, float):
-        return float(value)
-    if is_scalar_of_library(value):
-        return value.item()
+    if isinstance(value, int | float) or is_scalar_of_library(value):
+        number = int(value) if isinstance(value, int) else float(value) if isinstance(value, float) else value.item()
+        is_time = getattr(getattr(value, "dtype", None), "kind", "") in ("M", "m")  # with nanoseconds it gives an int
+        is_plain = number.__class__ is not value.__class__ and (not is_time or isinstance(number, EXACT))
+        if is_plain and (value == number or number != number):
+            return number
     raise Unkeepable(refusal(value, "sent"))
 
 

@@ -19,7 +19,7 @@ from typing import Any
 import msgspec
 from msgspec import Raw, ValidationError
 
-from zactor.values import classes, models, stored
+from zactor.values import arrays, classes, models, stored
 from zactor.values.classes import base_of, class_named, field_names, is_shipped, with_subclasses, without_imports
 from zactor.values.comparing import fits
 from zactor.values.plain import Decode, decode_any, extension, simple_of
@@ -64,6 +64,8 @@ def value_of(kind: Any, plain: Any, inner: Callable[[Any, Any], Any] | None = No
         return plain
     if is_model(own):
         return _as_model(own, plain) if is_model(plain.__class__) else models.from_dump(own, plain)
+    if arrays.is_array_type(own):
+        return arrays.from_plain(kind, plain)
     if is_secret(own) and hasattr(own, "get_secret_value"):
         return models.adapter_of(kind).validate_python(plain)
     if own is collections.deque or own is collections.defaultdict or _is_derived(own):
@@ -141,18 +143,18 @@ class ValueReader:
 
     def find(self, module: str, name: str) -> type | None:
         """Return a class by its name. Those that the type declares come first: a file is imported in several ways."""
-        named = [each for each in self._declared if each.__qualname__ == name and _may_be(each.__module__, module)]
+        named = [each for each in self.declared if each.__qualname__ == name and _may_be(each.__module__, module)]
         if not named and "<locals>" not in name:
             with without_imports():
                 known = class_named(module, name)
-            if known is not None and not self._declared.keys().isdisjoint(known.__mro__):
+            if known is not None and not self.declared.keys().isdisjoint(known.__mro__):
                 return known
-            below = (each for own in self._declared for each in reversed(with_subclasses(own)))
+            below = (each for own in self.declared for each in reversed(with_subclasses(own)))
             named = [each for each in below if each.__qualname__ == name and _may_be(each.__module__, module)]
         return min(named, key=lambda each: each.__module__ != module) if named else class_named(module, name)
 
     @functools.cached_property
-    def _declared(self) -> dict[type, None]:
+    def declared(self) -> dict[type, None]:
         """The classes of people that the type names, in their order."""
         found = [own for own in map(class_of, types_in(self._kind)) if isinstance(own, type)]
         found += [classes.generic_of(own) for own in found]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import sys
 import types
 import typing
 from collections.abc import Iterator
@@ -69,6 +70,8 @@ def resolved(annotation: Any, kept: tuple[Any, ...] = ()) -> Any:
             annotation = annotation.__bound__ or Any
         elif type(alias := origin or annotation).__name__ == "TypeAliasType":
             annotation = _filled(alias.__value__, dict(zip(alias.__type_params__, typing.get_args(annotation))))  # noqa: B905
+        elif origin is not None and is_array_type(origin):  # its arguments are no types of parts
+            annotation = origin
         else:
             return type(None) if annotation is None else Any if annotation is object else annotation
     return annotation
@@ -113,6 +116,16 @@ def is_model(kind: Any) -> bool:
 def is_struct(kind: Any) -> bool:
     """Return whether a type is a class with typed fields: a struct, as messages are, or a dataclass."""
     return isinstance(kind, type) and (issubclass(kind, msgspec.Struct) or dataclasses.is_dataclass(kind))
+
+
+def is_array_type(kind: Any) -> bool:
+    """Return whether a type is `numpy.ndarray`, also with arguments as in `NDArray[float32]`. It imports nothing."""
+    return class_of(kind) is getattr(sys.modules.get("numpy"), "ndarray", ...) is not ...
+
+
+def is_array(value: Any) -> bool:
+    """Return whether a value is an array of numpy, or of a subclass."""
+    return isinstance(value, getattr(sys.modules.get("numpy"), "ndarray", ()))
 
 
 def is_row(kind: Any) -> bool:
@@ -201,6 +214,28 @@ def names_of(kind: Any) -> list[tuple[str, str]]:
 
 @functools.cache
 def bulk_fields(kind: type) -> tuple[str, ...]:
+    """Return the fields of a message or struct whose bytes travel beside it: those that are `Bulk`, or its arrays."""
+    return byte_fields(kind) or array_fields(kind)
+
+
+@functools.cache
+def byte_fields(kind: type) -> tuple[str, ...]:
     """Return the fields of a message or struct that are `Bulk`."""
     hints = hints_of(kind) if issubclass(kind, msgspec.Struct) else {}
     return tuple(name for name, hint in hints.items() if hint == Bulk)
+
+
+@functools.cache
+def array_fields(kind: Any) -> tuple[str, ...]:
+    """Return the fields of a message or struct whose arrays travel as bulk. All other arrays are in the body."""
+    if not issubclass(kind, msgspec.Struct) or byte_fields(kind):
+        return ()
+    if hasattr(kind, "__post_init__") or kind.__struct_config__.dict:  # its check has to see them
+        return ()
+    return tuple(name for name in kind.__struct_fields__ if is_optional_array(hints_of(kind).get(name)))
+
+
+def is_optional_array(annotation: Any) -> bool:
+    """Return whether a type is that of an array, with or without `| None`."""
+    arms = [arm for arm in map(resolved, arms_of(resolved(annotation))) if arm is not type(None)]
+    return len(arms) == 1 and is_array_type(arms[0])

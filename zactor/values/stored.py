@@ -24,7 +24,7 @@ from typing import Any, NamedTuple, TypeAlias
 import msgspec
 from msgspec.msgpack import Ext
 
-from zactor.values import classes, models
+from zactor.values import arrays, classes, models
 from zactor.values.classes import attributes_in, base_of, class_named, field_names, fields_in
 from zactor.values.comparing import same
 from zactor.values.plain import PLAIN, TOO_DEEP, decode_any, encoded, exactly, is_scalar_of_library, plain_of, refusal
@@ -40,7 +40,7 @@ TAG = 6
 _SEQUENCES: dict[str, Any] = {kind.__name__: kind for kind in (list, tuple, set, frozenset)}
 _MAPPINGS: dict[str, Any] = {kind.__name__: kind for kind in (dict, Counter, OrderedDict)}
 _FACTORIES: dict[str, Any] = _SEQUENCES | _MAPPINGS | {kind.__name__: kind for kind in (int, float, str, bool, deque)}
-_OTHERS = ("deque", "defaultdict", "bytearray", "ref", "class", "other", "object", "time", "dump", "unset")
+_OTHERS = ("deque", "defaultdict", "bytearray", "ref", "class", "other", "object", "time", "dump", "unset", "array")
 _TAGS = {name: Ext(TAG, name.encode()) for name in (*_SEQUENCES, *_MAPPINGS, *_OTHERS)}
 _KEYS = frozenset((str, int, bytes))
 EXACT_CLASSES = frozenset((datetime.date, datetime.timedelta, decimal.Decimal, uuid.UUID, type(Path()), Secret))
@@ -137,7 +137,7 @@ class ValueWriter:
             return exactly(value)
         if kind is datetime.datetime or kind is datetime.time:
             return _time(value)
-        if kind in self.classes and (names := _simple_fields(kind)) is not None:  # the usual object, a short way
+        if not self._is_sent and kind in self.classes and (names := _simple_fields(kind)) is not None:  # the fast path
             fields = value.__dict__
             if tuple(fields) == names:
                 return _TAGS["class"], kind.__module__, kind.__qualname__, self._fields(kind, fields)
@@ -155,6 +155,8 @@ class ValueWriter:
             return self._model(value) if is_model(kind) else self._with_fields(value)
         if is_secret(value) and hasattr(value, "_secret_value"):
             return _TAGS["object"], *self._name(kind), self._packed(self._secret(value.get_secret_value())), {}
+        if arrays.is_array(value):
+            return _TAGS["array"], arrays.as_map(value), value.flags.writeable and not self._is_sent
         if classes.can_be_derived(value):
             more = self._packed_more(self._attributes(value))
             return _TAGS["object"], *self._name(kind), self._packed(classes.base_value(value)), more
@@ -359,6 +361,7 @@ _SIMPLE: dict[str, Callable[..., Any]] = {
     "ref": lambda name, drop: Ref(name, drop=drop),
     "bytearray": lambda content: bytearray(memoryview(content)),
     "time": time_of,
+    "array": arrays.from_stored,
     "unset": lambda _: msgspec.UNSET,
 }
 

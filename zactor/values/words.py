@@ -24,7 +24,7 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.units import Duration, Nanoseconds, parse_duration, parse_size
-from zactor.values import models, stored
+from zactor.values import arrays, models, stored
 from zactor.values.classes import class_named, field_names
 from zactor.values.codec import plain_of, value_of
 from zactor.values.comparing import fits, same
@@ -87,6 +87,8 @@ def _from_outside(kind: Any, plain: Any) -> Any:
     """Return a value of a type that msgspec does not know. This is where the validators of a model run."""
     if is_model(kind) and not isinstance(plain, kind):
         return models.validated(kind, plain)
+    if arrays.is_array_type(kind) and isinstance(plain, dict):  # that form is for messages
+        raise ValueError("expected an array as nested lists")
     try:
         return value_of(kind, plain, _from_outside)
     except ValueError:
@@ -125,7 +127,12 @@ def _has_objects(value: Any) -> bool:
     if isinstance(value, Mapping | list | tuple | set | frozenset):
         return any(map(_has_objects, value.values() if isinstance(value, Mapping) else value))
     is_zoned = isinstance(value, datetime.datetime | datetime.time) and not has_text(value)
-    return is_zoned or field_names(value.__class__) is not None or hasattr(value, "get_secret_value")
+    return (
+        is_zoned
+        or arrays.is_array(value)
+        or field_names(value.__class__) is not None
+        or hasattr(value, "get_secret_value")
+    )
 
 
 def _of_a_program(digits: Any, annotation: Any) -> Any:
@@ -343,6 +350,8 @@ def type_name(annotation: Any) -> str:
     if origin is typing.Literal:
         return " | ".join(written(value, None) for value in arguments)
     name = getattr(origin or annotation, "__name__", str(annotation))
+    if arrays.is_array_type(annotation):
+        return name
     return f"{name}[{', '.join(type_name(part) for part in arguments)}]" if arguments else name
 
 
@@ -380,6 +389,8 @@ def plain(value: Any, *, by_name: bool = True) -> Any:
         return [plain(item, by_name=by_name) for item in value]
     if isinstance(value, Ref):
         return value.name
+    if arrays.is_array(value):
+        return plain(arrays.as_lists(value))
     if not is_struct(type(value)):
         return value
     fields = {
@@ -425,6 +436,8 @@ def plain_or(text: Callable[[Any], str]) -> Callable[[Any], Any]:
     """Return a hook for encoders, which converts a value that JSON does not know to a plain one, or else to text."""
 
     def hook(value: Any) -> Any:
+        if arrays.is_array(value):
+            return plain(value)
         try:
             return hidden(plain_of(value))
         except TypeError:

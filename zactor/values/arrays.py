@@ -1,0 +1,165 @@
+"""Arrays of numpy as a dtype, a shape and bytes. numpy is optional: it is imported only when an array is read.
+
+In a message an array is a map with `dtype`, `shape` and `data`. Where its bytes travel beside the body, the map has
+`piece` in place of `data`, and the decoder makes a placeholder that `bulk.unsplit` replaces.
+"""
+
+from __future__ import annotations
+
+import functools
+import math
+import typing
+from typing import Any
+
+from zactor.values.plain import Unkeepable
+from zactor.values.shapes import is_array as is_array
+from zactor.values.shapes import is_array_type as is_array_type
+
+_NUMBERS = {"b": "b", "i": "biu", "u": "biu", "f": "biuf", "c": "biufc"}
+"""The kinds of dtypes that input from outside may have, by the declared kind."""
+
+
+def header_of(array: Any) -> dict[str, Any]:
+    """Return dtype and shape of an array. Raises `Unkeepable` for a value that these and bytes do not bring back."""
+    if not is_array_type(array.__class__):
+        more = ", and send its mask beside it" if hasattr(array, "mask") else ""
+        raise Unkeepable(f"a {type(array).__name__} is no plain numpy.ndarray: write numpy.asarray(...){more}")
+    if array.dtype.hasobject:
+        raise Unkeepable("an array of objects has no bytes to send or keep: use .astype(...) or .tolist()")
+    if array.dtype.metadata is not None or (dtype := _description(array.dtype)) is None:
+        raise Unkeepable(f"the dtype {array.dtype} would not come back: use .astype(...) or .view(...)")
+    return {"dtype": dtype, "shape": array.shape}
+
+
+def as_map(array: Any) -> dict[str, Any]:
+    """Return an array as the map that has its bytes. Raises `Unkeepable`."""
+    return header_of(array) | {"data": array.tobytes()}
+
+
+def bytes_of(array: Any) -> bytes:
+    """Return the bytes of an array in C order. Those of an array that has arrived in a message are not copied."""
+    base = array.base
+    is_whole = base.__class__ is bytes and len(base) == array.nbytes and array.flags.c_contiguous
+    content: bytes = base if is_whole else array.tobytes()
+    return content
+
+
+def read_only(array: Any) -> Any:
+    """Return a copy of an array that nobody can change. Raises `Unkeepable`."""
+    header_of(array)
+    return array.__class__(array.shape, array.dtype, bytes_of(array))
+
+
+def array_of(header: Any, content: Any) -> Any:
+    """Return the read-only array with that header and these bytes. Raises ValueError if they do not fit."""
+    import numpy as np
+
+    try:
+        dtype, shape = _dtype(header["dtype"]), tuple(header["shape"])
+    except (LookupError, TypeError, ValueError, SyntaxError) as problem:
+        raise ValueError(f"an array has a dtype and a shape as numpy knows them: {problem}") from None
+    if dtype.hasobject or dtype.shape:
+        raise ValueError(f"an array cannot have the dtype {dtype}")
+    if not isinstance(content, bytes) or len(shape) > 64 or not all(n.__class__ is int and n >= 0 for n in shape):
+        raise ValueError("an array has bytes, and a shape of whole numbers from 0 on")
+    if (size := math.prod(shape) * dtype.itemsize) != len(content):
+        raise ValueError(f"an array of {dtype} with the shape {shape} has {size} bytes, and {len(content)} came")
+    return np.ndarray(shape, dtype, content)
+
+
+def from_plain(annotation: Any, plain: Any) -> Any:
+    """Return the array, or its placeholder, for a map; or the array for nested lists. Raises ValueError."""
+    if not isinstance(plain, dict):
+        return _from_lists(annotation, plain)
+    if "piece" not in plain:
+        return array_of(plain, plain.get("data"))
+    placeholder = _placeholder_class()(0)
+    placeholder.header = plain
+    return placeholder
+
+
+def from_stored(plain: dict[str, Any], is_writeable: bool) -> Any:
+    """Return the array for the map in a stored value. Raises ValueError."""
+    array = array_of(plain, plain["data"])
+    return array.copy() if is_writeable else array
+
+
+def filled(value: Any, pieces: tuple[bytes, ...]) -> Any:
+    """Return the array for a placeholder, and any other value itself. Raises ValueError."""
+    if not is_array(value) or value.__class__ is not _placeholder_class():
+        return value
+    place = value.header["piece"]
+    if place.__class__ is not int or not 0 <= place < len(pieces):
+        raise ValueError("the bytes of an array did not come")
+    return array_of(value.header, pieces[place])
+
+
+def as_lists(array: Any) -> Any:
+    """Return an array as nested lists, for JSON. Times are texts."""
+    return (array.astype(str) if array.dtype.kind in "Mm" else array).tolist()
+
+
+def _from_lists(annotation: Any, plain: Any) -> Any:
+    """Return the array for input from outside. It has the declared dtype, if that holds its numbers."""
+    import numpy as np
+
+    if not isinstance(plain, list):
+        raise ValueError("expected an array as nested lists")
+    declared = [each for part in typing.get_args(annotation)[1:] for each in typing.get_args(part)]
+    try:
+        dtype = np.dtype(declared[0]) if declared and declared[0] in np.sctypeDict.values() else None
+        array = np.array(plain, dtype=object)
+        if not _SCALARS.issuperset(kinds := set(map(type, array.flat))) or (str in kinds and len(kinds) > 1):
+            raise ValueError("its lists have equal lengths, and only numbers or only texts")
+        if str in kinds and array.size * max(map(len, array.flat)) > _TEXT_LENGTH_MAX:
+            raise ValueError("its texts are too long")
+        array = np.array(plain)
+        if dtype is not None and array.size and array.dtype.kind not in _NUMBERS.get(dtype.kind, "U"):
+            raise ValueError(f"its items are no {dtype}")
+        if dtype is not None:
+            with np.errstate(over="raise"):
+                array, given = array.astype(dtype), array
+            if dtype.kind in "iu" and not np.array_equal(array, given):
+                raise ValueError(f"a number is beyond {dtype}")
+        return read_only(array)
+    except (ValueError, TypeError, ArithmeticError) as problem:
+        raise ValueError(f"this is no array: {problem}") from None
+
+
+_SCALARS = frozenset((bool, int, float, str))
+
+_TEXT_LENGTH_MAX = 2 << 20
+"""Characters of an array of texts from outside. numpy pads each text to the longest, with 4 bytes a character."""
+
+
+@functools.cache
+def _placeholder_class() -> Any:
+    import numpy as np
+
+    return type("ArrayPlaceholder", (np.ndarray,), {})
+
+
+@functools.lru_cache(maxsize=256)
+def _description(dtype: Any) -> Any:
+    """Return a dtype as the format of `.npy` files describes it, or None if that is another dtype."""
+    try:
+        description = dtype.str if dtype.names is None else dtype.descr
+        return description if _dtype(description) == dtype else None
+    except (TypeError, ValueError):
+        return None
+
+
+def _dtype(description: Any) -> Any:
+    from numpy.lib.format import descr_to_dtype
+
+    return descr_to_dtype(_with_tuples(description))
+
+
+def _with_tuples(description: Any) -> Any:
+    """Return the description of a dtype with the tuples that msgpack has made lists."""
+    if isinstance(description, str):
+        return description
+    return [
+        (name if isinstance(name, str) else tuple(name), _with_tuples(inner), *map(tuple, shape))
+        for name, inner, *shape in description
+    ]
