@@ -16,6 +16,7 @@ from zactor.durability.messages import PutCopy
 from zactor.durability.opening import rows_by_table
 from zactor.errors import Corrupt
 from zactor.message import UNDECODABLE, encode
+from zactor.values.exact import ExactForm
 from zactor.values.stored import keys_for_people, loads
 from zactor.version import VERSION
 
@@ -109,3 +110,15 @@ def attributes_of(entries: Entries) -> dict[str, Any]:
         return dict(zip(keys, (loads(value, for_people=True) for _, _, value in found), strict=True))
 
     return dict(loads(entries.values[ATTRIBUTES], table, for_people=True))
+
+
+def exact_attributes_of(entries: Entries) -> Any:
+    """Return the attributes in the form of `zactor.values.exact`."""
+    rows = rows_by_table(entries)
+
+    def table(number: int) -> dict[str, Any]:
+        pairs = ((form.of_stored(key), form.of_stored(value)) for _, key, value in sorted(rows.get(number, ())))
+        return {"$Table": form.of_pairs(pairs)}
+
+    form = ExactForm(table)
+    return form.of_stored(entries.values[ATTRIBUTES])

@@ -11,7 +11,7 @@ import typer
 
 from zactor.cli.client import TopologyClient, run
 from zactor.cli.common import FAILED, STANDARD, DirOption, JsonOption, TimeoutOption, TopologyOption, seconds, to_json
-from zactor.durability.export import attributes_of, pieces_of, read_copy
+from zactor.durability.export import attributes_of, exact_attributes_of, pieces_of, read_copy
 from zactor.durability.messages import GetCopy
 from zactor.errors import AskTimeout, ConnectionLost, Corrupt, OutcomeUnknown, Refused, UserError
 from zactor.storage.atomic import is_no_file, write_output
@@ -23,6 +23,9 @@ app = typer.Typer(no_args_is_help=True)
 NodeArgument = Annotated[str, typer.Argument(metavar="NODE", help="A durable node, such as counter or parser/0.")]
 FileArgument = Annotated[
     Path | None, typer.Argument(metavar="FILE", help="Default: NODE.state. - is standard input or output.")
+]
+ExactOption = Annotated[
+    bool, typer.Option("--exact", help="Name each type that JSON lacks, so that different values never look alike.")
 ]
 
 
@@ -36,6 +39,7 @@ def get(
     node: NodeArgument,
     timeout: TimeoutOption = "30s",
     as_json: JsonOption = False,
+    is_exact: ExactOption = False,
     topology: TopologyOption = None,
     folder: DirOption = None,
 ) -> None:
@@ -43,7 +47,8 @@ def get(
     timeout_s = seconds(timeout)
 
     async def work(client: TopologyClient) -> None:
-        text = to_json(plain(attributes_of(read_copy(await copy_of(client, node, timeout_s)))))
+        entries = read_copy(await copy_of(client, node, timeout_s))
+        text = to_json(exact_attributes_of(entries) if is_exact else plain(attributes_of(entries)))
         sys.stdout.write((text if as_json else msgspec.json.format(text)) + "\n")
 
     run(work, topology, folder)

@@ -1,0 +1,106 @@
+"""The exact JSON form of a value: it names each type that JSON lacks, so two different values never look the same.
+
+It is made from the stored form, so it needs no class. An object whose first key begins with `$` stands for such a type.
+A dict with a key that begins with `$`, or that is no text, is written as pairs.
+"""
+
+from __future__ import annotations
+
+import base64
+import math
+from collections.abc import Callable, Iterable
+from pathlib import PurePath
+from typing import Any
+
+import msgspec
+
+from zactor.values import stored
+from zactor.values.plain import decode_any
+from zactor.values.secret import BLANK, Secret, marked
+
+_PARTS = ("attributes", "arguments", "set")
+"""The parts of a stored object beside its fields that belong to its value. Only the first matters for equality."""
+
+
+def exact_json(value: Any, *, is_canonical: bool = False) -> bytes:
+    """Return any value as JSON in the exact form. A value that cannot be stored is shown by its `repr`."""
+    form = ExactForm(lambda text: {"$repr": text}, is_canonical=is_canonical)
+    return msgspec.json.encode(form.of_stored(_ShownWriter(repr).dumps(value)))
+
+
+class _ShownWriter(stored.ValueWriter):
+    """Writes values that nobody makes again, so their classes need not be found by name."""
+
+    def _name(self, kind: type) -> tuple[str, str]:
+        return kind.__module__, kind.__qualname__
+
+
+class ExactForm:
+    """Converts stored values. `other` converts what a `stored.ValueWriter` got from its own `other`.
+
+    With `is_canonical` the form is for a hash: it has the content of secrets, and nothing that equal values may
+    differ in, such as the order of keys or the module of a class.
+    """
+
+    def __init__(self, other: Callable[[Any], Any], *, is_canonical: bool = False) -> None:
+        self._other, self._is_canonical = other, is_canonical
+
+    def of_stored(self, content: bytes) -> Any:
+        """Return a value of `stored.dumps` in the types of JSON."""
+        return self._value(decode_any(content))
+
+    def of_pairs(self, pairs: Iterable[tuple[Any, Any]]) -> Any:
+        """Return a mapping whose keys and values are converted already."""
+        pairs = sorted(pairs, key=lambda pair: msgspec.json.encode(pair[0])) if self._is_canonical else list(pairs)
+        return dict(pairs) if all(key.__class__ is str and key[:1] != "$" for key, _ in pairs) else {"$dict": pairs}
+
+    def _value(self, value: Any) -> Any:
+        kind = value.__class__
+        if kind is list:
+            return self._tagged(bytes(value[0].data).decode(), *value[1:])
+        if kind is dict:
+            return self._mapping(value, value.values())
+        if value is None or kind in (bool, int, str) or (kind is float and math.isfinite(value)):
+            return value
+        if kind is Secret:
+            return {"$Secret": marked(value) if self._is_canonical else BLANK}
+        if isinstance(value, PurePath):
+            return {"$Path": str(value)}
+        return {f"${kind.__name__}": str(value) if kind is float else msgspec.to_builtins(value)}
+
+    def _mapping(self, keys: Iterable[Any], values: Iterable[Any]) -> Any:
+        return self.of_pairs(zip(map(self._value, keys), map(self._value, values), strict=True))
+
+    def _tagged(self, tag: str, first: Any, *rest: Any) -> Any:
+        match tag:
+            case "list":
+                return list(map(self._value, first))
+            case "dict":
+                return self._mapping(first, rest[0])
+            case "tuple" | "set" | "frozenset" | "deque":
+                return {f"${tag}": list(map(self._value, first)), **dict(zip(["maxlen"], rest, strict=False))}
+            case "OrderedDict":
+                return {"$OrderedDict": list(zip(map(self._value, first), map(self._value, rest[0]), strict=True))}
+            case "Counter" | "defaultdict":
+                return {f"${tag}": self._mapping(first, rest[0]), **dict(zip(["factory"], rest[1:], strict=False))}
+            case "class" | "object":
+                return self._object(first, *rest)
+            case "time":
+                return {"$datetime" if "T" in first else "$time": first, "fold": rest[0], "zone": rest[1:]}
+            case "ref":
+                return {"$Ref": first}
+            case "bytearray":
+                return {"$bytearray": base64.b64encode(first).decode()}
+            case "array":
+                return {
+                    "$ndarray": base64.b64encode(first["data"]).decode(),
+                    **{n: first[n] for n in ("dtype", "shape")},
+                }
+            case "other":
+                return self._other(first)
+        return {f"${tag}": self._value(first)}
+
+    def _object(self, module: str, name: str, fields: Any, more: Any = None) -> Any:
+        found = self._value(more or {})
+        parts = {key: found[key] for key in (_PARTS[:1] if self._is_canonical else _PARTS) if key in found}
+        return {"$class": name if self._is_canonical else f"{module}.{name}", "value": self._value(fields), **parts}
