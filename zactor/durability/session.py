@@ -9,11 +9,21 @@ from __future__ import annotations
 from typing import Any, TypeVar
 
 from zactor.actor import Actor
-from zactor.errors import AskTimeout, ConnectionLost, Failure, Forbidden, OutcomeUnknown, Overloaded, Unhandled
+from zactor.durability.idempotency import IdempotencyKey, session_name
+from zactor.errors import (
+    AskTimeout,
+    ConnectionLost,
+    Failure,
+    Forbidden,
+    OutcomeUnknown,
+    Overloaded,
+    Unhandled,
+    UserError,
+)
 from zactor.kernel.numbered import ask_numbered
 from zactor.kernel.retries import PAUSE_NS_MAX, PAUSE_NS_MIN, is_passing
 from zactor.kernel.wire import AGAIN, FIRST, Chain, IsDurable
-from zactor.message import Message, Ref, detached
+from zactor.message import Message, Opaque, Ref, detached, is_idempotent
 from zactor.units import TimeSpan, to_ns
 
 A = TypeVar("A")
@@ -30,6 +40,23 @@ class NumberedAsks:
         self.ended: set[int] = set()  # those above it
 
 
+def calls_with_key(
+    target: str, key: str | IdempotencyKey, message: Message[Any], *, is_durable: bool, owner: str = ""
+) -> NumberedAsks | None:
+    """Return the session for one ask with an idempotency key; None if the target is plain and needs no key.
+
+    `owner` is the name of the client's key file. Raises `UserError` for a bad key, and for one that cannot be kept.
+    """
+    wire = message.name if isinstance(message, Opaque) else message.wire
+    calls = NumberedAsks(target, 0, 0)
+    calls.name, calls.last = session_name(key, wire, owner), -1
+    if not (is_durable or is_idempotent(message)):
+        name = wire.rpartition(".")[2]
+        hint = f"write durable=True at its class, or idempotent=True at {name} if it may be handled twice"
+        raise UserError(f"{target} is not durable, so it keeps no idempotency keys: {hint}")
+    return calls if is_durable else None
+
+
 class NumberedAsk:
     """One ask, over all its attempts. The first one has to leave before another call is made."""
 
@@ -43,10 +70,13 @@ class NumberedAsk:
 
     def numbers(self) -> Chain:
         """Return the numbers for the next attempt."""
-        return (self._calls.name, self._number), (AGAIN if self._pause_ns else FIRST, self._calls.lowest)
+        is_first = self._number and not self._pause_ns  # another client may have sent an idempotency key before
+        return (self._calls.name, self._number), (FIRST if is_first else AGAIN, self._calls.lowest)
 
     def failed(self, error: BaseException, now_ns: int) -> int | BaseException:
         """Return the nanoseconds until the next attempt, or the error with which the call ends."""
+        if not self._number and isinstance(error, OutcomeUnknown):
+            return Unhandled(f"{self._calls.target} runs zactor 0.1.0, which keeps no idempotency keys: restart it")
         if is_passing(error) or isinstance(error, AskTimeout):
             self._may_be_done |= not isinstance(error, ConnectionLost) or error.sent
         elif not (self._may_be_done and error.__class__ in (Overloaded, Unhandled, Forbidden)):
@@ -72,8 +102,27 @@ class Session:
         self._actor = actor
         self._calls: dict[str, NumberedAsks] = {}
 
-    async def ask(self, target: Ref[Any], message: Message[A], timeout_s: TimeSpan = 5.0) -> A:
-        """Ask until the answer comes. Raises what `Actor.ask` does, or `OutcomeUnknown` if it may have been done."""
+    async def ask(
+        self,
+        target: Ref[Any],
+        message: Message[A],
+        timeout_s: TimeSpan = 5.0,
+        *,
+        idempotency_key: str | IdempotencyKey | None = None,
+    ) -> A:
+        """Ask a durable actor, and repeat the ask until the answer comes. The message takes effect at most once.
+
+        Args:
+            target: A durable actor. A plain one answers with `Unhandled`.
+            message: The message for it.
+            timeout_s: The time for all attempts together.
+            idempotency_key: Further asks with this key get the first answer for 24 hours, whoever makes them.
+
+        Raises:
+            OutcomeUnknown: No answer came in time, and the message may have taken effect.
+            IdempotencyKeyReused: The key was used for another message.
+            Failure: Any other error of `Actor.ask`.
+        """
         actor, serving = self._actor, self._actor._cell.kernel.current.ask
         message = detached(message)
         deadline_ns = actor.now_ns() + to_ns(timeout_s)
@@ -82,7 +131,10 @@ class Session:
         if target.name not in self._calls:
             await actor.ask(Ref(target.name), IsDurable(), timeout_s, retry=True)
             self._calls.setdefault(target.name, NumberedAsks(target.name, actor.wall_ns(), actor.rng.getrandbits(64)))
-        call = NumberedAsk(self._calls[target.name], deadline_ns)
+        calls = self._calls[target.name]
+        if idempotency_key is not None:
+            calls = calls_with_key(target.name, idempotency_key, message, is_durable=True) or calls
+        call = NumberedAsk(calls, deadline_ns)
         try:
             while True:
                 try:
@@ -101,5 +153,5 @@ class Session:
 
 
 # Names of 0.1.0.
-Call = NumberedAsk
-Calls = NumberedAsks
+NumberedAsk = NumberedAsk
+NumberedAsks = NumberedAsks

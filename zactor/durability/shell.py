@@ -19,10 +19,13 @@ from crc32c import crc32c
 from msgspec import Raw
 
 from zactor.actor import WITH_ENVELOPE, Actor, Handler
+from zactor.clocks.hlc import WALL_MASK
 from zactor.context import Later
 from zactor.durability.attributes import Attributes
 from zactor.durability.delivery import Courier
 from zactor.durability.entries import CHANCE, CLASS, EPOCH, LAYOUT, OWN, SHAPES, STRIKES, Entries, Kept, name_of
+from zactor.durability.idempotency import IdempotencyKeyReused, parts_of
+from zactor.durability.idempotent_answers import IdempotentAnswers, message_hash
 from zactor.durability.inbox import Inbox
 from zactor.durability.messages import Due
 from zactor.durability.operating import Operating
@@ -51,6 +54,7 @@ from zactor.kernel.wire import AGAIN, FIRST, TOLD, Chain
 from zactor.message import Envelope, Message, Opaque, Ref, detached, encode
 from zactor.topics import Topic
 from zactor.values.codec import PLAIN, decode_any
+from zactor.values.plain import Unkeepable
 from zactor.values.text import readable
 
 RECORDS_MAX = 64
@@ -129,6 +133,7 @@ class DurableShell:
         self.entries = entries
         self._attributes = Attributes(self._actor, self._given, entries)
         self._inbox = Inbox(entries)
+        self._idempotent: IdempotentAnswers | None = None  # most actors never get a key
         self.timers, self.aside = Timers(self.cell, entries), Aside(self.cell, entries)
         self.courier = Courier(self)
         self._publications = Publications(self.cell, entries)
@@ -237,21 +242,56 @@ class DurableShell:
     def _asked(
         self, handler: Handler, message: Message[Any], session: str, number: int, lowest: int, is_first: bool
     ) -> tuple[Any, Failure | None]:
+        if not number:
+            return self._asked_with_key(handler, message, *parts_of(session))
         verdict = self._inbox.asked(session, number, lowest, is_first)
         if verdict == "unknown":
             return None, OutcomeUnknown(f"{self.cell.name} has dropped the session in which this was asked")
         if verdict == "done":
-            kept = self._inbox.answer(session, number)
-            self._note("answered_again")
-            return (self.entries.opaque(kept), None) if len(kept) == 2 else (None, Failure.from_wire(*kept))
-        if self._may_try(session, number):
+            return self._answer_again(self._inbox.answer(session, number))
+        value, kept, error = self._answer_first(handler, message, session, number)
+        self._inbox.answered(session, number, kept)
+        return value, error
+
+    def _asked_with_key(
+        self, handler: Handler, message: Message[Any], key: str, request: str
+    ) -> tuple[Any, Failure | None]:
+        answers = self._idempotent = self._idempotent or IdempotentAnswers(self.entries)
+        name, tap, now_ns = self.cell.name, self._kernel.tap, self._kernel.hlc & WALL_MASK
+        first = answers.find(key, now_ns)
+        if first is not None and request and request == first.request:
+            return self._answer_again(first.answer)
+        try:
+            hashed = message_hash(message)
+        except Unkeepable as problem:
+            return None, Unhandled(f"{name} cannot keep an idempotency key for {type(message).__name__}: {problem}")
+        if first is not None:
+            is_same = int(hashed == first.message)
+            if is_same if tap is None else tap.reading(self.cell, is_same):  # a replay has no secrets to compare
+                return self._answer_again(first.answer)
+            return None, IdempotencyKeyReused(f"{name} got this idempotency key with another message: use a new key")
+        if because := answers.objection(now_ns):
+            self._note("idempotency_keys_full")
+            return None, Overloaded(f"{name} {because}")
+        value, kept, error = self._answer_first(handler, message, key, 0)
+        if not isinstance(error, NoRoom):  # nothing has happened, and the caller is to try again
+            answers.add(key, now_ns, hashed, request, kept)
+            self.must_write = True  # also if the handler has changed nothing: its answer has to stay the same
+        return value, error
+
+    def _answer_again(self, kept: Any) -> tuple[Any, Failure | None]:
+        self._note("answered_again")
+        return (self.entries.opaque(kept), None) if len(kept) == 2 else (None, Failure.from_wire(*kept))
+
+    def _answer_first(self, handler: Handler, message: Message[Any], source: str, number: int) -> Outcome:
+        """Handle an ask that may come again. A failure has a kept form, too."""
+        if self._may_try(source, number):
             value, kept, error = self._handle(handler, message, is_asked=True)
         else:
             value, kept, error = None, None, self._set_aside(self.entries.message(message), None)
         if error is not None:
             kept = error.wire, readable(str(error))[:FAILURE_LENGTH_MAX], readable(error.detail)[-FAILURE_LENGTH_MAX:]
-        self._inbox.answered(session, number, kept)
-        return value, error
+        return value, kept, error
 
     def _told(
         self, handler: Handler, message: Message[Any], sender: str, epoch: str, number: int, lowest: int
@@ -339,7 +379,7 @@ class DurableShell:
         return ActorFailed(f"{name}: {name_of(kept)} is set aside as {known_as}: {because}", because)
 
     def _note(self, event: str) -> None:
-        """Count a message that came again, and log the first one."""
+        """Count an event, such as a message that came again, and log its first time."""
         self.cell.measured().count(event, 1)
         if event not in self._noted:
             self._noted = (*self._noted, event)

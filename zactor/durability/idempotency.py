@@ -1,0 +1,76 @@
+"""Idempotency keys: an ask with a key takes effect once, whoever repeats it and whenever.
+
+Such an ask is number 0 of a session whose name is made from the key. No other session has that number. A process of
+zactor 0.1.0 takes it for an ask that it has forgotten, so it refuses the ask and runs no handler.
+
+This module has the names of these sessions. `idempotent_answers.py` keeps the answers. Pure.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from zactor.errors import Failure, Refused, UserError
+
+KEY_SIZE_MAX = 255
+"""Bytes of a key."""
+
+PREFIX = "$-"
+"""The start of the name of a key's session. It sorts before all other sessions: see `FORGOTTEN` in `entries.py`."""
+
+DIGEST_SIZE = 16
+
+
+class IdempotencyKey(NamedTuple):
+    """An idempotency key with details, for a gateway that asks on behalf of others. Elsewhere a `str` is enough.
+
+    Equal keys with different `scope` are different keys: give the name of the caller. `fingerprint` is the request as
+    the caller sent it. A repeated request with the same fingerprint counts as the same message, also if a
+    `default_factory` has given a field another value.
+    """
+
+    key: str
+    scope: str = ""
+    fingerprint: bytes = b""
+
+
+class IdempotencyKeyReused(Refused):
+    """The idempotency key of an ask was used for another message before. The handler did not run."""
+
+    http_status = 422
+
+
+IdempotencyKeyReused.wire = "zactor.IdempotencyKeyReused"
+Failure.by_wire[IdempotencyKeyReused.wire] = IdempotencyKeyReused
+
+
+def session_name(given: str | IdempotencyKey, wire: str, owner: str) -> str:
+    """Return the name of the session for a key and a message class. Raises `UserError` for a bad key.
+
+    `owner` is the name of the client's key file, or ""; `Rights` checks it. Recordings see only a hash.
+    """
+    key, scope, fingerprint = given if isinstance(given, IdempotencyKey) else IdempotencyKey(given)
+    if not isinstance(key, str):
+        raise UserError(f"an idempotency key is a text, not a {type(key).__name__}: write str(key)")
+    own, around = key.encode("utf-8", "surrogatepass"), scope.encode("utf-8", "surrogatepass")
+    if not 0 < len(own) <= KEY_SIZE_MAX:
+        raise UserError(f"an idempotency key has 1 to {KEY_SIZE_MAX} bytes, and this one has {len(own):,}")
+    request = digest(own, wire.encode(), fingerprint).hex() if fingerprint else ""
+    return f"{PREFIX}{owner} {digest(own, around).hex()} {request}"
+
+
+def parts_of(session: str) -> tuple[str, str]:
+    """Return the key with its owner, and the hash of the fingerprint or "", from the name of a session."""
+    key, _, request = session.removeprefix(PREFIX).rpartition(" ")
+    return key, request
+
+
+def digest(*parts: bytes) -> bytes:
+    """Return a hash of several byte strings."""
+    import hashlib  # it loads OpenSSL, which most processes never need
+
+    state = hashlib.blake2b(digest_size=DIGEST_SIZE)
+    for part in parts:
+        state.update(len(part).to_bytes(8, "little"))
+        state.update(part)
+    return state.digest()
