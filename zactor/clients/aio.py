@@ -22,7 +22,8 @@ from typing import Any, Self, TypeVar
 from zactor.actor import Down, Up
 from zactor.clients.connection import AskFuture, RunConnection, SessionAskFuture, SharedAskFuture
 from zactor.clients.subscriptions import AsyncSubscription
-from zactor.durability.session import NumberedAsks
+from zactor.durability.idempotency import IdempotencyKey
+from zactor.durability.session import NumberedAsks, calls_with_key
 from zactor.errors import ActorStopped, ConnectionLost, Failure, Forbidden, UserError
 from zactor.home.address_books import BOOK, BookFile, Books
 from zactor.home.folders import FILE_SUFFIXES, KEY_SUFFIX, Home, NotRunning, find_running
@@ -130,7 +131,13 @@ class AsyncClient:
 
     # --- what a program does
     def ask(
-        self, node: str | Ref[Any], message: Message[A], timeout_s: TimeSpan = 5.0, *, retry: bool = False
+        self,
+        node: str | Ref[Any],
+        message: Message[A],
+        timeout_s: TimeSpan = 5.0,
+        *,
+        retry: bool = False,
+        idempotency_key: str | IdempotencyKey | None = None,
     ) -> Awaitable[A]:
         """Ask a node, as `Actor.ask` does; the ask is in flight when this returns, and ends when it is cancelled.
 
@@ -141,10 +148,18 @@ class AsyncClient:
 
         `retry`: ask again within that time while the node restarts or moves; only for an `idempotent` message. A
         durable node is always asked again, and does it at most once; no answer in time is `OutcomeUnknown`.
+
+        `idempotency_key`: a durable node gives all asks with this key the first answer, for 24 hours and after any
+        crash. With another message the ask fails with `IdempotencyKeyReused`. For a node that is not durable this
+        raises UserError, unless the message is `idempotent`.
         """
         joined, target = self._aim(node, message, "ask")
-        if target.name in joined.durable and not message.wire.startswith(BUILT_IN):
-            calls = self._sessions.get(target.name)
+        is_durable, calls = target.name in joined.durable and not message.wire.startswith(BUILT_IN), None
+        if idempotency_key is not None:
+            owner = "" if joined.book.rights is None else joined.book.rights.name
+            calls = calls_with_key(target.name, idempotency_key, message, is_durable=is_durable, owner=owner)
+        if is_durable:
+            calls = calls or self._sessions.get(target.name)
             if calls is None:
                 calls = self._sessions[target.name] = NumberedAsks(target.name, time.time_ns(), secrets.randbits(64))
             return SessionAskFuture(loop=self._loop).ask(

@@ -27,6 +27,7 @@ from zactor.clients.aio import ClientClosed as ClientClosed
 from zactor.clients.aio import check_usable
 from zactor.clients.connection import CLOSE_S
 from zactor.clients.subscriptions import AsyncSubscription as AsyncSubscription
+from zactor.durability.idempotency import IdempotencyKey
 from zactor.home.folders import Home
 from zactor.live.world import Book
 from zactor.message import Message, Ref
@@ -98,11 +99,19 @@ class Client:
         if waiting:  # they hear of it in their next step
             await asyncio.wait(waiting, timeout=CLOSE_S)
 
-    def ask(self, node: str | Ref[Any], message: Message[A], timeout_s: TimeSpan = 5.0, *, retry: bool = False) -> A:
+    def ask(
+        self,
+        node: str | Ref[Any],
+        message: Message[A],
+        timeout_s: TimeSpan = 5.0,
+        *,
+        retry: bool = False,
+        idempotency_key: str | IdempotencyKey | None = None,
+    ) -> A:
         """Ask a node and wait for its answer. Raises what `AsyncClient.ask` raises."""
 
         async def ask() -> A:
-            return await self._client.ask(node, message, timeout_s, retry=retry)
+            return await self._client.ask(node, message, timeout_s, retry=retry, idempotency_key=idempotency_key)
 
         return self._wait(ask)
 

@@ -64,6 +64,8 @@ class Rights(msgspec.Struct, frozen=True):
             return f"key {self.name} does not let you see or change what {target} keeps; do it where `up` was called"
         if letter.ask is not None and letter.ask.chain and not _is_of_a_session(letter.ask.chain):
             return "a program asks for nobody else"
+        if letter.ask is not None and letter.ask.chain and not _may_use(self.name, *letter.ask.chain[0]):
+            return "a client uses only its own idempotency keys"
         what: Right = "tell" if letter.ask is None else "ask"
         return "" if self.allow(what, target) else self.refusal(what, target)
 
@@ -75,6 +77,11 @@ def _is_of_a_session(chain: Chain) -> bool:
     """Return whether a chain has only the numbers of an ask to a durable actor. These are too low for ids of asks."""
     is_named = len(chain) == 2 and chain[0][0][:1] == "$" and chain[1][0] in (FIRST, AGAIN)
     return is_named and not (chain[0][1] | chain[1][1]) >> SEQUENCE_BITS
+
+
+def _may_use(owner: str, session: str, number: int) -> bool:
+    """Return whether a client may use a session. Number 0 has an idempotency key: see `durability/idempotency.py`."""
+    return number > 0 or session.startswith(f"$-{owner} ")
 
 
 @functools.lru_cache(maxsize=NAMES_MAX)
