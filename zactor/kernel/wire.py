@@ -7,7 +7,6 @@ others. All limits on the letters of a peer are here.
 
 from __future__ import annotations
 
-import copy
 import typing
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
@@ -24,7 +23,10 @@ from zactor.message import (
     bulk_fields,
     decoder,
 )
-from zactor.values.codec import packed
+from zactor.values.bulk import LETTER_BYTES as LETTER_BYTES
+from zactor.values.bulk import split as split
+from zactor.values.bulk import split_answer as split_answer
+from zactor.values.bulk import unsplit as unsplit
 
 PROTOCOLS = (3, 4)
 """The lowest and the highest version of the protocol between kernels that this one speaks. Two kernels use the highest
@@ -49,9 +51,6 @@ NAMES_MAX = 3 * FRAME_LETTERS + NAMES_KEPT
 
 FRAME_BYTES = 256 << 10
 """Bytes after which a frame is closed. One more message may come on top."""
-
-LETTER_BYTES = 64 << 10
-"""Bytes of an answer with its envelope above which it uses the bulk lane, since it would delay others."""
 
 FRAME_SIZE_MAX = MESSAGE_SIZE_MAX + FRAME_BYTES + (64 << 10)
 """Largest size of a frame: a closed one, one largest message, and a header with its names. Larger ones are refused by
@@ -133,44 +132,6 @@ def lane_of(message: Any) -> int:
     if kind is Opaque:
         return BULK if message.blobs else MAIL
     return CONTROL if kind is Inspect else BULK if bulk_fields(kind) else MAIL
-
-
-def split(value: Any, known_as: Any = None) -> tuple[Any, tuple[bytes, ...]]:
-    """Split a value into what is encoded and the bytes beside it. Raises TypeError for bulk that is no bytes.
-
-    `known_as` is the type that its reader expects, if that is not its class.
-    """
-    kind = value.__class__
-    if kind is bytes and len(value) > LETTER_BYTES:
-        return b"", (value,)
-    fields = bulk_fields(kind)
-    if not fields:
-        return packed(value, known_as or kind), ()
-    blobs = tuple(getattr(value, name) for name in fields)
-    for name, blob in zip(fields, blobs, strict=True):
-        if blob.__class__ is not bytes:
-            raise TypeError(f"{kind.__name__}.{name} is Bulk, so it is bytes, not {type(blob).__name__}")
-    rest = copy.copy(value)  # unlike `replace`, it does not run the message's own checks
-    for name in fields:
-        msgspec.structs.force_setattr(rest, name, b"")
-    return packed(rest, kind), blobs
-
-
-def split_answer(value: Any, message: Any) -> tuple[Any, tuple[bytes, ...]]:
-    """Split an answer to a message of that class, if it is known."""
-    return split(value, None if message is None else message.answer)
-
-
-def unsplit(value: Any, blobs: tuple[bytes, ...]) -> Any:
-    """Join a value that `split` took apart and that was just decoded. Raises ValueError for a wrong number."""
-    if value.__class__ is bytes and len(blobs) == 1:
-        return blobs[0]
-    fields = bulk_fields(value.__class__)
-    if len(fields) != len(blobs):
-        raise ValueError(f"{len(blobs)} pieces of bulk came for {type(value).__name__}, which has {len(fields)}")
-    for name, blob in zip(fields, blobs, strict=True):
-        msgspec.structs.force_setattr(value, name, blob)
-    return value
 
 
 # --- letters and frames
