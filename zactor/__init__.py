@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from zactor.actor import Actor, Down, LinkChanged, Need, NodeConfig, Up, Zone, link, on
     from zactor.clients.blocking import AsyncClient, Client, ClientClosed
     from zactor.context import Later
+    from zactor.durability.idempotency import IdempotencyKey, IdempotencyKeyReused
     from zactor.durability.session import Session
     from zactor.errors import (
         ActorFailed,
@@ -87,6 +88,7 @@ moved.lend_names(
         "zactor.values.secret": "Secret",
         "zactor.plugins.registry": "MachineName",
         "zactor.storage.journal": "Journal",
+        "zactor.durability.idempotency": "IdempotencyKey IdempotencyKeyReused",
     },
 )
 
@@ -114,6 +116,8 @@ __all__ = [
     "Envelope",
     "Failure",
     "Forbidden",
+    "IdempotencyKey",
+    "IdempotencyKeyReused",
     "Journal",
     "Later",
     "LinkChanged",
