@@ -73,6 +73,6 @@ def test_each_public_class_function_and_method_has_a_docstring_that_is_a_sentenc
     def is_ours(thing):
         thing = getattr(thing, "fget", thing)
         is_code = inspect.isclass(thing) or inspect.isfunction(thing) or inspect.ismethod(thing)
-        return is_code and thing.__module__.startswith(("zactor", "nodes"))
+        return is_code and thing.__module__.startswith(("zactor", "nodes")) and thing.__name__ != "<lambda>"
 
     assert [each for each, it in things.items() if is_ours(it) and len((inspect.getdoc(it) or "").split()) < 2] == []

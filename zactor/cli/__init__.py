@@ -21,6 +21,7 @@ if TYPE_CHECKING:
         print_table,
         say,
     )
+    from zactor.cli.flags import ONLY, Commands, TopologyFlags
 
 moved.lend_names(
     __name__,
@@ -28,6 +29,7 @@ moved.lend_names(
         "zactor.cli.common": "DEADLINE FAILED INTERRUPTED NOT_RUNNING OK USAGE DirOption JsonOption"
         " TimeoutOption TopologyOption print_json print_table say",
         "zactor.cli.client": "TopologyClient run",
+        "zactor.cli.flags": "ONLY Commands TopologyFlags",
     },
 )
 
@@ -37,11 +39,14 @@ __all__ = [
     "INTERRUPTED",
     "NOT_RUNNING",
     "OK",
+    "ONLY",
     "USAGE",
+    "Commands",
     "DirOption",
     "JsonOption",
     "TimeoutOption",
     "TopologyClient",
+    "TopologyFlags",
     "TopologyOption",
     "print_json",
     "print_table",

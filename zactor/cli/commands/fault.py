@@ -8,13 +8,14 @@ from typing import Annotated
 import typer
 
 from zactor.cli.apply import ask_launcher_of, exit_code
-from zactor.cli.common import DirOption, TimeoutOption, TopologyOption, find_running, say, seconds
+from zactor.cli.common import TimeoutOption, find_running, say, seconds
+from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.errors import UserError
 from zactor.launchers.control import FaultRequest, Heal
 from zactor.live.faults import Kind
 from zactor.units import parse_duration
 
-app = typer.Typer()
+app = Commands()
 
 NodesArgument = Annotated[
     list[str], typer.Argument(metavar="NODE...", help="Such as greeter, store/0, store for all its replicas, or 's*'.")
@@ -42,38 +43,28 @@ def cut(
     others: FromOption = None,
     span: ForOption = None,
     timeout: TimeoutOption = "5s",
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TopologyFlags = ONLY,
 ) -> None:
     """Cut the processes of nodes off from all others, as a network that loses everything.
 
     No connection ends by it: both sides find out by silence, after the topology's `peer_timeout`. The nodes that are
     named still reach each other. What was lost meanwhile stays lost when it is over.
     """
-    _ask(FaultRequest("cut", tuple(nodes), seconds(timeout), tuple(others or ("*",)), _for(span)), topology, folder)
+    _ask(FaultRequest("cut", tuple(nodes), seconds(timeout), tuple(others or ("*",)), _for(span)), *flags)
 
 
 @app.command()
 def pause(
-    nodes: NodesArgument,
-    span: ForOption = None,
-    timeout: TimeoutOption = "5s",
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    nodes: NodesArgument, span: ForOption = None, timeout: TimeoutOption = "5s", flags: TopologyFlags = ONLY
 ) -> None:
     """Make the processes of nodes stand still, as SIGSTOP does."""
-    _ask(FaultRequest("pause", tuple(nodes), seconds(timeout), for_s=_for(span)), topology, folder)
+    _ask(FaultRequest("pause", tuple(nodes), seconds(timeout), for_s=_for(span)), *flags)
 
 
 @app.command()
-def resume(
-    nodes: SomeNodesArgument = None,
-    timeout: TimeoutOption = "5s",
-    topology: TopologyOption = None,
-    folder: DirOption = None,
-) -> None:
+def resume(nodes: SomeNodesArgument = None, timeout: TimeoutOption = "5s", flags: TopologyFlags = ONLY) -> None:
     """Let nodes that were paused go on."""
-    _ask(Heal(tuple(nodes or ()), seconds(timeout), "pause"), topology, folder)
+    _ask(Heal(tuple(nodes or ()), seconds(timeout), "pause"), *flags)
 
 
 @app.command()
@@ -86,8 +77,7 @@ def slow(
     ] = False,
     span: ForOption = None,
     timeout: TimeoutOption = "5s",
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TopologyFlags = ONLY,
 ) -> None:
     """Let all that goes to and from the processes of nodes be late, as over a long way; or slow their disks.
 
@@ -99,8 +89,7 @@ def slow(
     by_ns = parse_duration(by)
     _ask(
         FaultRequest(kind, tuple(nodes), seconds(timeout), tuple(others or ("*",)), _for(span), by_ns),
-        topology,
-        folder,
+        *flags,
     )
 
 
@@ -110,26 +99,20 @@ def skew(
     by: Annotated[str, typer.Option("--by", metavar="DURATION", help="How far ahead; behind with a minus.")],
     span: ForOption = None,
     timeout: TimeoutOption = "5s",
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TopologyFlags = ONLY,
 ) -> None:
     """Set the wall clocks of the processes of nodes ahead, or behind.
 
     Deadlines and timers go by another clock.
     """
     by_ns = -parse_duration(by[1:]) if by[:1] == "-" else parse_duration(by)
-    _ask(FaultRequest("skew", tuple(nodes), seconds(timeout), for_s=_for(span), by_ns=by_ns), topology, folder)
+    _ask(FaultRequest("skew", tuple(nodes), seconds(timeout), for_s=_for(span), by_ns=by_ns), *flags)
 
 
 @app.command()
-def heal(
-    nodes: SomeNodesArgument = None,
-    timeout: TimeoutOption = "5s",
-    topology: TopologyOption = None,
-    folder: DirOption = None,
-) -> None:
+def heal(nodes: SomeNodesArgument = None, timeout: TimeoutOption = "5s", flags: TopologyFlags = ONLY) -> None:
     """Take back all that was done to nodes."""
-    _ask(Heal(tuple(nodes or ()), seconds(timeout)), topology, folder)
+    _ask(Heal(tuple(nodes or ()), seconds(timeout)), *flags)
 
 
 def _for(span: str | None) -> float:

@@ -14,22 +14,21 @@ from zactor.cli.apply import ask_launcher_of, exit_code
 from zactor.cli.check_messages import check_states, warn
 from zactor.cli.common import (
     DEFAULT_TIMEOUT,
-    DirOption,
     StopTimeoutOption,
     TimeoutOption,
-    TopologyOption,
     find_running,
     say,
     seconds,
     with_stops,
 )
 from zactor.cli.environment import renewed, warn_of_launcher, warn_of_shared
+from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.errors import UserError
 from zactor.home.folders import Home, LockFile
 from zactor.launchers.control import Nodes, Verb, chosen
 from zactor.topology.model import Process, Topology
 
-app = typer.Typer()
+app = Commands()
 
 NodesArgument = Annotated[
     list[str], typer.Argument(metavar="NODE...", help="Such as greeter, store/0, store for all its replicas, or 's*'.")
@@ -37,48 +36,40 @@ NodesArgument = Annotated[
 
 
 @app.command()
-def start(
-    nodes: NodesArgument, timeout: TimeoutOption = "30s", topology: TopologyOption = None, folder: DirOption = None
-) -> None:
+def start(nodes: NodesArgument, timeout: TimeoutOption = "30s", flags: TopologyFlags = ONLY) -> None:
     """Start nodes that were stopped or are gone.
 
     The restarts of their processes count from 0 again.
     """
-    _operate("start", nodes, timeout, topology, folder)
+    _operate("start", nodes, timeout, *flags)
 
 
 @app.command()
-def stop(
-    nodes: NodesArgument, timeout: StopTimeoutOption = None, topology: TopologyOption = None, folder: DirOption = None
-) -> None:
+def stop(nodes: NodesArgument, timeout: StopTimeoutOption = None, flags: TopologyFlags = ONLY) -> None:
     """Stop nodes in order.
 
     They stay stopped until `start`, or `up` with their file. One of several in a process stops alone, inside it.
     """
-    _operate("stop", nodes, timeout, topology, folder)
+    _operate("stop", nodes, timeout, *flags)
 
 
 @app.command()
-def restart(
-    nodes: NodesArgument, timeout: StopTimeoutOption = None, topology: TopologyOption = None, folder: DirOption = None
-) -> None:
+def restart(nodes: NodesArgument, timeout: StopTimeoutOption = None, flags: TopologyFlags = ONLY) -> None:
     """Stop nodes in order and start them again.
 
     Their code, env_file and secrets are read again. If others go on in the same process, they restart inside it, with
     the code and the environment that it has.
     """
-    _operate("restart", nodes, timeout, topology, folder)
+    _operate("restart", nodes, timeout, *flags)
 
 
 @app.command()
-def kill(
-    nodes: NodesArgument, timeout: TimeoutOption = "30s", topology: TopologyOption = None, folder: DirOption = None
-) -> None:
+def kill(nodes: NodesArgument, timeout: TimeoutOption = "30s", flags: TopologyFlags = ONLY) -> None:
     """End the processes of nodes at once, as kill -9 does.
 
     With each ends every node in its process. Their restart policies act as after a crash.
     """
-    _operate("kill", nodes, timeout, topology, folder)
+    _operate("kill", nodes, timeout, *flags)
 
 
 def _operate(verb: Verb, nodes: list[str], timeout: str | None, topology: str | None, folder: Path | None) -> None:

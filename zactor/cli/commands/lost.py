@@ -35,6 +35,7 @@ from zactor.cli.common import (
     print_table,
     seconds,
 )
+from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.nodenames import is_like
 from zactor.debug.dead_letters import DeadLetter, Losses
 from zactor.debug.runlog import Event, RunLog
@@ -44,7 +45,7 @@ from zactor.errors import ActorFailed, ConnectionLost, Failure, Overloaded, Refu
 from zactor.home.folders import Home, NotRunning, command_name
 from zactor.units import format_duration
 
-app = typer.Typer()
+app = Commands()
 
 SECOND_NS = 1_000_000_000
 
@@ -120,19 +121,15 @@ def lost(
 
 
 @app.command()
-def retry(
-    name: IdArgument, timeout: TimeoutOption = "30s", topology: TopologyOption = None, folder: DirOption = None
-) -> None:
+def retry(name: IdArgument, timeout: TimeoutOption = "30s", flags: TopologyFlags = ONLY) -> None:
     """Give a message that was set aside back to its durable node. If it fails again, it stays aside."""
-    client.run(partial(_give_back, name, seconds(timeout), False), topology, folder)
+    client.run(partial(_give_back, name, seconds(timeout), False), *flags)
 
 
 @app.command()
-def drop(
-    name: IdArgument, timeout: TimeoutOption = "30s", topology: TopologyOption = None, folder: DirOption = None
-) -> None:
+def drop(name: IdArgument, timeout: TimeoutOption = "30s", flags: TopologyFlags = ONLY) -> None:
     """Remove a message that was set aside."""
-    client.run(partial(_give_back, name, seconds(timeout), True), topology, folder)
+    client.run(partial(_give_back, name, seconds(timeout), True), *flags)
 
 
 async def _give_back(name: str, timeout_s: float, drops: bool, client: TopologyClient) -> None:

@@ -25,13 +25,14 @@ from zactor.cli.common import (
     print_table,
     say,
 )
+from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.errors import UserError
 from zactor.home.folders import Home, NotRunning, command_name
 from zactor.recording.file import read
 from zactor.topology.model import Topology
 from zactor.units import format_duration, format_size
 
-app = typer.Typer()
+app = Commands()
 
 
 class RunSummary(msgspec.Struct, frozen=True):
@@ -81,22 +82,20 @@ def runs(
 @app.command()
 def rm(
     run: Annotated[list[str], typer.Argument(metavar="RUN...", help="Their ids, or the beginnings of them.")],
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TopologyFlags = ONLY,
 ) -> None:
     """Remove runs: their logs and recordings."""
-    home = home_of_run(topology, folder)
+    home = home_of_run(*flags)
     _remove(home, [_one_of(home, each) for each in run])
 
 
 @app.command()
 def prune(
     keep: Annotated[int, typer.Option("--keep", metavar="N", min=0, help="How many of the latest are kept.")] = 1,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TopologyFlags = ONLY,
 ) -> None:
     """Remove all runs but the latest."""
-    home = home_of_run(topology, folder)
+    home = home_of_run(*flags)
     lock = home.running()
     ended = [each for each in home.runs() if lock is None or each != lock.run]
     _remove(home, ended[: len(ended) - keep] if keep else ended)

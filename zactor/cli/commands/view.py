@@ -14,7 +14,8 @@ import msgspec
 import typer
 
 from zactor.cli.commands.runs import fetch_hosts
-from zactor.cli.common import INTERRUPTED, OK, DirOption, SinceOption, TopologyOption, UntilOption, catch_signals, say
+from zactor.cli.common import INTERRUPTED, OK, SinceOption, UntilOption, catch_signals, say
+from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.run_args import need_numpy, place_of, times_of, write_pieces
 from zactor.errors import UserError, ZactorError
 from zactor.home.folders import Home, command_name
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
     from zactor.cli.commands.top import RunSample
     from zactor.view.parts import Parts
 
-app = typer.Typer()
+app = Commands()
 
 
 @app.command()
@@ -39,15 +40,14 @@ def view(
     ] = 0,
     since: SinceOption = None,
     until: UntilOption = None,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TopologyFlags = ONLY,
 ) -> int:
     """Show a run in the browser: a map of its nodes, a timeline, and each message.
 
     It prints the address of the page, and serves it until Ctrl-C. On a terminal it also opens the browser.
     """
     need_numpy()
-    shown = _Shown(*place_of(what, topology, folder), since, until)
+    shown = _Shown(*place_of(what, *flags), since, until)
     if html is None:
         return asyncio.run(_serve(shown, port))
     from zactor.view.document import document
