@@ -3,22 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 import msgspec
 import typer
 
 from zactor.cli import terminal
-from zactor.cli.common import (
-    DirOption,
-    JsonOption,
-    TimeoutOption,
-    TopologyOption,
-    print_json,
-    print_table,
-    seconds,
-)
+from zactor.cli.common import JsonOption, TimeoutOption, print_json, print_table, seconds
+from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.units import format_duration
 
 from .messages import BalancerReport, Drain, Status, WorkerStatus
@@ -29,7 +21,7 @@ if TYPE_CHECKING:
     from zactor.clients.blocking import AsyncClient
     from zactor.message import Ref
 
-app = typer.Typer(no_args_is_help=True, add_completion=False, help="A balancer: its workers, and rolling replacement.")
+app = Commands(no_args_is_help=True, add_completion=False, help="A balancer: its workers, and rolling replacement.")
 
 BrokerOption = Annotated[
     str | None, typer.Option("-n", "--node", metavar="NODE", help="The balancer, if there are several.")
@@ -40,9 +32,7 @@ BARS = " ▁▂▃▄▅▆▇█"
 
 
 @app.command()
-def status(
-    node: BrokerOption = None, topology: TopologyOption = None, folder: DirOption = None, json: JsonOption = False
-) -> None:
+def status(node: BrokerOption = None, flags: TopologyFlags = ONLY, json: JsonOption = False) -> None:
     """Show for each worker the requests that it holds, its rate, its latencies and its errors.
 
     LATENCY is a histogram: each bar stands for twice the time of the one before, up to the time behind it.
@@ -61,46 +51,36 @@ def status(
             + (f", {report.strangers} messages were of no dialect" if report.strangers else "")
         )
 
-    _run(work, node, topology, folder)
+    _run(work, node, flags)
 
 
 @app.command()
 def drain(
-    worker: WorkerArgument,
-    node: BrokerOption = None,
-    timeout: TimeoutOption = "30s",
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    worker: WorkerArgument, node: BrokerOption = None, timeout: TimeoutOption = "30s", flags: TopologyFlags = ONLY
 ) -> None:
     """Send a worker no new requests, and wait until it has answered those that it holds. Then stop or restart it.
 
     A worker that was restarted gets requests again.
     """
-    _drain(worker, node, timeout, topology, folder, is_draining=True)
+    _drain(worker, node, timeout, flags, is_draining=True)
 
 
 @app.command()
 def undrain(
-    worker: WorkerArgument,
-    node: BrokerOption = None,
-    timeout: TimeoutOption = "30s",
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    worker: WorkerArgument, node: BrokerOption = None, timeout: TimeoutOption = "30s", flags: TopologyFlags = ONLY
 ) -> None:
     """Send a worker requests again."""
-    _drain(worker, node, timeout, topology, folder, is_draining=False)
+    _drain(worker, node, timeout, flags, is_draining=False)
 
 
-def _drain(
-    worker: str, node: str | None, timeout: str, topology: str | None, folder: Path | None, *, is_draining: bool
-) -> None:
+def _drain(worker: str, node: str | None, timeout: str, flags: TopologyFlags, *, is_draining: bool) -> None:
     timeout_s = seconds(timeout)
 
     async def work(client: AsyncClient, broker: Ref[Any]) -> None:
         await client.ask(broker, Drain(worker=worker, is_draining=is_draining), timeout_s)
         typer.echo(f"{worker}: {'it has nothing to do, and gets nothing' if is_draining else 'it gets requests again'}")
 
-    _run(work, node, topology, folder)
+    _run(work, node, flags)
 
 
 def _row(worker: WorkerStatus) -> tuple[object, ...]:
@@ -124,10 +104,7 @@ def histogram(latencies: tuple[int, ...]) -> str:
 
 
 def _run(
-    work: Callable[[AsyncClient, Ref[Any]], Coroutine[Any, Any, None]],
-    node: str | None,
-    topology: str | None,
-    folder: Path | None,
+    work: Callable[[AsyncClient, Ref[Any]], Coroutine[Any, Any, None]], node: str | None, flags: TopologyFlags
 ) -> None:
     """Join the topology, and call `work` with its balancer."""
     from zactor.cli.client import run  # not needed for help
@@ -137,4 +114,4 @@ def _run(
         (broker, *_) = client.replicas("balancer", f"of kind {kind}", lambda each: each.kind == kind, node)
         await work(client, broker)
 
-    run(joined, topology, folder)
+    run(joined, *flags)
