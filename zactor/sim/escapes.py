@@ -11,6 +11,7 @@ import builtins
 import datetime
 import inspect
 import io
+import itertools
 import os
 import random
 import socket
@@ -26,7 +27,7 @@ from types import FrameType, FunctionType
 from typing import Any
 
 from zactor.errors import ZactorError
-from zactor.world import Call, InThread, as_result
+from zactor.world import Call, InThread, Iterate, as_result
 
 
 class SimulationEscape(ZactorError):
@@ -72,18 +73,34 @@ def stand_in(operation: Call | InThread, stand_ins: StandIns) -> tuple[Any, Base
     """Return what `self.call` or `self.in_thread` gives. Functions run at once; coroutines need a stand-in."""
     function = stand_ins.get(operation.function, operation.function)
     try:
+        if isinstance(operation, Iterate):
+            return _iterated(operation, function, stand_ins), None
         value = function(*operation.values, **operation.keywords)
         return _instead_of(value, stand_ins) if inspect.isawaitable(value) else value, None
     except (Exception, SystemExit) as error:
         return None, as_result(error)
 
 
-def _instead_of(awaitable: Any, stand_ins: StandIns) -> Any:
-    """Call the stand-in of a coroutine's function, with the arguments of the coroutine."""
+def _iterated(operation: Iterate, function: Callable[..., Any], stand_ins: StandIns) -> list[Any] | None:
+    """Do a step of `self.iterate`. A blocking generator runs as it is; an asynchronous one needs a stand-in."""
+    iteration = operation.iteration
+    if operation.is_last:
+        return getattr(iteration.state, "close", lambda: None)()
+    if iteration.state is None:
+        source = function(*operation.values, **operation.keywords)
+        is_async = inspect.isawaitable(source) or hasattr(source, "__aiter__")
+        iteration.state = iter(_instead_of(source, stand_ins, "iterate") if is_async else source)
+    return list(itertools.islice(iteration.state, 1))
+
+
+def _instead_of(awaitable: Any, stand_ins: StandIns, method: str = "call") -> Any:
+    """Call the stand-in of the function of a coroutine or an async generator, with the same arguments."""
     name = getattr(awaitable, "__qualname__", type(awaitable).__qualname__)
-    if inspect.iscoroutine(awaitable):
-        code, known = awaitable.cr_code, dict(inspect.getcoroutinelocals(awaitable))
-        awaitable.close()
+    frame = getattr(awaitable, "cr_frame", None) or getattr(awaitable, "ag_frame", None)
+    if frame is not None:
+        code, known = frame.f_code, dict(frame.f_locals)
+        if inspect.iscoroutine(awaitable):
+            awaitable.close()
         for function, instead in stand_ins.items():
             if getattr(function, "__code__", None) is code:
                 signature = inspect.signature(function, follow_wrapped=False)
@@ -94,7 +111,7 @@ def _instead_of(awaitable: Any, stand_ins: StandIns) -> Any:
                 }
                 arguments = inspect.BoundArguments(signature, given)
                 return instead(*arguments.args, **arguments.kwargs)
-    raise SimulationEscape(f"self.call({name}) needs a stand-in here: stand_ins[{name}] = function")
+    raise SimulationEscape(f"self.{method}({name}) needs a stand-in here: stand_ins[{name}] = function")
 
 
 def _always() -> bool:
