@@ -265,13 +265,13 @@ class Founding(Generic[A, R]):
         cannot = f"{actor.ref.name} cannot go on alone"
         if not actor.has_group or self._is_recovering:
             raise Refused(f"{cannot}: it {'is being recovered' if self._is_recovering else self.lack}")
-        if me.leads:
+        if me.leads and not actor.is_outdated:
             raise Refused(f"{cannot}: it leads, so its group needs no recovery")
         for name, here in heard.items():
             if here is not None and is_related(me, here) and here.lineage >= me.lineage and here.progress[:1] != (0,):
                 fix = "recover the one that has more" if here.progress > me.progress else f"stop {name} to give it up"
                 raise Refused(f"{cannot}: {name} has its log, too; {fix}")
-        if actor.hears_leader:
+        if actor.hears_leader and not me.leads:
             raise Refused(f"{cannot}: {actor.not_leader()}")
 
     # --- without a log

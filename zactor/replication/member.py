@@ -532,6 +532,11 @@ class Member(Actor, Generic[C]):
         return self._service.is_serving
 
     @property
+    def is_outdated(self) -> bool:
+        """Whether a node outside the group knows a later state than this leader, so that `recover` is allowed."""
+        return False
+
+    @property
     def hears_leader(self) -> bool:
         """Whether it leads, or has heard a leader within two election timeouts."""
         core = self._core
