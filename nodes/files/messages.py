@@ -287,13 +287,15 @@ class Survey(Message[Inventory]):
 
     `fence`: that of who leads (see `metaserver/actor.py`); it is durable here before this is answered. `store`: the
     number by which the namespace knows the server's disk. `lacking`: chunks that the server should have and has not, if
-    known.
+    known. `index`: the last change that the leader has applied. `since_ns`: when it began to lead, by its own clock.
     """
 
     volume: Volume
     fence: Size = 0
     store: Size = 0
     lacking: Size | None = None
+    index: Size = 0
+    since_ns: int = 0
 
 
 class ListBucket(Message[HeldPage]):

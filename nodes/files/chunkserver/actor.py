@@ -106,6 +106,9 @@ class Scrub(Message[None]):
 
 _decode_binding = decoder(Binding)
 
+_WARNINGS = {"lost": "state_lost", "older": "state_outdated"}
+"""The warning for each setback that makes the server `degraded`. After `restore` it has what the metadata expects."""
+
 
 class FileServer(Actor):
     """Keeps chunks on its disk, up to `capacity` bytes of content, and verifies all of them once in `scrub_every`.
@@ -123,9 +126,13 @@ class FileServer(Actor):
 
     _store: ChunkStore
     _is_swapped: bool
-    _is_behind: bool
+    _setback: str  # the cause, until it has all of its chunks again
     _is_surveyed: bool
     _lacking: int
+    _is_short: bool  # it lacks more than its damaged chunks
+    _other_volume: str  # why it has refused the last survey
+    _leader_since_ns: int
+    _index: int  # the last change that any leader has had
     _binding: Binding
     _wrong: str
     _is_bound: bool
@@ -152,7 +159,9 @@ class FileServer(Actor):
             raise ValueError(f"{name}: {expected}")
         self._store = ChunkStore(self, min(self.segment_size, max(SEGMENT_SIZE_LEAST, self.capacity // SPARE_PARTS)))
         setback = await read_setback(self)
-        self._is_behind, self._is_surveyed, self._lacking = setback is not None, False, 0
+        self._setback, self._is_surveyed = "" if setback is None else setback.cause, False
+        self._lacking, self._is_short, self._other_volume = 0, False, ""
+        self._leader_since_ns = self._index = 0
         if setback is not None:
             self.log.warning(
                 "folder_behind", cause=setback.cause, because="missing chunks are copied from other servers"
@@ -183,31 +192,35 @@ class FileServer(Actor):
         line = f"chunks: {holdings.count}, {format_size(holdings.used)} of {format_size(self.capacity)}"
         if self._store.damaged:
             line += f", {len(self._store.damaged)} damaged"
-        if self._lacking or self._is_behind:
+        if self._lacking or self._setback:
             line += f", {self._lacking} missing" if self._lacking else ", its folder is being checked"
         if self._is_swapped:
             line += f", out of service: its folder is that of {self._binding.server}"
         return line + (", full" if self._is_full else "")
 
     def early_warnings(self, down: frozenset[str]) -> dict[str, str]:  # noqa: ARG002
-        """Warn when its capacity is nearly used, and while it lacks chunks."""
+        """Warn when its capacity is nearly used. With a wrong or incomplete folder the server is `degraded`."""
         found, used = {}, self._store.holdings.used
         if self._is_full or used >= NEARLY_USED * self.capacity:
             amount = f"{format_size(used)} of {format_size(self.capacity)} are used"
             mend = "its disk is full: make room" if self._is_full else "raise `capacity`, add a server, or remove files"
             found["capacity_nearly_used"] = f"{amount}; {mend}"
-        if self._lacking:
-            found["chunks_missing"] = f"it lacks {self._lacking} chunks; zactor fs df says whether others have them"
-        elif self._is_behind:
-            found["chunks_missing"] = "its folder was lost or older, and is being compared with the metadata"
-        if self._is_swapped:
-            found["wrong_store"] = self._wrong
+        if self._is_swapped or self._other_volume:
+            found["state_lost"] = self._other_volume or self._wrong
+        elif self._lacking or self._setback:
+            name = _WARNINGS.get(self._setback, "state_outdated" if self._is_short else "chunks_missing")
+            found[name] = (
+                f"it lacks {self._lacking} chunks, and copies those that other servers have; for the rest put its "
+                "folder back, or remove the files that zactor fs fsck names"
+                if self._lacking
+                else "its folder was lost or older, and the metadata server is checking which chunks it lacks"
+            )
         return found
 
     @property
     def is_behind(self) -> bool:
         """Whether its folder was lost or older, and it may still lack chunks."""
-        return self._is_behind
+        return bool(self._setback)
 
     def sealed(self, chunk: int) -> tuple[int, int] | None:
         """Size and checksum of a sealed chunk; None when it is not here."""
@@ -383,7 +396,7 @@ class FileServer(Actor):
             store = self.rng.getrandbits(62) + 1
             self._binding = Binding(message.volume, store, self.ref.name)
             self.log.info("volume_adopted", volume=f"{message.volume:016x}")
-        self._check_reign(message)
+        await self._check_leader(message)
         if message.fence > self._binding.fence:  # from here on an older leader is refused
             self._binding, self._is_bound = msgspec.structs.replace(self._binding, fence=message.fence), False
         if message.store not in (0, self._binding.store):
@@ -410,12 +423,30 @@ class FileServer(Actor):
             digests=tuple(holdings.digests),
             damaged=tuple(sorted(self._store.damaged)[:PAGE_SIZE_MAX]),
             partials=tuple(sorted(partials)[:PAGE_SIZE_MAX]),
-            is_behind=self._is_behind,
+            is_behind=self.is_behind,
         )
+
+    async def _check_leader(self, message: Survey) -> None:
+        """Refuse the survey of another volume, of a deposed leader, and of a leader whose log is an older copy."""
+        try:
+            self._check_volume(message.volume)
+        except WrongVolume as error:
+            self._other_volume = str(error)
+            raise
+        self._other_volume = ""
+        is_new = message.since_ns not in (0, self._leader_since_ns)
+        if is_new and self._binding.fence <= message.fence <= self._index:
+            # A right log has its `Lead` behind all that an earlier leader has applied. This one would call the chunks
+            # of all later files garbage.
+            self.log.error("metadata_went_back", index=message.fence, known=self._index)
+            self._binding, self._is_bound = msgspec.structs.replace(self._binding, fence=self._index + 1), False
+            await self._written(self._keep_binding())
+        self._check_reign(message)
+        self._leader_since_ns, self._index = message.since_ns, max(self._index, message.index)
 
     def _note_other_store(self, store: int) -> None:
         """Note that the namespace knows this server with another folder. This one has its name and volume, too."""
-        self._is_behind, self._is_surveyed = True, False
+        self._setback, self._is_surveyed = "older" if self._store.holdings.count else "lost", False
         if self._store.holdings.count:  # it ran with an empty folder meanwhile, as when a disk was not mounted
             self._binding, self._is_bound = msgspec.structs.replace(self._binding, store=store), False
             self.log.warning("store_returned", chunks=self._store.holdings.count)
@@ -425,9 +456,9 @@ class FileServer(Actor):
         is_first, self._is_surveyed = not self._is_surveyed, True
         if is_first or lacking is None:
             return
-        self._lacking = lacking
-        if self._is_behind and not lacking:
-            self._is_behind = False
+        self._lacking, self._is_short = lacking, lacking > len(self._store.damaged)
+        if self._setback and not lacking:
+            self._setback = ""
             self.log.info("folder_complete", chunks=self._store.holdings.count)
             await self._written(clear_setback(self))
 
@@ -469,7 +500,7 @@ class FileServer(Actor):
     def _check_reign(self, message: Survey | DropChunks | SetAside) -> None:
         self._check_volume(message.volume)
         if message.fence < self._binding.fence:
-            raise Superseded(f"{self.ref.name} heeds a metadata server that began to lead later")
+            raise Superseded(f"{self.ref.name} knows a later leader or a later state of the metadata server")
 
     async def _read_binding(self) -> Binding:
         for file in VOLUME_FILES:

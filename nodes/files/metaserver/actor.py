@@ -14,6 +14,9 @@ Therefore each has a *fence*, the index of its `Lead`, and these hold:
 3. A chunk is placed on, or copied to, no server that has not told what it holds to who leads at that moment.
 
 So if a chunk is somewhere where the state of an older leader has it not, its server has the fence of a newer one.
+
+A leader whose log is an older copy must not have anything dropped either. Each survey has the leader's index, and a
+file server refuses a new leader whose fence is not above that.
 """
 
 from __future__ import annotations
@@ -127,7 +130,14 @@ class Metadata(RaftPeer):
     def early_warnings(self, down: frozenset[str]) -> dict[str, str]:
         """Warn as a Raft peer does; the leader also of file servers that are lost, and of missing copies."""
         found = super().early_warnings(down)
-        return found if self._reign is None else self._reign.health().warnings() | found
+        if self._reign is None:
+            return found
+        if self._reign.knowing_more:
+            found["state_outdated"] = (
+                f"{min(self._reign.knowing_more)} knows later changes, so this folder is an older copy: put "
+                f"the right one back, or give the later files up with: zactor raft recover {self.own_name}"
+            )
+        return self._reign.health().warnings() | found
 
     @property
     def ended(self) -> set[str]:

@@ -84,7 +84,9 @@ class MetadataLeadership:
         self._unseen = dict.fromkeys(stores)
         self._unreported: set[str] = set()  # servers whose first report is on its way through the log
         self._is_over = self._is_working = False
-        self._ticked_ns = actor.now_ns()  # `status` may not ask for the time
+        self._since_ns = self._ticked_ns = actor.now_ns()  # `status` may not ask for the time
+        self.knowing_more: set[str] = set()
+        """The servers that refuse this leader, since they know a later leader or a later state of the log."""
 
     @property
     def knows_servers(self) -> bool:
@@ -115,6 +117,7 @@ class MetadataLeadership:
         for name in before:
             if name not in stores:
                 self._unseen.pop(name, None)
+                self.knowing_more.discard(name)
                 self.do(self.keeper.on_lost(name, UNLINKED, now_ns))
         added = [name for name in stores if name not in before]
         for name in added:
@@ -242,7 +245,12 @@ class MetadataLeadership:
                 timeout_s = FIRST_SURVEY_S if deed.server in self._unseen else SURVEY_TIMEOUT_S
                 servers, lacking = self._actor.namespace.servers, self.keeper.lacking(deed.server)
                 store = servers.table[servers.numbers[deed.server]].store if deed.server in servers.numbers else 0
-                return Survey(volume=volume, fence=fence, store=store, lacking=lacking), timeout_s
+                # A deposed leader may have applied the `Lead` of the next one, whose fence must stay above `index`.
+                index = self._actor.applied if self._actor.namespace.fence == fence else 0
+                survey = Survey(
+                    volume=volume, fence=fence, store=store, lacking=lacking, index=index, since_ns=self._since_ns
+                )
+                return survey, timeout_s
             case ListHeld():
                 return ListBucket(volume=volume, bucket=deed.bucket, after=deed.after), LIST_TIMEOUT_S
             case Drop():
@@ -276,6 +284,7 @@ class MetadataLeadership:
         if name not in self._stores:
             return []
         (self._absent.add if isinstance(answer, ActorStopped | ConnectionLost) else self._absent.discard)(name)
+        (self.knowing_more.add if isinstance(answer, Superseded) else self.knowing_more.discard)(name)
         if isinstance(answer, WrongVolume | Superseded):
             actions = keeper.on_refused(name, str(answer), now_ns)
         elif isinstance(answer, Failure):

@@ -76,13 +76,13 @@ def folder_of(system: System, name: str) -> dict[tuple[str, str], bytes]:
     return {key: bytes(file) for key, file in system.disk.files.items() if key[0] == name}
 
 
-def put_back(system: System, name: str, folder: dict[tuple[str, str], bytes]) -> None:
-    """Start a server with another folder, as a launcher does that knows of it."""
+def put_back(system: System, name: str, folder: dict[tuple[str, str], bytes], *, is_known: bool = True) -> None:
+    """Start a server with another folder. `is_known`: the launcher has noticed that."""
     system.kill(name)
     for key in folder_of(system, name):
         del system.disk.files[key]
     system.disk.files.update({key: bytearray(file) for key, file in folder.items()})
-    for operation in marking(name, Setback("older" if folder else "lost", 1)):
+    for operation in marking(name, Setback("older" if folder else "lost", 1)) if is_known else ():
         system.disk.perform(operation)
     system.restart(name)
 
@@ -151,18 +151,18 @@ def test_the_last_server_of_a_zone_goes_with_a_warning() -> None:
 
 
 # --- folders that are lost or older
-@pytest.mark.parametrize("is_lost", [False, True])
-def test_a_folder_that_is_behind_is_filled_again_and_says_so_until_then(is_lost: bool) -> None:
+@pytest.mark.parametrize("state", ["state_outdated", "state_lost"])
+def test_a_folder_that_is_behind_is_filled_again_and_is_degraded_until_then(state: str) -> None:
     system = System(servers=2)
     system.put("/gone", content_of(70_001))
-    before = {} if is_lost else folder_of(system, "store/0")
+    before = {} if state == "state_lost" else folder_of(system, "store/0")
     system.change(Remove("/gone"))
     for size in SIZES:
         system.put(f"/{size}", content_of(size))
 
     put_back(system, "store/0", before)
     system.run(0.5)
-    assert (warnings(system), warnings(system, "store/0")) == ({"servers_unchecked"}, {"chunks_missing"})
+    assert (warnings(system), warnings(system, "store/0")) == ({"servers_unchecked"}, {state})
     system.run(30.0)
 
     assert warnings(system) == warnings(system, "store/0") == set()
@@ -180,11 +180,64 @@ def test_data_without_another_copy_is_out_of_reach_until_the_right_folder_is_bac
     lines = cli_output.space_lines(system.space(), leader._reign.health())
     assert ("incomplete" in lines[1], "6 chunks have no copy" in lines[-1]) == (True, True)
     assert "6 missing" in status(system, "store/0")
+    assert warnings(system, "store/0") == {"state_lost"}
 
     put_back(system, "store/0", right)
     system.run(10.0)
     check_files(system, copies=1)
     assert warnings(system) == warnings(system, "store/0") == set()
+
+
+def test_a_server_with_an_older_folder_is_degraded_until_the_lost_files_are_removed() -> None:
+    system = filled(servers=1, copies=1)
+    before = folder_of(system, "store/0")
+    system.put("/later", b"x")
+
+    put_back(system, "store/0", before, is_known=False)
+    system.run(10.0)
+    assert warnings(system, "store/0") == {"state_outdated"}
+
+    system.change(Remove("/later"))
+    system.run(5.0)
+    assert warnings(system) == warnings(system, "store/0") == set()
+
+
+@pytest.mark.parametrize("is_of_the_same_leader", [False, True])
+def test_file_servers_delete_nothing_for_a_metadata_server_with_an_older_folder(is_of_the_same_leader: bool) -> None:
+    system = System(servers=2)
+    before = folder_of(system, "metadata")
+    if not is_of_the_same_leader:  # then the next leader has the same fence as the last one
+        put_back(system, "metadata", before, is_known=False)
+    for size in SIZES:
+        system.put(f"/{size}", content_of(size))
+    system.run(3.0)
+    right = folder_of(system, "metadata")
+
+    put_back(system, "metadata", before, is_known=False)
+    system.run(3.0)
+    for name in system.servers:
+        system.lose_power(name)
+        system.restart(name)
+    system.run(10.0)
+    assert "state_outdated" in warnings(system)
+
+    put_back(system, "metadata", right, is_known=False)
+    system.run(5.0)
+    check_files(system)
+    assert warnings(system) == set()
+
+
+def test_the_servers_of_another_file_system_are_degraded() -> None:
+    system = filled(servers=2)
+    right = folder_of(system, "metadata")
+
+    put_back(system, "metadata", {}, is_known=False)
+    system.run(3.0)
+    assert warnings(system, "store/0") == {"state_lost"}
+
+    put_back(system, "metadata", right, is_known=False)
+    system.run(3.0)
+    assert warnings(system, "store/0") == set()
 
 
 def test_fewer_copies_are_not_kept_on_a_server_that_has_lost_them() -> None:

@@ -84,7 +84,7 @@ def test_data_that_is_out_of_reach_is_named_and_comes_back_with_its_folder(tmp_p
 
         shutil.move(launched.home.state / holder, tmp_path / "unmounted")
         run(launched, "start", "near")
-        eventually(lambda: "data_out_of_reach" in run(launched, "ps") and "chunks_missing" in run(launched, "ps"))
+        eventually(lambda: "data_out_of_reach" in run(launched, "ps") and "state_lost" in run(launched, "ps"))
         assert json.loads(run(launched, "fs", "df", "--json", code=3))["out_of_reach"] == 1
         assert "/a" in run(launched, "fs", "fsck", code=3)
 
