@@ -3,15 +3,27 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
+import sys
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
 from zactor.cli.common import INTERRUPTED, OK, DirOption, TopologyOption, catch_signals, find_running, say, to_json
+from zactor.errors import UserError
+from zactor.storage.atomic import is_no_file
+from zactor.units import format_size
+from zactor.values.secret import Secret
+from zactor.values.text import decode_text
 
 from .settings import LISTEN, DoorSettings
+
+STANDARD = Path("-")
+
+SECRET_SIZE_MAX = 1 << 20
+"""Bytes that are read from a pipe: enough for thousands of keys, or any chain of certificates."""
 
 
 def s3(
@@ -28,7 +40,10 @@ def s3(
     topology: TopologyOption = None,
     folder: DirOption = None,
 ) -> None:
-    """Serve the files by S3 until Ctrl-C."""
+    """Serve the files by S3 until Ctrl-C.
+
+    Changed files are read again. A pipe, or - for standard input, is read once.
+    """
     from zactor.live.listeners import borrowed
     from zactor.live.net.openfiles import raise_limit
     from zactor.live.process import calm_allocator
@@ -40,7 +55,13 @@ def s3(
         say(f"{event} {to_json(fields)}")
 
     origins, domains = tuple(origin or ()), tuple(domain or ())
-    door = new_door(DoorSettings(listen, keys, certificate, private_key, origins=origins, domains=domains), Path(), log)
+    piped = _read_pipes(keys, certificate, private_key)
+    table = Secret(piped[keys]) if keys is not None and keys in piped else None
+    pems = [_in_memory(piped[each]) if each in piped else each for each in (certificate, private_key)]
+    settings = DoorSettings(
+        listen, None if keys in piped else keys, pems[0], pems[1], key_table=table, origins=origins, domains=domains
+    )
+    door = new_door(settings, Path(), log)
     home, _ = find_running(topology, folder)
     raise_limit()
     calm_allocator()
@@ -63,3 +84,31 @@ def s3(
         return INTERRUPTED if signal.SIGINT in caught else OK
 
     raise typer.Exit(asyncio.run(serve()))
+
+
+def _read_pipes(keys: Path | None, *pems: Path | None) -> dict[Path | None, str]:
+    """Return the text of each of these files that can be read only once. Raises `UserError`."""
+    if keys == STANDARD and STANDARD in pems:
+        raise UserError("standard input can be the keys or the certificate, not both; give one of them as a file")
+    texts: dict[Path | None, str] = {}
+    for path in dict.fromkeys((keys, *pems)):
+        if path is None or (path != STANDARD and not is_no_file(path)):
+            continue
+        name = "standard input" if path == STANDARD else str(path)
+        try:
+            with open(sys.stdin.fileno() if path == STANDARD else path, "rb", closefd=path != STANDARD) as file:
+                content = file.read(SECRET_SIZE_MAX + 1)
+        except OSError as error:
+            raise UserError(f"{name}: cannot be read: {error.strerror}") from None
+        if not content.strip() or len(content) > SECRET_SIZE_MAX:
+            found = f"more than {format_size(SECRET_SIZE_MAX)}" if content.strip() else "nothing"
+            raise UserError(f"{name}: expected {'keys' if path == keys else 'a text in PEM'}, found {found}")
+        texts[path] = decode_text(content, name)
+    return texts
+
+
+def _in_memory(text: str) -> Path:
+    """Return the path of a file with this text that is on no disk. OpenSSL takes certificates only from files."""
+    descriptor = os.memfd_create("zactor-pem")
+    os.write(descriptor, text.encode())
+    return Path(f"/proc/self/fd/{descriptor}")

@@ -8,6 +8,7 @@ import http.client
 import random
 import re
 import secrets
+import shlex
 import socket
 import ssl
 import subprocess
@@ -25,7 +26,9 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from nodes.files.clients.connect import Files
+from nodes.files.s3 import cli
 from tests.live.running import Launched, command, eventually, private_runtime, zactor
+from zactor.errors import UserError
 from zactor.live.net.openfiles import raise_limit
 
 pytestmark = pytest.mark.live
@@ -357,6 +360,40 @@ def test_a_command_opens_a_door_beside_a_topology(doors: Doors, at: Any) -> None
         finally:
             door.terminate()
         assert (door.communicate(), door.returncode) == (("", ""), 0)
+
+
+@pytest.mark.extra
+@pytest.mark.parametrize(
+    ("keys", "pem", "encoding"), [("-", "<(cat tls.pem)", "utf-16"), ("<(cat keys)", "-", "utf-8")]
+)
+def test_the_command_reads_keys_and_certificate_from_pipes(doors: Doors, keys: str, pem: str, encoding: str) -> None:
+    folder = doors.launched.folder
+    start = shlex.join(command("fs", "s3", "-t", str(doors.launched.file), "--listen", "127.0.0.1:0"))
+    text = KEYS if keys == "-" else (folder / "tls.pem").read_text()
+    (folder / "input").write_text(text, encoding, newline="\r\n")
+    script = f"exec {start} --keys {keys} --certificate {pem} <input"
+    with subprocess.Popen(["bash", "-c", script], cwd=folder, stdout=subprocess.PIPE, text=True) as gateway:
+        try:
+            doors.urls["piped"] = gateway.stdout.readline().strip()
+            assert "Buckets" in doors.client("piped").list_buckets()
+            with pytest.raises(ClientError, match="SignatureDoesNotMatch"):
+                doors.client("piped", secret="another one").list_buckets()
+        finally:
+            gateway.terminate()
+
+
+@pytest.mark.parametrize(
+    ("content", "pem", "says"),
+    [(b"\n", None, "found nothing"), (b"a" * (2 << 20), None, "more than 1MiB"), (b"a", Path("-"), "not both")],
+    ids=["empty", "too large", "twice"],
+)
+def test_bad_keys_on_standard_input_are_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, content: bytes, pem: Path | None, says: str
+) -> None:
+    (tmp_path / "input").write_bytes(content)
+    with (tmp_path / "input").open() as file, pytest.raises(UserError, match=says):  # noqa: PT012
+        monkeypatch.setattr("sys.stdin", file)
+        cli.s3(keys=Path("-"), certificate=pem)
 
 
 def test_an_upload_that_nobody_finishes_expires(tmp_path: Path) -> None:
