@@ -1,10 +1,10 @@
 """The layout of a chunk's file: its bytes, and behind them a footer that says what they must be.
 
 The footer holds the CRC32C of every block of 64 KiB (u32, little endian), then a tail of fixed size: the chunk's id,
-its size, magic, version, and the CRC32C of the footer before it. It stands at the end so that a chunk is written in
-one pass. The file's name says id, size and `seal_crc` again: so a folder's listing tells what is held without a look
-into any file, and the footer of another chunk is not taken for this one's. A chunk that is being written has the
-version of its chain in its name instead. Nothing is believed that a checksum does not cover.
+its size, magic, version, and the CRC32C of the footer before it. The footer is at the end so that a chunk is written in
+one pass. The file's name says id, size and `seal_crc` again: so a folder's listing tells what is held without reading
+any file, and the footer of another chunk is not taken for this one's. A chunk that is being written has the version of
+its chain in its name instead. Nothing is believed that a checksum does not cover.
 """
 
 from __future__ import annotations
@@ -87,7 +87,7 @@ def bad_block(content: bytes, checksums: Sequence[int]) -> int | None:
 
 
 def pack_checksums(checksums: Sequence[int]) -> bytes:
-    """As they stand in a footer: u32, little endian."""
+    """Pack checksums as a footer has them: u32, little endian."""
     return struct.pack(f"<{len(checksums)}I", *checksums)
 
 

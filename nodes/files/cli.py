@@ -1,9 +1,9 @@
-"""`zactor fs`: the files of a running topology, by the commands of a shell.
+"""`zactor fs`: the files of a running topology, by commands like those of a shell.
 
-Each command finds the topology and its metadata server and hands over to `FilesClient`, `folders` or `archive`. Where a
-verb is called as one of POSIX it does what that one does: what is copied or moved to a folder that is there goes into
-it, and a slash at the end of a name means a folder. Several sources are done one after the other, and one that fails
-does not keep the others from it.
+Each command finds the topology and its metadata server, and calls `FilesClient`, `folders` or `archive`. A command with
+the name of a POSIX command does what that one does: what is copied or moved to a folder that is there goes into it, and
+a slash at the end of a name means a folder. Several sources are done one after the other, and one that fails does not
+keep the others from it.
 """
 
 from __future__ import annotations
@@ -51,27 +51,29 @@ from .s3.cli import s3
 app = typer.Typer(no_args_is_help=True, add_completion=False, help="Files: put, get, list, move, remove, check.")
 
 RecursiveOption = Annotated[bool, typer.Option("-r", "--recursive", help="Folders, with all that is in them.")]
-ResumeOption = Annotated[bool, typer.Option("--resume", help="Go on with what an earlier try has left.")]
+ResumeOption = Annotated[bool, typer.Option("--resume", help="Continue an earlier try.")]
 QuietOption = Annotated[bool, typer.Option("-q", "--quiet", help="No progress bar.")]
-PathArgument = Annotated[str, typer.Argument(help="A folder or a file there.")]
+PathArgument = Annotated[str, typer.Argument(help="A folder or a file of the file system.")]
 ServerArgument = Annotated[str, typer.Argument(help="A file server, as `zactor fs df` names it, such as store/2.")]
-PathsArgument = Annotated[list[str], typer.Argument(metavar="PATH...", help="Files or folders there.")]
+PathsArgument = Annotated[list[str], typer.Argument(metavar="PATH...", help="Files or folders of the file system.")]
 
 LOOK_EVERY_S = 0.5
-"""How often `drain` looks how far a server is."""
+"""The interval at which `drain` and `df` poll the metadata server."""
 
-CHECK_LOOKS = 12
-"""So often `df` looks again while a server that has just started is being checked, which takes two surveys."""
+CHECK_POLLS = 12
+"""The number of times that `df` polls while a new server is being checked, which takes two surveys."""
 
 STILL_S = 30.0
-"""When nothing has gone for so long, `drain` says what may be the cause. Copies that failed are tried sooner."""
+"""When no chunk has moved for so long, `drain` prints the possible cause. Copies that failed are tried sooner."""
 
 
 # --- in and out
 @app.command()
 def put(
-    local: Annotated[list[str], typer.Argument(metavar="LOCAL...", help="Files here, or - for standard input.")],
-    path: Annotated[str, typer.Argument(help="Their name there, such as /docs/a.txt, or a folder to put them into.")],
+    local: Annotated[list[str], typer.Argument(metavar="LOCAL...", help="Local files, or - for standard input.")],
+    path: Annotated[
+        str, typer.Argument(help="Their path in the file system, such as /docs/a.txt, or a folder to put them into.")
+    ],
     recursive: RecursiveOption = False,
     resume: ResumeOption = False,
     quiet: QuietOption = False,
@@ -111,14 +113,16 @@ def put(
 @app.command()
 def get(
     path: PathsArgument,
-    local: Annotated[str, typer.Argument(help="Their name here, a folder to put them into, or - for standard output.")],
+    local: Annotated[
+        str, typer.Argument(help="Their local name, a folder to put them into, or - for standard output.")
+    ],
     recursive: RecursiveOption = False,
     resume: ResumeOption = False,
     quiet: QuietOption = False,
     topology: TopologyOption = None,
     folder: DirOption = None,
 ) -> None:
-    """Fetch files. If anything fails, none is left here but those that are whole."""
+    """Fetch files. A local file appears whole or not at all."""
     if len(path) > 1 and local != "-" and not Path(local).is_dir():
         raise UserError(f"{local} is no folder; several files need one to go into")
 
@@ -160,7 +164,7 @@ def cat(path: PathsArgument, topology: TopologyOption = None, folder: DirOption 
 
 @app.command()
 def save(
-    file: Annotated[str, typer.Argument(help="The archive here, or - for standard output.")],
+    file: Annotated[str, typer.Argument(help="The local archive, or - for standard output.")],
     path: PathArgument = "/",
     quiet: QuietOption = False,
     topology: TopologyOption = None,
@@ -178,25 +182,25 @@ def save(
         with progress_bar(path, None, quiet=quiet) as progress, _sink(file) as sink:
             moved = await tar.save(files, source, sink, progress)
             sink.flush()
-        return _said("saved", moved)
+        return _print_totals("saved", moved)
 
     _run(work, topology, folder)
 
 
 @app.command()
 def restore(
-    file: Annotated[str, typer.Argument(help="A tar archive here, compressed or not, or - for standard input.")],
+    file: Annotated[str, typer.Argument(help="A local tar archive, compressed or not, or - for standard input.")],
     path: PathArgument = "/",
     quiet: QuietOption = False,
     topology: TopologyOption = None,
     folder: DirOption = None,
 ) -> None:
-    """Put what a tar archive has into a folder; files of the same name are replaced."""
+    """Unpack a tar archive into a folder; files of the same name are replaced."""
 
     async def work(files: FilesClient) -> int:
         with _opened(file) as source, progress_bar(path, None, quiet=quiet) as progress:
             moved = await tar.restore(files, source, plain_path(path), progress)
-        return _said("restored", moved)
+        return _print_totals("restored", moved)
 
     _run(work, topology, folder)
 
@@ -210,7 +214,7 @@ def cp(
     topology: TopologyOption = None,
     folder: DirOption = None,
 ) -> None:
-    """Copy files there."""
+    """Copy files within the file system."""
 
     async def work(files: FilesClient) -> int:
         target = await Destination.of(files, to, len(path))
@@ -257,13 +261,13 @@ def mv(
 def rm(
     path: PathsArgument,
     recursive: RecursiveOption = False,
-    yes: Annotated[bool, typer.Option("--yes", help="Also when it is everything.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Allow removing / with all files.")] = False,
     topology: TopologyOption = None,
     folder: DirOption = None,
 ) -> None:
     """Remove files, and with -r folders."""
     if recursive and not yes and any(plain_path(each) == "/" for each in path):
-        raise UserError("/ is everything that there is; add --yes if that is meant")
+        raise UserError("this would remove all files; add --yes if that is meant")
 
     async def work(files: FilesClient) -> int:
         async def remove(each: str) -> list[str]:
@@ -284,7 +288,9 @@ def rm(
 @app.command()
 def mkdir(
     path: PathsArgument,
-    parents: Annotated[bool, typer.Option("-p", "--parents", help="Also those above it; it may be there.")] = False,
+    parents: Annotated[
+        bool, typer.Option("-p", "--parents", help="Make missing parent folders; an existing folder is no error.")
+    ] = False,
     topology: TopologyOption = None,
     folder: DirOption = None,
 ) -> None:
@@ -300,7 +306,7 @@ def mkdir(
     _run(work, topology, folder)
 
 
-# --- looking
+# --- reading names
 @app.command()
 def ls(
     path: PathArgument = "/",
@@ -369,9 +375,9 @@ def stat_(
             )
         else:
             _print(*cli_output.card(content.stat), *cli_output.chunk_lines(chunks))
-        wrong = [f"chunk {each.chunk.chunk:016x}: {words}" for each in chunks for words in each.problems(copies)]
-        for words in wrong:
-            say(words)
+        wrong = [f"chunk {each.chunk.chunk:016x}: {text}" for each in chunks for text in each.problems(copies)]
+        for text in wrong:
+            say(text)
         return VIOLATION if wrong else 0
 
     _run(work, topology, folder)
@@ -380,12 +386,12 @@ def stat_(
 @app.command()
 def du(
     path: PathArgument = "/",
-    summary: Annotated[bool, typer.Option("-s", "--summary", help="Only the whole.")] = False,
+    summary: Annotated[bool, typer.Option("-s", "--summary", help="Show only the total.")] = False,
     topology: TopologyOption = None,
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Show how large a folder is, and those in it."""
+    """Show the size of a folder, and of each folder in it."""
 
     async def work(files: FilesClient) -> int:
         top = await path_there(files, path)
@@ -403,7 +409,7 @@ def df(topology: TopologyOption = None, folder: DirOption = None, as_json: JsonO
 
     async def work(files: FilesClient) -> int:
         space, health = await files.space(), await files.health()
-        for _ in range(CHECK_LOOKS):
+        for _ in range(CHECK_POLLS):
             if health is None or all(each.state != "checking" for each in health.servers):
                 break
             await asyncio.sleep(LOOK_EVERY_S)
@@ -426,7 +432,7 @@ def drain(
 ) -> None:
     """Empty a file server, to take it away: its copies go to others, and it gets nothing new.
 
-    Ctrl-C leaves that in progress; `zactor fs undrain` takes it back.
+    The copies go on moving after Ctrl-C; `zactor fs undrain` stops that.
     """
 
     async def work(files: FilesClient) -> int:
@@ -437,7 +443,7 @@ def drain(
         space = await files.space()
         left = cli_output.left(space, server)
         if detach:
-            _say_why(left, cli_output.hindrance(space, left) if left else "")
+            _print_cause(left, cli_output.hindrance(space, left) if left else "")
             return OK
         with progress_bar(server, left.used if left else 0, quiet=quiet) as progress:
             return await _emptied(files, server, progress)
@@ -447,7 +453,7 @@ def drain(
 
 @app.command()
 def undrain(server: ServerArgument, topology: TopologyOption = None, folder: DirOption = None) -> None:
-    """Let a file server stay that was to be emptied: it gets files again."""
+    """Stop draining a file server: it gets files again."""
 
     async def work(files: FilesClient) -> int:
         await _set_leaving(files, server, is_leaving=False)
@@ -464,7 +470,7 @@ def fsck(
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Look at all files: copies that are missing, on lost servers, or wrong; exit 3 if there are any."""
+    """Check all files for copies that are missing, on lost servers, or wrong; exit 3 if there are any."""
 
     async def work(files: FilesClient) -> int:
         total = check.Checked()
@@ -473,9 +479,9 @@ def fsck(
             total.chunks += found.chunks
             total.copies += found.copies
             total.problems += found.problems
-            for where, chunk, words in found.problems:
-                row = {"path": where, "chunk": f"{chunk:016x}", "problem": words}
-                _print_json(row) if as_json else _print(f"{where}: chunk {chunk:016x}: {words}")
+            for where, chunk, text in found.problems:
+                row = {"path": where, "chunk": f"{chunk:016x}", "problem": text}
+                _print_json(row) if as_json else _print(f"{where}: chunk {chunk:016x}: {text}")
         if not as_json:
             print(cli_output.checked_line(total))
         return VIOLATION if total.problems else 0
@@ -491,8 +497,8 @@ async def _set_leaving(files: FilesClient, server: str, *, is_leaving: bool) -> 
 
 
 async def _emptied(files: FilesClient, server: str, progress: Callable[[int], None] | None) -> int:
-    """Wait until a file server is empty; say what keeps it from that."""
-    first, before, still_s, said = 0, 0, 0.0, ""
+    """Wait until a file server is empty; report what prevents that."""
+    first, before, still_s, printed = 0, 0, 0.0, ""
     while True:
         space = await files.space()
         left = cli_output.left(space, server)
@@ -500,7 +506,7 @@ async def _emptied(files: FilesClient, server: str, progress: Callable[[int], No
             _print(f"{server} is empty, and can be taken away; should it come back: zactor fs undrain {server}")
             return OK
         if not left.is_leaving:
-            say(f"{server} stays: somebody has called zactor fs undrain")
+            say(f"{server} stays: zactor fs undrain was called")
             return FAILED
         first = max(first, left.used)
         if progress is not None:
@@ -512,13 +518,13 @@ async def _emptied(files: FilesClient, server: str, progress: Callable[[int], No
             because = (
                 "the last chunks are being read or written, or their other copies are missing; see: zactor fs fsck"
             )
-        if because != said:
-            _say_why(left, because)
-            said = because
+        if because != printed:
+            _print_cause(left, because)
+            printed = because
         await asyncio.sleep(LOOK_EVERY_S)
 
 
-def _say_why(left: ServerSpace | None, because: str) -> None:
+def _print_cause(left: ServerSpace | None, because: str) -> None:
     if left is not None and because:
         say(f"{left.server} still has {cli_output.count(left.chunks, 'chunk')}: {because}")
 
@@ -549,7 +555,7 @@ def _opened(local: str) -> Iterator[io.RawIOBase]:
 
 
 def _size_and_mode(source: io.RawIOBase) -> tuple[int | None, int | None]:
-    """The bytes and permissions of a plain file; a pipe has none to say."""
+    """The bytes and permissions of a plain file; a pipe has none."""
     status = os.fstat(source.fileno())
     return (status.st_size, stat.S_IMODE(status.st_mode)) if stat.S_ISREG(status.st_mode) else (None, None)
 
@@ -594,7 +600,7 @@ async def _each(sources: Sequence[str], work: Callable[[str], Awaitable[Sequence
         except BrokenPipeError:
             raise  # the reader of our output has ended, as in `fs cat /log | head`
         except OSError as error:
-            problems, failed = [_words(error)], USAGE
+            problems, failed = [_text(error)], USAGE
         for problem in problems:
             say(problem)
             code = code or failed
@@ -603,28 +609,28 @@ async def _each(sources: Sequence[str], work: Callable[[str], Awaitable[Sequence
 
 def _problems(found: trees.TreeReport) -> list[str]:
     """One line for each failure in a tree."""
-    return [_words_of(each.path, each.error) for each in found.problems]
+    return [_text_of(each.path, each.error) for each in found.problems]
 
 
-def _words_of(path: str, error: Exception) -> str:
+def _text_of(path: str, error: Exception) -> str:
     if isinstance(error, OSError) and error.filename:
-        return _words(error)
+        return _text(error)
     return f"{path}: {'' if isinstance(error, ZactorError | OSError) else f'{type(error).__name__}: '}{error}"
 
 
-def _words(error: OSError) -> str:
+def _text(error: OSError) -> str:
     where = f"{error.filename}: " if error.filename else ""
     return f"{where}{error.strerror or error}"
 
 
-def _said(done: str, moved: tar.Moved) -> int:
+def _print_totals(done: str, moved: tar.Moved) -> int:
     """Print the problems and totals of an archive on standard error. Returns the exit code."""
     for problem in moved.problems:
         say(problem)
     counted = ((moved.folders, "folder"), (moved.links, "link"))
-    words = [f"{cli_output.count(moved.files, 'file')} of {format_size(moved.bytes)}"]
-    words += [cli_output.count(number, name) for number, name in counted]
-    sys.stderr.write(f"{done} {', '.join(words)}\n")
+    text = [f"{cli_output.count(moved.files, 'file')} of {format_size(moved.bytes)}"]
+    text += [cli_output.count(number, name) for number, name in counted]
+    sys.stderr.write(f"{done} {', '.join(text)}\n")
     return FAILED if moved.problems else OK
 
 
@@ -653,5 +659,5 @@ def _run(work: Callable[[FilesClient], Coroutine[Any, Any, int]], topology: str 
     except BrokenPipeError:
         raise
     except OSError as error:
-        raise UserError(_words(error)) from error
+        raise UserError(_text(error)) from error
     raise typer.Exit(code)

@@ -1,4 +1,4 @@
-"""Output of `zactor fs` about files: lines and tables for people, objects for programs.
+"""Output of `zactor fs` about files: lines and tables for people, objects for `--json`.
 
 The objects are stable: a program that reads `--json` finds these names in every version.
 """
@@ -64,7 +64,7 @@ def with_bytes(row: dict[str, Any]) -> dict[str, Any]:
 
 
 def json_of(item: Stat) -> dict[str, Any]:
-    """The same for programs. Times are nanoseconds since 1970, checksums CRC32C in hexadecimal digits."""
+    """Return a name for `--json`. Times are nanoseconds since 1970, checksums CRC32C in hexadecimal digits."""
     found = {
         "name": item.name,
         "kind": item.kind,
@@ -96,14 +96,14 @@ def json_of_chunk(examined: Examined) -> dict[str, Any]:
 
 
 def checked_line(checked: Checked) -> str:
-    """How much was looked at, and whether it is well."""
+    """Return the last line of `fsck`: the numbers of checked files, chunks and copies, and of problems."""
     found = count(len(checked.problems), "problem") if checked.problems else "no problem"
     looked = (count(checked.files, "file"), count(checked.chunks, "chunk"), count(checked.copies, "copy", "copies"))
     return f"{', '.join(looked)}: {found}"
 
 
 def count(number: int, one: str, many: str = "") -> str:
-    """So many of something, in words."""
+    """Return a number with its noun, such as `2 files`."""
     return f"{number} {one if number == 1 else many or f'{one}s'}"
 
 
@@ -150,7 +150,7 @@ async def sizes(files: FilesClient, path: str) -> AsyncIterator[tuple[str, int]]
 
 
 async def _in(files: FilesClient, folder: str) -> tuple[int, list[str]]:
-    """Return the bytes of the files that stand in a folder itself, and the paths of its folders."""
+    """Return the bytes of the files that are directly in a folder, and the paths of its folders."""
     size, inner = 0, []
     with suppress(NotFound):  # somebody has removed it meanwhile
         async for item in files.list(folder):
@@ -170,7 +170,7 @@ def size_line(size: int, path: str) -> str:
 def space_lines(space: Space, health: Health | None = None) -> list[str]:
     """The file servers, their sum, what is on them, and what is wrong. An empty one that was taken away is left out."""
     states = {each.server: each for each in health.servers} if health else {}
-    head = ("SERVER", "ZONE", "STATE", "CAPACITY", "USED", "RESERVED", "ROOM", "CHUNKS")
+    head = ("SERVER", "ZONE", "STATE", "CAPACITY", "USED", "RESERVED", "FREE", "CHUNKS")
     rows = [
         (
             each.server,
@@ -257,7 +257,7 @@ def hindrance(space: Space, leaving: ServerSpace) -> str:
         return f"it is the last one in zone {leaving.zone}, and copies stay in different zones: add a file server there"
     if room < leaving.used:
         more = format_size(leaving.used - room)
-        return f"the others have too little room: add a file server with {more} or more, or remove files"
+        return f"the others have too little free space: add a file server with {more} or more, or remove files"
     return ""
 
 

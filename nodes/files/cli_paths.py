@@ -18,7 +18,7 @@ class Destination:
 
     @classmethod
     async def of(cls, files: FilesClient, path: str, sources: int) -> Destination:
-        """Look at the target. Raises `NotAFolder` if it is none, and several sources or a slash at its end need one."""
+        """Check the target. Raises `NotAFolder` if it is none, and several sources or a slash at its end need one."""
         plain = plain_path(path)
         ends_so = path.endswith("/")
         is_there, is_folder = True, False
@@ -26,7 +26,7 @@ class Destination:
             is_folder = (await files.stat(plain)).kind == "folder"
         except NotFound:
             is_there = False
-            # Said before anything is sent: a file that is there has a folder.
+            # Checked before anything is sent: a file that is there has a folder.
             await _check_folder(files, plain.rpartition("/")[0] or "/")
         if not is_folder and (sources > 1 or (is_there and ends_so)):
             need = f"; several sources need one to go into: zactor fs mkdir {plain}" if sources > 1 else ""
@@ -77,7 +77,7 @@ async def path_there(files: FilesClient, path: str) -> str:
 
 
 async def _without_links(files: FilesClient, path: str) -> str:
-    """The path of a folder that is there, with every link on the way followed, as realpath(1) does."""
+    """The path of a folder that is there, with every link in it followed, as realpath(1) does."""
     here: list[str] = []
     todo = path.split("/")[::-1]
     while todo:

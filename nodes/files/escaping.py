@@ -46,7 +46,7 @@ def unspell(text: str) -> str:
 
 
 def spelled(operation: T) -> T:
-    """Encode the texts in a change or a question for the namespace. Raises `BadPath`."""
+    """Encode the texts in a change or a query for the namespace. Raises `BadPath`."""
     if isinstance(operation, op.Compose):
         operation = msgspec.structs.replace(operation, parts=tuple(map(spelled, operation.parts)))
     names = _texts_of(type(operation))

@@ -38,7 +38,7 @@ class IsSound:
         self._chunks: list[Chunk] = []
 
     def __call__(self, actors: Actors) -> str | None:
-        """Say what does not hold."""
+        """Return a text about the invariant that does not hold, or None."""
         if actors != self._actors:
             self._actors, self._servers = dict(actors), _servers(actors)
             self._replicas = [actor for actor in actors.values() if isinstance(actor, Metadata)]
@@ -83,7 +83,7 @@ class KeepsCopies:
         self._held: dict[str, tuple[FileServer, tuple[int, ...], set[int]]] = {}  # as each server was last seen
 
     def __call__(self, actors: Actors) -> str | None:
-        """Say what does not hold."""
+        """Return a text about the invariant that does not hold, or None."""
         metadata, servers, is_changed = _metadata(actors), _servers(actors), False
         for name, server in servers.items():
             if self._held.get(name, ())[:2] != (server, digests := server.digests()):
@@ -107,7 +107,7 @@ class KeepsCopies:
 
 # --- at every moment
 def chunks_are_sealed(chunks: Iterable[Chunk], servers: Mapping[str, FileServer]) -> str | None:
-    """Every chunk of every file is sealed on all its servers that run, unless they say that it may be missing."""
+    """Every chunk of every file is sealed on all its servers that run, unless they report that it may be missing."""
     for chunk in chunks:
         problem = _misplaced(chunk, servers)
         if problem is not None:
@@ -124,7 +124,7 @@ def ids_are_given_once(namespace: Namespace, held: Iterable[tuple[str, int]]) ->
 
 
 def room_adds_up(namespace: Namespace) -> str | None:
-    """The bytes reserved on the servers are those of puts in progress, and their expected chunks are those of files."""
+    """The bytes reserved on the servers are those of puts in flight, and their expected chunks are those of files."""
     table, loads = namespace.servers.table, namespace.servers.loads
     reserved = [0] * len(table)
     for put in namespace.writes.puts.values():
@@ -156,7 +156,7 @@ def is_whole(actors: Actors) -> str | None:
         return "the metadata server is not there"
     namespace, servers = metadata.namespace, _servers(actors)
     if namespace.writes.puts or namespace.pins.counts:
-        return f"{len(namespace.writes.puts)} puts are in progress, {len(namespace.pins.counts)} files are being read"
+        return f"{len(namespace.writes.puts)} puts are in flight, {len(namespace.pins.counts)} files are being read"
     zones = len({server.zone for server in servers.values()})
     for chunk in chunks_of(namespace):
         missing = [name for name in chunk.servers if name not in servers]
@@ -188,14 +188,14 @@ def _leftovers(namespace: Namespace, servers: dict[str, FileServer]) -> str | No
         if garbage or server.partials():
             return f"{name} keeps {len(garbage)} chunks and {len(server.partials())} partial ones that no file needs"
         if server.damaged():
-            return f"{name} has {len(server.damaged())} damaged chunks that are not mended"
+            return f"{name} has {len(server.damaged())} damaged chunks that are not repaired"
         needed = sum(expected[name].values())
         if (known.used, server.used()) != (needed, needed):
-            return f"{name} uses {server.used()} bytes and is said to use {known.used}; files need {needed}"
+            return f"{name} uses {server.used()} bytes and has reported {known.used}; files need {needed}"
     return None
 
 
-# --- what they look at
+# --- the state that they check
 def chunks_of(namespace: Namespace) -> Iterator[Chunk]:
     """All chunks of files that have a name, or are being read."""
     cursor = b""

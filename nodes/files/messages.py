@@ -2,7 +2,7 @@
 
 Names are changed and looked up by `Submit` and `Query` (`zactor.replication.messages`) with what `operations.py` has
 in their bodies; here are the messages of the file servers. All sizes and offsets are bytes, all checksums CRC32C. The
-limits on what one message may carry stand here.
+limits on what one message may carry are here.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ def inode_of(chunk: int) -> int:
     return chunk >> INDEX_BITS
 
 
-# --- how they say no
+# --- refusals
 class NotFound(Refused):
     """No file or folder has that name."""
 
@@ -103,7 +103,7 @@ class Loop(Refused):
 
 
 class NoRoom(Refused):
-    """ENOSPC: no file server has room, or too few of them are there for all copies."""
+    """ENOSPC: no file server has free space, or too few of them are there for all copies."""
 
 
 class FileTooLarge(Refused):
@@ -145,7 +145,7 @@ class WrongVolume(Refused):
 
 
 class Superseded(Refused):
-    """The file server heeds a metadata server that began to lead later."""
+    """The file server knows a later leader, or a later state, of the metadata server."""
 
 
 class Replaced(Refused):
@@ -181,8 +181,8 @@ class Inventory(msgspec.Struct, frozen=True, array_like=True):
 
     `store` is a number that its disk was given once. `room`: bytes that it can take beside what is sealed; 0 when it
     cannot write. `digests`: of each bucket, all `held_digest` of its sealed chunks in one XOR. `damaged`: chunks that
-    were set aside since they are not what was sealed, and wait for a copy. `partials`: a page of those not sealed.
-    `is_behind`: its folder was lost or older, and it has not heard that it has all chunks again.
+    were quarantined since they are not what was sealed, and wait for a copy. `partials`: a page of those not sealed.
+    `is_behind`: its folder was lost or older, and no survey has confirmed that it has all chunks again.
     """
 
     store: Volume
@@ -230,7 +230,7 @@ class SealChunk(Message[None]):
 class ReopenChunk(Message[HeldChunk]):
     """Continues a chunk whose chain broke under a higher version, cut to `size` bytes, whole blocks.
 
-    One that is sealed stays so, and says it. From here on older versions are refused. Raises `StaleVersion`,
+    One that is sealed stays sealed, and reports that. From here on older versions are refused. Raises `StaleVersion`,
     `MissingChunk` when fewer bytes are there.
     """
 
@@ -269,7 +269,8 @@ class ReadChecksums(Message[bytes]):
 
 
 class CopyChunk(Message[None]):
-    """Fetch a sealed chunk from one of `sources`, trying each. Answered when it is durable here and as said.
+    """Fetch a sealed chunk from one of `sources`, trying each. Answered when it is durable here with this size and
+    checksum.
 
     One that is damaged here is replaced, or read again if no source has it; one that is right is left. Raises
     `MissingChunk` and `Corrupt` when nobody has it so, `NoRoom`, `WrongVolume`.
@@ -285,7 +286,7 @@ class CopyChunk(Message[None]):
 class Survey(Message[Inventory]):
     """Asks for the inventory. The first survey binds a server to its volume. Raises `WrongVolume`, `Superseded`.
 
-    `fence`: that of who leads (see `metaserver/actor.py`); it is durable here before this is answered. `store`: the
+    `fence`: that of the leader (see `metaserver/actor.py`); it is durable here before this is answered. `store`: the
     number by which the namespace knows the server's disk. `lacking`: chunks that the server should have and has not, if
     known. `index`: the last change that the leader has applied. `since_ns`: when it began to lead, by its own clock.
     """
@@ -315,7 +316,7 @@ class DropChunks(Message[None]):
 
 
 class SetAside(Message[None]):
-    """Keep chunks that should not be here apart from the others, for a person to look at.
+    """Quarantine chunks that should not be here, so that a person can inspect them.
 
     Raises `WrongVolume`, `Superseded`.
     """

@@ -1,7 +1,7 @@
-"""Requests to the namespace: changes, which go through its log, and questions.
+"""Requests to the namespace: changes, which go through its log, and queries.
 
 The body of a `Submit` is a tuple of changes, made in order, each by itself; its answer has an outcome for each. The
-body of a `Query` is one question. Paths are resolved when the change is applied, never by the client, so that changes
+body of a `Query` is one query. Paths are resolved when the change is applied, never by the client, so that changes
 of folders in the meantime cannot misdirect it.
 """
 
@@ -45,7 +45,7 @@ class Create(Change, frozen=True, tag="create"):
     """Create an empty file. An existing one becomes empty if `replace`, else `AlreadyExists`. Outcome: `Stat`.
 
     `expected`: the inode that must be there (`OtherVersion`, and `NotFound` for none). `below`: a folder that must be
-    there; those that are missing on the way to the file are made, and go with their last entry. `mtime_ns` None: now.
+    there; those that are missing between it and the file are made, and go with their last entry. `mtime_ns` None: now.
     """
 
     path: Path
@@ -61,7 +61,7 @@ class MakeFolder(Change, frozen=True, tag="mkdir"):
     """Create a folder. With `parents`, create all missing ones above it, too. Outcome: `Done`.
 
     One that a file has brought with it (`Create.below`) counts as missing, and stays from now on. With `is_implied` it
-    is made as a file would have brought it: that is for who restores such a one.
+    is made as a file would have brought it: `fs restore` needs that.
     """
 
     path: Path
@@ -232,7 +232,7 @@ class Where(Change, frozen=True, tag="where"):
     """Change nothing. The outcome `At` tells a client the log index up to which its changes are included."""
 
 
-# --- changes by whoever runs the machine (session 0)
+# --- changes by the metadata server itself (session 0)
 class Format(Change, frozen=True, tag="format"):
     """Begin the namespace, as its first change, with the number of this volume."""
 
@@ -311,7 +311,7 @@ class Denied(msgspec.Struct, frozen=True, array_like=True, tag="no"):
 
 
 class At(msgspec.Struct, frozen=True, array_like=True, tag="at"):
-    """An index of the log, which a question can wait for."""
+    """An index of the log, which a query can wait for."""
 
     index: Size
 
@@ -369,7 +369,7 @@ class Content(msgspec.Struct, frozen=True, array_like=True, tag="content"):
 Outcome: TypeAlias = Done | Denied | At | Placed | Begun | Stat | Content
 
 
-# --- questions
+# --- queries
 class GetStat(msgspec.Struct, frozen=True, array_like=True, tag="stat"):
     """Read the file, folder or link at a path. Answer: `Stat`. A link at its end is followed if `follow` is True."""
 
@@ -416,7 +416,7 @@ class GetProblems(msgspec.Struct, frozen=True, array_like=True, tag="problems"):
 
 
 class GetDated(msgspec.Struct, frozen=True, array_like=True, tag="dated"):
-    """Another question, encoded, and how far the log has come with its answer. Answer: `Dated`."""
+    """Another query, encoded, and how far the log has come with its answer. Answer: `Dated`."""
 
     question: bytes
 
@@ -439,7 +439,7 @@ class Dated(msgspec.Struct, frozen=True, array_like=True, tag="dated"):
 
 
 class ServerSpace(msgspec.Struct, frozen=True, array_like=True):
-    """A file server. `room`: bytes that it can still be given, so neither used nor `reserved` for puts in progress."""
+    """A file server. `room`: bytes that it can still be given, so neither used nor `reserved` for puts in flight."""
 
     server: str
     zone: str

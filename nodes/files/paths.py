@@ -48,7 +48,7 @@ def split_target(target: str) -> list[bytes]:
 
 
 def plain_name(name: str) -> bytes | None:
-    """A name in UTF-8 when a glance tells that a file can have it; else `split` has to say whether and why not."""
+    """A name in UTF-8 when a glance tells that a file can have it; else `split` has to decide."""
     if not name.isprintable() or name in ("", ".", ".."):
         return None
     encoded = name.encode()

@@ -1,8 +1,8 @@
 """Users of a file system, for trials: they put, get, list, rename and remove a few files that all of them share.
 
 Every put has a size that no other put has, and bytes that follow from it. So a size says which version a reader saw,
-a listing says it of every file, and bytes that do not follow from their size are damage that nobody noticed. What
-each user has for himself nobody else touches: there everything must go as he says, and once.
+a listing says it of every file, and bytes that do not follow from their size are damage that nobody noticed. Each user
+also has files that nobody else touches: there each change must succeed, exactly once.
 """
 
 from __future__ import annotations
@@ -51,13 +51,13 @@ FOR_GOOD = 3
 """Files that a client puts at its start and never touches, where operators are at work."""
 
 AT_ONCE = 64
-"""Changes of a long life that are in progress together."""
+"""Changes of a long life that are in flight together."""
 
 LOOKS, LOOK_S = 20, 0.5
-"""How often a file is looked at again that cannot be read."""
+"""How often, and after which pause, a file that cannot be read is tried again."""
 
 STALLED_S = 1_000_000.0
-"""A client that died says nothing any more."""
+"""A client that died sends nothing any more."""
 
 NEVER_OF_ONES_OWN = (NotFound, AlreadyExists, NotEmpty, NotAFolder, IsAFolder, BadPath, Loop, BadCommit)
 """Refusals that one never gets where nobody else is, unless what was asked once was done twice, or not at all."""
@@ -125,7 +125,7 @@ class FilesWorkload(Workload):
             elif dice < 246:
                 self.tell(self.ref, DieInPut(path=f"{folder}/{name}", size=self._size()))
             elif dice < 248:
-                await self._begin_anew()
+                await self._begin_again()
             elif self.rewinds:
                 await self._put_for_good()
             else:
@@ -143,7 +143,7 @@ class FilesWorkload(Workload):
                 else:
                     break
 
-    async def _begin_anew(self) -> None:
+    async def _begin_again(self) -> None:
         """Go on in another session."""
         try:
             await self._files.close()
@@ -183,7 +183,7 @@ class FilesWorkload(Workload):
             self.answered(operation, None)
         except (Corrupt, MissingChunk) as error:
             self.failed(operation, error)
-            await (self._remove(folder, name) if self.rewinds else self._look_again(f"{folder}/{name}", str(error)))
+            await (self._remove(folder, name) if self.rewinds else self._read_again(f"{folder}/{name}", str(error)))
         except Failure as error:
             self.failed(operation, error)
         else:
@@ -191,7 +191,7 @@ class FilesWorkload(Workload):
             self._check(f"{folder}/{name}", len(content), 0, len(content), content)
             self.answered(operation, len(content))
 
-    async def _look_again(self, path: str, because: str) -> None:
+    async def _read_again(self, path: str, because: str) -> None:
         """A disk may err once; a file that stays unreadable is lost."""
         for _ in range(LOOKS):
             await self.sleep(LOOK_S)
@@ -261,7 +261,7 @@ class FilesWorkload(Workload):
             self.answered(operation, True)
 
     def _not_done(self, operation: int, error: Failure) -> None:
-        """Record a failure. The operation was not done, unless the client says that this is unknown."""
+        """Record a failure. The operation was not done, unless the client reports that this is unknown."""
         if isinstance(error, OutcomeUnknown):
             self.unknown(operation, error)
         else:
@@ -280,7 +280,7 @@ class FilesWorkload(Workload):
             self.log.info("house_left", path=first, because=str(error))
 
     async def _put_for_good(self) -> None:
-        """A file that nobody touches again, so that it has to outlive all that operators do. Invariants look at it."""
+        """A file that nobody touches again, so that it has to outlive all that operators do. Invariants check it."""
         self._own += 1
         size, path = self._size(), f"/kept-{self.number}-{self._own}"
         try:
@@ -303,16 +303,16 @@ class FilesWorkload(Workload):
             await files.remove(path)
 
     async def _live_long(self) -> None:
-        """A put that does not say its size, and then more changes than the window of a session has places."""
+        """A put that does not announce its size, and then more changes than the window of a session has places."""
         path = f"/long-{self.number}-{self._own}"
         try:
             await self._files.put(self._pieces(SIZES[2]), path)
             for _ in range(0, WINDOW + AT_ONCE, AT_ONCE):
-                under_way = []
+                in_flight = []
                 for mode in range(AT_ONCE):
-                    under_way.append(self._files.change((SetMode(path, mode),)))
+                    in_flight.append(self._files.change((SetMode(path, mode),)))
                     await self.sleep(0)  # else they travel as one
-                for change in under_way:
+                for change in in_flight:
                     await change
             await self._files.remove(path)
         except Overloaded as error:
@@ -322,7 +322,7 @@ class FilesWorkload(Workload):
 
     @on(interleave=True)
     async def die_in_put(self, message: DieInPut) -> None:
-        """A client of its own begins a put, and is never heard of again."""
+        """A client of its own begins a put, and then stays silent for ever."""
         dying = FilesClient(self, self.metadata)
         try:
             await dying.put(self._pieces(message.size, message.size * 2 // 3), message.path, size=message.size)

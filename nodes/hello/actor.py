@@ -36,7 +36,7 @@ class GreetingCaller(Actor):
         self.log.info("greeted", text=self._text)
 
     @on
-    def last_greeting(self, message: LastGreeting) -> str | None:  # noqa: ARG002 - the question has no fields
+    def last_greeting(self, message: LastGreeting) -> str | None:  # noqa: ARG002 - the message has no fields
         """Return the last greeting."""
         return self._text
 

@@ -1,4 +1,4 @@
-"""The time: NTP between actors and with the daemons of the world. Begin with `association`, then `system`."""
+"""NTP clocks, between actors and with external servers and clients. Begin with `association`, then `system`."""
 
 from __future__ import annotations
 

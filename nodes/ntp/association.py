@@ -61,7 +61,7 @@ class _Asked:
 
 
 class Association:
-    """A client's state for one server. `is_near`: the server is an actor, and no other program.
+    """A client's state for one server. `is_near`: the server is an actor, and no external server.
 
     `bits(n)` draws n random bits. `polls`: binary logarithms of the shortest and longest poll interval. `missed`: polls
     in a row without an answer. `stamps`: who takes the timestamps of datagrams. `udp`: the server's UDP address, if it
@@ -100,7 +100,7 @@ class Association:
         self._bits = bits
         self._polls = polls
         self.poll = polls[0]
-        self._patience = 0
+        self._steady_count = 0
         self._asked: _Asked | None = None
         self._open: list[Exchange] = []  # those of this poll, as their own answers have them
         self._complete: list[Exchange] = []  # and as the answers after them do
@@ -201,33 +201,33 @@ class Association:
         event = self.estimator.add(exchange, _distance_ns(response) + PRECISION_NS)
         if event == "jumped":
             self.filter.clear()
-            self.poll, self._patience = self._polls[0], 0
+            self.poll, self._steady_count = self._polls[0], 0
         elif before is not None:
             self._adapt(abs(self.estimator.offset_at(exchange.t4) - before) <= STEADY * self.filter.jitter_ns)
         return event
 
     def _adapt(self, is_steady: bool) -> None:
         """Ask less often while nothing happens (RFC 5905, 13)."""
-        self._patience += self.poll + 4 if is_steady else -2 * (self.poll + 4)
-        if abs(self._patience) > PATIENCE:
-            step = 1 if self._patience > 0 else -1
+        self._steady_count += self.poll + 4 if is_steady else -2 * (self.poll + 4)
+        if abs(self._steady_count) > PATIENCE:
+            step = 1 if self._steady_count > 0 else -1
             self.poll = min(self._polls[1], max(self._polls[0], self.poll + step))
-            self._patience = 0
+            self._steady_count = 0
 
     def forget(self) -> None:
         """Discard all measurements: our own clock stood still, or a leap second has come."""
         self.estimator = self.estimator.anew()
         self.filter.clear()
-        self.poll, self._patience = self._polls[0], 0
+        self.poll, self._steady_count = self._polls[0], 0
 
-    # --- what it says
+    # --- its time
     @property
     def is_fit(self) -> bool:
         """Whether it takes part in the selection: it answers, and its time was measured."""
         return bool(self.reach) and self.estimator.is_ready and not self.is_denied
 
     def root_distance_ns(self, now_ns: int) -> int:
-        """The most that its time can be wrong by, as it says itself and as was measured (RFC 5905, 11.1)."""
+        """The most that its time can be wrong by, as it reports itself and as was measured (RFC 5905, 11.1)."""
         if self.last is None:
             return DISTANCE_NS_MAX
         own = self.filter.delay_ns // 2 + self.filter.dispersion_ns(now_ns) + self.filter.jitter_ns

@@ -37,16 +37,14 @@ if TYPE_CHECKING:
 
 MEND = "write clock: {source: NODE} into the topology, with a node of kind ntp.server"
 
-app = typer.Typer(
-    no_args_is_help=True, add_completion=False, help="The clocks of a topology, and what they can be wrong by."
-)
+app = typer.Typer(no_args_is_help=True, add_completion=False, help="The clocks of a topology, and their error bounds.")
 
 
 @app.command()
 def status(
     node: NodeOption = None, topology: TopologyOption = None, folder: DirOption = None, json: JsonOption = False
 ) -> None:
-    """Show each clock: its source, and what it can be wrong by.
+    """Show the source and the error bound of each clock.
 
     OFFSET is from the clock to the source; from that of this machine while the clock knows nothing. REACH has a bit for
     each of the last eight polls. The exit code is 1 while a clock knows nothing.
@@ -101,8 +99,7 @@ def _micro(span_ns: int) -> str:
 def matrix(topology: TopologyOption = None, folder: DirOption = None, json: JsonOption = False) -> None:
     """Measure how far all clocks are apart, in microseconds: the column ahead of the row.
 
-    Three clocks that are measured in a circle must come back to where they began: by how much they do not is what the
-    measurements are worth.
+    The offsets of three clocks in a circle must add up to 0. Their sum shows the error of the measurements.
     """
 
     async def work(client: TopologyClient, names: list[str]) -> int:
@@ -150,7 +147,7 @@ async def _measured(client: TopologyClient, name: str, names: list[str]) -> list
 def plot(
     run: RunOption = "latest", output: OutputOption = None, topology: TopologyOption = None, folder: DirOption = None
 ) -> None:
-    """Draw what the clocks of a run did, as SVG."""
+    """Draw the corrections, bounds and frequencies of the clocks of a run, as SVG."""
     from zactor.cli.commands.runs import run_folder
     from zactor.debug.runlog import RunLog
 

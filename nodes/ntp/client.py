@@ -47,7 +47,7 @@ POLL_NS, POLL_NS_MAX = SECOND_NS, 8 * SECOND_NS
 """The shortest and the longest interval between two requests to an actor."""
 
 POLL_HOST_NS, POLL_HOST_TIMES_MAX = 64 * SECOND_NS, 16
-"""The shortest interval between two requests to another program; the longest is so many times as long, as of ntpd."""
+"""The shortest interval between two requests to an external server, and the factor to the longest, as in ntpd."""
 
 POLL_ABROAD_NS_MIN = 16 * SECOND_NS
 """Servers on other machines are never asked more often (RFC 5905, 7.2: MINPOLL)."""
@@ -87,7 +87,7 @@ class MeasureOn(Message[None]):
 
 
 class _Measured:
-    """A measurement of another clock in progress, and the answer that it will give."""
+    """A measurement of another clock in flight, and the answer that it will give."""
 
     def __init__(self, ref: Ref[Request], later: Later[Skew | None]) -> None:
         self.ref = ref
@@ -98,7 +98,7 @@ class _Measured:
 
 
 class NtpClient(Actor):
-    """Asks `servers`, which are actors, and `hosts`, which are other programs, such as `127.0.0.1:123`.
+    """Asks `servers`, which are actors, and `hosts`, which are external servers, such as `127.0.0.1:123`.
 
     It asks each every `poll`, and while all is steady less often, up to `poll_max`. 0: actors every 1 s to 8 s, and
     `hosts` every 64 s to 1024 s; those on other machines are never asked more often than every 16 s. `agree`: how many
@@ -121,7 +121,7 @@ class NtpClient(Actor):
         """Report a client without servers, and a host that is no IP address and port: names are not looked up."""
         hosts = placed.settings["hosts"]
         if not placed.links.get("servers") and not hosts:
-            yield "servers", "there is nobody to ask: expected servers, or `hosts` for those outside"
+            yield "servers", "the client has no server: expected `servers`, or `hosts` for external ones"
         for host in hosts:
             if _HOST.fullmatch(host) is None:
                 yield "hosts", f"expected the address and port of a server, such as 192.0.2.1:123, found {host!r}"
@@ -210,12 +210,12 @@ class NtpClient(Actor):
 
     @on
     def ask_again(self, message: Poll) -> None:
-        """Ask, and look at everything again: who has not answered may be gone."""
+        """Poll a server, and select again: a server that has not answered may be gone."""
         if self.steers and self._system.steering is not None and self.clock.now().status == "unsynced":
             self._system.forget()
             self.clock.steer(None)
-            self._begin_anew("this machine has slept")
-        self._look()
+            self._begin_again("this machine has slept")
+        self._select()
         self._ask(message.server)
 
     # --- answers
@@ -259,10 +259,10 @@ class NtpClient(Actor):
             self._ask(source.name)
             return
         was = self._system.steering
-        self._look()
+        self._select()
         self._note(was)
 
-    def _look(self) -> None:
+    def _select(self) -> None:
         """Select again from all servers. Not while some of them may have applied a leap second and others not."""
         if self._is_leaping:
             return
@@ -320,7 +320,7 @@ class NtpClient(Actor):
         """Widen the bounds by a second when a leap second may have come. When it is over, ask all servers again."""
         if message.is_over:
             self._is_leaping = False
-            self._begin_anew("a leap second")
+            self._begin_again("a leap second")
             return
         is_new = message.day_ns > self._leap_ns
         known = self._system.apply_leap(self.clock.raw_ns(), message.by_ns) if is_new else None
@@ -334,8 +334,8 @@ class NtpClient(Actor):
         wait_s = (known.latest_ns - known.earliest_ns) / 1e9 + LEAP_S
         self.after(wait_s, Leap(day_ns=message.day_ns, by_ns=message.by_ns, is_over=True))
 
-    def _begin_anew(self, because: str) -> None:
-        """Discard all measurements and ask every server again; other programs not too soon after the last request."""
+    def _begin_again(self, because: str) -> None:
+        """Discard all measurements and ask every server again; external ones not too soon after the last request."""
         self.log.warning("clock_lost", because=because)
         now_ns = self.clock.raw_ns()
         for name, each in self._sources.items():

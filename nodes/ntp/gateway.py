@@ -1,4 +1,4 @@
-"""The UDP port of an NTP actor. It answers programs that speak NTP, and the actors of this topology.
+"""The UDP port of an NTP actor. It answers external NTP clients, and the actors of this topology.
 
 A request by UDP is answered by UDP, and a message by a message. Responses go to `on_response`, which a client passes.
 Malformed packets are dropped, and counted by their reason.
@@ -41,8 +41,8 @@ class NtpGateway:
         self._on_left = on_left
         self.address = ""
         self.dropped: Counter[str] = Counter()
-        self._is_hearing = True
-        self._said: list[tuple[str, bytes]] = []
+        self._is_receiving = True
+        self._unsent: list[tuple[str, bytes]] = []
 
     @property
     def counts(self) -> dict[str, int]:
@@ -50,11 +50,11 @@ class NtpGateway:
         return dict(self._responder.counts + self.dropped)
 
     async def open(self, address: str, stamps: Stamps) -> None:
-        """Hear datagrams there. Raises `Refused`."""
-        heard_at = await self._actor.udp.listen(address, has_stamps=stamps == "kernel")
-        self.address = heard_at.removeprefix("udp://")
+        """Receive datagrams at an address. Raises `Refused`."""
+        bound = await self._actor.udp.listen(address, has_stamps=stamps == "kernel")
+        self.address = bound.removeprefix("udp://")
         self._actor.log.info("listening", address=self.address)
-        self._is_hearing = False
+        self._is_receiving = False
 
     def is_asked_by(self, *sources: str) -> bool:
         """Whether one of these, actors or addresses, has the time from here."""
@@ -77,22 +77,22 @@ class NtpGateway:
 
     def say(self, address: str, request: Request) -> None:
         """Ask a server, at the end of this turn."""
-        self._said.append((address, encode(request)))
+        self._unsent.append((address, encode(request)))
 
     def flush(self) -> None:
         """Send the requests of this turn, and go on receiving."""
-        if self._said:
-            said, self._said = self._said, []
-            self._actor.udp.say(said)
-        if not self._is_hearing:
-            self._is_hearing = True
-            self._actor.then(self._actor.udp.hear(), self._heard)
+        if self._unsent:
+            unsent, self._unsent = self._unsent, []
+            self._actor.udp.say(unsent)
+        if not self._is_receiving:
+            self._is_receiving = True
+            self._actor.then(self._actor.udp.hear(), self._on_received)
 
-    def _heard(self, heard: Any, error: Exception | None) -> None:
+    def _on_received(self, received: Any, error: Exception | None) -> None:
         if error is not None:
             raise error
-        self._is_hearing = False
-        for address, content, stamp_ns, is_sent in datagrams(heard):
+        self._is_receiving = False
+        for address, content, stamp_ns, is_sent in datagrams(received):
             try:
                 message = decode(content)
             except BadNtpPacket as problem:

@@ -16,13 +16,13 @@ from .server import NtpServer
 class NtpTruthInside:
     """The estimates of all clients, and the clocks that they steer, include the time of honest servers."""
 
-    is_local = True  # between two looks, what is known only grows
+    is_local = True  # between two checks, what is known only grows
 
     def __init__(self) -> None:
         self._truth: Clock | None = None  # of an honest server, alive or not
 
     def __call__(self, actors: Mapping[str, Actor]) -> str | None:
-        """Say who is sure of what is not so."""
+        """Name a client whose bounds exclude the true time."""
         for name, actor in actors.items():
             clock: Clock = actor._cell.kernel.clock
             if isinstance(actor, NtpServer) and actor.offset == 0:
@@ -34,9 +34,7 @@ class NtpTruthInside:
                 _, truth_ns, _ = self._truth.clocks()
                 known = steering.interval(clock.raw_ns())
                 if off_ns := known.off_ns(truth_ns):
-                    return (
-                        f"{name} ({known.status}) is sure that it is not the time that it is, by {off_ns / 1e3:.1f} us"
-                    )
+                    return f"{name} ({known.status}) has bounds that exclude the true time, by {off_ns / 1e3:.1f} us"
         return None
 
 

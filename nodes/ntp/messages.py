@@ -31,7 +31,7 @@ class Request(Message[None]):
 class Response(Message[None]):
     """A server tells the time (mode 4): `receive` when the request came, `transmit` when the response left.
 
-    `stratum` 0 is a kiss-o'-death: then `reference_id` says why. `udp` is where the server hears datagrams.
+    `stratum` 0 is a kiss-o'-death: then `reference_id` says why. `udp` is where the server receives datagrams.
     """
 
     origin: int
@@ -58,6 +58,6 @@ class Skew(msgspec.Struct, frozen=True):
 
 
 class Measure(Message[Skew | None]):
-    """Measure how far the clock of somebody else is ahead of yours; None when he says nothing."""
+    """Ask a client how far the clock of the node `of` is ahead of its own. None: that node does not answer."""
 
     of: str

@@ -18,7 +18,7 @@ STYLE = "font-family='sans-serif' font-size='12'"
 
 
 class Point(NamedTuple):
-    """One steering of a clock: seconds since the first of all, and what the event said."""
+    """One steering of a clock: seconds since the first of all, and the fields of the event."""
 
     at_s: float
     correction_us: float
@@ -41,7 +41,7 @@ def points_of(events: Iterable[dict[str, Any]]) -> dict[str, list[Point]]:
 
 
 def svg(title: str, clocks: dict[str, list[Point]]) -> str:
-    """The picture."""
+    """Draw the points of the clocks as SVG."""
     panels = [
         ("set right by, us", {name: [(p.at_s, p.correction_us) for p in points] for name, points in clocks.items()}),
         ("wrong by at most, us", {name: [(p.at_s, p.bound_us) for p in points] for name, points in clocks.items()}),

@@ -19,7 +19,7 @@ BURST = 64
 """Requests that may come at once from a client that was quiet."""
 
 REACHED = 8
-"""After so many polls without a word, a client or a server counts as gone (RFC 5905, 13)."""
+"""After so many polls without a message, a client or a server counts as gone (RFC 5905, 13)."""
 
 RATE = code("RATE")
 
@@ -40,13 +40,13 @@ UNKNOWN = Reference(STRATUM_MAX, leap=UNSYNCHRONIZED)
 
 
 class _Client:
-    __slots__ = ("credit", "is_warned", "patience_ns", "polled_ns", "received", "seen_ns", "sent")
+    __slots__ = ("credit", "is_warned", "polled_ns", "reach_ns", "received", "seen_ns", "sent")
 
     def __init__(self, now_ns: int) -> None:
         self.credit = float(BURST)
         self.seen_ns = now_ns
         self.is_warned = False
-        self.polled_ns = self.patience_ns = 0  # when it asked last what it asks regularly, and for how long that counts
+        self.polled_ns = self.reach_ns = 0  # when it asked last what it asks regularly, and for how long that counts
         self.received = self.sent = 0  # of the last response: its `receive`, and when it really left
 
 
@@ -67,7 +67,7 @@ class Responder:
         reference: Reference | None,
         udp: str = "",
     ) -> Response | None:
-        """The response to a client; None if it asks too often. Without a `reference` it says that no time is known.
+        """The response to a client; None if it asks too often. Without a `reference` it reports that no time is known.
 
         `received_ns` and `now` are by this server's time; `now` is read as late as possible. `udp`: the address for
         datagrams, which an actor is told.
@@ -76,7 +76,7 @@ class Responder:
         self._clients[source] = client
         if request.poll != ONCE:
             client.polled_ns = received_ns
-            client.patience_ns = REACHED * 1_000_000_000 << min(POLL_MAX, max(0, request.poll))
+            client.reach_ns = REACHED * 1_000_000_000 << min(POLL_MAX, max(0, request.poll))
         if len(self._clients) > CLIENTS_MAX:
             self._clients.popitem(last=False)
         if not self._may_ask(client, received_ns):
@@ -116,7 +116,7 @@ class Responder:
     def is_asked_by(self, source: str, now_ns: int) -> bool:
         """Whether a client has asked within the last eight of its polls."""
         client = self._clients.get(source)
-        return client is not None and now_ns - client.polled_ns < client.patience_ns
+        return client is not None and now_ns - client.polled_ns < client.reach_ns
 
     def _may_ask(self, client: _Client, now_ns: int) -> bool:
         earned = max(0, now_ns - client.seen_ns) * self._rate / 1e9

@@ -1,8 +1,8 @@
 """The selection of servers (RFC 5905, 11.2): find truechimers, cluster survivors, combine their offsets.
 
-Each server says that the truth is in an interval. Where the intervals of more than half of all servers meet, the truth
-is, if fewer than half lie; a server whose interval is elsewhere is a falseticker. Servers that do not answer count as
-well, since the first to answer may be a liar. Of two that contradict each other, none is believed.
+Each server reports that the truth is in an interval. Where the intervals of more than half of all servers meet, the
+truth is, if fewer than half lie; a server whose interval is elsewhere is a falseticker. Servers that do not answer
+count as well, since the first to answer may be a liar. Of two that contradict each other, none is believed.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ def select(candidates: Sequence[Candidate], least: int, missing: int = 0) -> Sel
 
 
 def cluster(candidates: Sequence[Candidate]) -> tuple[list[Candidate], list[Candidate]]:
-    """Leave out who differs most from the others, until that makes nothing better (RFC 5905, 11.2.2)."""
+    """Leave out the server that differs most from the others, until that makes nothing better (RFC 5905, 11.2.2)."""
     left, outliers = list(candidates), []
     while len(left) > SURVIVORS_MIN:
         differences = [_select_jitter_ns(each, left) for each in left]

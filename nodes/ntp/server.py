@@ -47,7 +47,7 @@ class NtpServer(Actor):
             yield "stratum", f"expected a number from 1 to {STRATUM_MAX - 1}, found {stratum}"
 
     async def on_start(self) -> None:
-        """Raises `Refused` if it cannot listen there."""
+        """Open the UDP port. Raises `Refused` if that is not possible."""
         self._ahead: tuple[int, int] | None = None  # of the raw clock, and when
         self._gateway = NtpGateway(self, self._read, self.rate)
         await self._gateway.open(self.listen, self.stamps)
@@ -56,7 +56,7 @@ class NtpServer(Actor):
     def status(self) -> str:
         """The stratum, the address, and the requests by their result."""
         counts = ", ".join(f"{count} {name}" for name, count in sorted(self._gateway.counts.items()))
-        return f"stratum {self.stratum} at {self._gateway.address}: {counts or 'nobody has asked'}"
+        return f"stratum {self.stratum} at {self._gateway.address}: {counts or 'no request yet'}"
 
     def _read(self) -> tuple[Reading, Reference | None]:
         raw_ns, wall_ns = self.clock.machine()
@@ -65,7 +65,7 @@ class NtpServer(Actor):
             moved_ns = ahead_ns - self._ahead[0]
             if abs(moved_ns) > JUMP_NS + (raw_ns - self._ahead[1]) * SLEW_PPM // 1_000_000:
                 by = ("-" if moved_ns < 0 else "") + format_duration(abs(moved_ns))
-                because = "this machine's clock was set, and with it everybody's who has the time from here"
+                because = "this machine's clock was set, and with it the time of all clients"
                 self.log.warning("machine_clock_jumped", by=by, because=because)
         self._ahead = ahead_ns, raw_ns
         ahead_ns += self.offset

@@ -1,7 +1,7 @@
 """Timestamps in the order of events, from processes that do not talk to each other (Corbett et al. 2012, 4.1.2).
 
-Whoever asks for one after somebody else has got his gets a later one, from whichever process. Each waits until its own
-is over everywhere: so the better the clocks, the faster this is.
+A timestamp that is requested after another one was given is later, whichever processes give them. A stamper waits until
+its timestamp is over everywhere: so the better the clocks, the faster this is.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from zactor.message import Message
 
 
 class Stamp(Message[int]):
-    """Give me a timestamp: nanoseconds since 1970."""
+    """Ask for a timestamp: nanoseconds since 1970."""
 
 
 class Stamper(Actor):
@@ -19,7 +19,7 @@ class Stamper(Actor):
 
     @on(interleave=True)
     async def stamp(self, message: Stamp) -> int:  # noqa: ARG002 - it has no fields
-        """A time that nobody can have got before, and that is over."""
+        """Return a time that is later than all earlier stamps, once it is over everywhere."""
         await self.clock.commit_wait(0)  # until anything is known
         time_ns = self.clock.now().latest
         await self.clock.commit_wait(time_ns)

@@ -1,8 +1,8 @@
 """One time from all servers of a client, with bounds that hold, pure (RFC 5905, 11 and 12).
 
 It follows the majority of servers that agree. Without one it keeps the last time, whose bounds grow. A small change is
-approached slowly; one of more than `STEP_NS` is made at once; one of more than `PANIC_NS` is refused, and logged for a
-person to look at.
+approached slowly; one of more than `STEP_NS` is made at once; one of more than `PANIC_NS` is refused, and logged for an
+operator.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class System:
         self._tallies: dict[str, str] = {}
 
     def update(self, now_ns: int, sources: Sequence[Association]) -> tuple[bool, list[Event]]:
-        """Look at all servers again. Returns whether the time made a step, and what has changed."""
+        """Select from all servers again. Returns whether the time made a step, and what has changed."""
         events: list[Event] = []
         for each in sources:
             if each.is_loop:

@@ -16,7 +16,7 @@ class TimeWorkload(Workload):
     rest_ms: int = 50
 
     async def run(self) -> None:
-        """One after the other."""
+        """Ask for timestamps, one after the other."""
         while True:
             operation = self.invoke("stamp")
             try:

@@ -1,4 +1,4 @@
-"""The precision time protocol, IEEE 1588: clocks that find out who is the best of them. Begin with `bmca`."""
+"""The precision time protocol, IEEE 1588: clocks that find the best clock among them. Begin with `bmca`."""
 
 from __future__ import annotations
 

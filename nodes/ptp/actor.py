@@ -37,10 +37,10 @@ class PtpClock(Actor):
     """A PTP clock, which finds the best clock among its peers, and follows it.
 
     It has one port: messages to and from its `peers`, or PTPv2 over UDP on an `interface` of this machine, where any
-    program is a peer. `priority1`, `clock_class` and `priority2`: the least one wins, in this order. `announce`,
-    `sync`: how often a master speaks, logarithms of seconds. `asymmetry_ns`: by how much the way from the master takes
-    longer than half of both. `steers`: whether the actors of its process read this clock. `servo`: what makes one time
-    of all that is measured.
+    PTP clock is a peer. `priority1`, `clock_class` and `priority2`: the least one wins, in this order. `announce`,
+    `sync`: how often a master sends these messages, logarithms of seconds. `asymmetry_ns`: by how much the path from
+    the master takes longer than the mean of both paths. `steers`: whether the actors of its process read this clock.
+    `servo`: what makes one time of all that is measured.
     """
 
     peers: Refs[PtpMessage] = link(overflow="drop")
@@ -68,7 +68,7 @@ class PtpClock(Actor):
                     yield name, f"expected a number from {least} to {most}, found {settings[name]}"
 
     async def on_start(self) -> None:
-        """Listen. Raises `Refused` if that cannot be on its interface."""
+        """Open the port, and wait for a master. Raises `Refused` if the interface cannot be used."""
         self._gateway = PtpGateway(self, self._receive, self._on_left)
         self._core = OrdinaryClock(
             Defaults(
@@ -126,11 +126,11 @@ class PtpClock(Actor):
 
     def early_warnings(self, down: frozenset[str]) -> dict[str, str]:  # noqa: ARG002
         """Warn while it has no master, and is none itself."""
-        return {"clock_without_source": "no master is heard"} if self._core.state == "LISTENING" else {}
+        return {"clock_without_source": "no master announces itself"} if self._core.state == "LISTENING" else {}
 
     @on
     def report(self, message: Status) -> ClockStatus:  # noqa: ARG002 - it has no fields
-        """The state of its port, its grandmaster and by whom it hears of it, and what its time can be wrong by."""
+        """The state of its port, its grandmaster and its parent, and what its time can be wrong by."""
         core, raw_ns, steering = self._core, self.clock.raw_ns(), self._steering
         time_ns, bound_ns = self._time_ns(raw_ns)
         steps = 0 if core.parent is None else core.parent.steps_removed + 1
@@ -194,7 +194,7 @@ class PtpClock(Actor):
     # --- messages
     @on
     def due(self, message: Due) -> None:
-        """A timer."""
+        """Pass a due timer to the core."""
         if self._shell.is_due(message):
             self._do(self._core.on_timer(message.name, self.now_ns()))
 

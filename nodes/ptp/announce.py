@@ -27,7 +27,7 @@ class Defaults(msgspec.Struct, frozen=True):
     """A master is gone after so many intervals without an `Announce` (7.7.3.1)."""
     is_slave_only: bool = False
     asymmetry_ns: int = 0
-    """By how much the way from the master takes longer than half of both (7.4.2)."""
+    """By how much the path from the master takes longer than the mean of both paths (7.4.2)."""
 
 
 def data_set(own: Defaults) -> DataSet:

@@ -49,13 +49,13 @@ class DataSet(NamedTuple):
 def compare(a: DataSet, b: DataSet) -> Better:
     """Compare two data sets: the letter of the better one, as in the figures."""
     if a.grandmaster == b.grandmaster:
-        return _compare_ways(a, b)
+        return _compare_paths(a, b)
     # Figure 34: one after the other, from priority1 to the identity of the grandmaster.
     return "A" if a[:6] < b[:6] else "B"
 
 
-def _compare_ways(a: DataSet, b: DataSet) -> Better:
-    """Figure 35: two ways to the same grandmaster."""
+def _compare_paths(a: DataSet, b: DataSet) -> Better:
+    """Figure 35: two paths to the same grandmaster."""
     if a.steps_removed > b.steps_removed + 1:
         return "B"
     if b.steps_removed > a.steps_removed + 1:
@@ -72,7 +72,7 @@ def _compare_ways(a: DataSet, b: DataSet) -> Better:
 
 
 def _longer(longer: DataSet, better: Better, by_topology: Better) -> Better:
-    """The other way is one step shorter: by how much that counts, who has sent over the longer one decides."""
+    """Compare paths that differ by one step. The sender on the longer path decides how much that counts."""
     if longer.receiver < longer.sender:
         return better
     return by_topology if longer.receiver > longer.sender else "error-1"  # what it has sent itself
@@ -84,7 +84,7 @@ def is_better(a: DataSet, b: DataSet) -> bool:
 
 
 def decide(own: DataSet, here: DataSet | None, best: DataSet | None, *, is_listening: bool) -> Decision:
-    """The recommended state of a port. `here`: the best clock that it has heard; `best`: the best of all ports."""
+    """The recommended state of a port. `here`: the best clock that it has received; `best`: the best of all ports."""
     if here is None and is_listening:
         return "LISTENING"
     if own.clock_class <= PRIMARY_CLASS_MAX:

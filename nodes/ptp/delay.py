@@ -1,7 +1,7 @@
 """How a slave measures its master's time: the delay request-response mechanism (IEEE 1588-2019, 11.3), pure.
 
 A `Sync` tells how late one's clock is and how long a message takes, in one number. So does an answer, with the other
-sign for one of them; of both together each is known, if both ways take as long.
+sign for one of them; of both together each is known, if both paths take as long.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class _Told(NamedTuple):
 
 
 class Delay:
-    """Measures one master. `asymmetry_ns`: by how much the way from it takes longer than half of both (7.4.2)."""
+    """Measures one master. `asymmetry_ns`: the delay of the path from it, less the mean of both paths (7.4.2)."""
 
     def __init__(self, asymmetry_ns: int, refused: Counter[str]) -> None:
         self._asymmetry_ns = asymmetry_ns
@@ -61,7 +61,7 @@ class Delay:
         return early is not None and self.on_follow_up(early, parent)
 
     def on_follow_up(self, message: FollowUp, parent: Announce) -> bool:
-        """The master says when a `Sync` had left. Returns whether that `Sync` has come."""
+        """The master reports when a `Sync` had left. Returns whether that `Sync` has come."""
         if self._sync is None or self._sync[0].sequence != message.sequence:
             if self._early is not None:
                 self._refused["a Follow_Up without its Sync (9.5.5)"] += 1
@@ -98,7 +98,7 @@ class Delay:
         self._asked, self._interval = None, message.interval
         to_utc_ns = self._asymmetry_ns + told.to_utc_ns
         received_ns = message.received_ns - message.correction_ns + to_utc_ns
-        # Since the master has said by how much it can be wrong, it has drifted, and so has what it takes for its drift.
+        # The master has drifted since it reported its bound, and so has its estimate of that drift.
         drift_ns = (came_ns - told.came_ns) * DRIFT_PPM // PPM + 1
         bound_ns = told.bound_ns + 2 * drift_ns
         if not message.left_ns:  # measured at two times, between which we have drifted, too

@@ -1,4 +1,4 @@
-"""The masters that a port has heard of (IEEE 1588-2019, 9.3.2). One `Announce` alone does not qualify a master."""
+"""The masters that a port knows (IEEE 1588-2019, 9.3.2). One `Announce` alone does not qualify a master."""
 
 from __future__ import annotations
 
@@ -20,44 +20,48 @@ class ForeignMasters:
     """The masters of one port. `sources`: the sender of each. Times are nanoseconds of a clock that never goes back."""
 
     def __init__(self) -> None:
-        self._heard: dict[PortIdentity, deque[tuple[int, Announce]]] = {}
+        self._received: dict[PortIdentity, deque[tuple[int, Announce]]] = {}
         self.sources: dict[PortIdentity, str] = {}
 
     def add(self, announce: Announce, source: str, now_ns: int) -> str:
         """Remember an `Announce`. Returns the reason if it is ignored, else ""."""
         identity = announce.source
-        heard = self._heard.get(identity)
-        if heard is None:
-            if len(self._heard) >= MASTERS_MAX:
-                self.forget(next(iter(self._heard)))
-            heard = self._heard[identity] = deque(maxlen=THRESHOLD)
-        is_rare = bool(heard) and heard[-1][0] < now_ns - _window_ns(announce)
+        received = self._received.get(identity)
+        if received is None:
+            if len(self._received) >= MASTERS_MAX:
+                self.forget(next(iter(self._received)))
+            received = self._received[identity] = deque(maxlen=THRESHOLD)
+        is_rare = bool(received) and received[-1][0] < now_ns - _window_ns(announce)
         if self.sources.setdefault(identity, source) != source:
             if not is_rare:
                 return "two masters of one identity (7.5.2)"
             self.sources[identity] = source
-        if heard and not is_rare and _is_overtaken(announce, heard[-1][1]):
-            last_ns, last = heard[-1]
-            heard[-1], announce = (last_ns, announce), last
-        heard.append((now_ns, announce))
+        if received and not is_rare and _is_overtaken(announce, received[-1][1]):
+            last_ns, last = received[-1]
+            received[-1], announce = (last_ns, announce), last
+        received.append((now_ns, announce))
         return "a master that is heard too rarely (9.3.2.5)" if is_rare else ""
 
     def qualified(self, now_ns: int) -> list[Announce]:
-        """The last announcement of each that qualifies now."""
+        """Return the last announcement of each master that qualifies now."""
         found = []
-        for heard in self._heard.values():
-            _, last = heard[-1]
-            if len(heard) == THRESHOLD and heard[0][0] >= now_ns - _window_ns(last) and last.steps_removed <= STEPS_MAX:
+        for received in self._received.values():
+            _, last = received[-1]
+            if (
+                len(received) == THRESHOLD
+                and received[0][0] >= now_ns - _window_ns(last)
+                and last.steps_removed <= STEPS_MAX
+            ):
                 found.append(last)
         return found
 
     def last(self, source: PortIdentity) -> Announce:
         """The latest announcement of a master by its number, even if an older one came after it."""
-        return self._heard[source][-1][1]
+        return self._received[source][-1][1]
 
     def forget(self, source: PortIdentity) -> None:
-        """Forget a master that has not been heard for too long."""
-        self._heard.pop(source, None)
+        """Forget a master that was silent for too long."""
+        self._received.pop(source, None)
         self.sources.pop(source, None)
 
 

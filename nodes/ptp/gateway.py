@@ -35,30 +35,30 @@ class PtpGateway:
         self._on_left = on_left
         self.host = ""
         self.dropped: Counter[str] = Counter()
-        self._said: deque[bytes] = deque(maxlen=SAID_MAX)
+        self._sent: deque[bytes] = deque(maxlen=SAID_MAX)
 
     async def open(self, interface: str) -> None:
-        """Hear what comes there. Raises `Refused`."""
+        """Receive the packets of an interface. Raises `Refused`."""
         address = await self._actor.udp.listen(f"udp://{GROUP}%{interface}:{EVENT_PORT},{GENERAL_PORT}")
         self.host = address.removeprefix("udp://").partition("%")[0]
         self._actor.log.info("listening", address=address.removeprefix("udp://"))
-        self._hear()
+        self._receive()
 
     def say(self, message: PtpMessage) -> None:
         """Send a message to all. Only a `Sync` or `DelayReq` is urgent, since its time is measured."""
         is_event = isinstance(message, Sync | DelayReq)
         port = EVENT_PORT if is_event else GENERAL_PORT
         content = encode(message)
-        self._said.append(content)
+        self._sent.append(content)
         self._actor.udp.say([(f"{GROUP}:{port}", content)], is_urgent=is_event)
 
-    def _hear(self) -> None:
-        self._actor.then(self._actor.udp.hear(), self._heard)
+    def _receive(self) -> None:
+        self._actor.then(self._actor.udp.hear(), self._on_received)
 
-    def _heard(self, heard: Any, error: Exception | None) -> None:
+    def _on_received(self, received: Any, error: Exception | None) -> None:
         if error is not None:
             raise error
-        for address, content, stamp_ns, is_sent in datagrams(heard):
+        for address, content, stamp_ns, is_sent in datagrams(received):
             try:
                 messages = decode(content)
             except BadPtpPacket as problem:
@@ -72,9 +72,9 @@ class PtpGateway:
                 if is_sent:
                     if isinstance(message, Sync | DelayReq):
                         self._on_left(message, stamp_ns)
-                elif host != self.host or content not in self._said:  # multicast brings back what was sent
+                elif host != self.host or content not in self._sent:  # multicast brings back what was sent
                     self._on_message(message, host, stamp_ns)
-        self._hear()
+        self._receive()
 
 
 # Names of 0.1.0.

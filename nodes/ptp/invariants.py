@@ -14,7 +14,7 @@ from .bmca import PRIMARY_CLASS_MAX
 class PtpTruthInside:
     """The bounds that actors read contain the true time: that of any clock that can lead."""
 
-    is_local = True  # between two looks, what is known only grows
+    is_local = True  # between two checks, what is known only grows
 
     def __init__(self) -> None:
         self._truth: KernelClock | None = None
@@ -32,7 +32,7 @@ class PtpTruthInside:
             _, truth_ns, _ = self._truth.clocks()
             known = clock.steering.interval(clock.raw_ns())
             if off_ns := known.off_ns(truth_ns):
-                return f"{name} ({actor.state}) is sure that it is not the time that it is, by {off_ns / 1e3:.1f} us"
+                return f"{name} ({actor.state}) has bounds that exclude the true time, by {off_ns / 1e3:.1f} us"
         return None
 
 

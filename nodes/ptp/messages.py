@@ -28,7 +28,7 @@ class PortIdentity(msgspec.Struct, frozen=True, order=True):
 
 
 class Announce(Message[None]):
-    """A master says what it is worth, and whose time it has (13.5)."""
+    """A master announces its quality and its grandmaster (13.5)."""
 
     source: PortIdentity
     sequence: int

@@ -24,7 +24,7 @@ SLAVES = ("UNCALIBRATED", "SLAVE")
 
 ASK_NS = 30_000_000
 """The least delay between a `Sync` and the request that follows it; the most is twice as long. By then both processes
-sleep again, as they did before the `Sync`: one that is awake sends a microsecond faster, and both ways have to take
+sleep again, as they did before the `Sync`: one that is awake sends a microsecond faster, and both paths have to take
 equally long. A longer wait would add drift."""
 
 RECEIPT, QUALIFICATION, ANNOUNCE, SYNC, DELAY = "announce_receipt", "qualification", "announce", "sync", "delay"
@@ -34,21 +34,21 @@ RECEIPT, QUALIFICATION, ANNOUNCE, SYNC, DELAY = "announce_receipt", "qualificati
 class OrdinaryClock:
     """One clock. `peers` are the names of all others. `refused` counts messages that are ignored, by their reason.
 
-    `chance` draws a number below 1. It sets the first sequence number, so that answers to a former incarnation are not
+    `draw` returns a number below 1. It sets the first sequence number, so that answers to a former incarnation are not
     mistaken, and the delay of each request, so that not all slaves ask at once (9.5.11.2).
     """
 
-    def __init__(self, defaults: Defaults, peers: Sequence[str], chance: Callable[[], float]) -> None:
+    def __init__(self, defaults: Defaults, peers: Sequence[str], draw: Callable[[], float]) -> None:
         self.defaults = defaults
         self.state: State = "INITIALIZING"
         self.parent: Announce | None = None
         self.refused: Counter[str] = Counter()
         self._peers = peers
         self._own = data_set(defaults)
-        self._heeded: PortIdentity | None = None  # the master that keeps this port from leading, as slave or passive
+        self._superior: PortIdentity | None = None  # the master that keeps this port from leading, as slave or passive
         self._masters = ForeignMasters()
-        self._chance = chance
-        self._first = int(chance() * SEQUENCE_MAX)
+        self._draw = draw
+        self._first = int(draw() * SEQUENCE_MAX)
         self._sequences: dict[str, int] = {}
         self.master = ""  # the name or host from which the parent's messages come
         self.sync_interval = defaults.sync
@@ -86,14 +86,14 @@ class OrdinaryClock:
             return self._ask() if self._delay.may_ask() else []
         if name == QUALIFICATION:
             return self._on_event("QUALIFICATION_TIMEOUT_EXPIRES", "no better master has come meanwhile", "9.2.6.11")
-        if self._heeded is not None:
-            self._masters.forget(self._heeded)
-            self._heeded = None
+        if self._superior is not None:
+            self._masters.forget(self._superior)
+            self._superior = None
         if self._best(now_ns) is not None:  # another one is there already
-            return self._decide(now_ns) or [SetTimer(RECEIPT, self._patience_ns(self.parent))]
+            return self._decide(now_ns) or [SetTimer(RECEIPT, self._receipt_timeout_ns(self.parent))]
         if self.defaults.is_slave_only:
             self.parent, self.state = None, "LISTENING"
-            return [SetTimer(RECEIPT, self._patience_ns(self.parent))]
+            return [SetTimer(RECEIPT, self._receipt_timeout_ns(self.parent))]
         return self._on_event("ANNOUNCE_RECEIPT_TIMEOUT_EXPIRES", "no master announces itself", "9.2.6.12")
 
     def on_announce(self, message: Announce, source: str, now_ns: int) -> list[Effect]:
@@ -107,8 +107,8 @@ class OrdinaryClock:
         effects = self._decide(now_ns)
         if self.parent is not None and message.source == self.parent.source:
             self.parent = self._masters.last(message.source)
-        if message.source == self._heeded or self.state == "LISTENING":  # which may qualify by its next one
-            effects.append(SetTimer(RECEIPT, self._patience_ns(message)))
+        if message.source == self._superior or self.state == "LISTENING":  # which may qualify by its next one
+            effects.append(SetTimer(RECEIPT, self._receipt_timeout_ns(message)))
         return effects
 
     def on_left(self, message: Sync | DelayReq, left_ns: int, bound_ns: int = 0) -> list[Effect]:
@@ -129,7 +129,7 @@ class OrdinaryClock:
 
     def on_sync(self, message: Sync, source: str, came_ns: int) -> list[Effect]:
         """A `Sync` has come, at `came_ns` of our clock (9.5.4)."""
-        parent = self._heard_of(message.source, source, message.domain)
+        parent = self._parent_of(message.source, source, message.domain)
         if parent is None:
             return []
         if abs(message.interval) <= INTERVAL_MAX:
@@ -137,15 +137,15 @@ class OrdinaryClock:
         return self._ask_soon() if self._delay.on_sync(message, came_ns, parent) else []
 
     def on_follow_up(self, message: FollowUp, source: str) -> list[Effect]:
-        """The master says when its `Sync` had left (9.5.5)."""
-        parent = self._heard_of(message.source, source, message.domain)
+        """The master reports when its `Sync` had left (9.5.5)."""
+        parent = self._parent_of(message.source, source, message.domain)
         return self._ask_soon() if parent is not None and self._delay.on_follow_up(message, parent) else []
 
     def _ask_soon(self) -> list[Effect]:
         if self._is_asking:
             return []
         self._is_asking = True
-        return [SetTimer(DELAY, int((1 + self._chance()) * ASK_NS))]
+        return [SetTimer(DELAY, int((1 + self._draw()) * ASK_NS))]
 
     def _ask(self) -> list[Effect]:
         own = self.defaults
@@ -170,7 +170,7 @@ class OrdinaryClock:
 
     def on_delay_resp(self, message: DelayResp, source: str, came_ns: int) -> DelayMeasurement | list[Effect]:
         """The master answers (9.5.7). Returns the finished measurement, or the next request of it."""
-        if self._heard_of(message.source, source, message.domain) is None:
+        if self._parent_of(message.source, source, message.domain) is None:
             return []
         is_ours = message.requester == self.defaults.identity
         done = is_ours and self._delay.on_delay_resp(message, came_ns)
@@ -194,7 +194,7 @@ class OrdinaryClock:
             return True
         return False
 
-    def _heard_of(self, identity: PortIdentity, source: str, domain: int) -> Announce | None:
+    def _parent_of(self, identity: PortIdentity, source: str, domain: int) -> Announce | None:
         """The parent if the message is from it; None if it is from another clock, or if this clock is no slave."""
         if not self._is_ours(identity, domain) or self.state not in SLAVES or self.parent is None:
             return None
@@ -212,11 +212,11 @@ class OrdinaryClock:
         return best
 
     def _decide(self, now_ns: int) -> list[Effect]:
-        """The state decision (9.3.3). With one port, the best master heard there is the best of all."""
+        """The state decision (9.3.3). With one port, the best master known there is the best of all."""
         best = self._best(now_ns)
-        heard = None if best is None else DataSet.of(best, self.defaults.identity)
+        found = None if best is None else DataSet.of(best, self.defaults.identity)
         is_listening = self.state == "LISTENING"
-        decision = decide(self._own, heard, heard, is_listening=is_listening)
+        decision = decide(self._own, found, found, is_listening=is_listening)
         if decision == "LISTENING" or (self.defaults.is_slave_only and decision != "S1"):
             return []
         if decision == "S1" and self.state in SLAVES and self.parent is not None and best is not None:
@@ -224,7 +224,7 @@ class OrdinaryClock:
                 return []
             self.state = "LISTENING"  # of another master it is a slave again
         self.parent = None
-        self._heeded = None if best is None or decision in ("M1", "M2", "M3") else best.source
+        self._superior = None if best is None or decision in ("M1", "M2", "M3") else best.source
         if decision == "S1" and best is not None:
             self.parent, self.master = best, self._masters.sources[best.source]
         return self._on_event(RECOMMENDED[decision], f"decision {decision}", "9.3.3, figure 33")
@@ -249,15 +249,17 @@ class OrdinaryClock:
             return (CancelTimer(RECEIPT), SetTimer(QUALIFICATION, _span_ns(self.defaults.announce)))
         self._delay = self._measuring()
         stopped = (CancelTimer(ANNOUNCE), CancelTimer(SYNC), CancelTimer(QUALIFICATION)) if before in MASTERS else ()
-        return stopped if self.state == "SLAVE" else (*stopped, SetTimer(RECEIPT, self._patience_ns(self.parent)))
+        return (
+            stopped if self.state == "SLAVE" else (*stopped, SetTimer(RECEIPT, self._receipt_timeout_ns(self.parent)))
+        )
 
-    def _patience_ns(self, master: Announce | None) -> int:
+    def _receipt_timeout_ns(self, master: Announce | None) -> int:
         """How long to wait for the next `Announce`: by the longer interval of both, and a random part of one more.
 
         That part keeps clocks from becoming master all at once.
         """
         interval = self.defaults.announce if master is None else max(self.defaults.announce, master.interval)
-        return int((self.defaults.receipt_timeout + self._chance()) * _span_ns(interval))
+        return int((self.defaults.receipt_timeout + self._draw()) * _span_ns(interval))
 
     # --- speaking
     def _next(self, kind: str) -> int:

@@ -61,7 +61,7 @@ class Foreign(ValueError):
 
 
 def encode(message: PtpMessage) -> bytes:
-    """A message as a packet. Times are UTC, by a time scale of its own (7.2.1), so nobody looks for leap seconds."""
+    """A message as a packet. Times are UTC, by a time scale of its own (7.2.1), so nobody subtracts leap seconds."""
     kind, flags, correction_ns, interval = TYPES[type(message)], 0, 0, ANY_INTERVAL
     body = bytes(_TIME.size)
     match message:

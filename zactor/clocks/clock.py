@@ -1,7 +1,7 @@
 """The clock of a process: the time of the whole topology, with the bounds between which it surely is.
 
 It maps this machine's raw clock, which nobody steers, to the time that a source tells, and never touches the machine's.
-Who reads it gets an interval (Corbett et al. 2012, "Spanner", TrueTime): what is `before` another time is so for every
+A reader gets an interval (Corbett et al. 2012, "Spanner", TrueTime): what is `before` another time is so for every
 process with such a clock, however far apart they are. Without a source the interval is endless; when a source is
 lost, it grows by what a quartz may be off by. Neither end ever goes back, but for a step, which is logged.
 
@@ -104,7 +104,7 @@ class Clock:
         self._earliest = -FOREVER_NS
         self._latest = 0
         self._shown: tuple[int, int] | None = None  # what `time_ns` was, and when
-        self._ahead_ns: int | None = None  # of the monotonic clock, the wall clock; None before the first look
+        self._ahead_ns: int | None = None  # of the monotonic clock, the wall clock; None before the first check
         self._awake_ns = 0  # of the raw clock, one that does not sleep
 
     def steer(self, steering: Steering | None, *, is_step: bool = False) -> None:
@@ -119,7 +119,8 @@ class Clock:
     def has_slept(self, ahead_ns: int) -> int:
         """Whether this machine has slept, and for how many nanoseconds: then nothing is known any more.
 
-        `ahead_ns` is how far the wall clock is ahead of the monotonic one now. Only if that has leapt it is looked at.
+        `ahead_ns` is how far the wall clock is ahead of the monotonic one now. The clocks are compared only if that has
+        leapt.
         """
         before_ns, self._ahead_ns = self._ahead_ns, ahead_ns
         if before_ns is not None and -SLEEP_NS < ahead_ns - before_ns < SLEEP_NS:

@@ -6,9 +6,10 @@ with age, and the next one is intersected with it (Marzullo 1984, over time inst
 best guess within them: filters of offset and frequency, for each degree of wander that the clock may have and two
 beliefs about delays, mixed by how well each has foretold what came.
 
-An exchange is worth as much as its delay is short. What it has too much was lost on one way or the other, so the offset
-is anywhere in between; where the ways differ in their jitter, it is nearer to the end that the steadier way tells. A
-way that has become longer for good is told from a clock that has moved by the other way, which stayed as it was.
+An exchange is worth as much as its delay is short. What it has too much was lost on one path or the other, so the
+offset is anywhere in between; where the paths differ in their jitter, it is nearer to the end that the steadier path
+tells. A path that has become longer for good is told from a clock that has moved by the other path, which stayed as it
+was.
 
 All times are nanoseconds; offsets are those of the other clock ahead of ours.
 """
@@ -38,7 +39,7 @@ MEMORY = 0.99
 """The share of a filter's score that remains at the next exchange."""
 
 LEARNING = 1 / 20
-"""The weight of one exchange in the jitter of each way."""
+"""The weight of one exchange in the jitter of each path."""
 
 HISTORY = 128
 """Delays from which their median is taken."""
@@ -53,13 +54,13 @@ HARD_TO_BELIEVE = 1e-6
 """An exchange less likely than this to a filter does not confine its offset, and counts as a plain measurement."""
 
 ONE_SIDED = 3
-"""The jitters of both ways count as different from this ratio on; below it the difference may be chance."""
+"""The jitters of both paths count as different from this ratio on; below it the difference may be random."""
 
 FAR_OUT = 100
 """An exchange that is late by more than this many times the jitter was late for another reason than jitter."""
 
 SOFT = 0.1
-"""The shortest delay seen may exceed the way's own by this share of the lesser jitter."""
+"""The shortest delay seen may exceed the path's own by this share of the lesser jitter."""
 
 SQRT_2, SQRT_2PI, LOG_2PI = math.sqrt(2), math.sqrt(2 * math.pi), math.log(2 * math.pi)
 
@@ -76,12 +77,12 @@ class Exchange(NamedTuple):
 
     @property
     def delay_ns(self) -> int:
-        """The delay of both ways together."""
+        """The delay of both paths together."""
         return self.t4 - self.t1 - (self.t3 - self.t2)
 
     @property
     def offset_ns(self) -> int:
-        """The offset of the other clock, if both ways took equally long."""
+        """The offset of the other clock, if both paths took equally long."""
         return (self.t2 - self.t1 + self.t3 - self.t4) // 2
 
     @property
@@ -95,7 +96,7 @@ class Exchange(NamedTuple):
 
 
 def shortest(exchanges: Sequence[Exchange]) -> Exchange:
-    """One exchange of the shortest way there and the shortest way back of some that followed each other at once.
+    """One exchange of the shortest path there and the shortest path back of some that followed each other at once.
 
     What was measured earlier is worth less by what a quartz has drifted since.
     """
@@ -120,7 +121,7 @@ class Bounds:
         self.at_ns, self.lowest_ns, self.highest_ns = at_ns, lowest_ns, highest_ns
 
     def at(self, now_ns: int) -> tuple[int, int]:
-        """Lowest and highest offset at a time: wider, the longer ago anything was heard."""
+        """Lowest and highest offset at a time: wider, the longer ago the last exchange was."""
         age_ns = now_ns - self.at_ns
         drift_ns = age_ns * self.frequency_ppb // 1_000_000_000
         spread_ns = abs(age_ns) * DRIFT_PPM // PPM + 1
@@ -139,7 +140,7 @@ class _Filter:
     """A filter of offset and frequency, in seconds and seconds a second, for one degree of wander.
 
     Between exchanges it is a Kalman filter. An `is_even` filter measures: it takes the middle of the offsets that an
-    exchange allows, which is right where each way has the jitter of many causes. The others only know that the offset
+    exchange allows, which is right where each path has the jitter of many causes. The others only know that the offset
     is somewhere among them, and cut off the rest of their distribution.
     """
 
@@ -205,8 +206,8 @@ class _Filter:
         self.variance -= gain * self.variance * gone
 
 
-class _Way:
-    """One of the two ways: its least delay, and the excess and jitter beyond that, in seconds."""
+class _Path:
+    """One of the two paths: its least delay, and the excess and jitter beyond that, in seconds."""
 
     __slots__ = ("excess", "jitter", "least")
 
@@ -330,12 +331,12 @@ class Estimator:
         self._since_ns, self._zero_ns = best.middle_ns, best.offset_ns
         delay = best.delay_ns / 1e9
         excess = sum(each.delay_ns / 1e9 - delay for each in exchanges) / len(exchanges)
-        self._forth, self._back = (_Way(delay / 2, max(1e-9, excess / 2)) for _ in range(2))
+        self._forth, self._back = (_Path(delay / 2, max(1e-9, excess / 2)) for _ in range(2))
         self._least = delay
         self._count, self._route_count = 0, 1
         self._delays: deque[float] = deque(maxlen=HISTORY)
         self._median, self._high = excess, 4 * excess
-        self._recent: deque[tuple[float, float]] = deque(maxlen=ROUTE_COUNT)  # what each way took, as far as is known
+        self._recent: deque[tuple[float, float]] = deque(maxlen=ROUTE_COUNT)  # what each path took, as far as is known
         variance = max(1e-18, delay * delay / 4)
         self._filters = [
             _Filter(wander, is_even, variance, self.frequency, self._deviation)
@@ -354,7 +355,7 @@ class Estimator:
         self._count += 1
         self._route_count += 1
         forth, back = self._forth, self._back
-        # The shortest of many still took a little longer than the way itself, and the less so, the more there were.
+        # The shortest of many still took a little longer than the path itself, and the less so, the more there were.
         margin = (forth.jitter + back.jitter) / self._route_count / 2
         highest, lowest = seen.highest - forth.least + margin, seen.lowest + back.least - margin
         excess = max(0.0, highest - lowest)
@@ -404,12 +405,12 @@ class Estimator:
 
     # --- routes
     def _follow_route(self, seen: _Seen) -> None:
-        """Notice a way that has become shorter or longer for good: that is no change of the clock."""
+        """Notice a path that has become shorter or longer for good: that is no change of the clock."""
         forth, back = self._forth, self._back
         delay = seen.highest - seen.lowest
         offset, base = self._guess(seen.at), forth.least + back.least
         unlike = abs(forth.least - back.least)
-        # No clock leaps by just as much as its ways differ: they have changed places.
+        # No clock leaps by just as much as its paths differ: they have changed places.
         if abs(seen.highest - offset - back.least) + abs(delay - base) < unlike / 2 > self._median:
             forth.least, back.least = back.least, forth.least
             self._recent.clear()
@@ -422,7 +423,7 @@ class Estimator:
             if shorter > self._median:
                 share = self._settle(share, shorter, seen.at)
                 self._route_count = 1
-            # When all was shortest, both ways were alike: neither gets shorter than that.
+            # When all was shortest, both paths were alike: neither gets shorter than that.
             half = self._least / 2
             forth.least = min(delay - half, max(half, forth.least - shorter * share))
             back.least = delay - forth.least
@@ -430,7 +431,7 @@ class Estimator:
             self._lengthen(seen.at)
 
     def _shorten(self, seen: _Seen, delay: float, shorter: float) -> None:
-        """The delay was never that short: both ways now count as equally long."""
+        """The delay was never that short: both paths now count as equally long."""
         self._least = delay
         self._forth.least = self._back.least = delay / 2
         if shorter > 3 * self._median + 1e-9 and self._count > 8:
@@ -441,7 +442,7 @@ class Estimator:
             self._route_count = 1
 
     def _lengthen(self, at: float) -> None:
-        """Notice longer ways by the shortest recent delay of each way: both are rarely short in the same exchange."""
+        """Notice longer paths by the shortest recent delay of each path: both are rarely short in the same exchange."""
         forth, back = self._forth, self._back
         for count, least in ((ROUTE_COUNT_FAST, 6 * self._high), (ROUTE_COUNT, 2 * self._median)):
             recent = list(self._recent)[-count:]
@@ -457,7 +458,7 @@ class Estimator:
                 return
 
     def _settle(self, share: float, change: float, at: float) -> float:
-        """The share of a change that one way has: half, all or nothing if that fits, since most changes are so."""
+        """The share of a change that one path has: half, all or nothing if that fits, since most changes are so."""
         deviation = math.sqrt(self._variance) + math.sqrt(self._frequency_variance) * (at - self._at)
         for likely in (0.5, float(round(share))):
             if abs(likely - share) < 0.1 + 2.5 * deviation / change:

@@ -87,7 +87,7 @@ BINDING_SIZE = 512
 class Binding(msgspec.Struct, frozen=True, array_like=True):
     """The identity of a disk: the volume whose chunks it keeps, its own number, and its server.
 
-    `fence`: that of the last metadata server that it heeded (see `metaserver/actor.py`).
+    `fence`: that of the last metadata server that it accepted (see `metaserver/actor.py`).
     """
 
     volume: int
@@ -167,7 +167,7 @@ class FileServer(Actor):
                 "folder_behind", cause=setback.cause, because="missing chunks are copied from other servers"
             )
         self._is_full, self._copying, self._chaining = False, {}, Chaining(self)
-        self._wrong = f"{self.ref.name} has not heard from its metadata server yet"
+        self._wrong = f"{self.ref.name} has had no survey from its metadata server yet"
         await self._store.open()
         self._binding, self._is_bound = await self._read_binding(), False
         self._is_swapped = self._binding.server not in ("", self.ref.name)
@@ -203,8 +203,12 @@ class FileServer(Actor):
         found, used = {}, self._store.holdings.used
         if self._is_full or used >= NEARLY_USED * self.capacity:
             amount = f"{format_size(used)} of {format_size(self.capacity)} are used"
-            mend = "its disk is full: make room" if self._is_full else "raise `capacity`, add a server, or remove files"
-            found["capacity_nearly_used"] = f"{amount}; {mend}"
+            hint = (
+                "its disk is full: free some space"
+                if self._is_full
+                else "raise `capacity`, add a server, or remove files"
+            )
+            found["capacity_nearly_used"] = f"{amount}; {hint}"
         if self._is_swapped or self._other_volume:
             found["state_lost"] = self._other_volume or self._wrong
         elif self._lacking or self._setback:
@@ -248,7 +252,7 @@ class FileServer(Actor):
         return sorted(self._store.files.partials)
 
     def damaged(self) -> tuple[int, ...]:
-        """Return the damaged chunks that were set aside, and wait for a copy."""
+        """Return the damaged chunks that were quarantined, and wait for a copy."""
         return tuple(self._store.damaged)
 
     # --- along the chain
@@ -266,7 +270,7 @@ class FileServer(Actor):
         passed = self._chaining.pass_on(chain, message, envelope, len(content)) if self._is_open(message) else None
         written = files.append(partial, content, message.checksums)
         if passed is None:
-            await self._chaining.room(chain, len(content))
+            await self._chaining.wait_for_capacity(chain, len(content))
             passed = self._chaining.pass_on(chain, message, envelope, len(content))
         try:
             await self._written(written, chunk)
@@ -336,17 +340,17 @@ class FileServer(Actor):
         if len(content) > SMALL_SIZE_MAX:
             raise BadFrame(f"{self._store.name(chunk)}: {len(content)} bytes; a small one has {SMALL_SIZE_MAX}")
         if content_crc(content) != crc:
-            raise Corrupt(f"{self._store.name(chunk)} changed on its way")
+            raise Corrupt(f"{self._store.name(chunk)} changed in transit")
         there = self.sealed(chunk)
         if there not in (None, (len(content), crc)):
             raise BadFrame(f"{self._store.name(chunk)} is there, with another content")
         if there is not None:
             await self._store.durable()
-            self._store.place(chunk)  # unless it was on its way, and found no room
+            self._store.place(chunk)  # unless it was being written, and the disk was full
             return
-        self._check_room(len(content))
+        self._check_space(len(content))
         await self._written(self._store.segments.store(chunk, content, crc))
-        self._store.mended(chunk)
+        self._store.repaired(chunk)
         self._tend()
 
     # --- reading
@@ -372,19 +376,19 @@ class FileServer(Actor):
         chunk, size, crc = message.chunk, message.size, message.crc
         if self.sealed(chunk) == (size, crc):
             await self._store.durable()
-            self._store.place(chunk)  # unless it was on its way, and found no room
+            self._store.place(chunk)  # unless it was being written, and the disk was full
             return
         if self.sealed(chunk) is not None:
             raise BadFrame(f"{self._store.name(chunk)} is there, with another content")
         if chunk in self._copying:
             raise MissingChunk(f"{self._store.name(chunk)} is being copied already")
-        self._check_room(size)
+        self._check_space(size)
         self._copying[chunk] = None
         try:
             await self._written(fetch(self, self._store, message))
         finally:
             del self._copying[chunk]
-        self._store.mended(chunk)
+        self._store.repaired(chunk)
         self.log.info("chunk_copied", chunk=f"{chunk:016x}", bytes=size)
         self._tend()
 
@@ -403,7 +407,7 @@ class FileServer(Actor):
             self._note_other_store(message.store)
         if not self._is_bound:
             await self._written(self._keep_binding())
-        await self._hear_lacking(message.lacking)
+        await self._note_lacking(message.lacking)
         free = await self.disk.free_bytes()
         if self._is_full and free >= ROOM_AGAIN:
             self._is_full = False
@@ -441,7 +445,7 @@ class FileServer(Actor):
             self.log.error("metadata_went_back", index=message.fence, known=self._index)
             self._binding, self._is_bound = msgspec.structs.replace(self._binding, fence=self._index + 1), False
             await self._written(self._keep_binding())
-        self._check_reign(message)
+        self._check_fence(message)
         self._leader_since_ns, self._index = message.since_ns, max(self._index, message.index)
 
     def _note_other_store(self, store: int) -> None:
@@ -451,7 +455,7 @@ class FileServer(Actor):
             self._binding, self._is_bound = msgspec.structs.replace(self._binding, store=store), False
             self.log.warning("store_returned", chunks=self._store.holdings.count)
 
-    async def _hear_lacking(self, lacking: int | None) -> None:
+    async def _note_lacking(self, lacking: int | None) -> None:
         """Note how many chunks the metadata server misses here. Its first survey may be from before this start."""
         is_first, self._is_surveyed = not self._is_surveyed, True
         if is_first or lacking is None:
@@ -472,16 +476,16 @@ class FileServer(Actor):
     async def drop_chunks(self, message: DropChunks) -> None:
         """Remove chunks that no file has."""
         for chunk in message.chunks:
-            self._check_reign(message)  # each time: another one may lead meanwhile
+            self._check_fence(message)  # each time: another one may lead meanwhile
             await self._store.drop(chunk)
         self._tend()
 
     @on(interleave=True)
     async def set_aside(self, message: SetAside) -> None:
-        """Keep chunks apart from the others."""
+        """Quarantine chunks."""
         for chunk in message.chunks:
-            self._check_reign(message)
-            await self._store.set_aside(chunk)
+            self._check_fence(message)
+            await self._store.quarantine(chunk)
 
     # --- whose it is
     def _check_bound(self) -> None:
@@ -497,7 +501,7 @@ class FileServer(Actor):
                 "bring back the state of its metadata server, or give the server an empty folder"
             )
 
-    def _check_reign(self, message: Survey | DropChunks | SetAside) -> None:
+    def _check_fence(self, message: Survey | DropChunks | SetAside) -> None:
         self._check_volume(message.volume)
         if message.fence < self._binding.fence:
             raise Superseded(f"{self.ref.name} knows a later leader or a later state of the metadata server")
@@ -524,7 +528,7 @@ class FileServer(Actor):
         await self.disk.sync_folder()
         self._wrong, self._is_bound = "", self._binding == binding
 
-    # --- room
+    # --- free space
     def _lack(self, size: int) -> str:
         """Return why the server may not accept so many bytes, or ""."""
         if self._is_full:
@@ -533,20 +537,20 @@ class FileServer(Actor):
             return f"{self.ref.name} is full: it may use {format_size(self.capacity)}"
         return ""
 
-    def _check_room(self, size: int) -> None:
+    def _check_space(self, size: int) -> None:
         lack = self._lack(size)
         if lack:
             raise NoRoom(lack)
 
     async def _full(self, error: DiskFull, partial: int = 0) -> NoRoom:
-        """Note that the disk is full: nothing more is accepted until there is room again."""
+        """Note that the disk is full: nothing more is accepted until it has free space again."""
         if not self._is_full:
             self._is_full = True
             self.log.warning("no_room", error=str(error))
         return await self._give_up(NoRoom(f"the disk of {self.ref.name} is full: {error}"), partial)
 
     async def _give_up(self, because: NoRoom, chunk: int) -> NoRoom:
-        """Delete a chunk that is partly written, to make room for others."""
+        """Delete a chunk that is partly written, to free its space for others."""
         partial = self._store.files.partials.get(chunk)
         if partial is not None:
             partial.given_up = because
@@ -565,7 +569,7 @@ class FileServer(Actor):
 
     @on(interleave=True)
     async def scrub(self, _message: Scrub) -> None:
-        """Verify the next few MiB. Damaged chunks are set aside by the reading itself."""
+        """Verify the next few MiB. Damaged chunks are quarantined by the reading itself."""
         left = SCRUB_SIZE
         for _ in range(BUCKETS + 1):
             holdings = self._store.holdings
@@ -582,28 +586,28 @@ class FileServer(Actor):
         self._scrub_later()
 
     async def _scrub_chunk(self, chunk: int, left: int) -> int:
-        """Look at a chunk from where the last look ended. Returns the bytes looked at, and notes where to go on."""
+        """Verify a chunk from where the last scrub ended. Return the bytes that were read, and note where to go on."""
         if chunk != self._scrub_after:
             self._scrub_offset = 0
         place = self._store.holdings.get(chunk)
-        looked = 0
-        while place is not None and self._scrub_offset < place.size and looked < left:
+        read = 0
+        while place is not None and self._scrub_offset < place.size and read < left:
             if not await self._store.is_whole(chunk, self._scrub_offset):
                 break
             self._scrub_offset += READ_SIZE
-            looked += READ_SIZE if not place.segment else BLOCK_SIZE
+            read += READ_SIZE if not place.segment else BLOCK_SIZE
         else:
             if place is not None and self._scrub_offset < place.size:
                 self._scrub_after = chunk
-                return looked
+                return read
         self._scrub_after, self._scrub_offset = chunk + 1, 0
-        return looked
+        return read
 
     def _scrub_later(self) -> None:
         if self.scrub_every:
             holdings = self._store.holdings
-            looks = 1 + holdings.used // SCRUB_SIZE + holdings.count * BLOCK_SIZE // SCRUB_SIZE
-            self.after(min(self.scrub_every / looks / 1e9, SCRUB_PAUSE_MAX_S), Scrub())
+            scrubs = 1 + holdings.used // SCRUB_SIZE + holdings.count * BLOCK_SIZE // SCRUB_SIZE
+            self.after(min(self.scrub_every / scrubs / 1e9, SCRUB_PAUSE_MAX_S), Scrub())
 
 
 def _wrong_settings(capacity: int, segment_size: int) -> Iterator[tuple[str, str]]:

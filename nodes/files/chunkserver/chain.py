@@ -1,7 +1,7 @@
 """Chains of file servers: each server forwards a request to the next one, and names it in the error if it fails.
 
 Time is shared out from behind: each server gives those behind it less than it has itself, so the one next to a dead
-server notices first, and says who it was. Frames for one server that are in flight at a time are bounded, since an
+server notices first, and names it. Frames for one server that are in flight at a time are bounded, since an
 outbox that is full would break a chain in which nobody failed.
 """
 
@@ -23,7 +23,7 @@ STEP_TIMEOUT_S = 20.0
 """Seconds that each further server in the chain may take. A dead one is noticed sooner."""
 
 FIRST_TIMEOUT_S = 5.0
-"""The same for a server that was never heard of and may be down: messages wait for it, and no error would tell."""
+"""The same for a server that has never answered and may be down: messages wait for it, and no error would tell."""
 
 SHARE = 0.8
 """The share of the remaining time that the further servers in the chain may take."""
@@ -32,7 +32,7 @@ UNDER_WAY_MAX = 8 << 20
 """Most bytes in flight to one server: as many as one client has in flight, and half of an outbox."""
 
 RETRY_S = 0.005
-"""Seconds between two checks by those that wait for room. At 1 GB/s 5 MB are sent in it, less than are in flight."""
+"""Seconds between two checks by a write that waits. At 1 GB/s 5 MB are sent in it, less than are in flight."""
 
 
 class Neighbour(msgspec.Struct, eq=False):
@@ -41,13 +41,13 @@ class Neighbour(msgspec.Struct, eq=False):
     """
 
     down: str = ""
-    was_heard: bool = False
-    under_way: int = 0
+    has_answered: bool = False
+    in_flight: int = 0
     waiting: deque[object] = msgspec.field(default_factory=deque)
 
-    def has_room(self, size: int) -> bool:
+    def has_capacity(self, size: int) -> bool:
         """Whether so many bytes may be sent now. A single frame always may."""
-        return not self.under_way or self.under_way + size <= UNDER_WAY_MAX
+        return not self.in_flight or self.in_flight + size <= UNDER_WAY_MAX
 
 
 class Chaining:
@@ -70,14 +70,14 @@ class Chaining:
         if not chain:
             return True
         neighbour = self._neighbour(chain[0])
-        return bool(neighbour.down) or (not neighbour.waiting and neighbour.has_room(size))
+        return bool(neighbour.down) or (not neighbour.waiting and neighbour.has_capacity(size))
 
-    async def room(self, chain: Chain, size: int) -> None:
+    async def wait_for_capacity(self, chain: Chain, size: int) -> None:
         """Wait until that is possible, behind all that wait already."""
         neighbour, ticket = self._neighbour(chain[0]), object()
         neighbour.waiting.append(ticket)
         try:
-            while not neighbour.down and (neighbour.waiting[0] is not ticket or not neighbour.has_room(size)):
+            while not neighbour.down and (neighbour.waiting[0] is not ticket or not neighbour.has_capacity(size)):
                 await self._actor.sleep(RETRY_S)
         finally:
             neighbour.waiting.remove(ticket)
@@ -89,10 +89,10 @@ class Chaining:
         neighbour = self._neighbour(chain[0])
         if neighbour.down:
             return Passed(chain[0], neighbour, None, 0)
-        step_s = STEP_TIMEOUT_S if neighbour.was_heard else FIRST_TIMEOUT_S
+        step_s = STEP_TIMEOUT_S if neighbour.has_answered else FIRST_TIMEOUT_S
         left_s = STEP_TIMEOUT_S * len(chain) if envelope.left_ns is None else envelope.left_ns / 1e9
         timeout_s = min(step_s * len(chain), SHARE * left_s)
-        neighbour.under_way += size
+        neighbour.in_flight += size
         answer = self._actor.ask(chain[0], msgspec.structs.replace(message, chain=chain[1:]), timeout_s)
         return Passed(chain[0], neighbour, answer, size)
 
@@ -125,14 +125,14 @@ class Passed:
             raise ChainBroken(f"{self._ref.name}: it is down: {self._neighbour.down}")
         try:
             await self._answer
-            self._neighbour.was_heard = True
+            self._neighbour.has_answered = True
         except ChainBroken:
-            raise  # it says who it was
+            raise  # it names the failed server
         except Failure as error:
             raise ChainBroken(f"{self._ref.name}: {type(error).__name__}: {error}") from error
 
     def settle(self) -> None:
         """Note that the request is no longer in flight."""
         if self._neighbour is not None:
-            self._neighbour.under_way -= self._size
+            self._neighbour.in_flight -= self._size
             self._size = 0

@@ -48,7 +48,7 @@ SIZES_AT_ONCE = 256
 class Partial(msgspec.Struct, eq=False):
     """A chunk that is not sealed: `size` bytes are in its file. `checksums` is None when they are not known.
 
-    `given_up`: why it was dropped, which all whose frames were on their way to the disk are told.
+    `given_up`: why it was dropped, which is the answer to all frames that were being written.
     """
 
     chunk: int
@@ -91,9 +91,10 @@ class ChunkFiles:
         self._copies = 0
 
     async def open(self, files: tuple[str, ...]) -> list[SealedName]:
-        """Learn what is there, of these files. Returns the names of those that have another size than they say.
+        """Learn what is there, of these files. Returns the names of those that have another size than their names
+        state.
 
-        So is returned what is there already: it was damaged, set aside, and healed, and came back with a crash.
+        So is returned what is there already: it was damaged, quarantined, and healed, and came back with a crash.
         """
         wrong: list[SealedName] = []
         for start in range(0, len(files), SIZES_AT_ONCE):
@@ -143,7 +144,7 @@ class ChunkFiles:
             )
         wrong = bad_block(content, checksums)
         if wrong is not None:
-            raise Corrupt(f"{self._name(chunk)}: block {offset // BLOCK_SIZE + wrong} changed on its way")
+            raise Corrupt(f"{self._name(chunk)}: block {offset // BLOCK_SIZE + wrong} changed in transit")
         if partial is not None and not is_new:
             return partial
         if partial is not None:
@@ -153,7 +154,7 @@ class ChunkFiles:
     def append(self, partial: Partial, content: bytes, checksums: tuple[int, ...]) -> Awaitable[None]:
         """Write a frame that was expected; it counts at once, so that the next may follow while it is written."""
         assert partial.checksums is not None
-        # At its offset, not at the end: what follows a frame that found no room must not take its place.
+        # At its offset, not at the end: what follows a frame that found the disk full must not take its place.
         written = self._disk.write(partial.file, partial.size, content)
         partial.checksums += checksums
         partial.size += len(content)
@@ -238,7 +239,7 @@ class ChunkFiles:
             content = await read_surely(self._disk, file, offset, min(READ_SIZE, size - offset))
             if not content:
                 raise MissingChunk(f"{file} ends at {offset} bytes; it should have {size}")
-            # Found after a restart it may stand in the page cache alone, and count as clean, since a sync failed
+            # Found after a restart it may be in the page cache alone, and count as clean, since a sync failed
             # (fsyncgate). Written again it is part of the next sync.
             await self._disk.write(file, offset, content)
             checksums += block_checksums(content)

@@ -84,13 +84,13 @@ async def _checksums(actor: Actor, wanted: CopyChunk) -> tuple[int, ...]:
 
 
 async def _fetch_pieces(actor: Actor, wanted: CopyChunk, checksums: tuple[int, ...], file: str) -> None:
-    """Write all pieces into a file. Several are in progress, all from the first source; another mends what fails."""
+    """Write all pieces into a file. Several are in flight from the first source; others replace failed ones."""
     asked: deque[tuple[_Range, Awaitable[Piece]]] = deque()
     offset = 0
     while asked or offset < wanted.size:
         while offset < wanted.size and len(asked) < WINDOW:
             part = _Range(offset, min(READ_SIZE, wanted.size - offset))
-            asked.append((part, actor.ask(wanted.sources[0], _question(wanted, part), ANSWER_TIMEOUT_S)))
+            asked.append((part, actor.ask(wanted.sources[0], _read_of(wanted, part), ANSWER_TIMEOUT_S)))
             offset += part.size
         part, answer = asked.popleft()
         first = part.offset // BLOCK_SIZE
@@ -108,7 +108,7 @@ async def _from_any(actor: Actor, wanted: CopyChunk, part: _Range, expected: tup
     problems: list[Failure] = []
     for source in wanted.sources:
         try:
-            piece = await actor.ask(source, _question(wanted, part), ANSWER_TIMEOUT_S)
+            piece = await actor.ask(source, _read_of(wanted, part), ANSWER_TIMEOUT_S)
             _check(wanted, part, piece, expected)
             return piece
         except Failure as error:
@@ -116,7 +116,7 @@ async def _from_any(actor: Actor, wanted: CopyChunk, part: _Range, expected: tup
     raise _none_has_it(wanted, problems)
 
 
-def _question(wanted: CopyChunk, part: _Range) -> ReadChunk:
+def _read_of(wanted: CopyChunk, part: _Range) -> ReadChunk:
     return ReadChunk(chunk=wanted.chunk, offset=part.offset, size=max(1, part.size))
 
 

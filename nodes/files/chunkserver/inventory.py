@@ -1,7 +1,7 @@
 """The holdings of a file server: its sealed chunks with their places, and digests for comparing them. Pure.
 
 A chunk is one integer beside its id (segment, offset, size, crc), since there can be millions of small ones. Chunks
-are kept by bucket, so that a bucket is listed without a look at the others, and each bucket's digest is kept up with
+are kept by bucket, so that a bucket is listed without reading the others, and each bucket's digest is kept up with
 every change.
 """
 

@@ -77,12 +77,12 @@ class SegmentRecord(msgspec.Struct, frozen=True):
 
 # --- records
 def chunk_record(chunk: int, content: bytes) -> bytes:
-    """A chunk as it stands in a segment."""
+    """A chunk as a record of a segment."""
     return record(HEAD.pack(CHUNK, chunk) + content)
 
 
 def tombstone_record(chunk: int) -> bytes:
-    """A tombstone as it stands in a segment."""
+    """A tombstone as a record of a segment."""
     return record(HEAD.pack(TOMBSTONE, chunk))
 
 
@@ -232,7 +232,7 @@ class SegmentUsage:
         self._dead[chunk] = self._dead.get(chunk, 0) + 1
         self._damaged[chunk] = number
 
-    def mended(self, chunk: int) -> None:
+    def repaired(self, chunk: int) -> None:
         """A damaged chunk has another record, or is not needed any more."""
         self._damaged.pop(chunk, None)
 

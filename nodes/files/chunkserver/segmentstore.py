@@ -4,8 +4,8 @@ The open segment (`NUMBER.open`) grows; when it is full its index is written and
 `NUMBER.segment`. A crash leaves an open one, which is read whole at the next start and sealed then: nothing of it is
 cut off, and a new one is begun. Segments with little in them are written again as one, with the lowest of their
 numbers: written, synced, read back, and only then put in the place of the first; the others go after that. At every
-moment each record that is needed is in some file, and one that is there twice does no harm. The less room the server
-has, the sooner a segment is written again for the deleted chunks in it.
+moment each record that is needed is in some file, and one that is there twice does no harm. The less free space the
+server has, the sooner a segment is written again for the deleted chunks in it.
 """
 
 from __future__ import annotations
@@ -43,8 +43,8 @@ FREE_TO_MERGE = 1 << 20
 """Bytes that must be free beside what a merge writes."""
 
 ROOM_PARTS, SIZE_PARTS = 16, 128
-"""Deleted chunks may take this part of a server's room, or that part of its size. The second one keeps a full server
-from writing a segment again for each chunk that is deleted."""
+"""Deleted chunks may take this part of a server's free space, or that part of its size. The second one keeps a full
+server from writing a segment again for each chunk that is deleted."""
 
 
 class Growing(msgspec.Struct, eq=False):
@@ -79,7 +79,7 @@ class SegmentStore:
         self._is_tended = False
         self._may_merge = True
         self._is_blocked = False  # by a full disk
-        self._spare_max: int | None = None  # bytes of deleted chunks that may stay; None until the room is known
+        self._spare_max: int | None = None  # bytes of deleted chunks that may stay; None until the free space is known
         self.suspects: dict[int, None] = {}  # chunks whose records a merge could not read
 
     # --- the start
@@ -128,7 +128,7 @@ class SegmentStore:
         if found.lost_bytes:
             self._actor.log.warning("segment_torn", file=str(name), lost_bytes=found.lost_bytes)
         for start in range(0, len(content), READ_SIZE):
-            # It may stand in the page cache alone, and count as clean, since a sync failed (fsyncgate).
+            # It may be in the page cache alone, and count as clean, since a sync failed (fsyncgate).
             await self._disk.write(str(name), start, content[start : start + READ_SIZE])
         self._full.append(Growing(segment.number, found.entries, is_named=True))
         return found.entries
@@ -149,14 +149,14 @@ class SegmentStore:
     # --- writing
     async def store(self, chunk: int, content: bytes, crc: int) -> None:
         """Keep a chunk; durable when this returns. Raises `DiskFull`."""
-        growing = self._room(OVERHEAD + len(content))
+        growing = self._open_for(OVERHEAD + len(content))
         segment = self._ledger.segments[growing.number]
         entry = SegmentRecord(chunk, segment.size, len(content), crc)
         written = self._disk.write(self._file(growing.number), segment.size, chunk_record(chunk, content))
         segment.size += entry.record_size
         growing.entries.append(entry)
         self._note(growing.number, entry)
-        self._ledger.mended(chunk)
+        self._ledger.repaired(chunk)
         try:
             await written
         except DiskFull:
@@ -178,8 +178,8 @@ class SegmentStore:
         await named
         growing.is_named = True
 
-    def _room(self, size: int) -> Growing:
-        """The open segment, with room for a record."""
+    def _open_for(self, size: int) -> Growing:
+        """The open segment, with space for a record."""
         growing = self._open
         if growing is not None:
             filled = self._ledger.segments[growing.number].size
@@ -211,14 +211,14 @@ class SegmentStore:
     # --- what is not needed
     async def drop(self, chunk: int) -> None:
         """Forget a chunk. On a full disk it may come back after a restart, and be dropped again."""
-        growing = self._room(OVERHEAD)
+        growing = self._open_for(OVERHEAD)
         segment = self._ledger.segments[growing.number]
         entry = SegmentRecord(chunk, segment.size, 0, 0, is_tombstone=True)
         written = self._disk.write(self._file(growing.number), segment.size, tombstone_record(chunk))
         segment.size += entry.record_size
         growing.entries.append(entry)
         self._note(growing.number, entry)
-        self._ledger.mended(chunk)
+        self._ledger.repaired(chunk)
         self._may_merge = True
         try:
             await written
@@ -405,7 +405,7 @@ class SegmentStore:
 
 
 def _stretches(entries: list[SegmentRecord]) -> Iterator[list[SegmentRecord]]:
-    """Entries that stand near enough to be read together."""
+    """Entries that are near enough to be read together."""
     group: list[SegmentRecord] = []
     for entry in entries:
         if group and entry.offset + entry.record_size - group[0].offset > READ_SIZE:

@@ -1,8 +1,8 @@
-"""All that is on a file server's disk: chunks in files of their own and in segments, and what was set aside.
+"""All that is on a file server's disk: chunks in files of their own and in segments, and what was quarantined.
 
 What is not as it was written is never deleted: its file is renamed into the folder `aside`, or, in a segment, its
 record is not counted any more and the segment stays. One bad reading proves nothing; only what is wrong however often
-it is read is set aside. Even that is read again when no other server has the chunk.
+it is read is quarantined. Even that is read again when no other server has the chunk.
 """
 
 from __future__ import annotations
@@ -32,20 +32,20 @@ class ChunkStore:
         self.segments = SegmentStore(actor, self.holdings, segment_size)
         self.damaged: dict[int, None] = {}
         self._records: dict[int, SegmentChunk] = {}  # where the damaged small chunks are
-        self._aside = 0
+        self._quarantined = 0
 
     async def open(self) -> None:
         """Learn what is there."""
         names = await self._disk.list()
         aside = await self._disk.list(ASIDE)
-        self._aside = max((int(name.partition(".")[0]) for name in aside), default=0)
+        self._quarantined = max((int(name.partition(".")[0]) for name in aside), default=0)
         for name in names:
             if name.endswith(".copy"):
                 await self._disk.remove(name)
         await self.segments.open(names)
         for wrong in await self.files.open(names):
             self._actor.log.error("chunk_corrupt", chunk=f"{wrong.chunk:016x}", because="size")
-            await self._keep_aside(str(wrong))
+            await self._quarantine_file(str(wrong))
             aside = (*aside, f"0.{wrong}")
         for file in (SealedName.parse(name.partition(".")[2]) for name in aside):
             if file is not None and self.holdings.get(file.chunk) is None:
@@ -90,7 +90,7 @@ class ChunkStore:
         return await self.files.piece(SealedName(chunk, place.size, place.crc), offset, size)
 
     async def _distrust(self, chunk: int, place: SegmentChunk, error: Corrupt, *, is_last: bool) -> None:
-        """A chunk was misread. The last time it is set aside, if it is still the same, and `Corrupt` raised."""
+        """A chunk was misread. The last time it is quarantined, if it is still the same, and `Corrupt` raised."""
         if not is_last:
             self._actor.log.warning("misread", chunk=f"{chunk:016x}", error=str(error))
         elif self.holdings.get(chunk) == place:
@@ -107,7 +107,7 @@ class ChunkStore:
             return
         file = self.files.take_out(chunk)
         assert file is not None
-        await self._keep_aside(file)
+        await self._quarantine_file(file)
 
     async def bring_back(self, name: SealedName) -> bool:
         """Read a damaged chunk again, and count it if it is whole after all. Return whether it is.
@@ -128,7 +128,7 @@ class ChunkStore:
                 return True
         return False
 
-    def mended(self, chunk: int) -> None:
+    def repaired(self, chunk: int) -> None:
         """Note that a chunk is not damaged any more."""
         self.damaged.pop(chunk, None)
         self._records.pop(chunk, None)
@@ -144,30 +144,30 @@ class ChunkStore:
         """Remove a chunk in whatever state it is."""
         place = self.holdings.get(chunk)
         is_damaged = chunk in self.damaged
-        self.mended(chunk)
+        self.repaired(chunk)
         while (file := self.files.take_out(chunk)) is not None:
             await self._disk.remove(file)
         if is_damaged or (place is not None and place.segment):
             await self.segments.drop(chunk)
 
-    async def set_aside(self, chunk: int) -> None:
-        """Keep a chunk apart, in whatever state it is."""
+    async def quarantine(self, chunk: int) -> None:
+        """Quarantine a chunk, in whatever state it is."""
         place = self.holdings.get(chunk)
         while (file := self.files.take_out(chunk)) is not None:
-            await self._keep_aside(file)
+            await self._quarantine_file(file)
         if place is not None and place.segment:
             stored = await self.segments.record_of(place)
-            self._aside += 1
-            await self._disk.write(f"{ASIDE}/{self._aside:06d}.{chunk:016x}.record", 0, stored)
+            self._quarantined += 1
+            await self._disk.write(f"{ASIDE}/{self._quarantined:06d}.{chunk:016x}.record", 0, stored)
             await self._disk.synced()
             await self._disk.sync_folder(ASIDE)
             await self.segments.drop(chunk)
 
-    async def _keep_aside(self, file: str) -> None:
-        # Numbered, so that nothing that was set aside before is lost.
-        self._aside += 1
+    async def _quarantine_file(self, file: str) -> None:
+        # Numbered, so that nothing that was quarantined before is lost.
+        self._quarantined += 1
         try:
-            await self._disk.rename(file, f"{ASIDE}/{self._aside:06d}.{file}")
+            await self._disk.rename(file, f"{ASIDE}/{self._quarantined:06d}.{file}")
         except FileNotFoundError:
             self._actor.log.error("file_lost", file=file)  # somebody took it away
         await self._disk.sync_folder(ASIDE)
@@ -185,7 +185,7 @@ class ChunkStore:
             await self.is_whole(chunk)
 
     async def is_whole(self, chunk: int, offset: int = 0) -> bool:
-        """Whether a piece of a chunk is what was written; if not, it was set aside or is gone."""
+        """Whether a piece of a chunk is what was written; if not, it was quarantined or is gone."""
         try:
             await self.read(chunk, offset, READ_SIZE)
         except (Corrupt, MissingChunk):

@@ -1,9 +1,7 @@
-"""A file system to its users: put, get, list, rename, remove, from inside an actor or from any program.
+"""The client of a file system: put, get, list, rename and remove, in an actor or with asyncio.
 
-It sends through a door (`zactor.replication.client.Caller`): an actor's `self`, or an `AsyncClient`. All changes of
-names go through one session, so each happens exactly once, and all that a client holds (puts in progress, pins) is
-freed when it is silent for the lease, 8 s. So call `renew` now and then if you keep a `Reader` for long without
-reading. Many coroutines may use one client at once.
+All changes of names go through one session, so each change happens exactly once. The session holds the client's puts
+and pins, and the metadata server frees them when the client is silent for its lease.
 """
 
 from __future__ import annotations
@@ -66,15 +64,29 @@ class Writable(Protocol):
 
 
 class FilesClient:
-    """The files of a metadata server, or of all its replicas.
+    """A client of one file system, for actors and for code with asyncio. Many coroutines may use it at once.
 
-    Its methods raise the refusals of `nodes.files.messages`. A request without an answer is retried for 30 s; then they
-    raise the failure of the last attempt, such as `ConnectionLost`, or `OutcomeUnknown` for a change that may have been
-    made. Paths are absolute.
+    An actor makes it in `on_start`; other code gets it from `AsyncFiles`:
 
-    Names and places are read at a `level`, which is `linearizable` unless another one is chosen; `bound_s`: how old
-    they may be at the level `bounded`. At any other than `linearizable` files can be read while nobody leads, and
-    `Replaced` is raised if a file of more than one piece goes meanwhile.
+        self._files = FilesClient(self, self.files)  # the link `files: Replicated`
+        await self._files.put(b"hello", "/notes/a.txt", parents=True)
+        content = await self._files.read("/notes/a.txt")
+
+    Paths are absolute. A request without an answer is retried for 30 s. An actor that keeps a reader open without
+    reading must call `renew`.
+
+    Args:
+        door: The actor, or an `AsyncClient`.
+        metadata: The metadata server, or all of its replicas.
+        level: How recent names must be: `linearizable`, `bounded`, `session` or `eventual`. The last three work
+            without a leader, and do not pin a file that is read.
+        bound_s: The age that names may have at the level `bounded`, in seconds.
+
+    Raises:
+        BadPath: From any method, for a path that no file can have.
+        NotFound: From any method, for a missing name. `NotAFolder` if a file is in the place of a folder.
+        OutcomeUnknown: From a change that got no answer, and may have been made.
+        Failure: The failure of the last attempt, such as `ConnectionLost` or `Unavailable`.
     """
 
     def __init__(
@@ -85,7 +97,7 @@ class FilesClient:
         level: Level = "linearizable",
         bound_s: float = 0.0,
     ) -> None:
-        self._door = door
+        self._caller = door
         self._names = MetadataClient(door, metadata, level, bound_s)
         self._small = SmallFiles(door, self._names)
         self._copies = Copies()
@@ -106,20 +118,30 @@ class FilesClient:
         mtime_ns: int | None = None,
         progress: Progress | None = None,
     ) -> Stat:
-        """Store bytes, or what `source` gives, under `path`. It appears whole or not at all, in the place of any file.
+        """Store a file, and return its `Stat` once it is on the disks. The file appears whole or not at all.
 
-        `size` in bytes, if it is known, lets a file that does not fit be refused before it is sent. The put goes on
-        when file servers die, as long as a copy of each chunk is left, or `source` can `seek`. An async source that
-        has nothing for seconds yields `b""` from time to time, which keeps the put alive. `mode` None: that of the
-        file that is replaced, or 0o644. `mtime_ns` None: now.
+        The put survives the loss of file servers while a copy of each chunk is left, or while `source` can `seek`.
 
-        `attributes`, up to 4 KiB, are kept with this content and shown by `stat`. They are read when `source` has come
-        to its end, so it may still add some, such as a hash. `expected`: the `inode` of the version that is to be
-        replaced (`OtherVersion`). With `parents` missing folders are made, and go again with their last entry; a path
-        is that of a folder which must be there all the same.
+        Args:
+            source: Bytes, a binary file, or a plain or async iterator of bytes. An async iterator that has nothing for
+                seconds must yield `b""` now and then, which keeps the put alive.
+            path: The name of the file.
+            size: The number of bytes, if it is known. A file that does not fit is then refused before it is sent.
+            mode: The permissions. None: those of the replaced file, or 0o644.
+            replace: Whether an existing file is replaced.
+            attributes: Up to 4 KiB of names and values, which `stat` returns. They are read after the end of `source`,
+                so the source may still add one, such as a hash.
+            expected: The `inode` of the version that is to be replaced.
+            parents: True makes missing folders, which go again with their last entry. A path does the same below that
+                folder, which must exist.
+            mtime_ns: The time of the file, in nanoseconds since 1970. None: now.
+            progress: A function that gets the number of bytes stored so far.
 
-        Raises `NoRoom`, `AlreadyExists` (without `replace`), `NotFound` when its folder is not there, and
-        `OutcomeUnknown` when it may have appeared all the same.
+        Raises:
+            NoRoom: Too few file servers are up, or they lack the free space.
+            AlreadyExists: The name exists, and `replace` is False.
+            OtherVersion: The name has another version than `expected`.
+            TypeError: The source is a text or a path.
         """
         file = NewFile(path, replace, mode, attributes, expected, parents, mtime_ns)
         reader = SourceReader(source, self._names.keep_alive)
@@ -133,7 +155,7 @@ class FilesClient:
             reader.give_back(head)
         begun = await self._names.begin((size,))
         (inode,) = begun.inodes
-        upload = Upload(self._door, self._names, begun, size, reader, progress, self._window)
+        upload = Upload(self._caller, self._names, begun, size, reader, progress, self._window)
         try:
             with self._window:
                 stored = await upload.run()
@@ -157,21 +179,32 @@ class FilesClient:
         parents: bool | str = False,
         mtime_ns: int | None = None,
     ) -> Stat:
-        """Make one file of the contents of others, in their order. They lose their names; no byte is sent or copied.
+        """Make one file of the contents of others, in one step, and return its `Stat`. No byte is copied.
 
-        All of it is one change: either the file is there and its parts are not, or nothing has happened. One of the
-        parts may be `path` itself. A `Part` says which version of it is meant. A file that was composed of several
-        parts can be the only part, which gives it new attributes, and not one of several (`BadCommit`). All else is
-        as in `put`. Raises `FileTooLarge`, `OtherVersion`, `NotFound`.
+        `parts` are the paths of the files, in order; a `Part` also names the version. The parts lose their names, and
+        one of them may be `path` itself. The other arguments are those of `put`.
+
+        Raises:
+            BadCommit: A file is named twice, or one of several parts is composed itself.
+            FileTooLarge: The parts have too many chunks.
+            OtherVersion: A part, or `path`, has another version than the expected one.
         """
         file = NewFile(path, replace, mode, attributes, expected, parents, mtime_ns)
         return await self._names.change(file.compose(parts), Stat)
 
     async def get(self, path: str, sink: Writable, *, offset: int = 0, progress: Progress | None = None) -> Stat:
-        """Write a file from `offset` on to `sink`: only verified bytes, in order, of one version.
+        """Write one version of a file to `sink`, and return its `Stat`. Each byte is verified before it is written.
 
-        `progress` counts from the file's beginning. Raises `Replaced` when that version went away in the meantime,
-        and `Corrupt` when no copy of a chunk is right.
+        Args:
+            path: The name of the file.
+            sink: A buffered binary file, or any object whose `write` takes all bytes.
+            offset: The first byte that is written.
+            progress: A function that gets the position in the file so far.
+
+        Raises:
+            IsAFolder: The path is a folder.
+            Corrupt: No copy of a chunk is right. `MissingChunk` if no server has it.
+            Replaced: The version was not pinned, and went away meanwhile.
         """
         small = await self._read_small(path)
         if small is not None:
@@ -194,18 +227,21 @@ class FilesClient:
             return reader.stat
 
     async def open(self, path: str, *, pin: bool = True) -> Reader:
-        """Begin to read a file: its content stays as it is now until the reader is closed.
+        """Open the present version of a file for reading. The version stays until the reader is closed.
 
-        Without `pin` that is quicker, and reading raises `Replaced` if the content has gone meanwhile.
+            async with await files.open("/video.mp4") as reader:
+                head = await reader.read(0, 1024)
+
+        `pin=False` saves two changes of the log. Reading then raises `Replaced` if the version has gone meanwhile.
         """
         if not pin or self._names.level != "linearizable":
             content = await self._names.content(path)
-            return Reader(self._door, self._names, self._copies, path, content, is_pinned=False)
+            return Reader(self._caller, self._names, self._copies, path, content, is_pinned=False)
         content = await self._names.change(Pin(path), Content)
-        return Reader(self._door, self._names, self._copies, path, content)
+        return Reader(self._caller, self._names, self._copies, path, content)
 
     async def read(self, path: str, offset: int = 0, size: int | None = None) -> bytes:
-        """Up to `size` bytes of a file from `offset` on; None: all. They are in memory at once."""
+        """Return up to `size` bytes of a file from `offset` on, or all with None. Raises what `get` raises."""
         small = await self._read_small(path)
         if small is not None:
             return small[1][offset:] if size is None else small[1][offset : offset + size]
@@ -218,20 +254,20 @@ class FilesClient:
             content = await self._names.content(path)
             if content.stat.size > READ_SIZE:
                 return None
-            reader = Reader(self._door, self._names, self._copies, path, content, is_pinned=False)
+            reader = Reader(self._caller, self._names, self._copies, path, content, is_pinned=False)
             try:
                 return content.stat, await reader.read(0, content.stat.size)
             except Replaced:
                 continue
 
     async def content(self, path: str) -> Content:
-        """A file and where its chunks are. Raises `IsAFolder`."""
+        """Return the `Stat` of a file and its chunks, with their servers. Raises `IsAFolder`."""
         return await self._names.content(path)
 
     async def held(self, chunk: Chunk) -> dict[str, int | Failure]:
-        """For each server that should have a chunk, the checksum of what it has, or why it does not say so."""
+        """Ask each server of a chunk for its checksum. Return the checksum or the failure, by server."""
         message = ReadChecksums(chunk=chunk.chunk)
-        asked = [(each, self._door.ask(Ref(each), message, CHECKSUMS_TIMEOUT_S)) for each in chunk.servers]
+        asked = [(each, self._caller.ask(Ref(each), message, CHECKSUMS_TIMEOUT_S)) for each in chunk.servers]
         held: dict[str, int | Failure] = {}
         for server, answer in asked:
             try:
@@ -250,7 +286,7 @@ class FilesClient:
             size = min(READ_SIZE, chunk.size - offset)
             message = ReadChunk(chunk=chunk.chunk, offset=offset, size=size)
             try:
-                piece = await self._door.ask(Ref(server), message, CHECKSUMS_TIMEOUT_S)
+                piece = await self._caller.ask(Ref(server), message, CHECKSUMS_TIMEOUT_S)
             except Failure as error:
                 return error
             checksums += block_checksums(piece.content)
@@ -262,10 +298,9 @@ class FilesClient:
         return await self._names.query(GetStat(path, follow), Stat)
 
     async def list(self, path: str = "/", after: str = "") -> AsyncIterator[Stat]:
-        """Yield the entries of a folder behind the name `after`, which need not exist, sorted by the bytes of the
-        names.
+        """Yield the `Stat` of each entry of a folder, sorted by the bytes of the names. A file lists itself.
 
-        A file lists itself. The list never ends early without an error.
+        `after` is a name behind which the list begins; it need not exist. The list never ends early without an error.
         """
         while True:
             page = await self._names.query(GetPage(path, after), Page)
@@ -276,27 +311,38 @@ class FilesClient:
             after = page.items[-1].name
 
     async def keys(self, path: str, prefix: str = "", after: str = "", delimiter: str = "", limit: int = 1_000) -> Page:
-        """Return a page of all that is below a folder, as an object store lists it: see `GetKeys`."""
+        """Return a page of the paths below a folder, in the order of S3. If it has `more`, ask again with `after`.
+
+        Only keys that begin with `prefix` and follow `after` are listed, at most `limit`. Keys with `delimiter` behind
+        the prefix are joined into one implied folder.
+        """
         return await self._names.query(GetKeys(path, prefix.encode(), after.encode(), delimiter.encode(), limit), Page)
 
     async def mkdir(self, path: str, parents: bool = False, mode: int = 0o755) -> None:
-        """Make a folder; with `parents` also those above it, and none need be missing."""
+        """Make a folder. Raises `AlreadyExists`, unless `parents` is True, which also makes the folders above it."""
         await self._names.change(MakeFolder(path, parents, mode), Done)
 
     async def symlink(self, path: str, target: str) -> None:
-        """Make a symbolic link to `target`, which need not be there."""
+        """Make a symbolic link at `path` to `target`, which need not exist. Raises `AlreadyExists`."""
         await self._names.change(MakeLink(path, target), Done)
 
     async def remove(self, path: str) -> None:
-        """Remove a file, a link, or a folder that is empty."""
+        """Remove a file, a link, or an empty folder. Raises `NotEmpty`."""
         await self._names.change(Remove(path), Done)
 
     async def rename(self, path: str, to: str, replace: bool = True) -> None:
-        """Rename a file or folder, in one step, as rename(2) does. Raises `AlreadyExists` without `replace`."""
+        """Rename a file or folder in one step, as rename(2) does.
+
+        Raises:
+            AlreadyExists: `to` exists, and `replace` is False.
+            IsAFolder: A file would replace a folder. `NotAFolder` for the reverse.
+            NotEmpty: A folder would replace one that has entries.
+            Loop: A folder would move below itself.
+        """
         await self._names.change(Rename(path, to, replace), Done)
 
     async def chmod(self, path: str, mode: int) -> None:
-        """Set the permissions, which are kept for those who care."""
+        """Set the permissions of a file or folder. They are stored, and not enforced."""
         await self._names.change(SetMode(path, mode), Done)
 
     async def set_time(self, path: str, mtime_ns: int) -> None:
@@ -314,30 +360,31 @@ class FilesClient:
         parents: bool | str = False,
         mtime_ns: int | None = None,
     ) -> Stat:
-        """Make an empty file, as `put` does. Raises `AlreadyExists` without `replace`."""
+        """Make an empty file, and return its `Stat`. The arguments and errors are those of `put`."""
         file = NewFile(path, replace, mode, attributes, expected, parents, mtime_ns)
         return await self._names.change(file.create(), Stat)
 
     def change(self, operations: Sequence[Operation]) -> Awaitable[Outcomes]:
-        """Make several changes, each by itself, in one exchange, exactly once. It is in progress when this returns.
+        """Make up to 1,024 changes of `nodes.files.operations` in one request, in order, each exactly once.
 
-        Refusals are among the outcomes, as `Denied`.
+        The request is in flight when this returns; await the result. It has an outcome for each change, and a refused
+        change has `Denied`. A refusal does not stop the later changes.
         """
         return self._names.change_all(operations)
 
     # --- the whole
     async def space(self) -> Space:
-        """The file servers, and how full they are."""
+        """Return the capacity and the free space of each file server, and the numbers of files and folders."""
         # This waits until a new leader has asked all servers. `GetSpace` does not, since puts ask it, too.
         await self._names.query(GetProblems(limit=1), Problems)
         return await self._names.query(GetSpace(), Space)
 
     async def health(self) -> Health | None:
-        """The state of each file server, and how many chunks lack copies. None from an older metadata server."""
+        """Return the state of each file server, and how many chunks lack copies. None from an older leader."""
         return await self._names.health()
 
     async def problems(self) -> AsyncIterator[Problem]:
-        """Chunks with fewer copies on servers that are up than they should have."""
+        """Yield each chunk that has too few copies on servers that are up, with the path of its file."""
         cursor = ""
         while True:
             found = await self._names.query(GetProblems(cursor), Problems)
@@ -349,25 +396,24 @@ class FilesClient:
 
     # --- the session
     async def renew(self) -> None:
-        """Keep what this client holds, such as a `Reader` that nobody reads from. To be called every 2 s or so.
+        """Renew the session, so that open readers keep their versions. `Files` and `AsyncFiles` call this every 2 s.
 
-        What it only keeps for small files to come is given back when none came since the last time, and what was
-        cancelled is given up.
+        It also frees the space of cancelled puts, and the space reserved for small files if none was put meanwhile.
         """
         await self._names.renew()
         await self._small.rest()
         await self._names.catch_up()
 
     async def close(self) -> None:
-        """End the session: what is in progress is given up, and its bytes are free."""
+        """End the session: what is in flight is given up, and its bytes are free."""
         self._small.clear()
         await self._names.close()
 
 
 class Reader:
-    """A file of which one version can be read, whatever happens to its name. `close` it, or use `async with`.
+    """One version of a file, whatever happens to its name. `stat` describes it. `close` it, or use `async with`.
 
-    When nothing was read for longer than the lease, it goes on if the file is still the same, and else raises
+    After a silence longer than the lease, reading goes on if the name still has this version, and else raises
     `Replaced`.
     """
 
@@ -383,7 +429,7 @@ class Reader:
     ) -> None:
         self.stat = content.stat
         self.chunks = content.chunks
-        self._door = door
+        self._caller = door
         self._names = names
         self._copies = copies
         self._path = path
@@ -402,7 +448,7 @@ class Reader:
             self._names.later(Unpin(self.stat.inode))
 
     async def read(self, offset: int, size: int) -> bytes:
-        """Up to `size` bytes from `offset` on; none behind the end."""
+        """Return up to `size` verified bytes from `offset` on; b"" behind the end."""
         parts: list[bytes] = []
 
         async def take(piece: bytes) -> None:
@@ -420,7 +466,7 @@ class Reader:
 
         await self._hold()
         if start < end:
-            download = Download(self._door, self._copies, self._locate)
+            download = Download(self._caller, self._copies, self._locate)
             with self._copies.window:
                 await download.run(self._content.chunks, start, end, hold_and_take)
 

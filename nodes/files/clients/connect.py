@@ -1,9 +1,6 @@
-"""The file system of a running topology for any program: `Files` for plain code, `AsyncFiles` for asyncio.
+"""The file system of a running topology: `Files` for blocking code, `AsyncFiles` for asyncio.
 
-    with Files("quickstart") as files:
-        files.put(open("report.pdf", "rb"), "/docs/report.pdf")
-
-Both keep the session alive, so a reader may lie unread for as long as one likes.
+Both renew their session, so a reader may stay unread for any time. Both follow the replicas of the metadata server.
 """
 
 from __future__ import annotations
@@ -35,11 +32,20 @@ LIST_AT_ONCE = 1_000
 
 
 class AsyncFiles:
-    """`async with AsyncFiles("quickstart") as files` gives a `FilesClient`.
+    """Connects to the file system of a running topology. `async with` gives a `FilesClient`:
 
-    `topology` is its name or its file, None for the only one that runs. `node` is its metadata server; it has to be
-    said when there are several. `level` and `bound_s` are as for `FilesClient`. Raises UserError, also when
-    nothing runs.
+        async with AsyncFiles("disk") as files:
+            await files.put(b"hello", "/a.txt")
+            names = [item.name async for item in files.list("/")]
+
+    Args:
+        topology: The name or the file of the topology. None: the only one that runs.
+        node: The metadata server, if the topology has several file systems.
+        level: How recent names must be; see `FilesClient`.
+        bound_s: The age that names may have at the level `bounded`, in seconds.
+
+    Raises:
+        UserError: The topology does not run, or has no such metadata server, or has several and `node` is None.
     """
 
     def __init__(
@@ -78,10 +84,25 @@ class AsyncFiles:
 
 
 class Files:
-    """The client for code without asyncio: the methods of `FilesClient` and of `folders`, which block here.
+    """A blocking client of the file system of a running topology. `close` it, or use `with`:
 
-    It may be used from several threads at once. What a source or a sink does is done in the client's thread. `close`
-    it, or use `with`. `may_block` is as for `zactor.Client`; `topology` is the name of the one that it talks to.
+        with Files("disk") as files:
+            files.put(b"hello", "/notes/a.txt", parents=True)
+            print(files.read("/notes/a.txt"), [item.name for item in files.list("/notes")])
+
+    Several threads may use it at once. Sources, sinks and `progress` are called in the client's own thread. A method
+    with the name of a method of `FilesClient` has the same arguments and errors. The attribute `topology` is the name
+    of the topology.
+
+    Args:
+        topology: The name or the file of the topology. None: the only one that runs.
+        node: The metadata server, if the topology has several file systems.
+        level: How recent names must be; see `FilesClient`.
+        bound_s: The age that names may have at the level `bounded`, in seconds.
+        may_block: Allow calls from a thread in which an event loop runs, as for `zactor.Client`.
+
+    Raises:
+        UserError: The topology does not run, or has no such metadata server, or has several and `node` is None.
     """
 
     def __init__(
@@ -117,7 +138,7 @@ class Files:
         self.close()
 
     def close(self) -> None:
-        """End the session and leave. What is in progress in other threads fails."""
+        """End the session and disconnect. Calls in other threads fail."""
         try:
             self.run(self._leave)
         finally:
@@ -147,7 +168,7 @@ class Files:
         mtime_ns: int | None = None,
         progress: Progress | None = None,
     ) -> Stat:
-        """As `FilesClient.put`."""
+        """Store bytes, a binary file or an iterator of bytes as a file, whole or not at all: `FilesClient.put`."""
         return self.run(
             lambda files: files.put(
                 source, path, size=size, mode=mode, replace=replace, attributes=attributes, expected=expected,
@@ -167,7 +188,7 @@ class Files:
         parents: bool | str = False,
         mtime_ns: int | None = None,
     ) -> Stat:
-        """As `FilesClient.compose`."""
+        """Make one file of the contents of others, without copying a byte: `FilesClient.compose`."""
         return self.run(
             lambda files: files.compose(
                 parts, path, mode=mode, replace=replace, attributes=attributes, expected=expected, parents=parents,
@@ -176,56 +197,56 @@ class Files:
         )  # fmt: skip
 
     def get(self, path: str, sink: Writable, *, offset: int = 0, progress: Progress | None = None) -> Stat:
-        """As `FilesClient.get`."""
+        """Write one version of a file to a binary file `sink`, and return its `Stat`: `FilesClient.get`."""
         return self.run(lambda files: files.get(path, sink, offset=offset, progress=progress))
 
     def open(self, path: str) -> FileReader:
-        """Begin to read a file: its content stays as it is now until the reader is closed."""
+        """Open the present version of a file for reading. The version stays until the reader is closed."""
         return FileReader(self, self.run(lambda files: files.open(path)))
 
     def read(self, path: str, offset: int = 0, size: int | None = None) -> bytes:
-        """As `FilesClient.read`."""
+        """Return up to `size` bytes of a file from `offset` on, or all with None: `FilesClient.read`."""
         return self.run(lambda files: files.read(path, offset, size))
 
     def content(self, path: str) -> Content:
-        """As `FilesClient.content`."""
+        """Return the `Stat` of a file and its chunks, with their servers. Raises `IsAFolder`."""
         return self.run(lambda files: files.content(path))
 
     def held(self, chunk: Chunk) -> dict[str, int | Failure]:
-        """As `FilesClient.held`."""
+        """Ask each server of a chunk for its checksum. Return the checksum or the failure, by server."""
         return self.run(lambda files: files.held(chunk))
 
     # --- names
     def stat(self, path: str, follow: bool = True) -> Stat:
-        """As `FilesClient.stat`."""
+        """Return the file, folder or link at a path; with `follow` the target of a link. Raises `NotFound`."""
         return self.run(lambda files: files.stat(path, follow))
 
     def list(self, path: str = "/", after: str = "") -> Iterator[Stat]:
-        """As `FilesClient.list`."""
+        """Yield the `Stat` of each entry of a folder behind the name `after`, sorted by the bytes of the names."""
         return self._each(lambda files: files.list(path, after))
 
     def mkdir(self, path: str, parents: bool = False, mode: int = 0o755) -> None:
-        """As `FilesClient.mkdir`."""
+        """Make a folder. Raises `AlreadyExists`, unless `parents` is True, which also makes the folders above it."""
         self.run(lambda files: files.mkdir(path, parents, mode))
 
     def symlink(self, path: str, target: str) -> None:
-        """As `FilesClient.symlink`."""
+        """Make a symbolic link at `path` to `target`, which need not exist. Raises `AlreadyExists`."""
         self.run(lambda files: files.symlink(path, target))
 
     def remove(self, path: str) -> None:
-        """As `FilesClient.remove`."""
+        """Remove a file, a link, or an empty folder. Raises `NotFound`, `NotEmpty`."""
         self.run(lambda files: files.remove(path))
 
     def rename(self, path: str, to: str, replace: bool = True) -> None:
-        """As `FilesClient.rename`."""
+        """Rename a file or folder in one step, as rename(2) does: `FilesClient.rename`."""
         self.run(lambda files: files.rename(path, to, replace))
 
     def chmod(self, path: str, mode: int) -> None:
-        """As `FilesClient.chmod`."""
+        """Set the permissions of a file or folder. They are stored, and not enforced."""
         self.run(lambda files: files.chmod(path, mode))
 
     def set_time(self, path: str, mtime_ns: int) -> None:
-        """As `FilesClient.set_time`."""
+        """Set the time of the last change of a file or folder, in nanoseconds since 1970."""
         self.run(lambda files: files.set_time(path, mtime_ns))
 
     def create(
@@ -239,7 +260,7 @@ class Files:
         parents: bool | str = False,
         mtime_ns: int | None = None,
     ) -> Stat:
-        """As `FilesClient.create`."""
+        """Make an empty file, and return its `Stat`. The arguments and errors are those of `put`."""
         return self.run(
             lambda files: files.create(
                 path, replace, mode, attributes=attributes, expected=expected, parents=parents, mtime_ns=mtime_ns
@@ -247,7 +268,7 @@ class Files:
         )
 
     def change(self, operations: Sequence[Operation]) -> Sequence[Outcome]:
-        """As `FilesClient.change`."""
+        """Make several changes in one request, and return the outcome of each: `FilesClient.change`."""
 
         async def change(files: FilesClient) -> Sequence[Outcome]:
             return await files.change(operations)
@@ -256,40 +277,50 @@ class Files:
 
     # --- the whole
     def space(self) -> Space:
-        """As `FilesClient.space`."""
+        """Return the capacity and the free space of each file server, and the numbers of files and folders."""
         return self.run(lambda files: files.space())
 
     def problems(self) -> Iterator[Problem]:
-        """As `FilesClient.problems`."""
+        """Yield each chunk that has too few copies on servers that are up, with the path of its file."""
         return self._each(lambda files: files.problems())
 
     # --- folders
     def copy(self, source: str, to: str, *, progress: Progress | None = None) -> Stat:
-        """As `folders.copy`."""
+        """Copy a file with its mode and attributes, whole or not at all. Raises what `get` and `put` raise."""
         return self.run(lambda files: trees.copy(files, source, to, progress=progress))
 
     def copy_tree(self, source: str, to: str, *, progress: trees.TreeProgress | None = None) -> trees.TreeReport:
-        """As `folders.copy_tree`."""
+        """Copy a folder with all that is below it, or a file, to the name `to`. Links are copied as links.
+
+        The report has the failure of each name in `problems`; a failure does not stop the other files. `progress` gets
+        the numbers of files and bytes so far. Raises `BadPath` for a copy into the source itself.
+        """
         return self.run(lambda files: trees.copy_tree(files, source, to, progress=progress))
 
     def put_tree(
         self, local: Path, path: str, *, resume: bool = False, progress: trees.TreeProgress | None = None
     ) -> trees.TreeReport:
-        """As `folders.put_tree`."""
+        """Store a local folder or file as `path`, with links and modes. The report is that of `copy_tree`.
+
+        `resume` skips files that are there with the same size and checksum.
+        """
         return self.run(lambda files: trees.put_tree(files, local, path, resume=resume, progress=progress))
 
     def get_tree(
         self, path: str, local: Path, *, resume: bool = False, progress: trees.TreeProgress | None = None
     ) -> trees.TreeReport:
-        """As `folders.get_tree`."""
+        """Fetch a folder or file as `local`, with links and modes. The report is that of `copy_tree`.
+
+        `resume` skips local files with the same size and checksum, and continues those that an earlier `resume` began.
+        """
         return self.run(lambda files: trees.get_tree(files, path, local, resume=resume, progress=progress))
 
     def remove_tree(self, path: str) -> int:
-        """As `folders.remove_tree`."""
+        """Remove a folder with all that is below it, or a file. Return the number of names. Raises `NotFound`."""
         return self.run(lambda files: trees.remove_tree(files, path))
 
     def walk(self, path: str) -> Iterator[tuple[str, Stat]]:
-        """As `folders.walk`."""
+        """Yield a path and all paths below it, each with its `Stat`, a folder first. Links are not followed."""
         return self._each(lambda files: trees.walk(files, path))
 
     def _each(self, begin: Callable[[FilesClient], AsyncIterator[A]]) -> Iterator[A]:
@@ -300,7 +331,7 @@ class Files:
 
 
 class FileReader:
-    """A file of which one version can be read, whatever happens to its name. `close` it, or use `with`."""
+    """One version of a file, whatever happens to its name. `stat` describes it. `close` it, or use `with`."""
 
     def __init__(self, files: Files, reader: Reader) -> None:
         self.stat = reader.stat
@@ -314,11 +345,11 @@ class FileReader:
         self.close()
 
     def read(self, offset: int, size: int) -> bytes:
-        """Up to `size` bytes from `offset` on; none behind the end. Raises what `FilesClient.get` does."""
+        """Return up to `size` verified bytes from `offset` on; b"" behind the end. Raises what `Files.get` raises."""
         return self._files.run(lambda _files: self._reader.read(offset, size))
 
     def close(self) -> None:
-        """End reading: the version need not be kept any longer."""
+        """Release the version, so that its chunks can be freed."""
         self._files.run(lambda _files: self._reader.close())
 
 
@@ -349,7 +380,7 @@ async def _join(client: AsyncClient, home: Home, node: str | None, level: Level,
         if not found:
             raise UserError(f"{home.name} has no node of kind {KIND}, so it has no files; add one, and file servers")
         if len(found) > 1:
-            raise UserError(f"{home.name} has {len(found)} nodes of kind {KIND}; say which: node={found[0]!r}")
+            raise UserError(f"{home.name} has {len(found)} nodes of kind {KIND}; choose one: node={found[0]!r}")
         node = found[0]
     names = [each.name for each in instances if node in (each.node, each.name)]
     if not names:

@@ -28,10 +28,10 @@ WINDOW = 8
 READ_TIMEOUT_S = 5.0
 
 KNOWN_MAX = 256
-"""Chunks whose checksums are kept, 4 KiB each at most: who reads here and there asks for them once."""
+"""Chunks whose checksums are kept, 4 KiB each at most: a reader of several ranges asks for them once."""
 
 Locate = Callable[[Chunk], Awaitable[Chunk]]
-"""Says again where a chunk is, when no server had it; or raises what is to be raised for it."""
+"""A function that finds the servers of a chunk again when no server had it, or raises the error for the reader."""
 
 Take = Callable[[bytes], Awaitable[None]]
 
@@ -45,7 +45,7 @@ class Copies:
         self._known: dict[int, tuple[int, ...]] = {}
 
     def choose(self, servers: Sequence[str], turn: int) -> int:
-        """The index of the copy to ask, taking turns, and passing over who failed lately."""
+        """The index of the copy to ask, taking turns, and passing over servers that failed lately."""
         for step in range(len(servers)):
             index = (turn + step) % len(servers)
             if servers[index] not in self.suspects:
@@ -64,7 +64,7 @@ class Copies:
 
 
 class PieceRequest(msgspec.Struct, eq=False):
-    """A piece that was asked for. `start` is where it stands in the file, `copy` which server was asked."""
+    """A piece that was asked for. `start` is its offset in the file, `copy` which server was asked."""
 
     chunk: Chunk
     start: int
@@ -88,11 +88,11 @@ class PieceRequest(msgspec.Struct, eq=False):
 class Download:
     """Reads a part of a file, from `start` to `end`."""
 
-    def __init__(self, door: Caller, copies: Copies, locate: Locate) -> None:
-        self._door = door
+    def __init__(self, caller: Caller, copies: Copies, locate: Locate) -> None:
+        self._caller = caller
         self._copies = copies
         self._locate = locate
-        self._patience = Backoff(door)
+        self._backoff = Backoff(caller)
 
     async def run(self, chunks: Iterable[Chunk], start: int, end: int, take: Take) -> None:
         """Give the verified bytes to `take`, in order. Raises `Corrupt` when all copies are wrong."""
@@ -128,13 +128,13 @@ class Download:
             return
         request.copy = self._copies.choose(request.chunk.servers, turn)
         message = ReadChunk(chunk=request.chunk.chunk, offset=request.offset, size=request.size)
-        request.answer = self._door.ask(Ref(request.server), message, READ_TIMEOUT_S)
+        request.answer = self._caller.ask(Ref(request.server), message, READ_TIMEOUT_S)
 
     def _ask_checksums(self, request: PieceRequest) -> None:
         if request.chunk.servers and self._copies.checksums(request.chunk.chunk) is None:
             request.copy = self._copies.choose(request.chunk.servers, request.chunk.chunk)
             message = ReadChecksums(chunk=request.chunk.chunk)
-            request.checksums = self._door.ask(Ref(request.server), message, READ_TIMEOUT_S)
+            request.checksums = self._caller.ask(Ref(request.server), message, READ_TIMEOUT_S)
 
     async def _verified(self, request: PieceRequest) -> bytes:
         """The bytes of a piece, from whichever copy has them right."""
@@ -150,7 +150,7 @@ class Download:
                 await self._try_another(request, failures, error)
             else:
                 self._copies.suspects.pop(request.server, None)
-                self._patience.progress()
+                self._backoff.progress()
                 return content
 
     async def _know_checksums(self, request: PieceRequest) -> None:
@@ -160,10 +160,12 @@ class Download:
             await _done_with(answer)
             return
         if answer is None:
-            answer = self._door.ask(Ref(request.server), ReadChecksums(chunk=chunk.chunk), READ_TIMEOUT_S)
+            answer = self._caller.ask(Ref(request.server), ReadChecksums(chunk=chunk.chunk), READ_TIMEOUT_S)
         checksums = unpack_checksums(await answer)
         if len(checksums) != block_count(chunk.size) or seal_crc(checksums) != chunk.crc:
-            raise Corrupt(f"chunk {chunk.chunk:016x} from {request.server}: it is another one than the namespace says")
+            raise Corrupt(
+                f"chunk {chunk.chunk:016x} from {request.server}: its checksum is not the one that the namespace has"
+            )
         self._copies.learn(chunk.chunk, checksums)
 
     def _check(self, request: PieceRequest, piece: Piece) -> bytes:
@@ -174,14 +176,14 @@ class Download:
         known = self._copies.checksums(chunk.chunk)
         right = piece.checksums if known is None else known[first : first + block_count(request.size)]
         if known is None and seal_crc(right) != chunk.crc:
-            raise Corrupt(f"{where}: it is another one than the namespace says")
+            raise Corrupt(f"{where}: its checksum is not the one that the namespace has")
         wrong = bad_block(piece.content, right)
         if wrong is not None:
             raise Corrupt(f"{where}: block {first + wrong} is not what was put")
         return piece.content
 
     async def _try_another(self, request: PieceRequest, failures: list[Failure], error: Failure) -> None:
-        """Ask the next copy. After a round in which all failed it is looked where they are by now."""
+        """Ask the next copy. After a round in which all copies failed, query their present servers."""
         failures.append(error)
         if request.chunk.servers:
             self._copies.suspects[request.server] = None
@@ -189,7 +191,7 @@ class Download:
             located = await self._locate(request.chunk)
             if located == request.chunk and all(isinstance(each, Refused) for each in failures):
                 raise next((each for each in failures if isinstance(each, Corrupt)), error)
-            await self._patience.pause(error)
+            await self._backoff.pause(error)
             failures.clear()
             request.chunk = located
         self._ask(request, request.copy + 1)

@@ -19,7 +19,7 @@ from .client import FilesClient
 from .trees import walk
 
 AT_ONCE = 16
-"""Files that are looked at, at once, and chunks of each."""
+"""Files that are checked at once, and chunks of each."""
 
 GONE = (NotFound, NotAFolder, IsAFolder)
 """Refusals which say that a file was removed meanwhile. Any other one, such as `Unavailable`, ends the check."""
@@ -32,7 +32,7 @@ class Examined(msgspec.Struct, frozen=True):
     held: dict[str, int | Failure]
 
     def problems(self, copies: int) -> Iterator[str]:
-        """Yield the problems of a chunk in words; none if it is on `copies` servers as it must be."""
+        """Yield the problems of a chunk as texts; none if it is on `copies` servers as it must be."""
         right = [server for server, crc in self.held.items() if crc == self.chunk.crc]
         if len(right) < copies:
             yield f"{len(right)} of {copies} copies are right"
@@ -64,7 +64,7 @@ async def examine(files: FilesClient, content: Content, *, verify: bool = False)
 
 
 async def check(files: FilesClient, path: str, *, verify: bool = False) -> AsyncIterator[Checked]:
-    """Look at all files below a path, and tell after each few what was found in them.
+    """Check all files below a path, and yield the findings for each few of them.
 
     With `verify` every copy is read, and each block of it verified.
     """
@@ -100,9 +100,9 @@ async def _check_file(files: FilesClient, path: str, space: Space, verify: bool)
         chunk = examined.chunk
         checked.chunks += 1
         checked.copies += len(examined.held)
-        words = [*examined.problems(space.copies), *(f"{server} is lost" for server in chunk.servers if server in lost)]
-        if words and await _is_still(files, path, content):
-            checked.problems += [(path, chunk.chunk, each) for each in words]
+        texts = [*examined.problems(space.copies), *(f"{server} is lost" for server in chunk.servers if server in lost)]
+        if texts and await _is_still(files, path, content):
+            checked.problems += [(path, chunk.chunk, each) for each in texts]
     return checked
 
 

@@ -209,7 +209,7 @@ class _Upload:
         self._thread.start()
 
     def send(self, piece: bytes) -> None:
-        """Give a piece, when there is room for it. Raises what the put failed with."""
+        """Add a piece; wait while the queue is full. Raises what the put failed with."""
         try:
             if piece:
                 self._feed.send(piece)
@@ -269,7 +269,7 @@ class Text(io.TextIOWrapper):
 
 
 class Compressed:
-    """A file that is compressed or decompressed on the way. When its `with` fails, it leaves nothing."""
+    """A file that is written or read through a compression. When its `with` fails, it leaves nothing."""
 
     def __init__(self, inner: Any, path: str, compression: str) -> None:
         from fsspec.compression import compr

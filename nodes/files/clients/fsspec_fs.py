@@ -2,7 +2,7 @@
 
 fsspec leaves some choices to a file system. Here a file that is opened is one version, however often it is replaced
 meanwhile; one that is written appears whole when it is closed, and not at all when its `with` ends by an exception or
-nobody closes it. Folders on the way to a file are made (`auto_mkdir`), as in fsspec's other stores. A name that exists
+nobody closes it. Folders above a file are made (`auto_mkdir`), as in fsspec's other stores. A name that exists
 is that name, also when it has `*`, `?` or `[` in it. The specification is `fsspec.AbstractFileSystem`; the names below
 that have no text of their own are explained there.
 
@@ -160,7 +160,7 @@ class ZactorFileSystem(AbstractFileSystem):
                 names[depth] = _MAGIC.sub(r"[\g<0>]", part)
         return super().glob("/".join(names) + "/" * path.endswith("/"), maxdepth=maxdepth, **options)
 
-    # --- looking
+    # --- reading names
     def info(self, path: str, **_options: Any) -> dict[str, Any]:
         with self._at(path) as (files, there, name):
             found = files.stat(there, follow=False)

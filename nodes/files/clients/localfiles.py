@@ -58,19 +58,19 @@ class ThreadQueue(Generic[T]):
 
     def __init__(self, nothing: T) -> None:
         self._nothing = nothing
-        self._room = threading.Semaphore(AHEAD)
+        self._slots = threading.Semaphore(AHEAD)
         self._lock = threading.Lock()
         self._items: deque[tuple[T] | BaseException | None] = deque()
         self._wake: Callable[[], object] | None = None
         self._is_over = False
 
     def send(self, piece: T) -> None:
-        """Give a piece, when there is room for it. Raises `NobodyReads`."""
-        self._room.acquire()
+        """Add a piece; wait while the queue is full. Raises `NobodyReads`."""
+        self._slots.acquire()
         self._give((piece,))
 
     def end(self) -> None:
-        """Say that the last piece was given. Raises `NobodyReads`."""
+        """End the feed after its last piece. Raises `NobodyReads`."""
         self._give(None)
 
     def fail(self, error: BaseException) -> None:
@@ -78,11 +78,11 @@ class ThreadQueue(Generic[T]):
         self._give(error)
 
     def close(self) -> None:
-        """Stop reading. A `send` that waits for room raises `NobodyReads`."""
+        """Stop reading. A `send` that waits for capacity raises `NobodyReads`."""
         with self._lock:
             self._is_over = True
             self._items.clear()
-        self._room.release()
+        self._slots.release()
 
     def _give(self, item: tuple[T] | BaseException | None) -> None:
         with self._lock:
@@ -114,7 +114,7 @@ class ThreadQueue(Generic[T]):
                     return
                 if isinstance(item, BaseException):
                     raise item
-                self._room.release()
+                self._slots.release()
                 yield item[0]
         finally:
             self.close()

@@ -1,4 +1,4 @@
-"""The namespace as a client sees it: changes and questions through one session, and patience where that helps."""
+"""The namespace as a client sees it: changes and queries through one session, with retries where they help."""
 
 from __future__ import annotations
 
@@ -91,11 +91,11 @@ class NewFile(msgspec.Struct, frozen=True):
 
 
 class MetadataClient:
-    """One client's way to the namespace. Questions are asked at a `level`: see `zactor.replication.messages.Level`."""
+    """One client's session with the namespace. Queries have a `level`: see `zactor.replication.messages.Level`."""
 
     def __init__(
         self,
-        door: Caller,
+        caller: Caller,
         metadata: Ref[Any] | Sequence[Ref[Any]],
         level: Level = "linearizable",
         bound_s: float = 0.0,
@@ -103,8 +103,8 @@ class MetadataClient:
         self.level = level
         self._bound_s = bound_s
         self._seen = 0  # the index up to which this client knows the log
-        self._door = door
-        self._session = SessionClient(door, metadata)
+        self._caller = caller
+        self._session = SessionClient(caller, metadata)
         self._later: list[Abandon | Unpin] = []
 
     @property
@@ -112,9 +112,9 @@ class MetadataClient:
         """The session by which all is held at this moment; 0 when there is none."""
         return self._session.number
 
-    # --- changes and questions
+    # --- changes and queries
     def change_all(self, operations: Sequence[Operation]) -> Awaitable[list[Outcome]]:
-        """Make several changes in one exchange. It is in progress when this returns, and has to be awaited."""
+        """Make several changes in one exchange. The request is in flight when this returns, and has to be awaited."""
         if self.level == "session" and len(operations) < OPERATIONS_MAX:
             operations = (*operations, Where())
         return _Outcomes(self._session.submit(encode(tuple(map(spelled, operations)))), self.saw)
@@ -130,9 +130,9 @@ class MetadataClient:
             raise refusal(outcome)
         return outcome
 
-    async def query(self, question: Question, kind: type[AnswerT]) -> AnswerT:
-        """Ask a question."""
-        body = encode(spelled(question))
+    async def query(self, query: Question, kind: type[AnswerT]) -> AnswerT:
+        """Send a query."""
+        body = encode(spelled(query))
         if self.level == "session":
             body = encode(GetDated(body))
         try:
@@ -145,7 +145,7 @@ class MetadataClient:
             self.saw(answer.index)
             answer = decode_answer(answer.answer)
         answer = unspelled(answer)
-        assert isinstance(answer, kind), f"{question} was answered by {answer}"
+        assert isinstance(answer, kind), f"{query} was answered by {answer}"
         return answer
 
     async def content(self, path: str) -> Content:
@@ -153,7 +153,7 @@ class MetadataClient:
         return await self.query(GetContent(path), Content)
 
     async def health(self) -> Health | None:
-        """Ask the leader what is missing. None: it is of an older version, which does not say."""
+        """Ask the leader what is missing. None: the leader is of an older version, which cannot answer."""
         try:
             health: Health = decode_health(await self._session.query(ASK_HEALTH))
             return health
@@ -227,8 +227,8 @@ class MetadataClient:
         return tuple(some)
 
     async def _place(self, operation: Operation, kind: type[OutcomeT]) -> OutcomeT:
-        """Make a change that needs servers. A lack of room may pass by itself, while some may be back soon."""
-        patience, are_up = Backoff(self._door), False
+        """Make a change that needs servers. `NoRoom` is retried while servers are away that may be back soon."""
+        backoff, are_up = Backoff(self._caller), False
         while True:
             outcome = (await self.change_all((*self.left_over(), operation)))[-1]
             if isinstance(outcome, kind):
@@ -241,7 +241,7 @@ class MetadataClient:
             if not are_up:  # else one may have come back since: the next refusal counts
                 await self._refuse_hopeless(error)
                 await self.keep_alive()
-                await patience.pause(error)
+                await backoff.pause(error)
 
     async def _refuse_hopeless(self, error: NoRoom) -> None:
         """Raise `NoRoom` if too few servers are up or may be back soon."""

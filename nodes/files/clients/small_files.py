@@ -38,11 +38,11 @@ class Unused(msgspec.Struct, frozen=True):
 class SmallFiles:
     """Puts files of up to `SMALL_SIZE_MAX` bytes, any number at once.
 
-    Who commits a file begins another one in the same exchange, so that the next who comes finds it in the stash.
+    The commit of a file begins another put in the same exchange, which the next file finds in the stash.
     """
 
-    def __init__(self, door: Caller, names: MetadataClient) -> None:
-        self._door = door
+    def __init__(self, caller: Caller, names: MetadataClient) -> None:
+        self._caller = caller
         self._names = names
         self._stash: deque[Unused] = deque()
         self._misses = 0
@@ -75,7 +75,7 @@ class SmallFiles:
         self._stash.clear()
 
     async def rest(self) -> None:
-        """Called now and then: who has put nothing since the last time gives back what is reserved in the stash."""
+        """Give back the space that the stash reserves, if nothing was put since the last call."""
         if not self._is_used and self._stash:
             unused, self._misses = [each.inode for each in self._stash], 0
             self._stash.clear()
@@ -105,7 +105,7 @@ class SmallFiles:
         more = (Begin((SMALL_SIZE_MAX,)),) if len(self._stash) < self._wanted else ()
         outcome, *begun = await self._names.change_all((commit, *more, *self._names.left_over()))
         for each in begun:
-            if isinstance(each, Begun):  # without room, the next put hears of it
+            if isinstance(each, Begun):  # without free space, the next put gets the refusal
                 self._keep(each)
         if not isinstance(outcome, Stat):
             raise refusal(outcome)
@@ -121,18 +121,18 @@ class SmallFiles:
     async def _store(self, unused: Unused, content: bytes) -> SealedChunk:
         crc, place = seal_crc(block_checksums(content)), unused.place
         message = StoreSmall(chunk=chunk_id(unused.inode, 0), content=content, crc=crc)
-        patience = Backoff(self._door)
+        backoff = Backoff(self._caller)
         servers: tuple[str, ...] = ()
         while True:
             await self._names.hold(unused.session)
             asked = tuple(server for server in place.servers if server not in servers)
-            problems = await ask_each(self._door, asked, message, STORE_TIMEOUT_S)
+            problems = await ask_each(self._caller, asked, message, STORE_TIMEOUT_S)
             servers += tuple(server for server in asked if server not in problems)
             missing = unused.copies - len(servers)
             if not missing:
                 return SealedChunk(len(content), crc, place.version, servers)
             if problems:
                 self._pass_over(problems)
-                await patience.pause(next(iter(problems.values())))
+                await backoff.pause(next(iter(problems.values())))
             rechain = Rechain(unused.inode, 0, place.version, servers, missing, tuple(problems))
             place = await self._names.replace(rechain)

@@ -9,7 +9,7 @@ from typing import Any, Protocol, TypeAlias, cast
 
 
 class Readable(Protocol):
-    """A file opened for reading, in binary. If it has `seek`, more can be mended."""
+    """A file opened for reading, in binary. If it has `seek`, the put survives more failures."""
 
     def read(self, size: int, /) -> bytes | None:
         """Up to `size` bytes; none at the end."""
@@ -28,8 +28,8 @@ class SourceReader:
         if isinstance(source, bytes | bytearray | memoryview):
             source = BytesIO(source)
         elif isinstance(source, str | PurePath | TextIOBase):
-            mend = "encode a text, or open a file in the mode 'rb'"
-            raise TypeError(f"a put takes bytes, a binary file or pieces of bytes, not {type(source).__name__}: {mend}")
+            hint = "encode a text, or open a file in the mode 'rb'"
+            raise TypeError(f"a put takes bytes, a binary file or pieces of bytes, not {type(source).__name__}: {hint}")
         self._file: Any = source if hasattr(source, "read") else None
         self._start = None if self._file is None else _position(source)
         self._pieces = None if self._file is not None else _as_async(source)  # type: ignore[arg-type]
@@ -81,7 +81,7 @@ class SourceReader:
 
 
 def _position(source: Any) -> int | None:
-    """Where a file stands, if it can be read again from there."""
+    """The position of a file, if it can be read again from there."""
     try:
         return int(source.tell()) if source.seekable() else None
     except (AttributeError, OSError):

@@ -279,7 +279,7 @@ class _Restoring:
 
     async def _put(self, path: str, info: tarfile.TarInfo, content: _Content) -> None:
         await self._settle(path)
-        await self._make_room(path)
+        await self._prepare(path)
         if info.size > SMALL_SIZE_MAX:
             await self._store(content.pieces(), path, info)
             self._count_file(info.size)
@@ -299,10 +299,10 @@ class _Restoring:
             self._count_file(len(body))
 
     async def _store(self, source: Source, path: str, info: tarfile.TarInfo) -> None:
-        mode, said = info.mode & 0o7777, _attributes_of(info)
-        await self._files.put(source, path, size=info.size, mode=mode, attributes=said, mtime_ns=_time_of(info))
+        mode, attributes = info.mode & 0o7777, _attributes_of(info)
+        await self._files.put(source, path, size=info.size, mode=mode, attributes=attributes, mtime_ns=_time_of(info))
 
-    async def _make_room(self, path: str) -> None:
+    async def _prepare(self, path: str) -> None:
         """Make the folder of a file. Remove a link of the archive that has its name: the put would follow it."""
         self._times.pop(path, None)  # of what had this name: a link that comes now would be followed
         folder = path.rpartition("/")[0]
@@ -324,7 +324,7 @@ class _Restoring:
             self._moved.folders += 1
         elif info.issym():
             await self._settle(path)
-            await self._make_room(path)
+            await self._prepare(path)
             with suppress(Refused):
                 await self._files.remove(path)  # tar(1) puts a link in the place of what was there
             await self._change(MakeLink(path, info.linkname))
@@ -332,7 +332,7 @@ class _Restoring:
             self._moved.links += 1
         elif info.islnk():
             await self._settle()
-            await self._make_room(path)
+            await self._prepare(path)
             stat = await copy(self._files, self._where(info.linkname), path)
             self._keep_time(path, info)
             self._count_file(stat.size)
@@ -359,7 +359,7 @@ class _Restoring:
                     self._moved.problems.append(f"{path}: has no time of its own: {outcome.text}")
 
     async def _settle(self, path: str | None = None) -> None:
-        """Wait for the put of a path that is in progress; without one, for all."""
+        """Wait for the put of a path that is in flight; without one, for all."""
         for each in [path] if path is not None else list(self._puts):
             if each in self._puts:
                 await self._puts[each]

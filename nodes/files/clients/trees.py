@@ -97,8 +97,8 @@ async def copy(files: FilesClient, source: str, to: str, *, progress: Callable[[
                 yield await reader.read(offset, READ_SIZE)
 
         found = reader.stat
-        said = dict(found.attributes)
-        return await files.put(pieces(), to, size=found.size, mode=found.mode, attributes=said, progress=progress)
+        attributes = dict(found.attributes)
+        return await files.put(pieces(), to, size=found.size, mode=found.mode, attributes=attributes, progress=progress)
 
 
 async def copy_tree(files: FilesClient, source: str, to: str, *, progress: TreeProgress | None = None) -> TreeReport:
@@ -228,13 +228,13 @@ def _opened_if_read(local: Path) -> int | None:
 class _Work:
     """Copies files at the same time, up to a limit for small and one for large ones, and notes failures.
 
-    Use it by `async with`: when the block fails, the copies in progress are cancelled.
+    Use it by `async with`: when the block fails, the copies in flight are cancelled.
     """
 
     def __init__(self, progress: TreeProgress | None) -> None:
         self._report = TreeReport()
         self._progress = progress
-        self._rooms = {False: asyncio.Semaphore(SMALL_AT_ONCE), True: asyncio.Semaphore(LARGE_AT_ONCE)}
+        self._slots = {False: asyncio.Semaphore(SMALL_AT_ONCE), True: asyncio.Semaphore(LARGE_AT_ONCE)}
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def __aenter__(self) -> Self:
@@ -246,10 +246,10 @@ class _Work:
         await self.finish()
 
     async def add(self, path: str, size: int, run: Callable[[], Coroutine[Any, Any, bool]]) -> None:
-        """Begin with a file when there is room. `run` returns False when there was nothing to do."""
-        room = self._rooms[size >= LARGE_SIZE]
-        await room.acquire()
-        task = asyncio.get_running_loop().create_task(self._run(path, run, room))
+        """Begin to copy a file when a slot is free. `run` returns False when there was nothing to do."""
+        slot = self._slots[size >= LARGE_SIZE]
+        await slot.acquire()
+        task = asyncio.get_running_loop().create_task(self._run(path, run, slot))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
@@ -261,7 +261,7 @@ class _Work:
             self.failed(path, error)
 
     async def finish(self) -> TreeReport:
-        """Wait for all files in progress."""
+        """Wait for all files in flight."""
         if self._tasks:
             await asyncio.wait(self._tasks)
         return self._report
@@ -279,7 +279,7 @@ class _Work:
         if self._progress is not None:
             self._progress(self._report.files, self._report.bytes)
 
-    async def _run(self, path: str, run: Callable[[], Coroutine[Any, Any, bool]], room: asyncio.Semaphore) -> None:
+    async def _run(self, path: str, run: Callable[[], Coroutine[Any, Any, bool]], slot: asyncio.Semaphore) -> None:
         try:
             if await run():
                 self._report.files += 1
@@ -289,7 +289,7 @@ class _Work:
         except Exception as error:  # a task that ended by it would tell nobody
             self.failed(path, error)
         finally:
-            room.release()
+            slot.release()
 
 
 class _Meter:

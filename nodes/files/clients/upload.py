@@ -1,9 +1,9 @@
-"""One put of a large file: its chunks go down their chains, and what breaks on the way is mended.
+"""One put of a large file: its chunks go down their chains, and a chain that breaks is repaired.
 
 At most `WINDOW` frames are unanswered, over all chunks, so memory does not depend on the size of the file. A chunk
 whose frames are all answered is sealed while those of the next one flow. When anything fails, each server of the
-chain is asked by itself: reopen under a higher version, take the next frame. Who does both stays; so it need not be
-known what failed where. At the end the chunk is copied to new servers in the place of those that went.
+chain is asked by itself: reopen under a higher version, take the next frame. A server that does both stays, so the
+client need not know which one failed. At the end the chunk is copied to new servers in the place of those that went.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ FRAME_TIMEOUT_S = 5.0
 
 SEAL_TIMEOUT_S = 5.0
 SEAL_GIVE_UP_S = 60.0
-"""A sync of a whole chunk may stand behind those of others on a busy disk: it is asked again, which is harmless."""
+"""A sync of a whole chunk may wait behind those of others on a busy disk: it is asked again, which is harmless."""
 
 REOPEN_TIMEOUT_S = 2.0
 """A server that is there answers at once, and one that does not is done without."""
@@ -47,7 +47,7 @@ GO_BACK_S = 5.0
 COPY_TIMEOUT_S = 120.0
 LOOK_S = 0.01
 LOOK_S_MAX = 0.5
-"""While a copy is made it is looked so often whether it is there, since the session has to be renewed meanwhile."""
+"""A copy is polled at these intervals, since the session has to be renewed meanwhile."""
 
 Progress: TypeAlias = Callable[[int], None]
 """Called with the bytes so far: those that all of a chain took, or those that came and were verified."""
@@ -95,7 +95,7 @@ class ChunkWrite(msgspec.Struct, eq=False):
     is_sealed: bool = False
 
     def fill(self) -> None:
-        """Nothing follows."""
+        """Note that the chunk gets no more bytes."""
         self.is_full, self.crc = True, seal_crc(self.checksums)
         self.checksums.clear()
 
@@ -110,7 +110,7 @@ class Upload:
 
     def __init__(
         self,
-        door: Caller,
+        caller: Caller,
         names: MetadataClient,
         begun: Begun,
         size: int | None,
@@ -119,14 +119,14 @@ class Upload:
         share: SharedWindow,
     ) -> None:
         self._share = share
-        self._door = door
+        self._caller = caller
         self._names = names
         self._session = names.session
         self._begun = begun
         self._expected = size
         self._reader = reader
         self._progress = progress
-        self._patience = Backoff(door)
+        self._backoff = Backoff(caller)
         self._inode = begun.inodes[0]
         self._places: dict[int, Placed] = {0: begun.places[0]}
         self._begun_before: set[int] = set()
@@ -149,7 +149,7 @@ class Upload:
             await self._settle()
             raise
         except BaseException:  # cancelled: nothing can be awaited any more
-            for answer in self._under_way(0):
+            for answer in self._in_flight(0):
                 forget(answer)
             raise
         # The request for a chunk that was not needed. While it lives it takes a place in the window of the session,
@@ -161,7 +161,7 @@ class Upload:
     async def _keep_alive(self) -> None:
         await self._names.hold(self._session)
 
-    # --- the straight way
+    # --- the fast path
     async def _send_all(self) -> None:
         size = self._begun.chunk_size
         while piece := await self._reader.read(min(FRAME_SIZE, size)):
@@ -227,7 +227,7 @@ class Upload:
 
     def _ask(self, frame: PendingFrame) -> None:
         head, chain = frame.chunk.chain()
-        frame.answer = self._door.ask(head, _write(frame, chain), FRAME_TIMEOUT_S)
+        frame.answer = self._caller.ask(head, _write(frame, chain), FRAME_TIMEOUT_S)
 
     async def _take_answer(self) -> None:
         frame = self._window[0]
@@ -235,7 +235,7 @@ class Upload:
         try:
             await frame.answer
         except Failure as error:
-            await self._mend(frame.chunk, error)
+            await self._recover(frame.chunk, error)
             return
         self._window.popleft()
         await self._took(frame.chunk, frame.end)
@@ -245,17 +245,17 @@ class Upload:
         done = chunk.start + chunk.taken
         if done > self._furthest:  # what is sent again is no progress
             self._furthest = done
-            self._patience.progress()
+            self._backoff.progress()
             if self._progress is not None:
                 self._progress(done)
         await self._keep_alive()
         self._seal_if_taken(chunk)
 
     def _seal_if_taken(self, chunk: ChunkWrite) -> None:
-        # Not earlier: a seal is small, and may overtake frames on their way.
+        # Not earlier: a seal is small, and may overtake frames in flight.
         if chunk.is_full and chunk.taken == chunk.size and chunk.sealing is None and not chunk.is_sealed:
             head, chain = chunk.chain()
-            chunk.sealing = self._door.ask(head, _seal(chunk, chain), SEAL_TIMEOUT_S)
+            chunk.sealing = self._caller.ask(head, _seal(chunk, chain), SEAL_TIMEOUT_S)
 
     async def _finish_first(self) -> None:
         """Wait until the oldest chunk is whole on as many servers as it should be."""
@@ -271,24 +271,24 @@ class Upload:
         self._unfinished.popleft()
 
     async def _sealed(self, chunk: ChunkWrite, answer: Awaitable[None]) -> None:
-        patience = Backoff(self._door, SEAL_GIVE_UP_S)
+        backoff = Backoff(self._caller, SEAL_GIVE_UP_S)
         while True:
             try:
                 await answer
             except AskTimeout as error:
                 await self._keep_alive()
-                if not patience.left_s:
-                    return await self._mend(chunk, error)
+                if not backoff.left_s:
+                    return await self._recover(chunk, error)
                 head, chain = chunk.chain()
-                answer = chunk.sealing = self._door.ask(head, _seal(chunk, chain), SEAL_TIMEOUT_S)
+                answer = chunk.sealing = self._caller.ask(head, _seal(chunk, chain), SEAL_TIMEOUT_S)
             except Failure as error:
-                return await self._mend(chunk, error)
+                return await self._recover(chunk, error)
             else:
                 chunk.sealing, chunk.is_sealed = None, True
                 return None
 
     # --- what went wrong
-    async def _mend(self, chunk: ChunkWrite, because: Failure) -> None:
+    async def _recover(self, chunk: ChunkWrite, because: Failure) -> None:
         """Go on with those servers that can. Raises `CopiesLost` when the chunk is nowhere."""
         chunk.sealing = None
         frames = [frame for frame in self._window if frame.chunk is chunk]
@@ -305,7 +305,7 @@ class Upload:
 
     async def _rechain(self, chunk: ChunkWrite, frame: PendingFrame | None, because: Failure) -> None:
         """Raise the version, and go on with the servers that do the next step under it: a frame, or the seal."""
-        patience = Backoff(self._door, GO_BACK_S) if self._reader.can_go_back else self._patience
+        backoff = Backoff(self._caller, GO_BACK_S) if self._reader.can_go_back else self._backoff
         while True:
             await self._keep_alive()
             keep = chunk.servers if chunk.taken or not chunk.avoid else ()
@@ -324,7 +324,7 @@ class Upload:
                 # A full server also drops the chunk that it had begun: the first failure says why.
                 raise CopiesLost(chunk, because if isinstance(because, Refused) else error)
             try:
-                await patience.pause(error)
+                await backoff.pause(error)
             except Failure:
                 raise CopiesLost(chunk, error) from None
 
@@ -335,18 +335,18 @@ class Upload:
         problems: dict[str, Failure] = {}
         if chunk.taken:
             reopen = ReopenChunk(chunk=chunk.id, version=chunk.version, size=chunk.taken)
-            problems = await ask_each(self._door, servers, reopen, REOPEN_TIMEOUT_S)
+            problems = await ask_each(self._caller, servers, reopen, REOPEN_TIMEOUT_S)
             servers = tuple(server for server in servers if server not in problems)
             await self._keep_alive()
         if frame is not None:
-            problems |= await ask_each(self._door, servers, _write(frame, ()), FRAME_TIMEOUT_S)
+            problems |= await ask_each(self._caller, servers, _write(frame, ()), FRAME_TIMEOUT_S)
         elif chunk.is_full:
-            problems |= await ask_each(self._door, servers, _seal(chunk, ()), SEAL_TIMEOUT_S)
+            problems |= await ask_each(self._caller, servers, _seal(chunk, ()), SEAL_TIMEOUT_S)
         return problems
 
     async def _copy(self, chunk: ChunkWrite) -> None:
         """Have a sealed chunk copied to new servers, until there are as many as there should be."""
-        patience = Backoff(self._door)
+        backoff = Backoff(self._caller)
         while (missing := self._begun.copies - len(chunk.servers)) > 0:
             await self._keep_alive()
             rechain = Rechain(self._inode, chunk.index, chunk.version, chunk.servers, missing, chunk.avoid)
@@ -355,11 +355,11 @@ class Upload:
             newcomers = tuple(server for server in place.servers if server not in chunk.servers)
             sources = refs(chunk.servers)
             copy = CopyChunk(chunk=chunk.id, size=chunk.size, crc=chunk.crc, sources=sources)
-            problems = await ask_each(self._door, newcomers, copy, COPY_TIMEOUT_S, self._keep_alive)
+            problems = await ask_each(self._caller, newcomers, copy, COPY_TIMEOUT_S, self._keep_alive)
             chunk.servers += tuple(server for server in newcomers if server not in problems)
             if problems:
                 chunk.avoid = tuple(problems)
-                await patience.pause(next(iter(problems.values())))
+                await backoff.pause(next(iter(problems.values())))
 
     async def _go_back(self, lost: CopiesLost) -> None:
         """Begin again with the chunk that was lost. Those before it go on."""
@@ -367,7 +367,7 @@ class Upload:
         await self._settle(first)
         if not self._reader.can_go_back:
             raise lost.because
-        await self._patience.pause(lost.because)
+        await self._backoff.pause(lost.because)
         for chunk in self._chunks[first:]:
             self._places[chunk.index] = Placed(chunk.version, chunk.servers)
         del self._chunks[first:]
@@ -376,13 +376,13 @@ class Upload:
 
     async def _settle(self, first: int = 0) -> None:
         """Wait for asks about chunks from the `first` on, whose answers are of no use any more."""
-        answers = self._under_way(first)
+        answers = self._in_flight(first)
         self._window = deque(frame for frame in self._window if frame.chunk.index < first)
         self._ahead = None
         for answer in answers:
             await _is_done(answer)
 
-    def _under_way(self, first: int) -> list[Awaitable[Any] | None]:
+    def _in_flight(self, first: int) -> list[Awaitable[Any] | None]:
         """The asks about chunks from the `first` on."""
         answers: list[Awaitable[Any] | None] = [] if self._ahead is None else [self._ahead]
         answers += [frame.answer for frame in self._window if frame.chunk.index >= first]
@@ -395,7 +395,7 @@ def refs(servers: Iterable[str]) -> tuple[Ref[Any], ...]:
 
 
 async def ask_each(
-    door: Caller,
+    caller: Caller,
     servers: Iterable[str],
     message: Message[Any],
     timeout_s: float,
@@ -405,12 +405,12 @@ async def ask_each(
 
     With `meanwhile`, which is called now and then, the answers may take long.
     """
-    asked = [(server, door.ask(Ref(server), message, timeout_s)) for server in servers]
+    asked = [(server, caller.ask(Ref(server), message, timeout_s)) for server in servers]
     problems: dict[str, Failure] = {}
     for server, answer in asked:
         pause_s = LOOK_S
         while meanwhile is not None and not is_there(answer):
-            await door.sleep(pause_s)
+            await caller.sleep(pause_s)
             pause_s = min(2 * pause_s, LOOK_S_MAX)
             await meanwhile()
         try:

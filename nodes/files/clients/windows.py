@@ -6,7 +6,7 @@ from typing import Self
 
 
 class SharedWindow:
-    """Each transfer enters it by `with`. One may have `most` pieces on their way; all together `total`, or one each."""
+    """Each transfer enters it by `with`. One may have `most` pieces in flight; all together `total`, or one each."""
 
     def __init__(self, most: int, total: int) -> None:
         self._most, self._total = most, total
@@ -21,5 +21,5 @@ class SharedWindow:
 
     @property
     def size(self) -> int:
-        """The pieces that a transfer may have on their way now."""
+        """The pieces that a transfer may have in flight now."""
         return max(1, min(self._most, self._total // self._transfers))

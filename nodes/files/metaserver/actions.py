@@ -1,4 +1,4 @@
-"""The settings of the keeper of copies, and the actions that it returns."""
+"""The settings of the repair planner, and the actions that it returns."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class Drop(msgspec.Struct, frozen=True):
 
 
 class PutAside(msgspec.Struct, frozen=True):
-    """Have chunks kept apart, and call `on_dropped` with any outcome."""
+    """Have chunks quarantined, and call `on_dropped` with any outcome."""
 
     server: str
     chunks: tuple[int, ...]

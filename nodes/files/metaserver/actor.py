@@ -1,17 +1,17 @@
 """The metadata server: runs the namespace, alone or as one of several replicas, and keeps the file servers as it says.
 
 It is a Raft peer whose state machine is the namespace (`nodes.raft`); with one replica it is a group of one. All
-decisions are the namespace's, which changes by its log alone, and the keeper's, which sees only what is committed. Only
-who leads has a keeper: a new one, once its first change, a `Lead`, is applied. Here is what ties it to the world: file
-servers are watched and asked what they hold, and what the keeper wants done is done, each thing by itself, so that a
-slow server holds up nobody.
+decisions are the namespace's, which changes by its log alone, and the repair planner's, which sees only what is
+committed. Only the leader has a repair planner: a new one, once its first change, a `Lead`, is applied. Here is what
+ties it to the world: file servers are watched and asked what they hold, and what the repair planner wants done is done,
+each thing by itself, so that a slow server holds up nobody.
 
 A leader that was replaced, and does not know it yet, must not have anything dropped that others have put there since.
 Therefore each has a *fence*, the index of its `Lead`, and these hold:
 
-1. A file server takes no fence lower than the one that it has, and keeps it durably before it says what it holds.
-2. It drops and sets aside for nobody whose fence is lower than its own.
-3. A chunk is placed on, or copied to, no server that has not told what it holds to who leads at that moment.
+1. A file server takes no fence lower than the one that it has, and keeps it durably before it reports what it holds.
+2. A file server drops and quarantines nothing for a leader whose fence is lower than its own.
+3. A chunk is placed on, or copied to, no server that has not told what it holds to the leader of that moment.
 
 So if a chunk is somewhere where the state of an older leader has it not, its server has the fence of a newer one.
 
@@ -71,14 +71,12 @@ class Metadata(RaftPeer):
 
     _stores: dict[str, Ref[Any]]
     _ended: set[str]
-    _reign: MetadataLeadership | None
+    _leadership: MetadataLeadership | None
     _is_claiming: bool
 
     @classmethod
     def needs(cls, placed: NodeConfig) -> Iterator[Need]:
-        """Say that it needs a majority of the replicas, and a file server; copies are on different hosts if there are
-        several.
-        """
+        """Require a majority of the replicas, and a file server: copies are on different hosts if there are several."""
         if len(placed.instances) > 1:
             yield Need(placed.instances, len(placed.instances) // 2 + 1, "replicas", "stops the file system")
         if placed.settings["copies"] > 1:
@@ -94,7 +92,7 @@ class Metadata(RaftPeer):
         """Recover the namespace, and find the other replicas. Raises `Corrupt`, `UserError`."""
         self._check()
         self._stores = {server.name: server for server in self.servers}
-        self._reign, self._is_claiming, self._ended = None, False, set()
+        self._leadership, self._is_claiming, self._ended = None, False, set()
         await bring_over(self.disk, self.machine, self.ref.name, self.rng, self.log)
         await super().on_start()
         for server in self.servers:
@@ -114,30 +112,30 @@ class Metadata(RaftPeer):
 
     def status(self) -> str:
         """Show the number of files and of puts, and the servers that are up."""
-        names, reign = self.namespace, self._reign
+        names, leadership = self.namespace, self._leadership
         line = f"files: {names.file_count}, puts in progress: {len(names.writes.puts)}"
-        if reign is not None:
-            up = len(reign.keeper.up())
+        if leadership is not None:
+            up = len(leadership.planner.up())
             few = f", too few for {self.copies} copies" if up < self.copies else ""
             line += f", servers: {up} of {len(self.servers)}{few}"
-            health = reign.health() if reign.knows_servers else None
+            health = leadership.health() if leadership.knows_servers else None
             if health is not None and health.out_of_reach:
                 line = f"{health.out_of_reach} chunks out of reach; {line}"
             elif health is not None and health.short:
                 line += f", {health.short} chunks lack copies"
-        return line if reign is not None and not self.peers else f"{super().status()}; {line}"
+        return line if leadership is not None and not self.peers else f"{super().status()}; {line}"
 
     def early_warnings(self, down: frozenset[str]) -> dict[str, str]:
         """Warn as a Raft peer does; the leader also of file servers that are lost, and of missing copies."""
         found = super().early_warnings(down)
-        if self._reign is None:
+        if self._leadership is None:
             return found
-        if self._reign.knowing_more:
+        if self._leadership.knowing_more:
             found["state_outdated"] = (
-                f"{min(self._reign.knowing_more)} knows later changes, so this folder is an older copy: put "
+                f"{min(self._leadership.knowing_more)} knows later changes, so this folder is an older copy: put "
                 f"the right one back, or give the later files up with: zactor raft recover {self.own_name}"
             )
-        return self._reign.health().warnings() | found
+        return self._leadership.health().warnings() | found
 
     @property
     def ended(self) -> set[str]:
@@ -153,8 +151,8 @@ class Metadata(RaftPeer):
     @property
     def is_serving(self) -> bool:
         """Whether it leads, and knows what is committed and which file servers are there."""
-        has_looked = self._reign.has_looked if self._reign is not None else not self._is_claiming
-        return has_looked and super().is_serving
+        has_surveyed = self._leadership.has_surveyed if self._leadership is not None else not self._is_claiming
+        return has_surveyed and super().is_serving
 
     def serve(self) -> None:
         """Begin to serve: all is applied that was committed before this replica led."""
@@ -178,40 +176,40 @@ class Metadata(RaftPeer):
     def _led(self, answer: bytes | Failure) -> None:
         """Begin to manage the file servers, after the first change of this leader."""
         self._is_claiming = False
-        if isinstance(answer, Failure):  # it leads no more, or there is no room; then the next survey tries it again
+        if isinstance(answer, Failure):  # it leads no more, or the disk is full; then the next survey tries it again
             return
         names = self.namespace
         self.log.info("namespace_opened", files=names.file_count, index=self.applied, fence=names.fence)
         settings = RepairSettings(self.repair_after, self.repairs, self.survey_every, self.balance_rate)
-        self._reign = MetadataLeadership(self, self._stores, settings)
-        self._reign.begin()
+        self._leadership = MetadataLeadership(self, self._stores, settings)
+        self._leadership.begin()
 
     def has_stopped_serving(self) -> bool:
         """Whether it leads no more as it did; then it leaves the file servers alone."""
         if not super().has_stopped_serving():
             return False
-        if self._reign is not None:
-            self._reign.end()
-            self._reign = None
+        if self._leadership is not None:
+            self._leadership.end()
+            self._leadership = None
         return True
 
     def on_events(self, events: list[Any]) -> None:
         """Handle events of the namespace."""
-        if self._reign is not None:
-            self._reign.on_events(events)
+        if self._leadership is not None:
+            self._leadership.on_events(events)
 
     # --- file servers
     @on
     def query(self, message: Query) -> Later[bytes]:
-        """Answer a question. One about problems or health waits for the first survey: no server is up until then."""
-        is_early = self._reign is None or not self._reign.knows_servers
+        """Answer a query. One about problems or health waits for the first survey: no server is up until then."""
+        is_early = self._leadership is None or not self._leadership.knows_servers
         is_health = message.body == ASK_HEALTH
         if is_early and (is_health or (message.level == "linearizable" and _is_about_problems(message.body))):
             self.leading()
             raise Unavailable(f"{self.ref.name} has just begun to lead, and is asking the file servers")
-        if is_health and self._reign is not None:
+        if is_health and self._leadership is not None:
             later: Later[bytes] = self.later()
-            later.reply(encode(self._reign.health()))
+            later.reply(encode(self._leadership.health()))
             return later
         return super().query(message)
 
@@ -222,15 +220,15 @@ class Metadata(RaftPeer):
             self._ended.add(message.ref.name)
         if message.ref.name not in self._stores:
             super().down(message)
-        elif self._reign is not None:
-            self._reign.on_down(message.ref.name, message.reason)
+        elif self._leadership is not None:
+            self._leadership.on_down(message.ref.name, message.reason)
 
     @on
     def up(self, message: Up) -> None:
         """Ask a server that came back for its inventory."""
         self._ended.discard(message.ref.name)
-        if self._reign is not None and message.ref.name in self._stores:
-            self._reign.look(message.ref.name)
+        if self._leadership is not None and message.ref.name in self._stores:
+            self._leadership.survey(message.ref.name)
 
     @on
     def link_changed(self, change: LinkChanged) -> None:
@@ -243,29 +241,29 @@ class Metadata(RaftPeer):
             self.unwatch(server)
         for server in change.added:
             self.watch(server)
-        if self._reign is not None:
-            self._reign.relink(self._stores)
+        if self._leadership is not None:
+            self._leadership.relink(self._stores)
 
     # --- `up` changes the numbers of replicas
     @on
     def may_go(self, message: MayGo) -> ResizeVerdict:
-        """Say whether the file system can do without some file servers and replicas."""
+        """Decide whether the file system can do without some file servers and replicas."""
         going, own = [name for name in message.going if name in self._stores], self.ref.name.partition("/")[0]
         peers = {own, *(peer.name.partition("/")[0] for peer in self.peers)}
         coming = [name for name in message.coming if name.partition("/")[0] not in peers]
-        return self._verdict(super().may_go(message), going, lambda reign: reign.may_go(going, coming))
+        return self._verdict(super().may_go(message), going, lambda leadership: leadership.may_go(going, coming))
 
     @on
     def let_go(self, message: LetGo) -> ResizeVerdict:
         """Drain file servers, and remove replicas."""
         going = [name for name in message.going if name in self._stores]
-        return self._verdict(super().let_go(message), going, lambda reign: reign.let_go(going))
+        return self._verdict(super().let_go(message), going, lambda leadership: leadership.let_go(going))
 
     @on
     def welcome(self, message: Welcome) -> ResizeVerdict:
         """Take file servers into service, and add replicas."""
         coming = [name for name in message.coming if name in self._stores]
-        return self._verdict(super().welcome(message), coming, lambda reign: reign.welcome(coming))
+        return self._verdict(super().welcome(message), coming, lambda leadership: leadership.welcome(coming))
 
     def _verdict(
         self, of_peers: ResizeVerdict, servers: list[str], about: Callable[[MetadataLeadership], ResizeVerdict]
@@ -273,33 +271,33 @@ class Metadata(RaftPeer):
         """Combine the verdict on the replicas with that on these file servers."""
         if not servers or of_peers.word in ("no", "pass"):
             return of_peers
-        if self._reign is None or not self._reign.knows_servers:
+        if self._leadership is None or not self._leadership.knows_servers:
             return ResizeVerdict("pass", "it has just begun to lead, and is asking the file servers")
-        both = (of_peers, about(self._reign))
+        both = (of_peers, about(self._leadership))
         word = min((each.word for each in both), key=("no", "wait", "yes").index)
         return ResizeVerdict(word, "; ".join(each.text for each in both if each.word == word and each.text))
 
-    # --- the keeper's work
+    # --- the repair planner's work
     @on
     def survey_all(self, message: SurveyAll) -> None:
         """Ask all file servers for their inventories."""
         self.after(self.survey_every / 1e9, message)
-        if self._reign is not None:
-            self._reign.look_at_all()
+        if self._leadership is not None:
+            self._leadership.survey_all()
         elif super().is_serving and not self._is_claiming:
             self._claim()
 
     @on
     def work(self, message: Work) -> None:  # noqa: ARG002
-        """Let the keeper check more names."""
-        if self._reign is not None:
-            self._reign.work()
+        """Let the repair planner check more names."""
+        if self._leadership is not None:
+            self._leadership.work()
 
     @on(interleave=True)
     async def act(self, message: Act) -> None:
         """Do one action at a file server."""
-        if self._reign is not None and self._reign.fence == message.fence:
-            await self._reign.act(message.number)
+        if self._leadership is not None and self._leadership.fence == message.fence:
+            await self._leadership.act(message.number)
 
 
 _CHECKED = ("chunk_size", "copies", "lease", "survey_every", "repairs")

@@ -1,7 +1,7 @@
 """The answers of the leading metadata server when `up` takes file servers away or adds some.
 
 A server goes when it is marked as leaving, and neither a file nor a put has a chunk there. Each function returns its
-verdict, and the changes of the namespace that lead towards `yes`. None keeps anything: the question is repeated.
+verdict, and the changes of the namespace that lead towards `yes`. None keeps anything: `up` repeats its message.
 """
 
 from __future__ import annotations
@@ -31,12 +31,12 @@ def may_go(namespace: Namespace, health: Health, going: Collection[str], coming:
         return ResizeVerdict("no", stranded)
     if len(usable) + len(coming) < copies:
         unusable = ", ".join(each.server for each in staying if each not in usable)
-        mend = (
+        hint = (
             f"start or undrain {unusable}" if unusable else "keep more, or lower `copies` first, by an `up` of its own"
         )
         left = len(usable) + len(coming)
         return ResizeVerdict(
-            "no", f"each file has {copies} copies, and without {who} the usable file servers are {left}: {mend}"
+            "no", f"each file has {copies} copies, and without {who} the usable file servers are {left}: {hint}"
         )
     rooms = [each.used + each.reserved + each.room for each in usable]
     if not coming and not fits(rooms, namespace.byte_count, copies):
@@ -60,7 +60,7 @@ def let_go(namespace: Namespace, health: Health, going: Collection[str]) -> tupl
     if stranded := _stranded(namespace, health, going, ["lost"]):
         return ResizeVerdict("no", stranded), []
     left = [
-        f"{each.server} has {each.chunks} chunks left" if each.chunks else f"{each.server} has puts in progress"
+        f"{each.server} has {each.chunks} chunks left" if each.chunks else f"{each.server} has puts in flight"
         for each in known
         if each.chunks or each.reserved
     ]

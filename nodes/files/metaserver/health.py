@@ -1,8 +1,8 @@
 """The health of a file system: which servers are lost, which lack chunks, and which chunks no server can give.
 
-The namespace knows where chunks should be. Only the keeper of the leader knows where they are, so `Health` is its
-answer, and no question to the log. A server counts as checked when each of its buckets has had the right digest, or was
-compared, since it was last found: until then its folder may be an empty or an older one.
+The namespace knows where chunks should be. Only the repair planner of the leader knows where they are, so `Health` is
+its answer, and no query of the log. A server counts as checked when each of its buckets has had the right digest, or
+was compared, since it was last found: until then its folder may be an empty or an older one.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ NEARLY_USED = 0.9
 """The share of a capacity from which on there is a warning."""
 
 EXAMINED_MAX = 1_000
-"""Lacking chunks of one server whose other copies are looked for: a few milliseconds."""
+"""Lacking chunks of one server whose other copies are counted: a few milliseconds."""
 
 NAMED_MAX = 4
 
@@ -125,7 +125,7 @@ class Audit:
 
     @property
     def is_waiting(self) -> bool:
-        """Whether puts are in progress whose chunks the server may have lost."""
+        """Whether puts are in flight whose chunks the server may have lost."""
         return bool(self._puts)
 
     def on_compared(self, buckets: Iterable[int]) -> None:

@@ -19,7 +19,7 @@ class ChunkVerdict(enum.Enum):
     """The decision about a chunk that a file server holds."""
 
     LIVE = "live"
-    """The chunk belongs there, as it is; or a put in progress may have written it."""
+    """The chunk belongs there, as it is; or a put in flight may have written it."""
     WRONG = "wrong"
     """The chunk belongs there, but with another size or checksum."""
     GARBAGE = "garbage"
@@ -29,7 +29,7 @@ class ChunkVerdict(enum.Enum):
 
 
 class Slice(msgspec.Struct, frozen=True):
-    """The chunks among the next names, each with the key of its file, and the inode and index that its id says.
+    """The chunks among the next names, each with the key of its file, and the inode and index in its id.
 
     `names`: how many were come by. `cursor` is where to go on, b"" at the end.
     """
@@ -66,7 +66,7 @@ class Inodes:
         return self.chunk(inode, index, chunks[index]) if index < len(chunks) else None
 
     def pieces(self, inode: int, file: File) -> list[tuple[int, int, Stored]]:
-        """All chunks of a file, in order, or of its parts: with the inode and index that its id says."""
+        """All chunks of a file, in order, or of its parts: with the inode and index in its id."""
         if file.chunks != COMPOSED:
             return [(inode, index, stored) for index, stored in enumerate(chunks_of(file))]
         parts = self._tables.parts_of(inode)
@@ -82,7 +82,7 @@ class Inodes:
         inode, index = inode_of(chunk), _index_of(chunk)
         put = self._writes.puts.get(inode)
         if put is not None:
-            # Whatever a put was ever given may be on its way there.
+            # Whatever a put was ever given may still arrive there.
             place = put.places.get(index)
             return ChunkVerdict.LIVE if place is not None and server in place.given else ChunkVerdict.GARBAGE
         chunks = self.chunks(inode)

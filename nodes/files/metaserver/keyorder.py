@@ -20,20 +20,20 @@ KEY_SIZE_MAX = 1_024
 """Bytes of a key, as in S3. Longer paths are not listed."""
 
 BEHIND = b"\xff"
-"""No text in UTF-8 has this byte, so it follows all keys that begin with what stands before it."""
+"""No text in UTF-8 has this byte, so it follows all keys that begin with the bytes before it."""
 
 _SPELLED = re.compile(rb"\xf3[\xb0-\xbf]|\xf4")
 
 
-def page_of_keys(tree: NameTree, question: GetKeys) -> Page:
+def page_of_keys(tree: NameTree, query: GetKeys) -> Page:
     """Answer `GetKeys`. Its cost grows with the page, not with the tree. Raises `NotFound`, `NotAFolder`."""
-    _, top = tree.inode(question.path)
+    _, top = tree.inode(query.path)
     if top not in tree.tables.folders:
-        raise NotAFolder(f"{question.path} is not a folder")
-    prefix, after, delimiter = question.prefix, question.after[: KEY_SIZE_MAX + 1], question.delimiter
+        raise NotAFolder(f"{query.path} is not a folder")
+    prefix, after, delimiter = query.prefix, query.after[: KEY_SIZE_MAX + 1], query.delimiter
     items: list[Stat] = []
     keys = _keys(tree.tables, top, max(prefix[: KEY_SIZE_MAX + 1], after + b"\0"))
-    while len(items) <= question.limit and (found := next(keys, None)) and found[0].startswith(prefix):
+    while len(items) <= query.limit and (found := next(keys, None)) and found[0].startswith(prefix):
         key, inode = found
         end = key.find(delimiter, len(prefix)) if delimiter else -1
         if end >= 0:
@@ -43,7 +43,7 @@ def page_of_keys(tree: NameTree, question: GetKeys) -> Page:
                 items.append(Stat(common.decode(errors="replace"), top, "folder", 0, 0, 0, is_implied=True))
         elif (stat := tree.stat(key, inode)).kind != "link":
             items.append(stat)
-    return Page(tuple(items[: question.limit]), more=len(items) > question.limit)
+    return Page(tuple(items[: query.limit]), more=len(items) > query.limit)
 
 
 def _keys(tables: Tables, top: int, start: bytes) -> Iterator[tuple[bytes, int]]:

@@ -48,7 +48,7 @@ _decode_batch = decoder(FormerBatch)
 async def bring_over(disk: Disk, machine: str, node: str, rng: Random, log: Log) -> None:
     """Turn the state of a former metadata server into that of a group whose only member is `node`, if there is any.
 
-    Raises `Corrupt`, and `DiskFull` when there is no room for both.
+    Raises `Corrupt`, and `DiskFull` when there is no free space for both.
     """
     names = await disk.list()
     journals = [number for number in numbers(names, JOURNAL) if await _is_former(disk, number)]

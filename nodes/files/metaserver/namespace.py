@@ -2,8 +2,8 @@
 
 A replicated state machine (`zactor.replication.statemachine`): it changes by the entries of its log alone, each
 operation whole or not at all, so whatever it says has been decided and is durable. The parts are pure and know nothing
-of each other's purpose: names (`tree`) on packed tables (`tables`), puts and pins (`writes`), servers and their room
-(`servers`).
+of each other's purpose: names (`tree`) on packed tables (`tables`), puts and pins (`writes`), servers and their free
+space (`servers`).
 
 Two rules. Content never changes: a put is a new inode, and a commit points a name to it. And bytes are free only by a
 decision here (`Freed`, `verdict`), never by age.
@@ -85,7 +85,7 @@ class ChunkScan(msgspec.Struct, frozen=True):
 
 
 class Namespace:
-    """All of it. `apply`, `end_session` and `restore` change it; everything else looks."""
+    """The whole namespace. `apply`, `end_session`, `rewound` and `restore` change it; all other methods only read."""
 
     def __init__(self) -> None:
         self.volume = 0
@@ -108,11 +108,11 @@ class Namespace:
             op.Lost: self._lost, op.Drain: self._drain, op.Relocate: self._relocate,
             op.Where: lambda _: op.At(self._index), op.RemoveKey: self._remove_key,
         }  # fmt: skip
-        self._questions: dict[type, Callable[[Any], Any]] = {
+        self._queries: dict[type, Callable[[Any], Any]] = {
             op.GetStat: self._get_stat, op.GetContent: self._get_content, op.GetPage: self._get_page,
             op.GetSpace: self._get_space, op.GetProblems: self._get_problems,
-            op.GetKeys: lambda question: page_of_keys(self.tree, question),
-            op.GetDated: lambda question: op.Dated(self._index, self.query(question.question)),
+            op.GetKeys: lambda query: page_of_keys(self.tree, query),
+            op.GetDated: lambda query: op.Dated(self._index, self.query(query.question)),
         }  # fmt: skip
 
     def _set_up(self, tables: Tables, servers: Servers) -> None:
@@ -144,7 +144,7 @@ class Namespace:
         return outcome
 
     def end_session(self, session: int) -> None:
-        """Its puts will not go on, and it reads nothing any more."""
+        """End the puts and the pins of a session."""
         for inode in self.writes.of(session):
             self._events += self.writes.end(inode)
         for inode, times in sorted(self.pins.held.get(session, {}).items()):
@@ -156,12 +156,12 @@ class Namespace:
             self._events += self.writes.end(inode)
 
     def query(self, body: bytes) -> bytes:
-        """Answer a question of `operations`. Raises `Refused`."""
+        """Answer a query of `operations`. Raises `Refused`."""
         try:
-            question = op.decode_question(body)
+            query = op.decode_question(body)
         except UNDECODABLE as error:
-            raise Refused(f"this is no question to a namespace: {error}") from None
-        return encode(self._questions[type(question)](question))
+            raise Refused(f"this is no query to a namespace: {error}") from None
+        return encode(self._queries[type(query)](query))
 
     def events(self) -> list[Freed]:
         """The chunks that were freed since the last call, in order."""
@@ -267,7 +267,7 @@ class Namespace:
         return DONE
 
     def _unlinked(self, inode: int) -> None:
-        """No name points to an inode any more. Who reads it may go on."""
+        """No name points to an inode any more. Its readers may go on."""
         if inode in self.tables.folders:
             self.tables.remove_folder(inode)
             return
@@ -278,7 +278,7 @@ class Namespace:
         self._free(inode)
 
     def _free(self, inode: int) -> None:
-        """Neither a name nor another file has a file or link any more. Who reads it may go on."""
+        """Neither a name nor another file has a file or link any more. Its readers may go on."""
         if inode in self.pins.counts:
             self._orphans[inode] = None
             return
@@ -367,7 +367,7 @@ class Namespace:
             del self._orphans[inode]
             self._free(inode)
 
-    # --- changes by whoever runs the machine
+    # --- changes by the metadata server itself
     def _format(self, change: op.Format) -> op.Done:
         self._refuse_client()
         if self.volume and self.volume != change.volume:
@@ -428,30 +428,30 @@ class Namespace:
 
     def _refuse_client(self) -> None:
         if self._session:
-            raise Refused("only whoever runs the namespace may say this")
+            raise Refused("only the metadata server itself may make this change")
 
-    # --- questions
-    def _get_stat(self, question: op.GetStat) -> op.Stat:
-        _, inode = self.tree.inode(question.path, follow=question.follow)
-        return self.tree.stat(last_name(question.path), inode)
+    # --- queries
+    def _get_stat(self, query: op.GetStat) -> op.Stat:
+        _, inode = self.tree.inode(query.path, follow=query.follow)
+        return self.tree.stat(last_name(query.path), inode)
 
-    def _get_content(self, question: op.GetContent) -> op.Content:
-        _, inode, file = self._file_at(question.path)
-        return self.inodes.content(last_name(question.path), inode, file)
+    def _get_content(self, query: op.GetContent) -> op.Content:
+        _, inode, file = self._file_at(query.path)
+        return self.inodes.content(last_name(query.path), inode, file)
 
-    def _get_page(self, question: op.GetPage) -> op.Page:
-        return self.tree.page(question.path, question.after, question.limit)
+    def _get_page(self, query: op.GetPage) -> op.Page:
+        return self.tree.page(query.path, query.after, query.limit)
 
     def _get_space(self, _: op.GetSpace) -> op.Space:
         folders = len(self.tables.folders) - 1
         return op.Space(self.servers.space(), self.file_count, folders, self.byte_count, self.copies, self.chunk_size)
 
-    def _get_problems(self, question: op.GetProblems) -> op.Problems:
+    def _get_problems(self, query: op.GetProblems) -> op.Problems:
         try:
-            after = bytes.fromhex(question.after)
+            after = bytes.fromhex(query.after)
         except ValueError:
-            raise Refused(f"{question.after!r} is no cursor; begin with '', go on with the one that came") from None
-        found = self.inodes.slice(after, question.limit, by_path=True)
+            raise Refused(f"{query.after!r} is no cursor; begin with '', go on with the one that came") from None
+        found = self.inodes.slice(after, query.limit, by_path=True)
         problems = []
         for key, inode, index, stored in found.chunks:
             up = self.servers.up(stored.servers)
@@ -468,7 +468,7 @@ class Namespace:
         assert isinstance(record, File), "a link at the end was followed"
         return spot, inode, record
 
-    # --- for who keeps the servers in order
+    # --- for the repair planner
     def verdict(self, server: str, chunk: int, size: int, crc: int) -> ChunkVerdict:
         """Decide about a chunk that a server holds. A chunk that is not sealed has size and checksum 0, as in no file,
         so it can only be garbage or foreign.
@@ -493,7 +493,7 @@ class Namespace:
         return tuple(self.servers.loads[number].digests) if number is not None else (0,) * BUCKETS
 
     def place_copy(self, chunk: int, size: int, have: Sequence[str]) -> str | None:
-        """A server with room for one more copy of a chunk, which is reserved nowhere; None when there is none."""
+        """A server with space for one more copy of a chunk, which is reserved nowhere; None when there is none."""
         numbers = [self.servers.numbers[name] for name in have if name in self.servers.numbers]
         try:
             chosen = self.servers.place(chunk, footprint(size), 1, numbers, ())
@@ -545,7 +545,7 @@ class Namespace:
             raise Corrupt(f"the files and servers of a snapshot do not fit together: {error!r}") from error
         should_be = head.entry_count, head.put_count, head.pin_count, head.orphan_count
         if self._counts() != should_be:
-            raise Corrupt(f"a snapshot has {self._counts()} entries, puts, pins and orphans; it says {should_be}")
+            raise Corrupt(f"a snapshot has {self._counts()} entries, puts, pins and orphans; its head has {should_be}")
         self._events = []
 
     def _take_over(self, parts: Iterable[bytes]) -> Iterator[Block]:

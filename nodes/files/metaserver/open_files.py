@@ -1,7 +1,7 @@
-"""Puts in progress and files being read: what sessions hold until they let go of it, or end.
+"""Puts in flight and files being read: what sessions hold until they let go of it, or end.
 
 A put is an inode that no name points to yet. Each of its chunks has a chain of servers with a version, which every
-change of the chain raises, and room reserved on them. What was given to a put is nobody's garbage while it is open.
+change of the chain raises, and space reserved on them. What was given to a put is nobody's garbage while it is open.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from .servers import Servers
 from .tables import Stored
 
 PUTS_MAX = 4_096
-"""Puts in progress of one session."""
+"""Puts in flight of one session."""
 
 PINS_MAX = 65_536
 """Files that one session reads at once."""
@@ -47,7 +47,7 @@ class Freed(msgspec.Struct, frozen=True):
 
 
 class Writes:
-    """All puts in progress, by inode."""
+    """All puts in flight, by inode."""
 
     def __init__(self, servers: Servers) -> None:
         self.puts: dict[int, OpenPut] = {}
@@ -58,15 +58,15 @@ class Writes:
         """A put of that session. Raises `LeaseExpired`."""
         put = self.puts.get(inode)
         if put is None or put.session != session:
-            raise LeaseExpired(f"inode {inode} is not a put in progress of this session; begin again")
+            raise LeaseExpired(f"inode {inode} is not a put in flight of this session; begin again")
         return put
 
     # --- its life
     def begin(self, session: int, sizes: tuple[int | None, ...], inode: int, copies: int, chunk_size: int) -> Begun:
         """Puts with inodes from that one on. Raises `NoRoom`, `FileTooLarge`, `TooMany`: for all of them, or none."""
         if len(self._held.get(session, ())) + len(sizes) > PUTS_MAX:
-            raise TooMany(f"a session has at most {PUTS_MAX} puts in progress; commit or abandon some")
-        self._check_room(sizes, copies, chunk_size)
+            raise TooMany(f"a session has at most {PUTS_MAX} puts in flight; commit or abandon some")
+        self._check_space(sizes, copies, chunk_size)
         places: list[ChunkPlace] = []
         try:
             for offset, size in enumerate(sizes):
@@ -81,7 +81,7 @@ class Writes:
             self.add(number, OpenPut(session, copies, chunk_size, {0: place}))
         return Begun(inodes, tuple(self._placed(place) for place in places), chunk_size, copies)
 
-    def _check_room(self, sizes: tuple[int | None, ...], copies: int, chunk_size: int) -> None:
+    def _check_space(self, sizes: tuple[int | None, ...], copies: int, chunk_size: int) -> None:
         """The whole of each known size must fit before a byte is sent."""
         rooms = [self._servers.free(number) for number in self._servers.up(range(len(self._servers.table)))]
         total = 0
@@ -94,7 +94,7 @@ class Writes:
             raise self._servers.no_room(copies, total)
 
     def add(self, inode: int, put: OpenPut) -> None:
-        """A put, with the room that it has reserved already."""
+        """A put, with the space that it has reserved already."""
         self.puts[inode] = put
         self._held.setdefault(put.session, {})[inode] = None
 

@@ -1,6 +1,6 @@
 """Which file servers take a chunk (`choose`), and which of its copies would lie better elsewhere (`Sites`).
 
-A new chunk goes to different zones first, then by chance in proportion to free room. The chance is the chunk's id
+A new chunk goes to different zones first, then at random in proportion to free space. The randomness is the chunk's id
 (`lot_of`), in integers alone, so that every copy of the namespace chooses the same ones.
 """
 
@@ -107,7 +107,7 @@ class Sites:
         self._least = min((sites[0].share() for sites in self._open.values()), default=1.0)
 
     def better(self, names: Collection[str], size: int, *, is_even: bool = True) -> Move | None:
-        """The best move of one copy of a chunk; None when they lie well, or there is no better place with room.
+        """The best move of one copy of a chunk; None when they lie well, or there is no better place with free space.
 
         Away from a server that is leaving is better than to a zone that has no copy, and that is better than from a
         full server to an emptier one, which counts unless `is_even`. No move puts copies together that lay in
@@ -115,7 +115,7 @@ class Sites:
         """
         copies = [self.named[name] for name in names]
         if not self._is_amiss(copies) and (is_even or max(map(Site.share, copies)) - self._least < EQUAL):
-            return None  # as nearly all: no place is looked for
+            return None  # as nearly all: no place is searched for
         room = footprint(size)
         fitting = (
             (site for site in sites if site.free >= room and site.name not in names) for sites in self._open.values()
@@ -152,15 +152,15 @@ class Sites:
 
 
 def fits(free: Sequence[int], size: int, copies: int) -> bool:
-    """Whether `size` bytes fit, each of them on `copies` different ones of servers with that much free room.
+    """Whether `size` bytes fit, each of them on `copies` different ones of servers with that much free space.
 
-    A server takes none of them twice, so more than `size` of its room is of no use.
+    A server takes none of them twice, so more than `size` of its space is of no use.
     """
     return len(free) >= copies and sum(min(room, size) for room in free) >= copies * size
 
 
 def _draw(candidates: Sequence[ServerCandidate], lot: int) -> ServerCandidate:
-    """One of them: each as likely as it has room. A little more or less room makes no other of the same lot."""
+    """Draw a candidate, in proportion to its free space. A small change of that space rarely changes the result."""
     lot = lot * sum(candidate.free + 1 for candidate in candidates) >> 64
     for candidate in candidates:
         lot -= candidate.free + 1
@@ -170,7 +170,7 @@ def _draw(candidates: Sequence[ServerCandidate], lot: int) -> ServerCandidate:
 
 
 def _mixed(lot: int, turn: int) -> int:
-    """64 bits that look like chance (the finalizer of splitmix64)."""
+    """Return 64 bits that seem random (the finalizer of splitmix64)."""
     mixed = (lot + (turn + 1) * 0x9E3779B97F4A7C15) & 0xFFFFFFFFFFFFFFFF
     mixed = ((mixed ^ mixed >> 30) * 0xBF58476D1CE4E5B9) & 0xFFFFFFFFFFFFFFFF
     mixed = ((mixed ^ mixed >> 27) * 0x94D049BB133111EB) & 0xFFFFFFFFFFFFFFFF

@@ -1,7 +1,7 @@
 """File servers as places for copies: how full each is, and whether a copy would lie better on another one.
 
-The keeper asks, and says what it moves. A server says every few seconds how much it holds; what came and went since
-then is counted here, so that nothing is moved twice for the same reason.
+The repair planner uses this, and notes here what it moves. A server reports every few seconds how much it holds; what
+came and went since then is counted here, so that nothing is moved twice for the same reason.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ AGAIN_NS = 600 * 10**9
 
 
 class Balance:
-    """Call `look` before the questions."""
+    """Finds better places for copies. Call `refresh` before the other methods."""
 
     def __init__(self, namespace: Namespace) -> None:
         self.going: set[str] = set()
@@ -35,7 +35,7 @@ class Balance:
         self._together_count = namespace.servers.together_count
         self._unequal_ns: int | None = None  # since when servers are; in the future: try no sooner
 
-    def look(self, up: Collection[str], coming: Mapping[str, int], now_ns: int) -> None:
+    def refresh(self, up: Collection[str], coming: Mapping[str, int], now_ns: int) -> None:
         """Note which servers are there, and how full each will be with the bytes in flight to it."""
         servers, self._up = self._namespace.servers, up
         sites = []

@@ -1,4 +1,4 @@
-"""The keeper of copies: it decides how to keep every chunk on its servers while servers come, go, fill up and lose
+"""The repair planner: it decides how to keep every chunk on its servers while servers come, go, fill up and lose
 data.
 
 Pure: its inputs are the reports of servers, the time and the namespace, and it returns actions in order. Its caller
@@ -53,7 +53,7 @@ from .sweeps import Comparison, KnownServer, Sweep
 
 SWEEP_NAMES = 128
 SCAN_NAMES = 512
-"""Names that are looked at in one go, all or those of some buckets: about a millisecond."""
+"""Names that are checked in one step, all or those of some buckets: about a millisecond."""
 
 HELD_MAX = 200_000
 """Chunks of a server that are compared in one walk over the namespace: about 20 MB of their ids."""
@@ -66,7 +66,7 @@ STOPPED_NS, AWAY_NS = 3 * 10**9, 30 * 10**9
 
 BUSY_NS = 30 * 10**9
 """So long a bucket whose digest differs is left alone while the difference changes, which is what puts and removals
-in progress look like."""
+in flight refresh like."""
 
 QUIET_NS_MAX = 60 * 10**9
 """A bucket in which nothing was wrong though its digest differs, as with a put that waits, is listed after twice the
@@ -74,7 +74,7 @@ time that it was before, up to this."""
 
 
 class RepairPlanner:
-    """The keeper: call it with all events, and do the actions that it returns."""
+    """Plans repairs and moves. Call it with all events, and do the actions that it returns."""
 
     def __init__(self, namespace: Namespace, servers: Sequence[str], settings: RepairSettings, now_ns: int) -> None:
         self._namespace = namespace
@@ -90,7 +90,7 @@ class RepairPlanner:
         self._unequal = Sweep(lambda chunk: self._better(chunk, is_even=False), self._even_out)
         # When to sweep again. Once all who were to come have come, too: this may have been stopped amid a repair.
         self._missing.retry_ns = now_ns + settings.repair_after_ns
-        self._said: tuple[int, list[str]] | None = None  # of these
+        self._logged: tuple[int, list[str]] | None = None  # of these
         self._short = 0  # chunks that this sweep could do nothing for
         self._balance = Balance(namespace)
         self._is_evening = False  # this sweep has moved something
@@ -157,7 +157,7 @@ class RepairPlanner:
         actions: list[Action] = []
         if known is None or is_another or not known.is_up or known.fresh or _differs(known, inventory):
             actions.append(ProposeChange(_report(name, inventory)))
-        if is_another:  # an empty disk is a mend as good as any: the copies are made again
+        if is_another:  # an empty disk is a valid replacement: the copies are made again
             actions.append(RepairEvent("warning", "store_replaced", {"server": name, "store": f"{inventory.store:#x}"}))
         if server.lost_ns is not None:
             actions += self._found(server, inventory)
@@ -256,7 +256,7 @@ class RepairPlanner:
         name = action.server
         comparison = self._servers[name].comparison
         if comparison is None or comparison.is_listed or comparison.buckets[comparison.listed] != action.bucket:
-            return []  # it was lost meanwhile: what it said then is not looked at
+            return []  # it was lost meanwhile: its earlier answer is ignored
         actions: list[Action] = []
         garbage, foreign, wrong = [], [], []
         for held in page.chunks:
@@ -272,8 +272,8 @@ class RepairPlanner:
                 comparison.held.add(held.chunk)
         comparison.found += len(foreign) + len(wrong)
         comparison.found += self._drop(name, garbage, "no_file_has_it_here", actions)
-        self._set_aside(name, foreign, "chunk_never_given", actions)
-        self._set_aside(name, wrong, "chunk_is_another", actions)
+        self._quarantine(name, foreign, "chunk_never_given", actions)
+        self._quarantine(name, wrong, "chunk_is_another", actions)
         for chunk in wrong:
             self._heal(name, chunk)
             self._servers[name].audit.add(chunk)
@@ -303,7 +303,7 @@ class RepairPlanner:
             actions.append(copy)
         return True
 
-    def _look_for_missing(self, server: KnownServer, comparison: Comparison, now_ns: int) -> list[Action]:
+    def _find_missing(self, server: KnownServer, comparison: Comparison, now_ns: int) -> list[Action]:
         """The next names of the namespace: what it expects there and is not held."""
         scan = self._namespace.scan(comparison.cursor, SCAN_NAMES, comparison.buckets)
         comparison.cursor = scan.cursor
@@ -383,7 +383,7 @@ class RepairPlanner:
                 self._heals[key] = None  # what was in its place is away
         return self._advance(now_ns)
 
-    def _set_aside(self, name: str, chunks: list[int], event: str, actions: list[Action]) -> None:
+    def _quarantine(self, name: str, chunks: list[int], event: str, actions: list[Action]) -> None:
         fresh = [chunk for chunk in chunks if not self._is_held_back(name, chunk)]
         if not fresh:
             return
@@ -397,7 +397,7 @@ class RepairPlanner:
 
     # --- copies
     def tick(self, now_ns: int) -> list[Action]:
-        """Note the time: servers may be gone for too long, and there may be room for more copies."""
+        """Note the time: servers may be gone for too long, and more copies may begin."""
         for server in self._servers.values():
             if server.lost_ns is None or server.is_gone:
                 continue
@@ -406,7 +406,7 @@ class RepairPlanner:
                 self._missing.is_due = True
         for sweep in (self._missing, self._misplaced):
             sweep.is_due |= 0 < sweep.retry_ns <= now_ns
-        self._look(now_ns)
+        self._refresh(now_ns)
         self._misplaced.is_due |= self._balance.is_changed()
         if self._balance.has_new_together():
             self._misplaced.again(now_ns)
@@ -417,11 +417,11 @@ class RepairPlanner:
         actions: list[Action] = []
         for server in self._servers.values():
             if server.comparison is not None and server.comparison.is_listed:
-                actions += self._look_for_missing(server, server.comparison, now_ns)
+                actions += self._find_missing(server, server.comparison, now_ns)
         return actions + self._advance(now_ns)
 
     def _advance(self, now_ns: int) -> list[Action]:
-        """Begin copies while fewer are in progress than may be; look at the next names when nothing is known to do."""
+        """Begin copies while fewer are in flight than may be; check the next names when nothing is known to do."""
         actions: list[Action] = []
         while self._heals:
             if len(self._copying) >= self._settings.repairs:
@@ -432,7 +432,7 @@ class RepairPlanner:
             if not sweep.queue:
                 self._walk(sweep, now_ns)
             while sweep.queue and sweep.pause_ns <= now_ns and len(self._copying) < self._settings.repairs:
-                actions += sweep.mend(sweep.queue.pop(), now_ns)
+                actions += sweep.fix(sweep.queue.pop(), now_ns)
             if sweep.is_over and not sweep.queue:
                 sweep.is_over = False
                 actions += self._end(sweep, now_ns)
@@ -444,7 +444,7 @@ class RepairPlanner:
         if chunk is None or name not in chunk.servers or not self._is_up(name):
             return []  # when that server is back it is compared; until then its chunks may come to count as gone
         if self._balance.is_leaving(name):
-            self._look(now_ns)
+            self._refresh(now_ns)
             move = self._better(chunk)
             if move is not None and move.source == name:
                 self._heal_later(name, number, now_ns)  # it is no source, and gets another try if this one fails
@@ -479,8 +479,8 @@ class RepairPlanner:
 
     # --- sweeps
     def _walk(self, sweep: Sweep, now_ns: int) -> None:
-        """Look at the next names."""
-        self._look(now_ns)
+        """Check the next names."""
+        self._refresh(now_ns)
         if sweep.cursor is None:
             if not sweep.is_due:
                 return
@@ -502,21 +502,25 @@ class RepairPlanner:
             sweep.again(now_ns)
 
     def _end(self, sweep: Sweep, now_ns: int) -> list[Action]:
-        """All names were looked at: say what could not be done, and plan to try it again."""
+        """Note that all names were checked: log what could not be done, and plan to try it again."""
         if sweep is self._unequal:
             sweep.is_due = False  # whether there is more to do is seen from how full they are now
             self._balance.on_tried(has_moved=self._is_evening, now_ns=now_ns)
         if sweep is not self._missing:
             return []
         if not self._short:
-            self._said = None
+            self._logged = None
             return []
         sweep.again(now_ns)
         lost = [each.name for each in self._servers.values() if each.is_gone]
-        if self._said == (self._short, lost):
+        if self._logged == (self._short, lost):
             return []
-        self._said = (self._short, lost)
-        fields = {"chunks": self._short, "lost": lost, "because": "there is no other server with room, or no copy up"}
+        self._logged = (self._short, lost)
+        fields = {
+            "chunks": self._short,
+            "lost": lost,
+            "because": "there is no other server with free space, or no copy up",
+        }
         return [RepairEvent("warning", "copies_missing", fields)]
 
     # --- too few copies, or too many
@@ -543,8 +547,8 @@ class RepairPlanner:
         return self._copy(name, chunk, now_ns)
 
     def _trim(self, chunk: Chunk, staying: list[str], now_ns: int) -> list[Action]:
-        """Keep the copies that are spread best, and of those the ones with most room; only if all of them are there."""
-        # A server with an empty folder has most room, and would be kept in the place of one that has the chunk.
+        """Keep the copies that are spread best, then those with most free space; only if all copies are there."""
+        # A server with an empty folder has most free space, and would be kept in the place of one that has the chunk.
         if not self._are_right(staying, chunk) or not all(self._servers[name].audit.is_checked for name in staying):
             self._missing.again(now_ns)
             return []
@@ -575,12 +579,12 @@ class RepairPlanner:
         return [ProposeChange(Relocate(inode_of(chunk.chunk), index, chunk.servers, servers))]
 
     # --- copies that would lie better elsewhere
-    def _look(self, now_ns: int) -> None:
+    def _refresh(self, now_ns: int) -> None:
         coming: Counter[str] = Counter()
         for copy in self._copying.values():
             coming[copy.server] += copy.chunk.size
             coming[copy.instead] -= copy.chunk.size
-        self._balance.look({*self.up()}, coming, now_ns)
+        self._balance.refresh({*self.up()}, coming, now_ns)
 
     def _better(self, chunk: Chunk, *, is_even: bool = True) -> Move | None:
         if self._is_wanting(chunk):
@@ -589,7 +593,7 @@ class RepairPlanner:
 
     def _move(self, seen: Chunk, now_ns: int, *, is_even: bool = True) -> list[Action]:
         """Copy a chunk to a server where it lies better than on one that has it."""
-        self._look(now_ns)
+        self._refresh(now_ns)
         chunk = self._namespace.find_chunk(seen.chunk)
         move = None if chunk is None else self._better(chunk, is_even=is_even)
         if chunk is None or move is None:
@@ -683,7 +687,7 @@ class RepairPlanner:
             self._misplaced.again(now_ns)
         elif moved is not None:
             self._balance.on_relocated(moved.size, change.was, change.servers)
-            self._look(now_ns)
+            self._refresh(now_ns)
             for sweep in (self._missing, self._misplaced):
                 if sweep.finds(moved):
                     sweep.queue.append(moved)

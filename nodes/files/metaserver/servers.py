@@ -1,7 +1,7 @@
-"""The table of file servers: who is there, how much room each has, and what each should hold.
+"""The table of file servers: who is there, how much free space each has, and what each should hold.
 
-A server has a number, given once, which is what inodes say. Its free room is what it reported, less what is reserved
-for puts in progress and what was committed since. What it should hold is kept as one XOR a bucket (`held_digest`),
+A server has a number, given once, which is what inodes say. Its free space is what it reported, less what is reserved
+for puts in flight and what was committed since. What it should hold is kept as one XOR a bucket (`held_digest`),
 which follows every change and can be derived again from the inodes.
 """
 
@@ -21,7 +21,7 @@ LISTED_MAX = 8
 
 
 class ServerRecord(msgspec.Struct, array_like=True):
-    """A file server as it is known. `fresh`: bytes committed to it since it reported its room.
+    """A file server as it is known. `fresh`: bytes committed to it since it reported its free space.
 
     `is_leaving`: it is given nothing new.
     """
@@ -90,7 +90,7 @@ class Servers:
         self.table[self.number(drain.server)].is_leaving = drain.is_leaving
 
     def forget(self) -> None:
-        """Nobody knows who is there any more."""
+        """Mark all servers as down, until they report to the new leader."""
         for server in self.table:
             server.is_up = False
 
@@ -114,7 +114,7 @@ class Servers:
         """Return the zone of a server: servers that fail together with it."""
         return self.table[self.numbers[name]].zone
 
-    # --- room
+    # --- free space
     def free(self, number: int) -> int:
         """Bytes that may still be promised on a server: none on one that is leaving."""
         server = self.table[number]
@@ -123,7 +123,7 @@ class Servers:
         return max(0, server.room - self.loads[number].reserved - server.fresh)
 
     def place(self, chunk: int, room: int, count: int, have: Sequence[int], avoid: Iterable[int]) -> tuple[int, ...]:
-        """`count` servers with that much room for a chunk, its `footprint`, beside those that have it.
+        """`count` servers with that much free space for a chunk, its `footprint`, beside those that have it.
 
         Raises `NoRoom`.
         """
@@ -148,7 +148,7 @@ class Servers:
             if server.is_up and not server.is_leaving
         ]
         return NoRoom(
-            f"{count} file servers with room for {size} bytes are needed; free: {_listed(rooms)}; lost: {_listed(lost)}"
+            f"{count} file servers with {size} free bytes are needed; free: {_listed(rooms)}; lost: {_listed(lost)}"
             + (f"; leaving: {_listed(leaving)}" if leaving else "")
         )
 
@@ -159,7 +159,7 @@ class Servers:
 
     # --- what they should hold
     def expect(self, inode: int, chunks: Iterable[Stored], sign: int, first: int = 0) -> None:
-        """Chunks of a file, from index `first` on, should be (sign 1) or should no longer be (-1) where they say."""
+        """Chunks of a file, from index `first` on, should be (sign 1) or should no longer be (-1) on their servers."""
         bucket, chunk, loads = inode % BUCKETS, chunk_id(inode, first), self.loads
         placements = self.placements
         for stored in chunks:
@@ -173,7 +173,7 @@ class Servers:
                 load.chunks += sign
 
     def committed(self, chunks: Iterable[Stored]) -> None:
-        """So much less room than was reported."""
+        """Subtract new chunks from the free space that their servers have reported."""
         for stored in chunks:
             zones = {self.table[number].zone for number in stored.servers}
             if len(zones) < len(stored.servers) and any(server.zone not in zones for server in self.table):
@@ -193,10 +193,10 @@ class Servers:
         )  # fmt: skip
 
 
-def _listed(words: list[str]) -> str:
+def _listed(texts: list[str]) -> str:
     """A few of them, for people."""
-    more = [f"and {len(words) - LISTED_MAX} more"] if len(words) > LISTED_MAX else []
-    return ", ".join(words[:LISTED_MAX] + more) or "none"
+    more = [f"and {len(texts) - LISTED_MAX} more"] if len(texts) > LISTED_MAX else []
+    return ", ".join(texts[:LISTED_MAX] + more) or "none"
 
 
 # Names of 0.1.0.

@@ -44,7 +44,7 @@ class NamespaceHead(msgspec.Struct, frozen=True, array_like=True, tag=0):
 
 
 class PutsPart(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """Puts in progress, by inode."""
+    """Puts in flight, by inode."""
 
     puts: list[tuple[int, OpenPut]]
 

@@ -1,4 +1,4 @@
-"""The keeper's records: of each file server, of a comparison with it, and of a sweep over all names."""
+"""The repair planner's records: of each file server, of a comparison with it, and of a sweep over all names."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Comparison(msgspec.Struct):
     buckets: tuple[int, ...]
     next_inode: int
     young: set[int]  # inodes whose chunks may have come after their bucket was listed, as those from `next_inode` on
-    is_final: bool  # no put was in progress whose chunks the server may have lost
+    is_final: bool  # no put was in flight whose chunks the server may have lost
     listed: int = 0  # of them
     held: set[int] = msgspec.field(default_factory=set)
     cursor: bytes = b""
@@ -32,7 +32,7 @@ class Comparison(msgspec.Struct):
 
 
 class KnownServer(msgspec.Struct):
-    """The keeper's record of a file server. `lost_ns`: since when it is away; None while it is there."""
+    """The repair planner's record of a file server. `lost_ns`: since when it is away; None while it is there."""
 
     name: str
     lost_ns: int | None
@@ -48,15 +48,15 @@ class KnownServer(msgspec.Struct):
 
 
 class Sweep(msgspec.Struct):
-    """A walk over all names, some at a time, for chunks that `finds` finds; `mend` begins what is to be done."""
+    """A walk over all names, some at a time, for chunks that `finds` finds; `fix` begins the work for each."""
 
     finds: Callable[[Chunk], object]
-    mend: Callable[[Chunk, int], list[Action]]
-    is_due: bool = False  # begin again, if one is in progress when it has ended
+    fix: Callable[[Chunk, int], list[Action]]
+    is_due: bool = False  # begin again, if one is in flight when it has ended
     retry_ns: int = 0  # or at this time, if there is one
-    cursor: bytes | None = None  # None: none is in progress
+    cursor: bytes | None = None  # None: none is in flight
     queue: list[Chunk] = msgspec.field(default_factory=list)  # found
-    is_over: bool = False  # all names were looked at; what was found may still be in the queue
+    is_over: bool = False  # all names were checked; what was found may still be in the queue
     pause_ns: int = 0  # nothing is begun before this time
 
     def again(self, now_ns: int) -> None:

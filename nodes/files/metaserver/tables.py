@@ -260,7 +260,7 @@ class Tables:
     # --- snapshots
     def freeze(self) -> Generator[bytes]:
         """The entries as they are at this call, and their inodes, as parts. One at a time."""
-        assert self._frozen is None, "there is a snapshot in progress"
+        assert self._frozen is None, "there is a snapshot in flight"
         self._frozen = _Frozen(self)
         parts = self._let_go_after(self._frozen)
         next(parts)  # to where `close` lets go of what is kept

@@ -1,7 +1,7 @@
 """Folders, files and symbolic links: what POSIX says of their names, on the tables of the namespace.
 
 Files get here whole: what a file's inode is, who stores it and when its bytes are free is not decided here. What an
-entry pointed to before is handed back to who does (`Unlinked`).
+entry pointed to before is returned to the namespace (`Unlinked`).
 """
 
 from __future__ import annotations
@@ -86,9 +86,9 @@ class NameTree:
         while todo:
             name, parent = todo.pop(), spot.inode
             if parent is None:
-                raise NotFound(f"there is no {spot.name.decode()!r} on the way of {path}")
+                raise NotFound(f"there is no {spot.name.decode()!r} in the path {path}")
             if parent not in tables.folders:
-                raise NotAFolder(f"{spot.name.decode()!r} on the way of {path} is not a folder")
+                raise NotAFolder(f"{spot.name.decode()!r} in the path {path} is not a folder")
             if name in (b"", b"."):
                 continue
             if name == b"..":
@@ -174,7 +174,7 @@ class NameTree:
         self._add_folder(spot.parent, spot.name, inode, mode, time_ns, is_implied=is_implied)
 
     def _keep(self, inode: int, mode: int) -> bool:
-        """Somebody makes a folder that is there. Returns whether it was implied: from now on it is as any other."""
+        """Make an implied folder permanent. Return whether the folder was implied."""
         folder = self.tables.folders.get(inode)
         if folder is None or not folder.is_implied:
             return False
@@ -192,11 +192,11 @@ class NameTree:
             if spot.inode is None and self.tables.find(above[-1], name) is None:
                 break
             if spot.inode is None:
-                raise NotFound(f"{name.decode()!r} on the way of {path} is a link that leads nowhere")
+                raise NotFound(f"{name.decode()!r} in the path {path} is a link that leads nowhere")
             if spot.inode not in self.tables.folders:
                 if len(above) == len(names):
                     raise AlreadyExists(f"there is a {path} already, and it is not a folder")
-                raise NotAFolder(f"{name.decode()!r} on the way of {path} is not a folder")
+                raise NotAFolder(f"{name.decode()!r} in the path {path} is not a folder")
             above.append(spot.inode)
         for there in above if not is_implied else []:
             self._keep(there, mode)
@@ -222,7 +222,7 @@ class NameTree:
         self.tables.link(spot.parent, spot.name, inode, time_ns)
 
     def remove(self, path: str, time_ns: int) -> int:
-        """Take a name away; what it stood for is returned. Raises `NotEmpty`."""
+        """Take a name away; its inode is returned. Raises `NotEmpty`."""
         spot, inode = self.inode(path, follow=False)
         if inode == ROOT:
             raise BadPath("the root cannot be removed")

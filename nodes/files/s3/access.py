@@ -1,4 +1,4 @@
-"""Access to a door: its file of keys with their rights, and its certificate. Both are read again when they change."""
+"""Access to a gateway: its keys with their rights, and its certificate. Their files are read again when they change."""
 
 from __future__ import annotations
 
@@ -49,8 +49,8 @@ def read_keys(path: Path) -> dict[str, AccessKey]:
     # A Secret of Kubernetes belongs to root, and the user of a pod reads it by its group.
     is_lent = status.st_uid == 0 != os.geteuid() or os.statvfs(path).f_flag & os.ST_RDONLY
     if status.st_mode & (0o037 if is_lent else 0o077):
-        mend = f"chmod 600 {path}" + (", or mount it with defaultMode: 0400" if is_lent else "")
-        raise UserError(f"{path} has secrets, and others can open it: {mend}")
+        hint = f"chmod 600 {path}" + (", or mount it with defaultMode: 0400" if is_lent else "")
+        raise UserError(f"{path} has secrets, and others can open it: {hint}")
     return keys_of(text, str(path))
 
 
@@ -64,7 +64,7 @@ def keys_of(text: str, where: str) -> dict[str, AccessKey]:
         return msgspec.convert(names, dict[Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9_.@-]+$")], AccessKey])
     except YAMLError as problem:
         line = getattr(getattr(problem, "problem_mark", None), "line", 0) + 1
-        raise UserError(f"{where}:{line}: this is no YAML, or a name stands twice; {form}") from None
+        raise UserError(f"{where}:{line}: this is no YAML, or a name is used twice; {form}") from None
     except msgspec.ValidationError as problem:
         raise UserError(f"{where}: {problem}; {form}") from None
 
@@ -75,8 +75,8 @@ def read_certificate(certificate: Path, private_key: Path) -> ssl.SSLContext:
     try:
         context.load_cert_chain(certificate, private_key, password="")
     except OSError as problem:
-        mend = "expected a certificate and its private key in PEM, without a password"
-        raise UserError(f"{certificate}, {private_key}: {problem.strerror}; {mend}") from None
+        hint = "expected a certificate and its private key in PEM, without a password"
+        raise UserError(f"{certificate}, {private_key}: {problem.strerror}; {hint}") from None
     return context
 
 
@@ -92,7 +92,7 @@ class WatchedFiles(Generic[T]):
     def _states(self) -> object:
         try:
             return [(each.st_ino, each.st_ctime_ns, each.st_size) for each in map(Path.stat, self.paths)]
-        except OSError:  # reading says what is wrong
+        except OSError:  # reading reports what is wrong
             return None
 
     def refresh(self) -> bool:

@@ -1,4 +1,4 @@
-"""The node `files.s3`: it starts a door beside itself, and writes the door's events to its log."""
+"""The node `files.s3`: it starts a gateway beside itself, and writes the gateway's events to its log."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from zactor.replication.messages import EndSession, OpenSession, Query, Renew, S
 from zactor.units import Duration
 from zactor.values.secret import Secret
 
-from .settings import EXPIRE_AFTER_NS, LISTEN, DoorSettings
+from .settings import EXPIRE_AFTER_NS, LISTEN, S3Settings
 
 
 class Endpoint(Message[str]):
-    """Ask a door for its URL."""
+    """Ask a gateway for its URL."""
 
 
 class Fail(Message[None]):
-    """Let a door answer its next requests with an error, to test a client. `call`: only those such as `PutObject`."""
+    """Let a gateway fail its next requests, to test a client. `call`: only those such as `PutObject`."""
 
     times: int = 1
     call: str = ""
@@ -28,7 +28,7 @@ class Fail(Message[None]):
 
 
 class Attend(Message[None]):
-    """A timer message: wait for the news of the door."""
+    """A timer message: wait for the news of the gateway."""
 
 
 class S3Actor(Actor):
@@ -36,7 +36,7 @@ class S3Actor(Actor):
 
     `keys`: a file with the keys of clients; or `key_table`, a secret with the text of such a file. `certificate` and
     `private_key`: files for TLS. Other computers are served only with keys and TLS. `expire_after`: how long an upload
-    may go without a new part. `origins`: pages in browsers that may use it. `domains`: names of the door beside
+    may go without a new part. `origins`: pages in browsers that may use it. `domains`: names of the gateway beside
     `localhost`, before which clients put the bucket.
     """
 
@@ -55,21 +55,21 @@ class S3Actor(Actor):
 
     @classmethod
     def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
-        """Refuse an address that is not safe, and other settings with which the door would not start."""
-        return DoorSettings(**placed.settings).mistakes()
+        """Refuse an address that is not safe, and other settings with which the gateway would not start."""
+        return S3Settings(**placed.settings).errors()
 
     async def on_start(self) -> None:
         """Begin to serve. Raises `UserError`."""
         from .running import Running  # other nodes of the file system need none of it
 
         self._url, self._served, self._refused = "", 0, 0
-        self._running = Running(DoorSettings(*(getattr(self, name) for name in DoorSettings.__struct_fields__)))
+        self._running = Running(S3Settings(*(getattr(self, name) for name in S3Settings.__struct_fields__)))
         self._url = await self.call(self._running.start, [each.name for each in self.files])
         self.log.info("door_opened", url=self._url)
         self.after(0.0, Attend())
 
     def on_stop(self) -> None:
-        """End the door."""
+        """End the gateway."""
         self._running.stop()
 
     def status(self) -> str:
@@ -78,7 +78,7 @@ class S3Actor(Actor):
 
     @on(interleave=True)
     async def attend(self, message: Attend) -> None:
-        """Log the events of the door."""
+        """Log the events of the gateway."""
         self._served, self._refused, events = await self.call(self._running.news)
         for level, event, fields in events:
             getattr(self.log, level)(event, **fields)

@@ -21,7 +21,7 @@ BUCKETS_MAX = 10_000
 
 ADDRESS_HINT = (
     "the address of an object is /BUCKET/KEY. For the bucket in the name of the host, add the rest of that name to the "
-    "door's `domains`, or set the client to path style"
+    "gateway's `domains`, or set the client to path style"
 )
 
 

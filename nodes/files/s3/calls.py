@@ -1,4 +1,4 @@
-"""The table of all calls that the door serves. A request that asks for more is refused by name, never done in part."""
+"""The table of the calls that the gateway serves. A request for more is refused by name, never done in part."""
 
 from __future__ import annotations
 
@@ -123,7 +123,7 @@ def _unserved(head: RequestHead, target: str, choosing: str) -> S3Error:
 
 
 def check_headers(head: RequestHead) -> None:
-    """Raise `S3Error` for a header that asks for what the door does not do. Unknown ones are passed over."""
+    """Raise `S3Error` for a header that asks for what the gateway does not do. Unknown ones are passed over."""
     for header, value in head.headers.items():
         if not value or not header.startswith(("x-amz-", "transfer-encoding")) or header.startswith(objects.META):
             continue

@@ -18,7 +18,7 @@ from zactor.units import format_size
 from zactor.values.secret import Secret
 from zactor.values.text import decode_text
 
-from .settings import LISTEN, DoorSettings
+from .settings import LISTEN, S3Settings
 
 STANDARD = Path("-")
 
@@ -27,12 +27,13 @@ SECRET_SIZE_MAX = 1 << 20
 
 
 def s3(
-    listen: Annotated[str, typer.Option(metavar="HOST:PORT", help="The address of the door.")] = LISTEN,
+    listen: Annotated[str, typer.Option(metavar="HOST:PORT", help="The address of the gateway.")] = LISTEN,
     keys: Annotated[Path | None, typer.Option(metavar="FILE", help="The keys of clients; default: any key.")] = None,
     certificate: Annotated[Path | None, typer.Option(metavar="FILE", help="Serve TLS with this certificate.")] = None,
     private_key: Annotated[Path | None, typer.Option(metavar="FILE", help="The key of the certificate.")] = None,
     origin: Annotated[
-        list[str] | None, typer.Option(metavar="URL", help="Pages of this origin may use it; may be repeated.")
+        list[str] | None,
+        typer.Option(metavar="URL", help="Web pages of this origin may use the gateway; may be repeated."),
     ] = None,
     domain: Annotated[
         list[str] | None, typer.Option(metavar="NAME", help="Serve BUCKET.NAME as that bucket; may be repeated.")
@@ -49,7 +50,7 @@ def s3(
     from zactor.live.process import calm_allocator
 
     from ..clients.connect import AsyncFiles
-    from .running import new_door
+    from .running import new_gateway
 
     def log(_level: str, event: str, fields: dict[str, Any]) -> None:
         say(f"{event} {to_json(fields)}")
@@ -58,10 +59,10 @@ def s3(
     piped = _read_pipes(keys, certificate, private_key)
     table = Secret(piped[keys]) if keys is not None and keys in piped else None
     pems = [_in_memory(piped[each]) if each in piped else each for each in (certificate, private_key)]
-    settings = DoorSettings(
+    settings = S3Settings(
         listen, None if keys in piped else keys, pems[0], pems[1], key_table=table, origins=origins, domains=domains
     )
-    door = new_door(settings, Path(), log)
+    gateway = new_gateway(settings, Path(), log)
     home, _ = find_running(topology, folder)
     raise_limit()
     calm_allocator()
@@ -69,7 +70,7 @@ def s3(
     async def serve() -> int:
         async with AsyncFiles(home) as files:
             serving = asyncio.create_task(
-                door.serve(files, lambda host, port: borrowed("", host, port, ""), typer.echo)
+                gateway.serve(files, lambda host, port: borrowed("", host, port, ""), typer.echo)
             )
 
             def end(number: int) -> None:

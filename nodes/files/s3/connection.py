@@ -1,4 +1,4 @@
-"""The HTTP server of a door: `zactor.clients.httpserver`, with the errors of S3 for its faults."""
+"""The HTTP server of a gateway: `zactor.clients.httpserver`, with the errors of S3 for its faults."""
 
 from __future__ import annotations
 

@@ -107,7 +107,7 @@ async def copy_object(request: S3Request) -> None:
             await make_folder(request, found.size, attributes)
             stat = await find(request, head.bucket, head.key)
         elif is_itself and reader is not None:
-            stat = await _describe_anew(request, reader, attributes, wanted)
+            stat = await _redescribe(request, reader, attributes, wanted)
         else:
             also, how = wanted or checksums_of(found), await conditions(request)
             stat = await store_copy(request, reader, (0, found.size), path, attributes, also, **how)
@@ -126,8 +126,8 @@ def _is_replaced(headers: Mapping[str, str]) -> bool:
     return headers.get("x-amz-metadata-directive") == "REPLACE"
 
 
-async def _describe_anew(request: S3Request, reader: Reader, attributes: dict[str, bytes], wanted: list[str]) -> Stat:
-    """Copy an object onto itself. Its bytes stay where they are, so this needs no room."""
+async def _redescribe(request: S3Request, reader: Reader, attributes: dict[str, bytes], wanted: list[str]) -> Stat:
+    """Copy an object onto itself. Its bytes stay where they are, so this needs no free space."""
     stat, path, how = reader.stat, path_of(request.head.bucket, request.head.key), await conditions(request)
     summed = await computed(reader, wanted) if wanted else checksums_of(stat)
     own = {name: value for name, value in stat.attributes if name in ("etag", "upload")}

@@ -1,4 +1,4 @@
-"""Pages in browsers: the origins that may use a door, and the headers that tell a browser so (Fetch standard, CORS)."""
+"""Pages in browsers: the origins that may use a gateway, and the headers that allow it (Fetch standard, CORS)."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class Origins:
         self._allowed = re.compile("|".join(patterns)) if patterns else None
 
     def allows(self, origin: str) -> bool:
-        """Return whether a page of this origin may use the door."""
+        """Return whether a page of this origin may use the gateway."""
         return self._allowed is not None and self._allowed.fullmatch(origin.lower()) is not None
 
     def headers(self, asked: Mapping[str, str]) -> dict[str, str]:
@@ -46,7 +46,7 @@ class Origins:
             raise S3Error("BadRequest", "OPTIONS is for CORS, and needs Origin and Access-Control-Request-Method")
         origin, method = asked["origin"], asked["access-control-request-method"]
         if not self.allows(origin):
-            text = f"CORS is not enabled for {origin}: add it to the setting `origins` of the door"
+            text = f"CORS is not enabled for {origin}: add it to the setting `origins` of the gateway"
             raise S3Error("AccessForbidden", text, Method=method)
         if method not in METHODS:
             raise S3Error("AccessForbidden", f"CORS is enabled for {', '.join(METHODS)}", Method=method)
@@ -63,7 +63,7 @@ class Origins:
 
 
 def _pattern(origin: str) -> str:
-    """Return a regular expression for the ways in which browsers write this origin."""
+    """Return a regular expression for the forms in which browsers write this origin."""
     if origin.strip() == "*":
         return ".+"
     matched = _ORIGIN.fullmatch(origin.strip().lower())

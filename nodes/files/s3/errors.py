@@ -1,4 +1,4 @@
-"""The errors of S3, and which of them stands for each refusal of the file system."""
+"""The errors of S3, and the one for each refusal of the file system."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ _REFUSALS: dict[type[Failure], str] = {
 
 
 class S3Error(Exception):
-    """An error for the client: its code in S3, words for people, and the `details` that AWS sends with that code."""
+    """An error for the client: its code in S3, a text for people, and the `details` that AWS sends with that code."""
 
     def __init__(self, code: str, text: str, **details: str | int) -> None:
         super().__init__(text)
@@ -64,7 +64,7 @@ def bad_argument(name: str, value: str, expected: str) -> S3Error:
 def error_of(failure: Failure) -> S3Error:
     """Return the error for a failure that its call has not expected. Clients repeat what is `ServiceUnavailable`."""
     code = _REFUSALS.get(type(failure), "ServiceUnavailable")
-    hint = "; keys are paths here, so `a` cannot stand beside `a/b`" if code == "KeyConflict" else ""
+    hint = "; keys are paths here, so `a` cannot exist beside `a/b`" if code == "KeyConflict" else ""
     error = S3Error(code, f"{failure}{hint}")
     if code == "PreconditionFailed":
         error.details["Condition"] = "If-None-Match" if isinstance(failure, files.AlreadyExists) else "If-Match"

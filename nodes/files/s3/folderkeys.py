@@ -1,6 +1,6 @@
 """The headers of keys that end with a slash. Such a key is a folder, and a folder has no attributes.
 
-So the headers stand in an empty file below `/.s3/.folders`, which is named after the path. It has the inode of its
+So the headers are in an empty file below `/.s3/.folders`, which is named after the path. It has the inode of its
 folder, and means nothing for a later folder at that path. A folder that was put without headers has no such file.
 """
 

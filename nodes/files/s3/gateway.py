@@ -1,4 +1,4 @@
-"""The door: it admits requests, hands them to their calls, and looks after keys, certificate and old uploads."""
+"""The gateway: it admits requests and passes them to their calls. It reloads keys, and removes old uploads."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from .connection import S3HttpServer, error_of_fault
 from .errors import STATUS, S3Error, error_of
 from .head import RequestHead, head_of, headers_of, host_of
 from .request import LARGE_AT_ONCE, S3Request
-from .settings import DoorSettings, is_loopback
+from .settings import S3Settings, is_loopback
 
 LOOK_S = 1.0
 EXPIRE_EVERY_S = 600.0
@@ -42,7 +42,7 @@ Listening = Callable[[str, int], AbstractAsyncContextManager[socket.socket]]
 class S3Gateway:
     """Serves S3 on a file system. Paths in the settings are relative to `folder`. Raises `UserError`."""
 
-    def __init__(self, settings: DoorSettings, folder: Path, log: Log) -> None:
+    def __init__(self, settings: S3Settings, folder: Path, log: Log) -> None:
         self.served = self.refused = 0
         self._settings, self._log = settings, log
         self._address = settings.address()
@@ -97,7 +97,7 @@ class S3Gateway:
         try:
             await self._serve(request, scope, about)
             return
-        except asyncio.CancelledError:  # the door ends, and uvicorn would print this as a mistake
+        except asyncio.CancelledError:  # the gateway ends, and uvicorn would print this as an error
             await asyncio.sleep(0)
             return
         except S3Error as problem:
@@ -106,9 +106,9 @@ class S3Gateway:
             error = error_of_fault(problem)
         except Failure as problem:
             error = error_of(problem)
-        except Exception:  # a mistake of ours ends one request, and not those of all clients
+        except Exception:  # a bug of ours ends one request, and not those of all clients
             about["traceback"] = traceback.format_exc()
-            error = S3Error("InternalError", "the door has failed; its log says why")
+            error = S3Error("InternalError", "the gateway has failed; its log has the cause")
         if error.code in ("NoSuchBucket", "BucketNotEmpty", "BucketAlreadyExists") and hasattr(request, "head"):
             error.details.setdefault("BucketName", request.head.bucket)
         client = (scope["client"] or ("",))[0]
@@ -124,7 +124,7 @@ class S3Gateway:
             return
         head = head_of(scope["method"], scope["raw_path"], scope["query_string"], scope["headers"], self._domains)
         request.head, request.cors = head, self._origins.headers(head.headers)
-        call = call_of(head)  # first, since a call that is not served may be signed in a way that is not known here
+        call = call_of(head)  # first, since a call that is not served may be signed by a method that is not known here
         about["key"] = self._admit(request)
         if head.query and (presigned := signature.in_address(head)):
             head.headers = checksums.without_guesses(presigned) | head.headers
@@ -155,19 +155,17 @@ class S3Gateway:
         """Refuse what a foreign page makes a browser of this computer send, also by a name that leads to loopback."""
         host = host_of(head.headers.get("host", "localhost"), self._domains)[1]
         if host not in self._domains and not is_loopback(host):
-            text = (
-                "without keys this door serves programs that call it by 127.0.0.1, localhost, or one of its `domains`"
-            )
+            text = "without keys this gateway must be called by 127.0.0.1, localhost, or one of its `domains`"
             raise S3Error("AccessDenied", text)
         is_page = "origin" in head.headers or head.headers.get("sec-fetch-site") == "cross-site"
         if is_page and not self._origins.allows(head.headers.get("origin", "")):
-            raise S3Error("AccessDenied", "without keys this door serves only the pages of its `origins` (CORS)")
+            raise S3Error("AccessDenied", "without keys this gateway serves only the pages of its `origins` (CORS)")
 
     def _fail_if_wanted(self, name: str) -> None:
         for call, (times, code) in self._failures.items():
             if times > 0 and call in ("", name):
                 self._failures[call] = (times - 1, code)
-                raise S3Error(code, "the door was told to fail")
+                raise S3Error(code, "the gateway was told to fail")
 
     def _note(self, error: S3Error, about: dict[str, Any]) -> None:
         if error.status in (404, 412, 416):  # these are answers that clients ask for

@@ -1,4 +1,4 @@
-"""The head of a request, and the rules for what stands in it: names, numbers, ranges and conditions (RFC 9110)."""
+"""The head of a request, and the rules for its content: names, numbers, ranges and conditions (RFC 9110)."""
 
 from __future__ import annotations
 
@@ -32,13 +32,13 @@ _MEANINGFUL = re.compile(
     r"(?i:x-amz-.*)|AWSAccessKeyId|Expires|Signature|response-.*|max-.*|.*marker|partNumber|uploadId|versionId"
     r"|prefix|delimiter|encoding-type|start-after|continuation-token"
 )
-"""Parameters whose value counts. Any other may stand twice in an address."""
+"""Parameters whose value counts. Any other may occur twice in an address."""
 
 
 class RequestHead(msgspec.Struct):
     """A request without its body. `path` is as it was sent. Headers have small names, and a character for each byte.
 
-    `pairs`: all parameters, also those that stand twice. `is_hosted`: the bucket stood in the name of the host.
+    `pairs`: all parameters, also those that occur twice. `is_hosted`: the bucket was in the name of the host.
     """
 
     method: str
@@ -63,7 +63,7 @@ def headers_of(lines: Iterable[tuple[bytes, bytes]]) -> dict[str, str]:
 def head_of(
     method: str, path: bytes, query: bytes, lines: Iterable[tuple[bytes, bytes]], domains: tuple[str, ...] = ()
 ) -> RequestHead:
-    """Read a head. `domains`: the names of the door, before which a bucket may stand. Raises `S3Error`."""
+    """Read a head. `domains`: the names in front of which clients may write a bucket. Raises `S3Error`."""
     headers = headers_of(lines)
     hosted = host_of(headers.get("host", ""), domains)[0]
     try:

@@ -1,4 +1,4 @@
-"""The calls on uploads in parts. All of an upload is in the file system (`uploads`), so any door can go on with it.
+"""The calls on uploads in parts. All of an upload is in the file system (`uploads`), so any gateway can go on with it.
 
 Completing it composes the object of its parts in one change. The object keeps the id, by which a repeated completion is
 known.
@@ -180,7 +180,7 @@ def _chosen(asked: Sequence[Element], there: Mapping[str, Stat], upload: str) ->
             raise S3Error("MalformedXML", "each Part needs a PartNumber and an ETag")
         name = _part_name(each.findtext("PartNumber", ""))
         if parts and name <= parts[-1].name:
-            text = f"part {int(name)} stands behind part {int(parts[-1].name)}"
+            text = f"part {int(name)} comes after part {int(parts[-1].name)}"
             raise S3Error("InvalidPartOrder", text, UploadId=upload)
         if name not in there or _etag_in(each) != etag_of(there[name]).strip('"'):
             text = f"there is no part {int(name)} with this ETag"

@@ -56,7 +56,7 @@ def attributes_of(headers: Mapping[str, str]) -> dict[str, bytes]:
         kept["content-encoding"] = ",".join(codings).strip()
     size = 0
     for name, value in kept.items():
-        if not is_header(name, value):  # it stood in a presigned address
+        if not is_header(name, value):  # it came in a presigned address
             raise bad_argument(name, value, "a header that an answer can have")
         size += len(name) + len(value)
     if size > HEADERS_SIZE_MAX:
@@ -73,7 +73,7 @@ def kept_of(stat: Stat) -> dict[str, str]:
 
 
 def etag_of(stat: Stat) -> str:
-    """Return the ETag. A file that came by another way has its inode, in a form that clients take for no MD5."""
+    """Return the ETag. A file that was not put by S3 has its inode, in a form that clients take for no MD5."""
     for name, value in stat.attributes:
         if name == "etag":
             return value.decode("latin-1")
@@ -199,7 +199,7 @@ async def store_body(
     if "content-length" not in headers and "transfer-encoding" not in headers:
         raise S3Error("MissingContentLength", "a put needs Content-Length, or a chunked body")
     payload = Payload(headers, request.chain, also)
-    # RFC 9110 14.5: `curl -C` sends the rest of a file in this way, which would replace the object.
+    # RFC 9110 14.5: `curl -C` sends the rest of a file like this, which would replace the object.
     if "content-range" in headers and headers["content-range"] != f"bytes 0-{(payload.size or 0) - 1}/{payload.size}":
         raise S3Error("InvalidRequest", "a put replaces the whole object, so it has no Content-Range; upload in parts")
     return await store(request, request.content(payload), payload, path, attributes, **how)

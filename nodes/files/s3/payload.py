@@ -68,7 +68,7 @@ class Chunks:
                 self._end_chunk()
                 self._trailers = []
         else:
-            raise S3Error("IncompleteBody", "a chunk of the body has another size than it says")
+            raise S3Error("IncompleteBody", "a chunk of the body has another size than it announces")
 
     def _end_chunk(self) -> None:
         if self._chain is not None:

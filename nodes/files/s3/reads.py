@@ -91,7 +91,7 @@ def _part_of(
 ) -> tuple[int, int] | None:
     """Return begin and end of the part that a read asks for, and add the number of parts. None: the object is empty.
 
-    Each part of a composed file keeps its inode, which stands in the ids of its chunks.
+    Each part of a composed file keeps its inode, which is in the ids of its chunks.
     """
     number = part_number(request.head.query["partNumber"])
     if "range" in request.head.headers:

@@ -49,10 +49,10 @@ class S3Request:
 
     head: RequestHead
 
-    def __init__(self, files: FilesClient, turns: asyncio.Semaphore, exchange: HttpExchange, door_url: str) -> None:
+    def __init__(self, files: FilesClient, turns: asyncio.Semaphore, exchange: HttpExchange, gateway_url: str) -> None:
         self.files = files
         self.id = new_id()
-        self.door_url = door_url
+        self.gateway_url = gateway_url
         self.access = ANYBODY
         self.chain: Chain | None = None
         self.cors: Mapping[str, str] = {}
@@ -67,7 +67,7 @@ class S3Request:
     @property
     def url(self) -> str:
         """The address that the client has called, without its parameters."""
-        scheme, _, own = self.door_url.partition("://")
+        scheme, _, own = self.gateway_url.partition("://")
         return f"{scheme}://{self.head.headers.get('host', own)}{self.head.path}"
 
     # --- the body

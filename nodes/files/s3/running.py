@@ -1,4 +1,4 @@
-"""A door that runs beside an actor. The actor reaches it by `self.call` alone, so a replay needs no server."""
+"""A gateway that runs beside an actor. The actor reaches it by `self.call` alone, so a replay needs no server."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from zactor.errors import UserError
 
 from ..clients.client import FilesClient
 from ..clients.connect import keep_renewing
-from .settings import DoorSettings
+from .settings import S3Settings
 
 if TYPE_CHECKING:
     from .gateway import Log, S3Gateway
@@ -23,26 +23,26 @@ Event = tuple[str, str, dict[str, Any]]
 COUNT_S = 1.0
 
 
-def new_door(settings: DoorSettings, folder: Path, log: Log) -> S3Gateway:
-    """Return a door. Raises `UserError`, also if its packages are not installed."""
+def new_gateway(settings: S3Settings, folder: Path, log: Log) -> S3Gateway:
+    """Return a gateway. Raises `UserError`, also if its packages are not installed."""
     try:
         from .gateway import S3Gateway
     except ModuleNotFoundError as problem:
-        raise UserError(f"the S3 door needs the package {problem.name}: pip install 'zactor[s3]'") from None
+        raise UserError(f"the S3 gateway needs the package {problem.name}: pip install 'zactor[s3]'") from None
     return S3Gateway(settings, folder, log)
 
 
 class Running:
-    """Starts a door with a client of its own, and collects its events."""
+    """Starts a gateway with a client of its own, and collects its events."""
 
-    def __init__(self, settings: DoorSettings) -> None:
+    def __init__(self, settings: S3Settings) -> None:
         self._settings = settings
         self._events: list[Event] = []
         self._task: asyncio.Task[None] | None = None
 
     async def start(self, metadata: Sequence[str]) -> str:
         """Begin to serve, and return the URL. Raises `UserError`."""
-        self._door = new_door(self._settings, sidecar.folder(), lambda *event: self._events.append(event))
+        self._gateway = new_gateway(self._settings, sidecar.folder(), lambda *event: self._events.append(event))
         ready: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self._task = asyncio.create_task(self._serve(metadata, ready))
         await asyncio.wait((self._task, ready), return_when=asyncio.FIRST_COMPLETED)
@@ -55,24 +55,28 @@ class Running:
             client = await stack.enter_async_context(sidecar.client())
             files = FilesClient(client, [client.ref(name) for name in metadata])
             stack.callback(asyncio.create_task(keep_renewing(files)).cancel)
-            await self._door.serve(files, sidecar.listening, ready.set_result)
+            await self._gateway.serve(files, sidecar.listening, ready.set_result)
 
     async def news(self) -> tuple[int, int, list[Event]]:
-        """Wait for news: the counts of all and of refused requests, and events. Raises what has ended the door."""
+        """Wait for news: the counts of all and of refused requests, and events. Raises what has ended the gateway."""
         assert self._task is not None, "it was started"
-        door, before = self._door, self._door.served
+        gateway, before = self._gateway, self._gateway.served
         while True:
             if (await asyncio.wait((self._task,), timeout=COUNT_S))[0]:
                 self._task.result()
-            if self._events or door.served != before:
+            if self._events or gateway.served != before:
                 events, self._events = self._events, []
-                return door.served, door.refused, events
+                return gateway.served, gateway.refused, events
 
     async def fail(self, times: int, call: str, code: str) -> None:
         """See `S3Gateway.fail`."""
-        self._door.fail(times, call, code)
+        self._gateway.fail(times, call, code)
 
     def stop(self) -> None:
-        """End the door."""
+        """End the gateway."""
         if self._task is not None:
             self._task.cancel()
+
+
+# Names of 0.1.0.
+new_door = new_gateway

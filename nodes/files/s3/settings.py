@@ -1,4 +1,4 @@
-"""The settings of a door, and the rule for where it may listen."""
+"""The settings of a gateway, and the rule for where it may listen."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ _ADDRESS = re.compile(r"(?:https?://)?(?:\[([0-9A-Fa-f:.]+)\]|([A-Za-z0-9_.-]+))
 _DOMAIN = re.compile(r"(?:https?://)?(?:\*?\.)?([a-z0-9_-]+(?:\.[a-z0-9_-]+)*)\.?(?::[0-9]+)?/?")
 
 LOCAL_DOMAINS = ("localhost", "s3.localhost")
-"""Names of every door. All that ends with `.localhost` is this computer (RFC 6761), and `s3` is no bucket's name."""
+"""Names of every gateway. All that ends with `.localhost` is this computer (RFC 6761), and `s3` is no bucket's name."""
 
 
-class DoorSettings(msgspec.Struct, frozen=True):
+class S3Settings(msgspec.Struct, frozen=True):
     """The settings of `files.s3`, and the flags of `zactor fs s3`."""
 
     listen: str = LISTEN
@@ -44,7 +44,7 @@ class DoorSettings(msgspec.Struct, frozen=True):
         """Whether clients must sign their requests."""
         return self.keys is not None or self.key_table is not None
 
-    def mistakes(self) -> Iterator[tuple[str, str]]:
+    def errors(self) -> Iterator[tuple[str, str]]:
         """Yield the name of each setting that is wrong, and what is expected."""
         checks = {"listen": self.address, "origins": self.pages, "domains": self.names, "key_table": self.table}
         for name, check in checks.items():
@@ -67,7 +67,7 @@ class DoorSettings(msgspec.Struct, frozen=True):
         return {} if text == BLANK else keys_of(text, "the table of keys")
 
     def pages(self) -> Origins:
-        """Return the origins of the pages that may use the door. Raises `UserError`."""
+        """Return the origins of the pages that may use the gateway. Raises `UserError`."""
         from .cors import Origins
 
         origins = _listed(self.origins)
@@ -76,7 +76,7 @@ class DoorSettings(msgspec.Struct, frozen=True):
         return Origins(origins)
 
     def names(self) -> tuple[str, ...]:
-        """Return the names of the door, before which a bucket may stand. Raises `UserError`."""
+        """Return the names in front of which clients may write a bucket. Raises `UserError`."""
         found = list(LOCAL_DOMAINS)
         for each in _listed(self.domains):
             if (matched := _DOMAIN.fullmatch(each.lower())) is None:
@@ -92,7 +92,7 @@ class DoorSettings(msgspec.Struct, frozen=True):
             raise UserError(f"expected an address such as {LISTEN}, found {self.listen!r}")
         host = matched[1] or matched[2]
         if not is_loopback(host) and not (self.has_keys and self.certificate):
-            raise UserError(f"other computers can reach {host}, so the door needs keys and a certificate")
+            raise UserError(f"other computers can reach {host}, so the gateway needs keys and a certificate")
         if not self.certificate and (self.private_key or self.listen.startswith("https:")):
             raise UserError("TLS needs a certificate")
         return host, int(matched[3])
@@ -109,3 +109,7 @@ def is_loopback(host: str) -> bool:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
         return host == "localhost"
+
+
+# Names of 0.1.0.
+DoorSettings = S3Settings

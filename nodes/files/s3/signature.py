@@ -89,7 +89,7 @@ def verified(head: RequestHead, secrets: Secrets, now_s: float) -> tuple[str, Ch
         _check_end(number_of(query.get("Expires", ""), "Expires"), now_s)
         _check_v2(head, secrets(query["AWSAccessKeyId"]), query["Expires"], query.get("Signature", ""))
         return query["AWSAccessKeyId"], None
-    raise S3Error("AccessDenied", "this door has keys, and the request is not signed")
+    raise S3Error("AccessDenied", "this gateway has keys, and the request is not signed")
 
 
 def in_address(head: RequestHead) -> dict[str, str]:

@@ -107,8 +107,8 @@ MUTANTS = (
         "a chunk that is being healed is not called damaged any more",
         SERVER,
         "        try:\n            await self._written(fetch(self, self._store, message))\n"
-        "        finally:\n            del self._copying[chunk]\n        self._store.mended(chunk)\n",
-        "        self._store.mended(chunk)\n"
+        "        finally:\n            del self._copying[chunk]\n        self._store.repaired(chunk)\n",
+        "        self._store.repaired(chunk)\n"
         "        try:\n            await self._written(fetch(self, self._store, message))\n"
         "        finally:\n            del self._copying[chunk]\n",
         21,
@@ -118,10 +118,10 @@ MUTANTS = (
         STORE,
         "        self.damaged[chunk] = None\n        if place.segment:\n            self.segments.lost(chunk)\n"
         "            return\n        file = self.files.take_out(chunk)\n        assert file is not None\n"
-        "        await self._keep_aside(file)\n",
+        "        await self._quarantine_file(file)\n",
         "        if place.segment:\n            self.segments.lost(chunk)\n            self.damaged[chunk] = None\n"
         "            return\n        file = self.files.take_out(chunk)\n        assert file is not None\n"
-        "        await self._keep_aside(file)\n        self.damaged[chunk] = None\n",
+        "        await self._quarantine_file(file)\n        self.damaged[chunk] = None\n",
         21,
     ),
     # --- along the chain
@@ -129,9 +129,9 @@ MUTANTS = (
         "a small chunk that is on its way is called safe",
         SERVER,
         "            await self._store.durable()\n"
-        "            self._store.place(chunk)  # unless it was on its way, and found no room\n"
-        "            return\n        self._check_room(len(content))\n",
-        "            return\n        self._check_room(len(content))\n",
+        "            self._store.place(chunk)  # unless it was being written, and the disk was full\n"
+        "            return\n        self._check_space(len(content))\n",
+        "            return\n        self._check_space(len(content))\n",
     ),
     Mutant(
         "a chunk whose seal is being synced is called sealed",
@@ -260,8 +260,8 @@ MUTANTS = (
     Mutant(
         "a copy that was not made stays in progress",
         REIGN,
-        "return keeper.on_copy_failed(deed, answer, now_ns) if failed else keeper.on_copied(deed, now_ns)",
-        "return [] if failed else keeper.on_copied(deed, now_ns)",
+        "return planner.on_copy_failed(request, answer, now_ns) if failed else planner.on_copied(request, now_ns)",
+        "return [] if failed else planner.on_copied(request, now_ns)",
     ),
     Mutant(
         "a copy whose answer is lost is taken for made",
@@ -281,8 +281,8 @@ MUTANTS = (
         "what a leader has begun to drop is dropped though another one leads",
         SERVER,
         "        for chunk in message.chunks:\n"
-        "            self._check_reign(message)  # each time: another one may lead meanwhile\n",
-        "        self._check_reign(message)\n        for chunk in message.chunks:\n",
+        "            self._check_fence(message)  # each time: another one may lead meanwhile\n",
+        "        self._check_fence(message)\n        for chunk in message.chunks:\n",
     ),
     Mutant(
         "a file server forgets at its end whom it heeded",
@@ -293,7 +293,7 @@ MUTANTS = (
     Mutant(
         "a metadata server that was replaced keeps the file servers in order",
         METADATA,
-        "            self._reign.end()\n            self._reign = None\n",
+        "            self._leadership.end()\n            self._leadership = None\n",
         "            pass\n",
     ),
     Mutant(
@@ -303,10 +303,11 @@ MUTANTS = (
         "",
     ),
     Mutant(
-        "what a reign has asked for is told to the keeper of the next one",
+        "what a leadership has asked for is told to the planner of the next one",
         REIGN,
-        "        if not self._is_over:\n            self.do(self._heed(deed, answer))\n",
-        "        reign = self._actor._reign or self\n        reign.do(reign._heed(deed, answer))\n",
+        "        if not self._is_over:\n            self.do(self._on_answer(request, answer))\n",
+        "        leadership = self._actor._leadership or self\n"
+        "        leadership.do(leadership._on_answer(request, answer))\n",
     ),
     Mutant(
         "inodes are given again that a lost log has given",
@@ -330,17 +331,17 @@ MUTANTS = (
     Mutant(
         "a replica's drop that failed stays in progress for its whole reign",
         REIGN,
-        "                return keeper.on_dropped(deed, now_ns)",
+        "                return planner.on_dropped(request, now_ns)",
         "                is_lost = self._actor.peers and isinstance(answer, Failure)\n"
-        "                return [] if is_lost else keeper.on_dropped(deed, now_ns)",
+        "                return [] if is_lost else planner.on_dropped(request, now_ns)",
         2,
     ),
     Mutant(
-        "a server that misses the first survey of a reign is not asked again",
+        "a server that misses the first survey of a leadership is not asked again",
         REIGN,
-        "        if isinstance(deed, Look):",
-        "        if isinstance(deed, Look) and not (self._actor.peers"
-        " and deed.server in self._unseen and isinstance(answer, Failure)):",
+        "        if isinstance(request, Look):",
+        "        if isinstance(request, Look) and not (self._actor.peers"
+        " and request.server in self._unseen and isinstance(answer, Failure)):",
         1,
     ),
     Mutant(
@@ -359,16 +360,16 @@ MUTANTS = (
         38,
     ),
     Mutant(
-        "a follower tells a keeper that it does not have of a lost server",
+        "a follower tells a planner that it does not have of a lost server",
         METADATA,
-        "        elif self._reign is not None:\n            self._reign.on_down",
-        "        else:\n            self._reign.on_down",
+        "        elif self._leadership is not None:\n            self._leadership.on_down",
+        "        else:\n            self._leadership.on_down",
         1,
     ),
     Mutant(
         "a follower surveys a server that is back",
         METADATA,
-        "if self._reign is not None and message.ref.name in",
+        "if self._leadership is not None and message.ref.name in",
         "if message.ref.name in",
         1,
     ),
@@ -376,8 +377,8 @@ MUTANTS = (
         "a deposed leader ends its surveys for good",
         METADATA,
         "        self.after(self.survey_every / 1e9, message)\n",
-        "        if self._reign is not None or not vars(self).get('_has_led'):\n"
-        "            self._has_led = self._reign is not None\n"
+        "        if self._leadership is not None or not vars(self).get('_has_led'):\n"
+        "            self._has_led = self._leadership is not None\n"
         "            self.after(self.survey_every / 1e9, message)\n",
         3,
     ),
@@ -386,7 +387,7 @@ MUTANTS = (
         "a seal whose answer is lost is taken for done",
         UPLOAD,
         "            except Failure as error:\n"
-        "                return await self._mend(chunk, error)\n            else:\n",
+        "                return await self._recover(chunk, error)\n            else:\n",
         "            except Failure:\n                chunk.sealing, chunk.is_sealed = None, True\n"
         "                return None\n            else:\n",
         1,

@@ -694,7 +694,7 @@ def test_when_all_copies_are_wrong_it_is_corrupt_and_the_sink_has_only_what_is_r
         damage(cluster, server, content.chunks[-1].chunk)
     sink = BytesIO()
 
-    with pytest.raises(Corrupt, match="than the namespace says"):
+    with pytest.raises(Corrupt, match="that the namespace has"):
         run(cluster, lambda files: files.get("/a", sink))
 
     assert content_of(size).startswith(sink.getvalue())

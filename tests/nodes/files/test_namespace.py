@@ -416,7 +416,7 @@ def test_clients_cannot_speak_as_who_runs_the_namespace(machine: Machine) -> Non
         op.Lead(),
         op.Relocate(2, 0, ("s0",), ("s1",)),
     ):
-        with pytest.raises(Refused, match="whoever runs"):
+        with pytest.raises(Refused, match="metadata server itself"):
             machine.do(change)
 
     assert machine.namespace.digest() == before

@@ -39,7 +39,7 @@ MISTAKES = (
         "what an older folder lacks is counted and not copied",
         "old_folder",
         14,
-        (RepairPlanner, "_look_for_missing", "self._heal(server.name, chunk.chunk)", "1"),
+        (RepairPlanner, "_find_missing", "self._heal(server.name, chunk.chunk)", "1"),
     ),
     Mistake(
         "a server that stays after all is still leaving",

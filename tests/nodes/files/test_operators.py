@@ -177,7 +177,7 @@ def test_data_without_another_copy_is_out_of_reach_until_the_right_folder_is_bac
     system.run(40.0)
     leader = system.actors()["metadata"]
     assert isinstance(leader, Metadata)
-    lines = cli_output.space_lines(system.space(), leader._reign.health())
+    lines = cli_output.space_lines(system.space(), leader._leadership.health())
     assert ("incomplete" in lines[1], "6 chunks have no copy" in lines[-1]) == (True, True)
     assert "6 missing" in status(system, "store/0")
     assert warnings(system, "store/0") == {"state_lost"}
@@ -291,11 +291,11 @@ def test_the_last_copy_is_kept_where_a_lost_log_has_moved_it() -> None:
     assert until_decided(system, LetGo(going=(holder,))).word == "yes"
     system.run(1.0)
 
-    system.kill("metadata")
-    for key in folder_of(system, "metadata"):
-        del system.disk.files[key]
-    system.disk.files.update({key: bytearray(file) for key, file in before.items()})
-    system.restart("metadata")
+    for name in system.servers:  # else they would refuse the older log
+        system.kill(name)
+    put_back(system, "metadata", before, is_known=False)
+    for name in system.servers:
+        system.restart(name)
     system.run(60.0)
 
     check_files(system, copies=1)

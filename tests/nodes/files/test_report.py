@@ -37,7 +37,10 @@ def space(*servers: ServerSpace, copies: int = 2) -> Space:
             [server("a"), server("b", up=False)],
             "2 copies of each file need 1 more file server: add that to the topology",
         ),
-        ([server("a", room=0), server("b", room=MIB // 2)], "the others have too little room: add a file server with"),
+        (
+            [server("a", room=0), server("b", room=MIB // 2)],
+            "the others have too little free space: add a file server with",
+        ),
         ([server("a", "x"), server("b", "x")], "it is the last one in zone z, and copies stay in different zones: add"),
         ([server("a", "x"), server("b", "y")], ""),
         ([server("a", "x"), server("b", "z")], ""),

@@ -185,7 +185,7 @@ def test_a_frame_that_changed_on_its_way_is_not_passed_on(stage: Stage) -> None:
     content = content_of(FRAME_SIZE)
     wrong = content[:70_000] + b"!" + content[70_001:]
 
-    with pytest.raises(Corrupt, match="block 1 changed on its way"):
+    with pytest.raises(Corrupt, match="block 1 changed in transit"):
         stage.ask(A, write_message(content=wrong, checksums=block_checksums(content), chain=stage.chain((B,))))
 
     assert not stage.files(A, ".tmp")
@@ -650,7 +650,7 @@ def test_a_copy_for_which_there_is_no_room_leaves_nothing(stage: Stage) -> None:
 def test_a_server_takes_nothing_before_its_first_survey() -> None:
     stage = Stage(1, bound=False)
 
-    with pytest.raises(WrongVolume, match="has not heard from its metadata server"):
+    with pytest.raises(WrongVolume, match="has had no survey from its metadata server"):
         stage.put(CONTENT, (A,))
     with pytest.raises(WrongVolume):
         stage.store(b"x", (A,))

@@ -54,7 +54,7 @@ MUTANTS = (
         CLOCK,
         "        if self.defaults.is_slave_only:\n"
         '            self.parent, self.state = None, "LISTENING"\n'
-        "            return [SetTimer(RECEIPT, self._patience_ns(self.parent))]\n",
+        "            return [SetTimer(RECEIPT, self._receipt_timeout_ns(self.parent))]\n",
         "",
         3,
     ),

@@ -25,7 +25,7 @@ from nodes.files.s3.calls import SUBRESOURCES
 from nodes.files.s3.cors import Origins
 from nodes.files.s3.errors import S3Error
 from nodes.files.s3.head import check_new_bucket, host_of, range_of
-from nodes.files.s3.settings import DoorSettings
+from nodes.files.s3.settings import S3Settings
 from tests.docs.pages import ROOT
 from tests.live.running import Launched, private_runtime, zactor
 from zactor.errors import UserError
@@ -269,7 +269,7 @@ def test_a_new_bucket_has_a_name_that_aws_allows(name: str) -> None:
     ],
 )
 def test_the_bucket_is_found_in_the_name_of_the_host(host: str, bucket_there: str) -> None:
-    assert host_of(host, DoorSettings(domains="https://s3.example:443/").names())[0] == bucket_there
+    assert host_of(host, S3Settings(domains="https://s3.example:443/").names())[0] == bucket_there
 
 
 @pytest.mark.parametrize(("domain", "version"), [("localhost", "s3v4"), ("s3.example", "s3")])
