@@ -40,3 +40,4 @@ def error_of_fault(fault: HttpFault) -> S3Error:
 
 # Names of 0.1.0.
 HttpServer = S3HttpServer
+Connection = HttpConnection
