@@ -1,6 +1,6 @@
-"""Mistakes that somebody could make in the file system, each as a patch to its code, for trials that must find them.
+"""Mutants of the file system: bugs that somebody could make, each as a patch to its code. Trials must find them.
 
-`hunt` says how each of them is found.
+`python -m tests.support.mutation` prints which test finds each of them.
 """
 
 from __future__ import annotations
@@ -18,20 +18,23 @@ class Mutant(NamedTuple):
     seed: int = 0
 
 
-FILES = "nodes/files/"
-SERVER, CHUNKS, SEGMENTS = FILES + "server.py", FILES + "chunkfiles.py", FILES + "segmentstore.py"
-STORE = FILES + "store.py"
-NAMESPACE, INODES, WRITES, KEEPER = (FILES + f"{stem}.py" for stem in ("namespace", "inodes", "writes", "keeper"))
-METADATA, REIGN, FORMER, SERVERS = (FILES + f"{stem}.py" for stem in ("metadata", "reign", "former", "servers"))
-PLACEMENT = FILES + "placement.py"
-UPLOAD, SMALL, CLIENT = FILES + "upload.py", FILES + "small.py", FILES + "client.py"
-SESSIONS, REPLICA, DOOR = (f"zactor/replication/{stem}.py" for stem in ("sessions", "replica", "client"))
+SERVER, CHUNKS, SEGMENTS, STORE = (
+    f"nodes/files/chunkserver/{stem}.py" for stem in ("actor", "chunkfiles", "segmentstore", "store")
+)
+METADATA, LEADERSHIP, REPAIR, DRAINING, HEALTH = (
+    f"nodes/files/metaserver/{stem}.py" for stem in ("actor", "leadership", "repair", "draining", "health")
+)
+NAMESPACE, INODES, SERVERS, PLACEMENT, MIGRATE = (
+    f"nodes/files/metaserver/{stem}.py" for stem in ("namespace", "inodes", "servers", "placement", "migrate")
+)
+UPLOAD, SMALL = (f"nodes/files/clients/{stem}.py" for stem in ("upload", "small_files"))
+SESSIONS, REPLICA, CLIENT = (f"zactor/replication/{stem}.py" for stem in ("sessions", "replica", "client"))
 READS, SERVICE = (f"zactor/replication/{stem}.py" for stem in ("reads", "service"))
 JOURNAL = "zactor/storage/journal.py"
 
 LEFT_BEHIND = Mutant(
     "a change that nobody awaits keeps its place in the session's window",
-    DOOR,
+    CLIENT,
     "            self._submit.session.left.append(self._submit)\n",
     "            pass\n",
 )
@@ -174,21 +177,21 @@ MUTANTS = (
     ),
     Mutant(
         "a change is sent again under another number",
-        DOOR,
+        CLIENT,
         "            self._attempts += 1\n",
         "            self._attempts += 1\n            self._sequence = self.session.take()\n",
         4,
     ),
     Mutant(
         "a change whose session was lost is made again in the next one",
-        DOOR,
+        CLIENT,
         "                    if submit.may_be_done:\n                        raise OutcomeUnknown",
         "                    if False:\n                        raise OutcomeUnknown",
         10,
     ),
     Mutant(
         "answers are acknowledged before they came",
-        DOOR,
+        CLIENT,
         "acknowledged_below=session.low,",
         "acknowledged_below=session.next,",
     ),
@@ -201,7 +204,7 @@ MUTANTS = (
     ),
     Mutant(
         "a session that could not be opened is being opened for ever",
-        DOOR,
+        CLIENT,
         "            try:\n"
         "                # One whose answer is lost holds nothing, and ends by itself.\n"
         "                self._session = _Session(await self.ask(OpenSession()))\n"
@@ -213,7 +216,7 @@ MUTANTS = (
     # --- garbage and copies
     Mutant(
         "a damaged copy is dropped before there is another one",
-        KEEPER,
+        REPAIR,
         "        if known is not None and name in known.servers:\n            self._heal(name, chunk)\n",
         "        if known is not None and name in known.servers:\n"
         '            self._drop(name, [chunk], "damaged", actions)\n            self._heal(name, chunk)\n',
@@ -221,7 +224,7 @@ MUTANTS = (
     ),
     Mutant(
         "what was partial when a server was asked is taken to be so still",
-        KEEPER,
+        REPAIR,
         "self._namespace.verdict(name, chunk, 0, 0) is Verdict.GARBAGE\n        ]",
         "self._namespace.verdict(name, chunk, 0, 0) is not Verdict.LIVE\n        ]",
         32,
@@ -234,20 +237,20 @@ MUTANTS = (
     ),
     Mutant(
         "a copy that the namespace does not know of yet is garbage",
-        KEEPER,
+        REPAIR,
         "        return (name, chunk) in self._copying or (name, chunk) in self._dropping\n",
         "        return (name, chunk) in self._dropping\n",
     ),
     Mutant(
         "a list of a server that was lost meanwhile is believed",
-        KEEPER,
+        REPAIR,
         "        if comparison is None or comparison.is_listed"
         " or comparison.buckets[comparison.listed] != action.bucket:\n",
         "        if comparison is None:\n",
     ),
     Mutant(
         "a chunk is copied to where it is being dropped",
-        KEEPER,
+        REPAIR,
         "        if is_possible and key not in self._dropping and key not in self._copying:\n",
         "        if is_possible and key not in self._copying:\n",
     ),
@@ -259,13 +262,13 @@ MUTANTS = (
     ),
     Mutant(
         "a copy that was not made stays in progress",
-        REIGN,
+        LEADERSHIP,
         "return planner.on_copy_failed(request, answer, now_ns) if failed else planner.on_copied(request, now_ns)",
         "return [] if failed else planner.on_copied(request, now_ns)",
     ),
     Mutant(
         "a copy whose answer is lost is taken for made",
-        REIGN,
+        LEADERSHIP,
         "            case Copy():\n                failed = isinstance(answer, Failure)\n",
         "            case Copy():\n"
         '                failed = isinstance(answer, Failure) and not getattr(answer, "sent", False)\n',
@@ -304,7 +307,7 @@ MUTANTS = (
     ),
     Mutant(
         "what a leadership has asked for is told to the planner of the next one",
-        REIGN,
+        LEADERSHIP,
         "        if not self._is_over:\n            self.do(self._on_answer(request, answer))\n",
         "        leadership = self._actor._leadership or self\n"
         "        leadership.do(leadership._on_answer(request, answer))\n",
@@ -317,7 +320,7 @@ MUTANTS = (
     ),
     Mutant(
         "puts that are in progress are not brought over",
-        FORMER,
+        MIGRATE,
         "    state, number = sessions.snapshot(), journals[-1] + 2\n",
         "    sessions.machine.writes.puts.clear()\n    state, number = sessions.snapshot(), journals[-1] + 2\n",
     ),
@@ -330,7 +333,7 @@ MUTANTS = (
     ),
     Mutant(
         "a replica's drop that failed stays in progress for its whole reign",
-        REIGN,
+        LEADERSHIP,
         "                return planner.on_dropped(request, now_ns)",
         "                is_lost = self._actor.peers and isinstance(answer, Failure)\n"
         "                return [] if is_lost else planner.on_dropped(request, now_ns)",
@@ -338,9 +341,9 @@ MUTANTS = (
     ),
     Mutant(
         "a server that misses the first survey of a leadership is not asked again",
-        REIGN,
-        "        if isinstance(request, Look):",
-        "        if isinstance(request, Look) and not (self._actor.peers"
+        LEADERSHIP,
+        "        if isinstance(request, SurveyServer):",
+        "        if isinstance(request, SurveyServer) and not (self._actor.peers"
         " and request.server in self._unseen and isinstance(answer, Failure)):",
         1,
     ),
@@ -412,7 +415,7 @@ MUTANTS = (
 MOVING = (
     Mutant(
         "a copy is dropped before the one that takes its place is verified",
-        KEEPER,
+        REPAIR,
         "        return self._copy(move.target, chunk, now_ns, move.source, move.because)\n",
         "        copy = self._copy(move.target, chunk, now_ns, move.source, move.because)\n"
         "        return [*copy, Drop(move.source, (chunk.chunk,))] if copy else []\n",
