@@ -94,9 +94,9 @@ MUTANTS = (
     Mutant(
         "the name of a copy is not made durable",
         CHUNKS,
-        "        self._holdings.add(name.chunk, SealedChunk(name.size, name.crc))\n"
+        "        self._holdings.add(name.chunk, SegmentChunk(name.size, name.crc))\n"
         "        await renamed\n        await self._disk.sync_folder()\n",
-        "        self._holdings.add(name.chunk, SealedChunk(name.size, name.crc))\n        await renamed\n",
+        "        self._holdings.add(name.chunk, SegmentChunk(name.size, name.crc))\n        await renamed\n",
     ),
     Mutant(
         "a journal is cut before it is written again",
@@ -225,8 +225,8 @@ MUTANTS = (
     Mutant(
         "what was partial when a server was asked is taken to be so still",
         REPAIR,
-        "self._namespace.verdict(name, chunk, 0, 0) is Verdict.GARBAGE\n        ]",
-        "self._namespace.verdict(name, chunk, 0, 0) is not Verdict.LIVE\n        ]",
+        "self._namespace.verdict(name, chunk, 0, 0) is ChunkVerdict.GARBAGE\n        ]",
+        "self._namespace.verdict(name, chunk, 0, 0) is not ChunkVerdict.LIVE\n        ]",
         32,
     ),
     Mutant(
@@ -257,8 +257,8 @@ MUTANTS = (
     Mutant(
         "only the chain of a put in progress may have its chunks",
         INODES,
-        "            return Verdict.LIVE if place is not None and server in place.given else Verdict.GARBAGE\n",
-        "            return Verdict.LIVE if place is not None and server == place.servers[0] else Verdict.GARBAGE\n",
+        "            return ChunkVerdict.LIVE if place is not None and server in place.given else ChunkVerdict.GARBAGE\n",
+        "            return ChunkVerdict.LIVE if place is not None and server == place.servers[0] else ChunkVerdict.GARBAGE\n",
     ),
     Mutant(
         "a copy that was not made stays in progress",

@@ -61,10 +61,10 @@ MUTANTS = (
     Mutant(
         "an Announce of a lower number is an old one",
         FOREIGN,
-        "        is_rare = bool(heard)",
+        "        is_rare = bool(received)",
         "        if heard and announce.sequence <= heard[-1][1].sequence:\n"
         '            return "an old Announce"\n'
-        "        is_rare = bool(heard)",
+        "        is_rare = bool(received)",
         3,
     ),
     # --- how it is measured
