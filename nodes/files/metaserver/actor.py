@@ -130,12 +130,17 @@ class Metadata(RaftPeer):
         found = super().early_warnings(down)
         if self._leadership is None:
             return found
-        if self._leadership.knowing_more:
+        if self.is_outdated:
             found["state_outdated"] = (
                 f"{min(self._leadership.knowing_more)} knows later changes, so this folder is an older copy: put "
                 f"the right one back, or give the later files up with: zactor raft recover {self.own_name}"
             )
         return self._leadership.health().warnings() | found
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether it leads, and a file server knows a later state of the log."""
+        return self._leadership is not None and bool(self._leadership.knowing_more)
 
     @property
     def ended(self) -> set[str]:
