@@ -79,6 +79,7 @@ class KeepsCopies:
     def __init__(self) -> None:
         self._index = self._next_inode = 0
         self._chunks: dict[int, Chunk] = {}
+        self._inodes: set[int] = set()  # of files and puts: a put may become a file and go between two checks
         self._freed: set[int] = set()
         self._held: dict[str, tuple[FileServer, tuple[int, ...], set[int]]] = {}  # as each server was last seen
 
@@ -91,15 +92,16 @@ class KeepsCopies:
         if metadata is None or metadata.applied < self._index or not metadata.is_serving:
             return None  # during a restore, the servers go back before the names do
         if metadata.applied > self._index:
-            before, self._chunks = self._chunks, {each.chunk: each for each in chunks_of(metadata.namespace)}
-            self._freed |= before.keys() - self._chunks.keys()
+            self._chunks = {each.chunk: each for each in chunks_of(metadata.namespace)}
+            before, self._inodes = self._inodes, {*map(inode_of, self._chunks), *metadata.namespace.writes.puts}
+            self._freed |= before - self._inodes
             if metadata.namespace.next_inode < self._next_inode:
                 return f"inode {metadata.namespace.next_inode:x} is the next one to be given, and was given before"
             self._index, self._next_inode, is_changed = metadata.applied, metadata.namespace.next_inode, True
             if problem := room_adds_up(metadata.namespace) or what_is_read_stays(metadata.namespace):
                 return problem
         for chunk in self._chunks.values() if is_changed else ():
-            is_seen = servers.keys() >= set(chunk.servers) and chunk.chunk not in self._freed
+            is_seen = servers.keys() >= set(chunk.servers) and inode_of(chunk.chunk) not in self._freed
             if is_seen and not any(chunk.chunk in held for _, _, held in self._held.values()):
                 return f"chunk {chunk.chunk:016x} should be on {', '.join(chunk.servers)}, and is on no server"
         return None

@@ -151,9 +151,14 @@ class Namespace:
             self._let_go(session, inode, times)
 
     def rewound(self, index: int) -> None:  # noqa: ARG002
-        """End all puts after `recover` or `restore`: the chunks that they have written since may be gone."""
+        """End all puts and pins after `recover` or `restore`.
+
+        The chunks that a put has written since may be gone. The `Unpin` of a pin may be lost, and never come again.
+        """
         for inode in sorted(self.writes.puts):
             self._events += self.writes.end(inode)
+        for session in sorted(self.pins.held):
+            self.end_session(session)
 
     def query(self, body: bytes) -> bytes:
         """Answer a query of `operations`. Raises `Refused`."""

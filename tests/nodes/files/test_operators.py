@@ -16,7 +16,7 @@ from nodes.files.clients.source import SourceReader
 from nodes.files.messages import LeaseExpired, NoRoom
 from nodes.files.metaserver.actor import Metadata
 from nodes.files.metaserver.namespace import Namespace
-from nodes.files.operations import Allocate, Begin, Configure, Create, Lead, Remove, Report, Stat, decode_outcomes
+from nodes.files.operations import Allocate, Begin, Configure, Create, Lead, Pin, Remove, Report, Stat, decode_outcomes
 from tests.docs.pages import ROOT
 from tests.nodes.files.conftest import System
 from tests.nodes.files.machine import Machine
@@ -280,6 +280,18 @@ def test_a_put_ends_when_time_goes_back() -> None:
 
     with pytest.raises(LeaseExpired):
         machine.do(Allocate(inode, 1, 1))
+
+
+def test_a_pin_ends_when_time_goes_back() -> None:
+    """Seed 221 of the operators' trial: its `Unpin` was lost, and a file without content stayed for ever."""
+    machine = Machine()
+    inode = machine.do(Create("/a")).inode
+    machine.do(Pin("/a"))
+    machine.do(Remove("/a"))
+
+    machine.namespace.rewound(1 << 50)
+
+    assert inode not in machine.namespace.tables.leaves
 
 
 def test_the_last_copy_is_kept_where_a_lost_log_has_moved_it() -> None:
