@@ -1,4 +1,4 @@
-"""Files in chunks, each on several servers; a metadata server knows which. Begin with `messages` and `namespace`."""
+"""A file system with copies: its kinds, its clients `Files`, `AsyncFiles` and `FilesClient`, and their errors."""
 
 from __future__ import annotations
 
@@ -8,25 +8,54 @@ from zactor import moved
 from zactor.actor import Actor
 
 from .chunkserver.actor import FileServer
+from .messages import (
+    AlreadyExists,
+    BadCommit,
+    BadPath,
+    FileTooLarge,
+    IsAFolder,
+    Loop,
+    MissingChunk,
+    NoRoom,
+    NotAFolder,
+    NotEmpty,
+    NotFound,
+    OtherVersion,
+    Replaced,
+)
 from .metaserver.actor import Metadata
+from .operations import Part, Stat
 from .s3.actor import S3Actor
 from .workload import FilesWorkload
 
 if TYPE_CHECKING:
-    from nodes.files.clients.client import FilesClient
-    from nodes.files.clients.connect import AsyncFiles, Files
-    from nodes.files.messages import AlreadyExists, NotFound
+    from .clients.client import FilesClient
+    from .clients.connect import AsyncFiles, Files
 
 moved.lend_names(
-    __name__,
-    {
-        "nodes.files.clients.client": "FilesClient",
-        "nodes.files.clients.connect": "AsyncFiles Files",
-        "nodes.files.messages": "AlreadyExists NotFound",
-    },
+    __name__, {"nodes.files.clients.client": "FilesClient", "nodes.files.clients.connect": "AsyncFiles Files"}
 )
 
-__all__ = ["AlreadyExists", "AsyncFiles", "Files", "FilesClient", "NotFound"]
+__all__ = [
+    "AlreadyExists",
+    "AsyncFiles",
+    "BadCommit",
+    "BadPath",
+    "FileTooLarge",
+    "Files",
+    "FilesClient",
+    "IsAFolder",
+    "Loop",
+    "MissingChunk",
+    "NoRoom",
+    "NotAFolder",
+    "NotEmpty",
+    "NotFound",
+    "OtherVersion",
+    "Part",
+    "Replaced",
+    "Stat",
+]
 
 KINDS: dict[str, type[Actor]] = {
     "files.metadata": Metadata,

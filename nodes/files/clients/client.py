@@ -395,6 +395,13 @@ class FilesClient:
             cursor = found.cursor
 
     # --- the session
+    def follow(self, metadata: Sequence[Ref[Any]]) -> None:
+        """Use these replicas of the metadata server from now on. Open readers and puts in flight go on.
+
+        An actor whose link has `follow=True` calls this in its handler of `LinkChanged`.
+        """
+        self._names.follow(metadata)
+
     async def renew(self) -> None:
         """Renew the session, so that open readers keep their versions. `Files` and `AsyncFiles` call this every 2 s.
 

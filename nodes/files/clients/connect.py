@@ -8,13 +8,14 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
 from zactor.clients.blocking import AsyncClient, Client
 from zactor.errors import Failure, UserError
-from zactor.home.discovery import find_running
-from zactor.home.folders import Home
+from zactor.home.folders import Home, find_running
+from zactor.message import Ref
 from zactor.replication.messages import Level
 
 from ..operations import Chunk, Content, Operation, Outcome, Part, Problem, Space, Stat
@@ -27,6 +28,9 @@ from .upload import Progress
 A = TypeVar("A")
 
 KIND = "files.metadata"
+
+FOLLOW_S = 0.5
+"""The interval at which a client checks its address book for other replicas of the metadata server."""
 
 LIST_AT_ONCE = 1_000
 """Items that one call to the client's thread fetches."""
@@ -58,28 +62,21 @@ class AsyncFiles:
         bound_s: float = 0.0,
     ) -> None:
         self._home = _home(topology)
-        self._node = node
-        self._level, self._bound_s = level, bound_s
+        self._how = node, level, bound_s
         self._client = AsyncClient(self._home)
-        self._files: FilesClient | None = None
-        self._renewing: asyncio.Task[None] | None = None
 
     async def __aenter__(self) -> FilesClient:
         await self._client.__aenter__()
         try:
-            files = self._files = await _join(self._client, self._home, self._node, self._level, self._bound_s)
+            self._session = _Session(self._client, self._home, *self._how)
         except BaseException:
             await self._client.close()
             raise
-        self._renewing = asyncio.get_running_loop().create_task(keep_renewing(files))
-        return files
+        return self._session.files
 
     async def __aexit__(self, *_error: object) -> None:
-        if self._renewing is not None:
-            self._renewing.cancel()
         try:
-            if self._files is not None:
-                await self._files.close()
+            await self._session.close()
         finally:
             await self._client.close()
 
@@ -118,19 +115,16 @@ class Files:
         home = _home(topology)
         self.topology = home.name
         self._client = Client(home, may_block=may_block)
-        self._renewing: asyncio.Task[None] | None = None
+
+        async def connect(client: AsyncClient) -> _Session:
+            return _Session(client, home, node, level, bound_s)
+
         try:
-            self._files = self._client.run(lambda client: self._enter(client, home, node, level, bound_s))
+            self._session = self._client.run(connect)
         except BaseException:
             self._client.close()
             raise
-
-    async def _enter(
-        self, client: AsyncClient, home: Home, node: str | None, level: Level, bound_s: float
-    ) -> FilesClient:
-        files = await _join(client, home, node, level, bound_s)
-        self._renewing = asyncio.get_running_loop().create_task(keep_renewing(files))
-        return files
+        self._files = self._session.files
 
     def __enter__(self) -> Self:
         return self
@@ -141,14 +135,9 @@ class Files:
     def close(self) -> None:
         """End the session and disconnect. Calls in other threads fail."""
         try:
-            self.run(self._leave)
+            self._client.run(lambda _client: self._session.close())
         finally:
             self._client.close()
-
-    async def _leave(self, files: FilesClient) -> None:
-        if self._renewing is not None:
-            self._renewing.cancel()
-        await files.close()
 
     def run(self, work: Callable[[FilesClient], Coroutine[Any, Any, A]]) -> A:
         """Run a coroutine function of the `FilesClient`, in the client's thread, and wait for it."""
@@ -373,21 +362,43 @@ async def keep_renewing(files: FilesClient) -> None:
             continue
 
 
-async def _join(client: AsyncClient, home: Home, node: str | None, level: Level, bound_s: float) -> FilesClient:
-    """A client of the topology's metadata server, or of its replicas. Raises UserError when it has none, or several."""
+class _Session:
+    """A `FilesClient`, with the tasks that renew its session and follow the replicas. Raises `UserError`."""
+
+    def __init__(self, client: AsyncClient, home: Home, node: str | None, level: Level, bound_s: float) -> None:
+        self._client, self._node = client, _metadata_node(client, home, node)
+        self.files = FilesClient(client, self._replicas(), level=level, bound_s=bound_s)
+        self._tasks = [asyncio.create_task(each) for each in (keep_renewing(self.files), self._follow())]
+
+    def _replicas(self) -> list[Ref[Any]]:
+        return [Ref(name) for name in self._client.names(self._node)]
+
+    async def _follow(self) -> None:
+        seen = None
+        while True:
+            await asyncio.sleep(FOLLOW_S)
+            with suppress(UserError):  # while the node is not in the topology, its old replicas are asked
+                if self._client.book is not seen:
+                    seen = self._client.book
+                    self.files.follow(self._replicas())
+
+    async def close(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        await self.files.close()
+
+
+def _metadata_node(client: AsyncClient, home: Home, node: str | None) -> str:
+    """Return `node`, or the only metadata server of the topology. Raises `UserError`."""
     instances = [each for process in home.read_run(client.book.run).processes for each in process.instances]
-    if node is None:
-        found = list(dict.fromkeys(each.node for each in instances if each.kind == KIND))
-        if not found:
-            raise UserError(f"{home.name} has no node of kind {KIND}, so it has no files; add one, and file servers")
-        if len(found) > 1:
-            raise UserError(f"{home.name} has {len(found)} nodes of kind {KIND}; choose one: node={found[0]!r}")
-        node = found[0]
-    names = [each.name for each in instances if node in (each.node, each.name)]
-    if not names:
-        known = ", ".join(dict.fromkeys(each.node for each in instances if each.kind == KIND)) or "none"
-        raise UserError(f"{home.name} has no node {node}; its nodes of kind {KIND}: {known}")
-    return FilesClient(client, [client.ref(name) for name in names], level=level, bound_s=bound_s)
+    found = list(dict.fromkeys(each.node for each in instances if each.kind == KIND))
+    if node is not None and not any(node in (each.node, each.name) for each in instances):
+        raise UserError(f"{home.name} has no node {node}; its nodes of kind {KIND}: {', '.join(found) or 'none'}")
+    if node is None and not found:
+        raise UserError(f"{home.name} has no node of kind {KIND}, so it has no files; add one, and file servers")
+    if node is None and len(found) > 1:
+        raise UserError(f"{home.name} has {len(found)} nodes of kind {KIND}; choose one: node={found[0]!r}")
+    return node or found[0]
 
 
 def _home(topology: str | os.PathLike[str] | Home | None) -> Home:

@@ -163,6 +163,10 @@ class MetadataClient:
             return None
 
     # --- the session
+    def follow(self, metadata: Sequence[Ref[Any]]) -> None:
+        """Use these replicas from now on."""
+        self._session.follow(metadata)
+
     async def renew(self) -> None:
         """Renew the session, if there is one."""
         await self._session.renew()

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import ClassVar
 
-from zactor.actor import Actor, NodeConfig, on
+from zactor.actor import Actor, LinkChanged, NodeConfig, link, on
 from zactor.message import Message, Refs
 from zactor.replication.messages import EndSession, OpenSession, Query, Renew, Submit
 from zactor.units import Duration
@@ -40,7 +40,7 @@ class S3Actor(Actor):
     `localhost`, before which clients put the bucket.
     """
 
-    files: Refs[OpenSession | Submit | Query | Renew | EndSession]
+    files: Refs[OpenSession | Submit | Query | Renew | EndSession] = link(follow=True)
     listen: str = LISTEN
     keys: Path | None = None
     certificate: Path | None = None
@@ -83,6 +83,11 @@ class S3Actor(Actor):
         for level, event, fields in events:
             getattr(self.log, level)(event, **fields)
         self.after(0.0, message)
+
+    @on
+    async def link_changed(self, change: LinkChanged) -> None:
+        """Let the gateway use the present replicas of the metadata server."""
+        await self.call(self._running.follow, [each.name for each in change.targets])
 
     @on
     def endpoint(self, message: Endpoint) -> str:  # noqa: ARG002

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.clients import sidecar
 from zactor.errors import UserError
+from zactor.message import Ref
 
 from ..clients.client import FilesClient
 from ..clients.connect import keep_renewing
@@ -53,7 +54,7 @@ class Running:
     async def _serve(self, metadata: Sequence[str], ready: asyncio.Future[str]) -> None:
         async with contextlib.AsyncExitStack() as stack:
             client = await stack.enter_async_context(sidecar.client())
-            files = FilesClient(client, [client.ref(name) for name in metadata])
+            files = self._files = FilesClient(client, [client.ref(name) for name in metadata])
             stack.callback(asyncio.create_task(keep_renewing(files)).cancel)
             await self._gateway.serve(files, sidecar.listening, ready.set_result)
 
@@ -67,6 +68,11 @@ class Running:
             if self._events or gateway.served != before:
                 events, self._events = self._events, []
                 return gateway.served, gateway.refused, events
+
+    async def follow(self, metadata: Sequence[str]) -> None:
+        """Use these replicas of the metadata server from now on."""
+        if metadata:
+            self._files.follow([Ref(name) for name in metadata])
 
     async def fail(self, times: int, call: str, code: str) -> None:
         """See `S3Gateway.fail`."""

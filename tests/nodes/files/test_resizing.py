@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from random import Random
 from threading import Event
+from urllib.request import Request, urlopen
 
 import pytest
 
@@ -71,6 +72,42 @@ def test_two_file_servers_go_while_files_are_put(tmp_path: Path, smaller: str) -
         assert "lower `copies`" in change(launched, ONE_ZONE.replace("replicas: 2", "replicas: 1"), code=2)
         change(launched, TOPOLOGY)
         assert [each.room > 0 for each in files.space().servers] == [True] * 4
+
+
+def test_a_gateway_and_a_client_follow_the_replicas_of_the_metadata_server(tmp_path: Path) -> None:
+    text = (ROOT / "configs" / "s3.yaml").read_text().replace(":9000", ":0")
+    with Launched(tmp_path, text) as launched, Files(launched.ready().file) as files:
+        url, before = run(launched, "ask", "s3", "Endpoint").strip(), launched.book().processes["s3"].pid
+        files.mkdir("/bucket")
+
+        for replicas, stopped in ((1, ""), (3, "metadata/0"), (2, "")):
+            change(launched, text.replace("kind: files.metadata", f"kind: files.metadata, replicas: {replicas}"))
+            if stopped:
+                run(launched, "stop", stopped)
+            with urlopen(Request(f"{url}/bucket/{replicas}", b"by S3", method="PUT"), timeout=60):
+                assert files.read(f"/bucket/{replicas}") == b"by S3"
+            if stopped:
+                run(launched, "start", stopped)
+
+        assert launched.book().processes["s3"].pid == before
+
+
+def test_a_metadata_server_with_an_older_folder_is_degraded_until_it_is_recovered(tmp_path: Path) -> None:
+    with Launched(tmp_path, ONE_ZONE.replace("replicas: 3", "settings: {survey_every: 200ms}")) as launched:
+        folder = launched.ready().home.state / "metadata"
+        run(launched, "fs", "put", str(launched.file), "/early")
+        shutil.copytree(folder, tmp_path / "copy")
+        for number in range(3):
+            run(launched, "fs", "put", str(launched.file), f"/late{number}")
+        for file in (tmp_path / "copy").glob("[a-z]*"):  # under the feet of the process: the launcher cannot know
+            shutil.copy(file, folder / "new")
+            (folder / "new").replace(folder / file.name)
+        run(launched, "kill", "metadata")
+
+        eventually(lambda: "state_outdated" in run(launched, "ps"))
+        run(launched, "raft", "recover", "metadata", "--yes")
+        eventually(lambda: "warning" not in tried("fs", "df", folder=launched.folder).stdout)
+        assert run(launched, "fs", "fsck", "--verify").startswith("1 file, ")
 
 
 def test_data_that_is_out_of_reach_is_named_and_comes_back_with_its_folder(tmp_path: Path) -> None:
