@@ -257,8 +257,8 @@ MUTANTS = (
     Mutant(
         "only the chain of a put in progress may have its chunks",
         INODES,
-        "            return ChunkVerdict.LIVE if place is not None and server in place.given else ChunkVerdict.GARBAGE\n",
-        "            return ChunkVerdict.LIVE if place is not None and server == place.servers[0] else ChunkVerdict.GARBAGE\n",
+        "server in place.given",
+        "server == place.servers[0]",
     ),
     Mutant(
         "a copy that was not made stays in progress",
