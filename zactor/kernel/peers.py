@@ -116,7 +116,7 @@ class Peers:
         """Use the launcher's book: the process of each node, the state of each process, and the links that follow."""
         for process in [name for name in self.links if name not in entries and not name.startswith("@")]:
             self.lose(self.links[process], f"{process} is no part of the topology any more", final=True)
-            del self.links[process]  # refs may keep it
+            self.links.pop(process).has_moved = True  # refs may keep the link, and the process may come back
         before, self._entries = self._entries, entries
         for name, process in self.nodes.items():
             if nodes.get(name) != process and process in self.links:
