@@ -94,7 +94,8 @@ class Courier:
             opaque = entries.opaque(kept)
             asked = ask_numbered(self._shell.cell, ref, self._readable(ref.name, opaque), numbers, ANSWER_NS)
             asked.message = opaque  # an acknowledgement does not have the type of the message's answer
-            asked.notify = partial(self._answered, outbox, number)
+            asked.notify = partial(self._answered, outbox, number, number > outbox.tried)
+            outbox.tried = max(outbox.tried, number)
 
     def _found_out(self, target: str, asked: Wait) -> None:
         if asked.error is None:
@@ -117,15 +118,18 @@ class Courier:
         if _is_a_child(target):  # children come and go without end, and none is durable
             shell.entries.drop(NUMBER + OUTGOING + target)
         self.troubles.pop(target, None)
+        shell.continuity.acknowledged.pop(target, None)
         while self.plain and self.plain[oldest := next(iter(self.plain))] <= now_ns:
             del self.plain[oldest]
         self.plain[target] = now_ns + PLAIN_NS
 
-    def _answered(self, outbox: Outbox, number: int, asked: Wait) -> None:
+    def _answered(self, outbox: Outbox, number: int, is_first: bool, asked: Wait) -> None:
         target = outbox.target
         if asked.target is not self.durable.get(target) or not outbox.messages or number < outbox.messages[0].number:
             return  # an attempt from before the last failure, or one that was acknowledged with a later one
         if asked.error is None:
+            if last := self._shell.continuity.reused_up_to(target, number, asked.value, is_first=is_first):
+                self._renumber(outbox, number, last)
             outbox.remove(number)
             self.troubles.pop(target, None)
             self._due[target] = None
@@ -141,6 +145,14 @@ class Courier:
             self._pause(target, asked.error)
         if not outbox.messages:
             del self.outboxes[target]
+
+    def _renumber(self, outbox: Outbox, first: int, last: int) -> None:
+        """Give new numbers to messages that their receiver takes for repeated ones."""
+        again = [each for each in outbox.messages if first <= each.number <= last]
+        outbox.remove(last)
+        for _, kept, cause in again:
+            self._shell.hold(self._synced, outbox, outbox.add(kept, cause))
+        self._shell.must_write = True
 
     def _interrupt(self, outbox: Outbox) -> None:
         del self.durable[outbox.target]

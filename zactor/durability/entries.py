@@ -38,6 +38,8 @@ IDEMPOTENT = "i"  # with an idempotency key: when it expires, the hashes of mess
 FORGOTTEN = "f"  # the highest id of a session that was dropped
 ASIDE = "x"  # with its number: a message that was set aside
 STRIKES = "k"  # messages during which the process has died: source, number, how often
+OUTDATED = "w"  # a peer knows a later state: the warning, and its text
+ADOPTED = "v"  # the numbers of messages from and to each peer, when an operator last accepted the state
 NODE = "g"  # says that a journal has this actor
 
 BODY_SIZE_MAX = MESSAGE_SIZE_MAX - (64 << 10)

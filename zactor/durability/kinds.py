@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from zactor.actor import SYNC, Actor, Handler, describe
-from zactor.durability.messages import Due, GetCopy, GiveBack, ListAside, PutCopy
+from zactor.durability.messages import AdoptState, Due, GetCopy, GiveBack, ListAside, PutCopy, WentBack
 from zactor.durability.shell import HELD, DurableShell
 from zactor.durability.store import SNAPSHOT_BYTES, SNAPSHOT_BYTES_MIN
 from zactor.kernel.cell import Cell
@@ -158,7 +158,7 @@ def _serve(actor: Actor, message: Message[Any]) -> Any:
     return HELD
 
 
-_MESSAGES: tuple[Any, ...] = (Due, GetCopy, PutCopy, ListAside, GiveBack)
+_MESSAGES: tuple[Any, ...] = (Due, GetCopy, PutCopy, ListAside, GiveBack, AdoptState, WentBack)
 _BUILT_IN = {kind: Handler(_due if kind is Due else _serve, SYNC, kind, decoder(kind), False) for kind in _MESSAGES}
 
 

@@ -27,6 +27,17 @@ class PutCopy(Message[None], wire=f"{BUILT_IN}PutCopy"):
     piece: bytes
 
 
+class AdoptState(Message[None], wire=f"{BUILT_IN}AdoptState", idempotent=True):
+    """Accepts the present state, although a peer may know a later one."""
+
+
+class WentBack(Message[None], wire=f"{BUILT_IN}WentBack"):
+    """Notifies a receiver whose `last` number of this sender is below one that it has `acknowledged` before."""
+
+    last: int
+    acknowledged: int
+
+
 class ListAside(Message[tuple[ParkedMessage, ...]], wire=f"{BUILT_IN}ListAside", idempotent=True):
     """Asks for the messages that are set aside."""
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from zactor.durability.export import pieces_of, read_copy, write_copy
-from zactor.durability.messages import GetCopy, GiveBack, ListAside, PutCopy
+from zactor.durability.messages import AdoptState, GetCopy, GiveBack, ListAside, PutCopy, WentBack
 from zactor.errors import Failure, Forbidden, Refused
 from zactor.kernel.cell import sender_name
 
@@ -23,16 +23,20 @@ class Operating:
         self._shell = shell
         self.copies: dict[str, list[bytes]] = {}  # their pieces, by the program that gets or brings it
 
-    def serve(self, message: GetCopy | PutCopy | ListAside | GiveBack) -> None:
+    def serve(self, message: GetCopy | PutCopy | ListAside | GiveBack | AdoptState | WentBack) -> None:
         """Do what a command asks for. The answer waits for the disk, as all answers do."""
         shell = self._shell
         mail = shell.cell.kernel.current
         sender = sender_name(mail) or ""
         value: Any = None
         try:
-            if sender[:1] != "@":
+            if isinstance(message, WentBack):
+                shell.continuity.went_back(sender, message)
+            elif sender[:1] != "@":
                 raise Forbidden(f"only a command may ask that of {shell.cell.name}, and not through {sender}")
-            if isinstance(message, GetCopy):
+            elif isinstance(message, AdoptState):
+                shell.continuity.adopt()
+            elif isinstance(message, GetCopy):
                 value = self._get(sender, message.offset)
             elif isinstance(message, PutCopy):
                 self._put(sender, message)

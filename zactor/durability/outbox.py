@@ -32,12 +32,12 @@ def is_too_much(count: int, size: int) -> bool:
 
 
 class Outbox:
-    """The messages for `target`. Those up to the number `synced` may leave."""
+    """The messages for `target`. Those up to the number `synced` may leave; those up to `tried` may have left."""
 
     def __init__(self, entries: Entries, target: str) -> None:
         self._entries, self.target = entries, target
         self.messages: deque[Outgoing] = deque()
-        self.synced = 0
+        self.synced = self.tried = 0
         self._size = 0
         self._sent = 0  # the count of messages at the head that are in flight
         self._window = WINDOW_FIRST
@@ -83,5 +83,5 @@ def outboxes(entries: Entries) -> dict[str, Outbox]:
     for number, target, kept in sorted(parted, key=lambda each: (each[1], int(each[0]))):
         outbox = found.get(target) or found.setdefault(target, Outbox(entries, target))
         outbox._append(Outgoing(int(number), kept))
-        outbox.synced = int(number)
+        outbox.synced = outbox.tried = int(number)
     return found

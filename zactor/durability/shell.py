@@ -16,12 +16,12 @@ from collections.abc import Callable
 from typing import Any, TypeAlias
 
 from crc32c import crc32c
-from msgspec import Raw
 
 from zactor.actor import WITH_ENVELOPE, Actor, Handler
 from zactor.clocks.hlc import WALL_MASK
 from zactor.context import Later
 from zactor.durability.attributes import Attributes
+from zactor.durability.continuity import Continuity
 from zactor.durability.delivery import Courier
 from zactor.durability.entries import CHANCE, CLASS, EPOCH, LAYOUT, OWN, SHAPES, STRIKES, Entries, Kept, name_of
 from zactor.durability.idempotency import IdempotencyKeyReused, parts_of
@@ -51,7 +51,7 @@ from zactor.kernel.publishing import check_topic
 from zactor.kernel.tap import digest_of
 from zactor.kernel.versions import read_message
 from zactor.kernel.wire import AGAIN, FIRST, TOLD, Chain
-from zactor.message import Envelope, Message, Opaque, Ref, detached, encode
+from zactor.message import Envelope, Message, Ref, detached, encode
 from zactor.topics import Topic
 from zactor.values.codec import PLAIN, decode_any
 from zactor.values.plain import Unkeepable
@@ -71,8 +71,6 @@ FULL_NS = 200_000_000
 
 HELD: Later[Any] = Later(None, None)
 """Tells the kernel that the answer comes later."""
-
-ACKNOWLEDGED = Opaque(name="", body=Raw(encode(None)))
 
 Deed: TypeAlias = tuple[Mail, Callable[..., None], tuple[Any, ...]]
 """The message being handled, and a function to call for it, with its arguments."""
@@ -135,7 +133,7 @@ class DurableShell:
         self._inbox = Inbox(entries)
         self._idempotent: IdempotentAnswers | None = None  # most actors never get a key
         self.timers, self.aside = Timers(self.cell, entries), Aside(self.cell, entries)
-        self.courier = Courier(self)
+        self.courier, self.continuity = Courier(self), Continuity(self)
         self._publications = Publications(self.cell, entries)
         self._strikes = {(source, number): count for source, number, count in entries.values.get(STRIKES, ())}
 
@@ -217,7 +215,8 @@ class DurableShell:
         if how == FIRST or how == AGAIN:  # noqa: SIM109 - faster
             value, error = self._asked(handler, message, *chain[0], chain[1][1], how == FIRST)
         elif how == TOLD:
-            value, error = ACKNOWLEDGED, self._told(handler, message, chain[2][0], *chain[0], chain[1][1])
+            value = self.continuity.acknowledgement(chain[2][0], *chain[0])
+            error = self._told(handler, message, chain[2][0], *chain[0], chain[1][1])
         else:
             value, _, error = self._unnumbered(handler, message, True)
         self.hold(self.answer, ask, value, error)
@@ -569,13 +568,15 @@ class DurableShell:
             raise ValueError("the state is too large for a checkpoint")
         given = {name: value for name, value in self._given.items() if name != "_cell"}
         known = list(self.courier.durable), self.courier.plain, self.timers.tokens, self.operating.copies, self._noted
-        return given, encode((self.entries.values, self.entries.changes, *known, self._publications.before))
+        newer = self._publications.before, self.continuity.acknowledged
+        return given, encode((self.entries.values, self.entries.changes, *known, *newer))
 
     def from_checkpoint(self, content: bytes) -> None:
         """Go on from the second part of a `checkpoint`."""
         values, changes, durable, plain, tokens, copies, self._noted, *newer = decode_any(content)
         self._use(Entries(values))
         self._publications.before = newer[0] if newer else {}
+        self.continuity.acknowledged = newer[1] if newer[1:] else {}
         self._attributes.reset({})
         self._attributes.load(self.entries)
         self.entries.changes, self.courier.plain, self.timers.tokens = changes, plain, tokens

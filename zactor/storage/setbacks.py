@@ -23,15 +23,17 @@ if TYPE_CHECKING:
 SETBACK = "@setback.json"
 
 
-class Setback(msgspec.Struct, frozen=True):
+class Setback(msgspec.Struct, frozen=True, omit_defaults=True):
     """Why a state is not the last one, and when that was found, in nanoseconds since 1970.
 
     `restored`: all nodes went back to one save, and all have the same `wall_ns`. `lost`: this folder was missing, or
     was discarded on purpose. `older`: this folder is an earlier copy. In those two cases its peers may know more.
+    `new`: no peer of its group ever had a state, and only the `founders` can be reached; they may begin the group.
     """
 
-    cause: Literal["restored", "lost", "older"]
+    cause: Literal["restored", "lost", "older", "new"]
     wall_ns: int
+    founders: tuple[str, ...] = ()
 
 
 async def read_setback(actor: Actor) -> Setback | None:

@@ -12,7 +12,7 @@ import typer
 from zactor.cli.client import TopologyClient, run
 from zactor.cli.common import FAILED, STANDARD, DirOption, JsonOption, TimeoutOption, TopologyOption, seconds, to_json
 from zactor.durability.export import attributes_of, exact_attributes_of, pieces_of, read_copy
-from zactor.durability.messages import GetCopy
+from zactor.durability.messages import AdoptState, GetCopy
 from zactor.errors import AskTimeout, ConnectionLost, Corrupt, OutcomeUnknown, Refused, UserError
 from zactor.storage.atomic import is_no_file, write_output
 from zactor.units import format_size
@@ -31,7 +31,7 @@ ExactOption = Annotated[
 
 @app.callback()
 def state() -> None:
-    """Show, save or restore the state of a durable node."""
+    """Show, save, restore or adopt the state of a durable node."""
 
 
 @app.command()
@@ -132,6 +132,21 @@ def check_durable(client: TopologyClient, node: str) -> None:
         raise UserError(f"{node} is not durable, see `zactor help durable`; the durable nodes are: {others}")
     if node in client.book.stopped:
         raise UserError(f"{node} is stopped; start it first: zactor start {node}")
+
+
+@app.command()
+def adopt(
+    node: NodeArgument, timeout: TimeoutOption = "30s", topology: TopologyOption = None, folder: DirOption = None
+) -> None:
+    """Go on with the state of a degraded durable node, although a peer knows a later one."""
+    timeout_s = seconds(timeout)
+
+    async def work(client: TopologyClient) -> None:
+        check_durable(client, node)
+        await client.ask(node, AdoptState(), timeout_s)
+        typer.echo(f"{node}: goes on with the state that it has")
+
+    run(work, topology, folder)
 
 
 async def copy_of(client: TopologyClient, node: str, timeout_s: float) -> bytes:

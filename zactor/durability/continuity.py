@@ -1,0 +1,122 @@
+"""Durable actors notice that the state of one of them is lost or older, by the numbers of the messages between them.
+
+A receiver that gets any other number than the next one says in its acknowledgement which number it had last. The sender
+compares that with what it has sent, and with what was acknowledged. The actor that went back is `degraded` until an
+operator puts back its folder or adopts its state. It goes on meanwhile.
+
+Invariant: while the numbers agree, no message and no record is added. Read `acknowledgement`, then `_compare`.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from msgspec import Raw
+
+from zactor.durability.entries import ADOPTED, ASIDE, HEARD, NUMBER, OUTDATED, OUTGOING
+from zactor.durability.messages import WentBack
+from zactor.message import Opaque, Ref, decoder, encode
+
+if TYPE_CHECKING:
+    from zactor.durability.shell import DurableShell
+
+ACKNOWLEDGED = Opaque(name="", body=Raw(encode(None)))
+
+UNEXPECTED = "unexpected"
+"""The name of an acknowledgement that has the receiver's last number. zactor 0.1.0 sends none, and ignores it."""
+
+OTHER_EPOCH = -1
+"""The last number of a receiver that knows the sender with another state."""
+
+NOTICE_NS = 30_000_000_000
+
+_decode_last = decoder(int)
+
+
+class Continuity:
+    """Compares the numbers of one actor with those of its peers.
+
+    `acknowledged` has the last number that each receiver has acknowledged since this actor started.
+    """
+
+    def __init__(self, shell: DurableShell) -> None:
+        self._shell, self._cell, self._entries = shell, shell.cell, shell.entries
+        self.acknowledged: dict[str, int] = {}
+
+    def warnings(self) -> dict[str, str]:
+        """Return the warning that makes the actor `degraded`, if there is one."""
+        if OUTDATED not in self._entries.values:
+            return {}
+        warning, because = self._entries.values[OUTDATED]
+        return {warning: f"{because}; put back its folder, or go on with: zactor state adopt {self._cell.name}"}
+
+    def adopt(self) -> None:
+        """Accept the present state, also towards the peers that have not noticed yet that it went back."""
+        values = self._entries.values
+        numbers = {HEARD + sender: last for sender, (_, last) in self._entries.of(HEARD)}
+        numbers |= {key: number for key, number in values.items() if key.startswith(NUMBER + OUTGOING)}
+        self._entries.put(ADOPTED, numbers)
+        if OUTDATED in values:
+            self._entries.drop(OUTDATED)
+        self._shell.must_write = True
+        self._cell.kernel.log("info", self._cell, "state_adopted", {})
+
+    # --- at the receiver
+    def acknowledgement(self, sender: str, epoch: str, number: int) -> Opaque:
+        """Return the answer to a told message, before that message is handled."""
+        known, last = self._entries.values.get(HEARD + sender, (epoch, 0))
+        if known == epoch and number == last + 1:
+            return ACKNOWLEDGED
+        return Opaque(name=UNEXPECTED, body=Raw(encode(last if known == epoch else OTHER_EPOCH)))
+
+    def went_back(self, sender: str, message: WentBack) -> None:
+        """Note that a sender has acknowledgements of messages which this state lacks."""
+        because = f"its state lacks messages {message.last + 1} to {message.acknowledged} of {sender}, which it took"
+        self._note("state_outdated" if message.last else "state_lost", because, HEARD + sender, message.last)
+
+    # --- at the sender
+    def reused_up_to(self, target: str, number: int, answer: Any, *, is_first: bool) -> int:
+        """Check the acknowledgement of a message. `is_first`: the message was never sent before.
+
+        Returns 0, or the last number that a later state of this actor has used: the receiver takes this message, and
+        all up to that number, for repeated ones. They need new numbers, and the next one follows that last number.
+        """
+        reused = 0
+        if answer.body != ACKNOWLEDGED.body:
+            reused = self._compare(target, number, _decode_last(answer.body), is_first)
+        self.acknowledged[target] = number
+        return reused
+
+    def _compare(self, target: str, number: int, last: int, is_first: bool) -> int:
+        counter = NUMBER + OUTGOING + target
+        highest: int = self._entries.values[counter]
+        older = f"its state is an older copy: {target} has its messages up to {last}"
+        if last == OTHER_EPOCH:
+            self._note("state_lost", f"it started empty, and {target} has messages of an earlier state", counter, 0)
+        elif last < number:
+            self._check_gap(target, number, last)
+        elif is_first:
+            self._note("state_outdated", older, counter, number - 1)
+            self._entries.put(counter, max(highest, last))
+            return last
+        elif last > highest:
+            self._note("state_outdated", older, counter, 0)
+        return 0
+
+    def _check_gap(self, target: str, number: int, last: int) -> None:
+        """Notify a receiver that has lost messages. A gap is no loss if this actor has parked them, or if the receiver
+        was a plain actor.
+        """
+        is_sure = last > 0 and NUMBER + ASIDE not in self._entries.values
+        acknowledged = self.acknowledged.get(target, number - 1 if is_sure else 0)
+        if acknowledged > last:
+            notice = WentBack(last=last, acknowledged=acknowledged)
+            self._cell.kernel.ask(self._cell, Ref(target), notice, NOTICE_NS).notify = lambda _wait: None
+
+    def _note(self, warning: str, because: str, key: str, number: int) -> None:
+        """Keep a warning, unless the state was adopted when its entry `key` had come to `number`."""
+        values = self._entries.values
+        if OUTDATED not in values and (ADOPTED not in values or number > values[ADOPTED].get(key, 0)):
+            self._entries.put(OUTDATED, (warning, because))
+            self._shell.must_write = True
+            self._cell.kernel.log("error", self._cell, warning, {"because": because})
