@@ -6,7 +6,9 @@ import io
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Annotated, Any, TypeAlias
+
+import typer
 
 from zactor.actor import Actor, describe
 from zactor.errors import UserError
@@ -25,6 +27,10 @@ Messages: TypeAlias = Mapping[str, type[Message[Any]]]
 
 FILE_SIZE_MAX = 2 * MESSAGE_SIZE_MAX
 """Most bytes that are read from a file for a field. A text in UTF-16 takes twice the room that it has in a message."""
+
+ExactOption = Annotated[
+    bool, typer.Option("--exact", help="Name each type that JSON lacks, so that different values never look alike.")
+]
 
 
 def messages_of(node: str, instances: Mapping[str, Instance], seen: frozenset[str] = frozenset()) -> Messages:

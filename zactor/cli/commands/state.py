@@ -11,6 +11,7 @@ import typer
 
 from zactor.cli.client import TopologyClient, run
 from zactor.cli.common import FAILED, STANDARD, DirOption, JsonOption, TimeoutOption, TopologyOption, seconds, to_json
+from zactor.cli.message_args import ExactOption
 from zactor.durability.export import attributes_of, exact_attributes_of, pieces_of, read_copy
 from zactor.durability.messages import AdoptState, GetCopy
 from zactor.errors import AskTimeout, ConnectionLost, Corrupt, OutcomeUnknown, Refused, UserError
@@ -23,9 +24,6 @@ app = typer.Typer(no_args_is_help=True)
 NodeArgument = Annotated[str, typer.Argument(metavar="NODE", help="A durable node, such as counter or parser/0.")]
 FileArgument = Annotated[
     Path | None, typer.Argument(metavar="FILE", help="Default: NODE.state. - is standard input or output.")
-]
-ExactOption = Annotated[
-    bool, typer.Option("--exact", help="Name each type that JSON lacks, so that different values never look alike.")
 ]
 
 
