@@ -10,7 +10,7 @@ import pytest
 from zactor.errors import UserError
 from zactor.home.folders import Home
 from zactor.launchers.backup.transfer import Remote
-from zactor.launchers.remote.agent import STATE_MODE
+from zactor.launchers.remote.protocol import STATE_MODE
 from zactor.launchers.state.files import ASIDE, StateFiles, StateJob, note_for
 from zactor.live.statenote import prepare_folder
 

@@ -11,7 +11,7 @@ from tests.launchers.test_saves import NEW, OLD, home_with, kept
 from zactor.errors import UserError
 from zactor.home.folders import AgentHome, Home
 from zactor.launchers.backup.transfer import RemoteState, TransferRequest, places_of
-from zactor.launchers.remote.agent import STATE_MODE
+from zactor.launchers.remote.protocol import STATE_MODE
 from zactor.live.cow_snapshot import IMAGES
 from zactor.topology.model import Host, Instance, Process, Topology
 

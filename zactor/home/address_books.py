@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 import msgspec
 
 from zactor.errors import UserError
-from zactor.home.folders import Home
-from zactor.live.world import Book
+from zactor.live.book import Book
+
+if TYPE_CHECKING:
+    from zactor.home.folders import Home
 
 BOOK = "book.json"
 

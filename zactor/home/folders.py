@@ -372,10 +372,10 @@ def run_id_after(last: str) -> str:
 
 def home_of(topology: Topology, folder: Path | None) -> Home:
     """Return a topology's home: below `folder`, `ZACTOR_DIR`, or `.zactor` beside its file."""
-    return Home((_chosen(folder) or Path(topology.folder) / ".zactor") / topology.name, topology.name)
+    return Home((chosen_folder(folder) or Path(topology.folder) / ".zactor") / topology.name, topology.name)
 
 
-def _chosen(folder: Path | None) -> Path | None:
+def chosen_folder(folder: Path | None) -> Path | None:
     """Return the folder that the caller or the environment names."""
     return folder or (Path(os.environ["ZACTOR_DIR"]) if os.environ.get("ZACTOR_DIR") else None)
 
@@ -385,37 +385,18 @@ def command_name() -> str:
     return os.environ.get("ZACTOR_COMMAND", "zactor")
 
 
-def find_running(topology: str | None, folder: Path | None, mend: str) -> tuple[Home, LockFile]:
-    """Find the running topology of that name or file, or the only one.
+def find_running(topology: str | None, folder: Path | None, hint: str) -> tuple[Home, LockFile]:
+    """See `zactor.home.discovery`."""
+    from zactor.home import discovery
 
-    `folder` is where its home must be, if that matters. Raises `NotRunning`, or UserError when there are several;
-    `mend` says in that error how to choose one. `topology` may also be the key file of a program.
-    """
-    if topology is not None and topology.endswith(KEY_SUFFIX):
-        from zactor.home.keyfile import KeyHome  # slow to import, and most commands do not need it
+    return discovery.find_running(topology, folder, hint)
 
-        program = KeyHome(Path(topology))
-        return program, program.running()
-    chosen = _chosen(folder)
-    is_file = topology is not None and (Path(topology).suffix in FILE_SUFFIXES or "/" in topology)
-    beside = Path(topology).parent / ".zactor" if topology is not None and is_file else None
-    everything = found = running(chosen, beside)
-    if chosen is not None:
-        found = [each for each in found if each[0].folder.parent == chosen.resolve()]
-    if topology is not None:
-        if is_file:
-            found = [each for each in found if Path(each[1].file) == Path(topology).resolve()]
-        else:
-            found = [each for each in found if each[0].name == topology]
-    if not found:
-        if topology is None:
-            raise NotRunning(f"no topology is running; start one with: {command_name()} up FILE")
-        others = ", ".join(home.name for home, _ in everything) or "none"
-        raise NotRunning(f"{topology!r} is not running; running are: {others}")
-    if len(found) > 1:
-        names = "".join(f"\n  {home.name}  {lock.file}" for home, lock in found)
-        raise UserError(f"several topologies are running; say which with {mend}:{names}")
-    return found[0]
+
+def running(*places: Path | None) -> list[tuple[Home, LockFile]]:
+    """See `zactor.home.discovery`."""
+    from zactor.home import discovery
+
+    return discovery.running(*places)
 
 
 def file_of(topology: Topology) -> str:
@@ -423,46 +404,8 @@ def file_of(topology: Topology) -> str:
     return str((Path(topology.folder) / Path(topology.file).name).resolve())
 
 
-def running(*places: Path | None) -> list[tuple[Home, LockFile]]:
-    """Return all topologies that this user runs, sorted by name, and those in `.zactor` and in `places`, of any user.
-
-    A topology with a launcher and hands on this computer is listed once.
-    """
-    folders = {*_noted()}
-    for place in (Path(".zactor"), *places):
-        if place is not None:
-            folders |= {path.parent.resolve() for path in place.glob("*/*lock") if path.name in (LOCK, HAND_LOCK)}
-    found: dict[tuple[str, str], tuple[Home, LockFile]] = {}
-    for folder in sorted(folders):
-        home = Home(folder, folder.name)
-        lock = home.running()
-        if lock is not None and (not lock.is_hand or (home.name, lock.run) not in found):
-            found[home.name, lock.run] = (home, lock)
-    return sorted(found.values(), key=lambda each: (each[0].name, each[1].file))
-
-
-def _noted() -> Iterator[Path]:
-    """Yield the folders to which notes lead. Remove notes that lead nowhere."""
-    for place in _runtime_folders():
-        for note in sorted(place.glob(f"*/{NOTE}")):
-            try:
-                folder = Path(note.read_text())
-            except FileNotFoundError:  # it was just stopped
-                continue
-            if folder.exists():
-                yield folder
-            else:
-                shutil.rmtree(note.parent, ignore_errors=True)
-
-
-def _runtime_folders() -> list[Path]:
-    """Return the user's runtime folders. The system may have two: one of a login, and one for cron and services."""
-    own, user = runtime_folder(), os.getuid()
-    usual = [Path(f"/run/user/{user}/zactor"), Path(f"/tmp/zactor-{user}")]  # noqa: S108 - checked below
-    return [own] if own not in usual else [path for path in usual if _is_private(path)]
-
-
-def _is_private(path: Path) -> bool:
+def is_private(path: Path) -> bool:
+    """Return whether a folder belongs to this user, and is closed to all others."""
     try:
         status = path.lstat()
     except OSError:
@@ -481,7 +424,7 @@ def runtime_folder() -> Path:
         path.mkdir(mode=0o700, exist_ok=True)
     except OSError as error:
         raise UserError(f"{path}: {error.strerror}; set XDG_RUNTIME_DIR to a folder of yours") from None
-    if not _is_private(path):
+    if not is_private(path):
         raise UserError(f"{path} must be a folder of yours alone (mode 0700); remove it, or set XDG_RUNTIME_DIR")
     return path
 

@@ -19,7 +19,7 @@ from zactor.launchers.control import Control
 from zactor.launchers.processes import LAUNCHER, Tell
 from zactor.launchers.remote.engine import TAKE_BITS, Hosts
 from zactor.launchers.run import Run
-from zactor.live.world import Book
+from zactor.live.book import Book
 
 GATHER_S = 4.0
 """Seconds to wait for missing pods. An agent whose launcher has vanished calls again after `tunnel.SILENT_S`."""

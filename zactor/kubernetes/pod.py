@@ -27,8 +27,8 @@ from zactor.kubernetes.inside import Card, Inside, Speaks, inside
 from zactor.kubernetes.layout import HANDS_PORT, STATUS_PORT
 from zactor.launchers.forkserver import ForkServer
 from zactor.launchers.local import HOST_LOST
-from zactor.launchers.remote.agent import FILES, STATE_MODE, Agent
-from zactor.launchers.remote.protocol import ProcessRecord
+from zactor.launchers.remote.agent import Agent
+from zactor.launchers.remote.protocol import FILES, STATE_MODE, ProcessRecord
 from zactor.live import http as status
 from zactor.live.exit import end_after
 from zactor.live.logs import OLDER

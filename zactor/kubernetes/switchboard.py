@@ -15,8 +15,8 @@ import msgspec
 
 from zactor.kubernetes.inside import Card, Inside, Speaks
 from zactor.kubernetes.layout import HANDS_PORT
-from zactor.launchers.remote.agent import FILES, STATE_MODE
 from zactor.launchers.remote.connection import PODS, socket_of
+from zactor.launchers.remote.protocol import FILES, STATE_MODE
 from zactor.live.net import addresses
 from zactor.live.net.tunnel import Tunnel, TunnelExchange
 from zactor.live.net.unixpath import reachable

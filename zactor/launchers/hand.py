@@ -20,9 +20,16 @@ from pathlib import Path
 from zactor import moved
 from zactor.errors import UserError
 from zactor.home.folders import AgentHome, AlreadyRunning
-from zactor.launchers.remote.agent import FILES, PLACES, SERVE, SOCKET, START_S, STATE_MODE, Agent, _now_s
+from zactor.launchers.remote.agent import SOCKET, Agent
+from zactor.launchers.remote.protocol import FILES, SERVE, STATE_MODE
 from zactor.live.net.unixpath import reachable
 from zactor.storage.atomic import make_folders, write_whole
+
+START_S = 10.0
+"""Seconds for a new agent to listen."""
+
+PLACES = "places"
+"""The folder in `~/.zactor` that has, for each topology with a folder elsewhere, a file with its path."""
 
 
 def _home_of(name: str, folder: str) -> AgentHome:
@@ -41,7 +48,7 @@ def _home_of(name: str, folder: str) -> AgentHome:
 
 def _connected(home: AgentHome) -> socket.socket:
     """Connect to the agent, and start it if there is none. Raises `UserError`."""
-    deadline_s = _now_s() + START_S
+    deadline_s = time.monotonic() + START_S
     is_started = False
     while True:
         connection = socket.socket(socket.AF_UNIX)
@@ -50,7 +57,7 @@ def _connected(home: AgentHome) -> socket.socket:
             return connection
         except OSError as problem:
             connection.close()
-            if _now_s() > deadline_s:
+            if time.monotonic() > deadline_s:
                 raise UserError(f"the agent in {home.folder} does not listen: {problem}") from None
         if not is_started and home.running() is None:
             is_started = True

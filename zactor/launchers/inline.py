@@ -15,12 +15,12 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.launchers.local import Engine, Handle, OnExit, OnReport
+from zactor.live.book import Book
 from zactor.live.cow_snapshot import ImageStep
 from zactor.live.faults import ProcessFault
 from zactor.live.main import EXIT_ENDED, EXIT_USAGE
 from zactor.live.process import Assignment, NodeProcess, ProcessReport
 from zactor.live.stamps import Expected
-from zactor.live.world import Book
 from zactor.topology.model import Instance
 from zactor.values.text import readable
 

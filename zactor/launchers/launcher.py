@@ -25,7 +25,7 @@ from zactor.launchers.remote.engine import ALONE_S, TAKE_BITS, Hosts
 from zactor.launchers.run import Run
 from zactor.launchers.state.custodian import StateCustodian, StateUnreadable
 from zactor.launchers.state.memory import NO_CONSENT, Consent, StatePlace
-from zactor.live.world import Book
+from zactor.live.book import Book
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
 from zactor.topology.resizes import placed

@@ -18,6 +18,7 @@ import msgspec
 
 from zactor.launchers.forkserver import ForkServer, Gone, Variables, end_child, read_at_start, spawn
 from zactor.launchers.output import Output
+from zactor.live.book import Book
 from zactor.live.cow_snapshot import ImageStep
 from zactor.live.faults import ProcessFault
 from zactor.live.listeners import Listeners
@@ -25,7 +26,6 @@ from zactor.live.net.openfiles import first_limit
 from zactor.live.orphans import MARK, Pidfd, end_leftovers
 from zactor.live.process import Assignment, Command, ProcessReport, encode_line
 from zactor.live.stamps import Expected
-from zactor.live.world import Book
 from zactor.topology.model import Instance, Topology
 
 EXIT_UNKNOWN = 255

@@ -13,9 +13,9 @@ import msgspec
 
 from zactor.kernel.stopping import KILLED, UNFINISHED
 from zactor.launchers.local import Handle
+from zactor.live.book import BookEntry
 from zactor.live.faults import ProcessFault
 from zactor.live.process import ProcessReport
-from zactor.live.world import BookEntry
 from zactor.supervision import Restarts, Supervision
 from zactor.topology.model import Instance, Process
 from zactor.topology.stopping import ENDING_S

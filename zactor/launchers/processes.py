@@ -33,9 +33,9 @@ from zactor.launchers.local import HOST_LOST, Engine
 from zactor.launchers.process_state import STOP_S as STOP_S
 from zactor.launchers.process_state import STOPPED_FILE, LaunchedProcess, NodeState, RequestOutcome, how
 from zactor.launchers.stops import Stops
+from zactor.live.book import Book, BookEntry
 from zactor.live.logs import Lines
 from zactor.live.process import Assignment, ProcessReport
-from zactor.live.world import Book, BookEntry
 from zactor.supervision import Restarts
 from zactor.topology.following import followed_links
 from zactor.topology.model import Process, Topology

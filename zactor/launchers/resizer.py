@@ -13,7 +13,8 @@ from zactor.home.folders import command_name
 from zactor.kernel.cell import Wait
 from zactor.launchers.changes import listing
 from zactor.launchers.process_state import RequestOutcome
-from zactor.live.world import Book, LiveWorld
+from zactor.live.book import Book
+from zactor.live.world import LiveWorld
 from zactor.message import CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS, Message, Ref
 from zactor.replication.resizing import ROUND_S, LetGo, MayGo, ResizeVerdict, Welcome, decide
 from zactor.topology.resizes import Resize

@@ -30,9 +30,9 @@ from zactor.launchers.processes import Tell as Tell
 from zactor.launchers.processes import file_stem as file_stem
 from zactor.launchers.state.custodian import StateCustodian
 from zactor.launchers.state.memory import NO_CONSENT, Consent, StatePlace
+from zactor.live.book import Book
 from zactor.live.faults import ProcessFault
 from zactor.live.process import Assignment, ProcessReport
-from zactor.live.world import Book
 from zactor.supervision import Restarts
 from zactor.topology.model import Process, Topology
 from zactor.topology.resizes import Resize

@@ -15,7 +15,8 @@ from zactor.kernel.rights import Rights
 from zactor.kernel.wire import CONTROL
 
 if TYPE_CHECKING:
-    from zactor.live.world import Book, LiveWorld
+    from zactor.live.book import Book
+    from zactor.live.world import LiveWorld
 
 
 class Reception:

@@ -21,6 +21,7 @@ from zactor.kernel.rights import Rights
 from zactor.kernel.stopping import UNFINISHED
 from zactor.kernel.versions import layouts_of
 from zactor.live import masking
+from zactor.live.book import Book
 from zactor.live.collector import COLLECT_AFTER
 from zactor.live.cow_snapshot import ImageStep
 from zactor.live.faults import ProcessFault
@@ -28,7 +29,7 @@ from zactor.live.health import LOOK_S, Lookout
 from zactor.live.net import addresses
 from zactor.live.stamps import Expected, Stamped, Stamps, StateMissing
 from zactor.live.statenote import check_note, inherit, prepare_folder
-from zactor.live.world import Book, LiveWorld, own_generators
+from zactor.live.world import LiveWorld, own_generators
 from zactor.message import MESSAGE_SIZE_MAX
 from zactor.plugins import registry
 from zactor.recording.file import RING_BYTES, Mapped

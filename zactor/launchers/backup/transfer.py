@@ -24,8 +24,8 @@ from zactor.errors import Corrupt, UserError
 from zactor.home.folders import Home
 from zactor.launchers.backup.archive import Replacement
 from zactor.launchers.remote import ssh
-from zactor.launchers.remote.agent import STATE_MODE
 from zactor.launchers.remote.connection import is_this_computer, words_for
+from zactor.launchers.remote.protocol import STATE_MODE
 from zactor.launchers.state.files import Files as Files
 from zactor.launchers.state.files import StateFiles, StateJob, StateJobResult
 from zactor.launchers.state.memory import StatePlace
@@ -78,12 +78,6 @@ class Frames:
         if len(content) < size:
             raise EOFError("the other side has ended")
         return content
-
-    def close(self) -> None:
-        """Close both streams."""
-        for stream in (self._source, self._sink):
-            with suppress(BrokenPipeError):
-                stream.close()
 
     def send_file(self, path: str, pieces: Iterable[bytes]) -> None:
         """Send a file: its path, its pieces, and an empty frame. Instead of a path, an empty frame ends the files."""
@@ -159,22 +153,16 @@ class RemoteState:
 
     def __enter__(self) -> Self:
         try:
-            self._process = ssh.connect(self._words)
+            self._pipes = ssh.HostPipes(self._words)
         except UserError as problem:
             raise UserError(f"host {self._name}: {problem}") from None
-        assert self._process.stdin is not None
-        assert self._process.stdout is not None
-        assert self._process.stderr is not None
-        self._errors = self._process.stderr
-        self._frames = Frames(self._process.stdout, self._process.stdin)
+        self._frames = Frames(self._pipes.source, self._pipes.sink)
         with suppress(BrokenPipeError):  # the reason is reported at the first use
             self._frames.say(msgspec.json.encode(self._task))
         return self
 
     def __exit__(self, *_error: object) -> None:
-        self._frames.close()
-        self._process.wait()  # it ends without a connection
-        self._errors.close()
+        self._pipes.close()
 
     @property
     def has_state(self) -> bool:
@@ -200,9 +188,7 @@ class RemoteState:
         try:
             yield
         except (EOFError, BrokenPipeError):
-            said = self._errors.read().decode(errors="replace").strip().splitlines()
-            because = said[-1].removeprefix("zactor: ") if said else "the connection has ended"
-            raise UserError(f"host {self._name}: {because}") from None
+            raise UserError(f"host {self._name}: {self._pipes.failure()}") from None
 
     def files(self) -> Files:
         """Yield each file's path, with its content in pieces. Read each one before the next."""

@@ -30,37 +30,25 @@ from zactor.home.folders import AgentHome, file_of
 from zactor.home.runfiles import RunFiles
 from zactor.launchers.forkserver import ForkServer
 from zactor.launchers.local import HOST_LOST, Child, Local
-from zactor.launchers.remote.protocol import NEW_S, AgentCommand, AgentEvent, AgentHello, AgentState
+from zactor.launchers.remote.protocol import LINE_BYTES_MAX, NEW_S, AgentCommand, AgentEvent, AgentHello, AgentState
 from zactor.launchers.remote.reachability import unreachable
 from zactor.launchers.remote.sources import checksum
 from zactor.launchers.remote.stream import Garbled
+from zactor.live.book import Book
 from zactor.live.net.unixpath import reachable
 from zactor.live.process import Assignment, ProcessReport
-from zactor.live.world import Book
 from zactor.storage.atomic import make_folders, write_whole
 from zactor.topology.model import Instance, Process, Topology
 from zactor.topology.stopping import stop_seconds
 from zactor.values.words import encode
 from zactor.version import VERSION
 
-LINE_BYTES_MAX = 64 << 20
-"""Largest line in bytes: a book of a thousand processes has a few hundred KiB, the sources of a topology some MiB."""
-
 LOOK_S = 0.2
 
 KILLED_S = 2.0
 """Seconds for a killed process to end. One that waits for a dead disk never does."""
 
-START_S = 10.0
-"""Seconds for a new agent to listen."""
-
 SOCKET = "hand"
-SERVE, STATE_MODE, FILES = "--serve", "--state", "--files"
-"""The last argument of the command, for other tasks than connecting to the agent."""
-
-PLACES = "places"
-"""The folder in `~/.zactor` that has, for each topology with a folder elsewhere, a file with its path."""
-
 TAKE = "hand.take"
 """The file with the number of the last take, which must survive a restart of the host."""
 
@@ -87,7 +75,7 @@ class Agent:
         take = home.folder / TAKE
         taken = int(take.read_text()) if take.exists() else 0
         self._desk = AgentState(
-            secrets.token_hex(8), VERSION, home.name, home.known_cluster(), taken, _now_s(), first_s
+            secrets.token_hex(8), VERSION, home.name, home.known_cluster(), taken, time.monotonic(), first_s
         )
         self.processes = self._desk.processes
         self._local = Local(prepared)
@@ -107,7 +95,7 @@ class Agent:
         path = reachable(self._home.sockets / SOCKET)
         server = await asyncio.start_unix_server(self._on_connection, path, limit=LINE_BYTES_MAX)
         try:
-            while self._desk.is_wanted and not self._leaving and not self._desk.is_alone(_now_s()):
+            while self._desk.is_wanted and not self._leaving and not self._desk.is_alone(time.monotonic()):
                 await self._news(LOOK_S)
             await self._stop()
             if self._is_forgotten and not self._children:
@@ -144,8 +132,8 @@ class Agent:
         await self._gone(KILLED_S)
 
     async def _gone(self, within_s: float) -> None:
-        deadline_s = _now_s() + within_s
-        while self._children and (left_s := deadline_s - _now_s()) > 0:
+        deadline_s = time.monotonic() + within_s
+        while self._children and (left_s := deadline_s - time.monotonic()) > 0:
             await self._news(left_s)
 
     # --- launchers
@@ -181,7 +169,7 @@ class Agent:
             sys.stderr.write(f"{time.strftime('%H:%M:%S')} a connection was ended: {problem}\n")
         if writer is self._launcher:
             self._launcher = None
-            self._desk.left(_now_s())
+            self._desk.left(time.monotonic())
         writer.close()
 
     def _meet(self, greet: AgentHello, writer: asyncio.StreamWriter) -> None:
@@ -338,13 +326,6 @@ def _check_fixed(fixed: Mapping[str, str]) -> None:
             raise UserError(
                 f"its host has {found} {name}; name it by a path relative to the topology, to have it shipped"
             )
-
-
-def _now_s() -> float:
-    return time.monotonic()
-
-
-# --- the other end of a launcher's connection
 
 
 # Names of 0.1.0.

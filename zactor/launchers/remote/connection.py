@@ -22,8 +22,7 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.launchers.remote import relay, ssh
-from zactor.launchers.remote.agent import LINE_BYTES_MAX
-from zactor.launchers.remote.protocol import AgentCommand, AgentEvent, AgentHello, AgentWelcome
+from zactor.launchers.remote.protocol import LINE_BYTES_MAX, AgentCommand, AgentEvent, AgentHello, AgentWelcome
 from zactor.launchers.remote.ssh import CONNECT_S, NoAnswer, Tries
 from zactor.launchers.remote.ssh import FIRST as FIRST
 from zactor.launchers.remote.ssh import SSH as SSH

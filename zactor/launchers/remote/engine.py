@@ -25,10 +25,10 @@ from zactor.launchers.remote.connection import AgentConnection, look, route_to
 from zactor.launchers.remote.protocol import PROTOCOL, AgentCommand, AgentEvent, AgentHello, AgentWelcome, ProcessRecord
 from zactor.launchers.remote.shipping import check_hosts, for_host
 from zactor.launchers.remote.sources import NOTHING
+from zactor.live.book import Book
 from zactor.live.net.addresses import SCHEME, split
 from zactor.live.net.sockets import BESIDE
 from zactor.live.process import Assignment, Command
-from zactor.live.world import Book
 from zactor.topology.model import Host, Topology
 from zactor.values.words import encode
 from zactor.version import VERSION

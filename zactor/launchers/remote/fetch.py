@@ -22,8 +22,8 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.launchers.remote import ssh
-from zactor.launchers.remote.agent import FILES
 from zactor.launchers.remote.connection import words_for
+from zactor.launchers.remote.protocol import FILES
 from zactor.topology.model import Host, Topology
 
 BLOCK_BYTES = 1 << 20
@@ -109,24 +109,21 @@ def _fetch_from(words: list[str], run: Path, host: str, known: dict[str, list[st
     """Fetch the files of one host. Return why that failed, or ""."""
     there = {_there(name, host): blocks for name, blocks in known.items()}
     try:
-        process = ssh.connect(words)
+        pipes = ssh.HostPipes(words)
     except UserError as problem:
         return str(problem)
-    with process:
-        assert process.stdin is not None
-        assert process.stdout is not None
-        assert process.stderr is not None
-        with contextlib.suppress(BrokenPipeError), process.stdin:  # the other side says why it has ended
-            process.stdin.write(msgspec.json.encode(FetchRequest(run.name, there, only_logs, _identity(run))) + b"\n")
+    with contextlib.closing(pipes):
+        with contextlib.suppress(BrokenPipeError), pipes.sink:  # the other side says why it has ended
+            pipes.sink.write(msgspec.json.encode(FetchRequest(run.name, there, only_logs, _identity(run))) + b"\n")
         try:
-            for line in process.stdout:
+            for line in pipes.source:
                 part = _part(line)
-                _keep(run / _here(part.name, host), part, process.stdout.read(part.length))
+                _keep(run / _here(part.name, host), part, pipes.source.read(part.length))
         except (msgspec.MsgspecError, ValueError, OSError) as problem:
-            process.kill()
+            pipes.process.kill()
             return str(problem)
-        said = process.stderr.read().decode(errors="replace").strip().splitlines()
-    return (said or ["the connection has ended"])[-1] if process.returncode else ""
+        because = pipes.failure()
+    return because if pipes.process.returncode else ""
 
 
 def _keep(path: Path, part: FilePart, block: bytes) -> None:

@@ -12,8 +12,8 @@ from collections.abc import Mapping
 import msgspec
 
 from zactor.launchers.remote.stream import ReliableStream
+from zactor.live.book import Book
 from zactor.live.process import Assignment, Command, ProcessReport
-from zactor.live.world import Book
 from zactor.values.words import encode
 
 PROTOCOL = 1
@@ -21,6 +21,12 @@ PROTOCOL = 1
 
 NEW_S = 10.0
 """Seconds for a launcher to connect to an agent that was just started."""
+
+LINE_BYTES_MAX = 64 << 20
+"""Largest line in bytes: a book of a thousand processes has a few hundred KiB, the sources of a topology some MiB."""
+
+SERVE, STATE_MODE, FILES = "--serve", "--state", "--files"
+"""The last argument of the command, for other tasks than connecting to the agent."""
 
 
 class AgentHello(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -173,41 +173,49 @@ def kill(pid: int) -> None:
         os.killpg(pid, signal.SIGKILL)
 
 
-def connect(words: Sequence[str]) -> subprocess.Popen[bytes]:
-    """Start a command that leads to an agent. Return it with three pipes, when the host's shell is past.
+class HostPipes:
+    """A command that leads to the agent's program on a host, past its login shell. Call `close`.
 
     Raises `UserError` with what ssh said.
     """
-    tries = Tries(words)
-    while True:
+
+    def __init__(self, words: Sequence[str]) -> None:
+        tries = Tries(words)
+        while True:
+            try:
+                with _logins:
+                    return self._start(tries.words)
+            except NoAnswer as problem:
+                time.sleep(tries.again_s(problem))
+
+    def _start(self, words: list[str]) -> None:
+        pipe = subprocess.PIPE
         try:
-            with _logins:
-                return _started(tries.words)
-        except NoAnswer as problem:
-            time.sleep(tries.again_s(problem))
-
-
-def _started(words: list[str]) -> subprocess.Popen[bytes]:
-    pipe, is_ssh = subprocess.PIPE, words[0] == SSH
-    try:
-        process = subprocess.Popen(words, stdin=pipe, stdout=pipe, stderr=pipe)  # noqa: S603 - ssh, or ourselves
-    except OSError as problem:
-        raise UserError(f"{words[0]} cannot be run: {problem.strerror}") from None
-    try:
-        if is_ssh:
-            _skip_shell(process)
-    except BaseException:
-        with process:
+            process = subprocess.Popen(words, stdin=pipe, stdout=pipe, stderr=pipe)  # noqa: S603 - ssh, or ourselves
+        except OSError as problem:
+            raise UserError(f"{words[0]} cannot be run: {problem.strerror}") from None
+        assert process.stdin and process.stdout and process.stderr  # noqa: PT018
+        self.process, self.sink, self.source, self._errors = process, process.stdin, process.stdout, process.stderr
+        try:
+            if words[0] == SSH:
+                _skip_shell(self.source.fileno(), self._errors.fileno())
+        except BaseException:
             process.kill()
-        raise
-    return process
+            self.close()
+            raise
+
+    def failure(self) -> str:
+        """Wait for the end of the command, and return the reason that it gives."""
+        return str(ended(self._errors.read())).removeprefix("zactor: ")
+
+    def close(self) -> None:
+        """Close the pipes, which ends the command, and wait for that."""
+        with contextlib.suppress(BrokenPipeError), self.process:
+            pass
 
 
-def _skip_shell(process: subprocess.Popen[bytes]) -> None:
+def _skip_shell(out: int, errors: int) -> None:
     """Read up to the mark and no further."""
-    assert process.stdout is not None
-    assert process.stderr is not None
-    out, errors = process.stdout.fileno(), process.stderr.fileno()
     heard = {out: bytearray(), errors: bytearray()}
     waiting = select.poll()
     for stream in heard:

@@ -15,6 +15,7 @@ from zmq.utils import z85
 
 from zactor.errors import UserError
 from zactor.kernel.rights import Rights
+from zactor.live.net.addresses import is_ipv6
 
 DOMAIN = b"zactor"
 """The ZAP domain. libzmq asks no handler in a domain without a name."""
@@ -37,7 +38,7 @@ class KeyPair(NamedTuple):
         """Return the pair for a secret key. Raises `UserError` if it is no key, without showing it."""
         if not zmq.has("curve"):
             raise UserError(
-                "libzmq was built without CURVE here, so it cannot encrypt: `zactor doctor` says how to mend it"
+                "libzmq was built without CURVE here, so it cannot encrypt: `zactor doctor` says how to fix it"
             )
         try:
             return cls(zmq.curve_public(secret.encode("ascii")), secret.encode("ascii"))
@@ -62,6 +63,22 @@ def secure(socket: zmq.Socket[Any], keys: KeyPair, *, is_bound: bool, server: st
         socket.set(zmq.ZAP_ENFORCE_DOMAIN, 1)  # without a handler all are refused; else all would be admitted
     else:
         socket.curve_serverkey = server.encode() or keys.public
+
+
+def accepts_key(address: str, curve: str, within_s: float) -> bool:
+    """Return whether a handshake with this secret key succeeds at a tcp address. This blocks."""
+    context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
+    dealer = context.socket(zmq.DEALER)
+    dealer.linger = 0
+    secure(dealer, KeyPair.of(curve), is_bound=False)
+    dealer.ipv6 = is_ipv6(address)
+    monitor = dealer.get_monitor_socket(zmq.EVENT_HANDSHAKE_SUCCEEDED)
+    try:
+        dealer.connect(address)
+        return bool(monitor.poll(round(within_s * 1000)))
+    finally:
+        dealer.disable_monitor()
+        context.destroy()
 
 
 class Admission:
