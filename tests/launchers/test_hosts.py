@@ -65,7 +65,7 @@ class Launched:
 
     @property
     def way(self) -> Remote:
-        found = self._engine._ways["x"]
+        found = self._engine._connections["x"]
         assert isinstance(found, Remote)
         return found
 
@@ -131,7 +131,7 @@ def test_a_hand_says_that_it_cannot_keep_the_sources(tmp_path: Path) -> None:
         hand._carry_out(AgentCommand("a", assigned(tmp_path, instance("a")), code="c", files={"../../mine.py": b""}))
         await asyncio.wait(hand._starting.values())
 
-        (said,) = hand._desk.session.repeat(0)
+        (said,) = hand._state.session.repeat(0)
         assert b'"failed":"../../mine.py leads out of the folder of the sources"' in said
 
     asyncio.run(main())

@@ -49,7 +49,7 @@ def look() -> None:
 
 
 def connect() -> None:
-    with ssh.connect([ssh.SSH]) as process:
+    with ssh.HostPipes([ssh.SSH]).process as process:
         assert process.communicate(b"\n")[0].decode() == f"{MET}\n"
 
 

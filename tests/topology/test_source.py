@@ -137,13 +137,13 @@ def test_a_byte_order_mark_moves_nothing() -> None:
 
 # --- what is not allowed
 def test_a_key_that_comes_twice_is_an_error_that_names_the_first() -> None:
-    assert refusal("a: {b: 1, c: 2}\nd: 3\na: 4") == "t.yaml:3:1: a: the key 'a' stands in line 1 already"
+    assert refusal("a: {b: 1, c: 2}\nd: 3\na: 4") == "t.yaml:3:1: a: the key 'a' is in line 1 already"
 
 
 def test_several_errors_that_leave_the_tree_whole_are_found_at_once() -> None:
     assert refusal("a: !!str 5\nb: {c: 1, c: 2}\n<<: {d: 3}\n").splitlines() == [
         "t.yaml:1:4: a: tags are not allowed here, found 'tag:yaml.org,2002:str'",
-        "t.yaml:2:11: b.c: the key 'c' stands in line 2 already",
+        "t.yaml:2:11: b.c: the key 'c' is in line 2 already",
         "t.yaml:3:1: <<: merge keys are not part of YAML 1.2; write the keys out",
     ]
 

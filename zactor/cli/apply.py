@@ -102,8 +102,8 @@ def _preview(topology: Topology, home: Home, lock: LockFile, timeout_s: float, c
 
 
 def _too_old(home: Home, purpose: str) -> UserError:
-    mend = f"bring it down first: {command_name()} down -t {home.name}"
-    return UserError(f"nothing was changed: the launcher of {home.name} is too old for {purpose}; {mend}")
+    hint = f"bring it down first: {command_name()} down -t {home.name}"
+    return UserError(f"nothing was changed: the launcher of {home.name} is too old for {purpose}; {hint}")
 
 
 def _check_states(
@@ -128,11 +128,11 @@ def ask_launcher_of(
         inline = is_inline(home.read_run(lock.run))
     except FileNotFoundError:  # it has just been started
         inline = False
-    mend = f"bring it down first: {command_name()} down -t {home.name}"
+    hint = f"bring it down first: {command_name()} down -t {home.name}"
     if inline and isinstance(request, Apply):
-        raise Unreachable(f"{home.name} runs inline (pid {lock.pid}), which cannot be changed while it runs; {mend}")
+        raise Unreachable(f"{home.name} runs inline (pid {lock.pid}), which cannot be changed while it runs; {hint}")
     if isinstance(request, Apply) and is_inline(request.topology):
-        raise Unreachable(f"{home.name} runs (pid {lock.pid}), and cannot become inline while it runs; {mend}")
+        raise Unreachable(f"{home.name} runs (pid {lock.pid}), and cannot become inline while it runs; {hint}")
     return ask_launcher(home, request, on_plan)
 
 

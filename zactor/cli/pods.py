@@ -1,4 +1,4 @@
-"""Commands and pods: `-t kubernetes:NAMESPACE/NAME` runs a verb in the launcher's pod; `up --pods` is that launcher."""
+"""Pods: `-t kubernetes:NAMESPACE/NAME` runs a command in the launcher's pod; `up --pods` is that launcher."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def run_there(target: str, words: list[str]) -> NoReturn:
     given = ["--stdin"] if sys.stdin.isatty() or _reads_input(words) else []
     looks = [f"{name}={os.environ[name]}" for name in ("NO_COLOR", "COLUMNS") if name in os.environ]
     there = ["exec", *given, *terminal, pod, "--container=zactor", "--", "env", *looks, "zactor", *words]
-    os.execvp(KUBECTL, [*kubectl.words, *there])  # noqa: S606 - no shell reads the words
+    os.execvp(KUBECTL, [*kubectl.words, *there])  # noqa: S606 - no shell reads the arguments
 
 
 def _reads_input(words: list[str]) -> bool:

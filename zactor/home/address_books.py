@@ -22,13 +22,13 @@ class Books(Protocol):
     name: str
 
     def look(self) -> tuple[str, Book | None]:
-        """Return the current run, or "", and its book if that is new since the last look.
+        """Return the current run, or "", and its book if that is new since the last check.
 
-        Raises `UserError` when there will be no book, and OSError when a later look may succeed.
+        Raises `UserError` when there will be no book, and OSError when a later check may succeed.
         """
 
     def close(self) -> None:
-        """Stop looking."""
+        """Stop polling."""
 
 
 class BookFile:

@@ -24,11 +24,11 @@ from zactor.home.folders import (
 )
 
 
-def find_running(topology: str | None, folder: Path | None, mend: str) -> tuple[Home, LockFile]:
+def find_running(topology: str | None, folder: Path | None, hint: str) -> tuple[Home, LockFile]:
     """Find the running topology of that name or file, or the only one.
 
     `folder` is where its home must be, if that matters. Raises `NotRunning`, or UserError when there are several;
-    `mend` says in that error how to choose one. `topology` may also be the key file of a client.
+    `hint` says in that error how to choose one. `topology` may also be the key file of a client.
     """
     if topology is not None and topology.endswith(KEY_SUFFIX):
         from zactor.home.keyfile import KeyHome  # slow to import, and most commands do not need it
@@ -53,14 +53,14 @@ def find_running(topology: str | None, folder: Path | None, mend: str) -> tuple[
         raise NotRunning(f"{topology!r} is not running; running are: {others}")
     if len(found) > 1:
         names = "".join(f"\n  {home.name}  {lock.file}" for home, lock in found)
-        raise UserError(f"several topologies are running; say which with {mend}:{names}")
+        raise UserError(f"several topologies are running; say which with {hint}:{names}")
     return found[0]
 
 
 def running(*places: Path | None) -> list[tuple[Home, LockFile]]:
     """Return all topologies that this user runs, sorted by name, and those in `.zactor` and in `places`, of any user.
 
-    A topology with a launcher and hands on this computer is listed once.
+    A topology with a launcher and agents on this computer is listed once.
     """
     folders = {*_noted()}
     for place in (Path(".zactor"), *places):

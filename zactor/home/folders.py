@@ -50,7 +50,7 @@ CLUSTER, UNFINISHED = "@cluster", "@unfinished"
 `@unfinished` is in the state while that is being replaced."""
 
 KEY_SUFFIX = ".key"
-"""The suffix of a program's key file, which can replace a topology's file in commands."""
+"""The suffix of a client's key file, which can replace a topology's file in commands."""
 
 FILE_SUFFIXES = (".yaml", ".yml")
 """The suffixes by which a topology's file is told from a name."""
@@ -80,14 +80,14 @@ class LockFile(msgspec.Struct, frozen=True):
 
 
 class AlreadyRunning(UserError):
-    """The topology runs already. `lock` names its launcher, unless that cannot be read yet; `mend` ends the message."""
+    """The topology runs already. `lock` names its launcher, unless that cannot be read yet; `hint` ends the message."""
 
-    def __init__(self, name: str, lock: LockFile | None, mend: str = "") -> None:
+    def __init__(self, name: str, lock: LockFile | None, hint: str = "") -> None:
         if lock is not None and lock.doing:
             super().__init__(f"{name} is {lock.doing} (pid {lock.pid}); try again when that is done")
         else:
             who = "" if lock is None else f" (pid {lock.pid}, run {lock.run})"
-            super().__init__(f"{name} is running already{who}{mend}")
+            super().__init__(f"{name} is running already{who}{hint}")
         self.name = name
         self.lock = lock
 
@@ -153,7 +153,7 @@ class Home:
             raise UserError(f"{self.folder}: only some hosts of {self.name} have what was restored; restore it again")
 
     def has_room(self) -> bool:
-        """Return whether the disk has room for another file."""
+        """Return whether the disk has free space for another file."""
         try:
             with tempfile.TemporaryFile(dir=self.folder) as file:
                 os.posix_fallocate(file.fileno(), 0, ROOM_BYTES)

@@ -33,7 +33,7 @@ class RunFiles:
         self._timer: asyncio.TimerHandle | None = None
 
     def write(self, name: str, value: Any) -> None:
-        """Replace a file, now or as soon as there is room."""
+        """Replace a file, now or as soon as there is free space."""
         self.newest[name], self._waiting[name] = value, encode(value)
         self._write()
 

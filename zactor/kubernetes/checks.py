@@ -24,12 +24,12 @@ _FACTORS = {"": 1, "m": 1e-3, "k": 1e3} | {
 
 
 def problems(made: Manifests, text: str, kubectl: Kubectl, say: Callable[[str], None]) -> Iterator[str]:
-    """Try the manifests in `text` without effect, and do all checks. `say` hears of those that need more rights."""
+    """Try the manifests in `text` without effect, and do all checks. `say` gets those that need more rights."""
     try:
         kubectl.run("apply", "--dry-run=server", "--validate=strict", "--filename=-", given=text)
     except Declined as problem:
-        reasons = str(problem).splitlines()[: 1 if problem.is_forbidden else None]  # one role mends all of those
-        yield from (f"the cluster would refuse the manifests: {each}{_mend(Declined(each))}" for each in reasons)
+        reasons = str(problem).splitlines()[: 1 if problem.is_forbidden else None]  # one role fixes all of those
+        yield from (f"the cluster would refuse the manifests: {each}{_hint(Declined(each))}" for each in reasons)
         if problem.is_forbidden:
             return
     yield from of_version(kubectl.get("deployment", made.name(LAUNCHER)))
@@ -48,7 +48,7 @@ def problems(made: Manifests, text: str, kubectl: Kubectl, say: Callable[[str], 
             say(f"the cluster's {what} were not checked: you may not list them")
 
 
-def _mend(problem: Declined) -> str:
+def _hint(problem: Declined) -> str:
     if "updates to statefulset spec" in str(problem):
         return "; a volume keeps its size and class: write the old size as resources: {disk: SIZE}"
     return "; ask for the role `edit` there, or name another --namespace" if problem.is_forbidden else ""
@@ -74,8 +74,8 @@ def of_volumes(made: Manifests, classes: list[Object], volumes: Sequence[Object]
     )
     if not by_hand and not (wanted in marks if wanted else "true" in defaults):
         missing = f"storage class {wanted!r}" if wanted else "default storage class"
-        mend = f"choose with --storage-class: {', '.join(marks)}" if marks else "install a provisioner of volumes"
-        yield f"the cluster has no {missing}, so no pod would get a volume; {mend}"
+        hint = f"choose with --storage-class: {', '.join(marks)}" if marks else "install a provisioner of volumes"
+        yield f"the cluster has no {missing}, so no pod would get a volume; {hint}"
 
 
 def of_quorums(made: Manifests, wanted: list[Object], applied: list[Object], pods: list[Object]) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""The ports at which the pods of a set serve other programs. A node with a setting `listen` is such a gateway."""
+"""The ports at which the pods of a set serve clients. A node with a setting `listen` is such a gateway."""
 
 from __future__ import annotations
 

@@ -41,7 +41,7 @@ class Keys(msgspec.Struct, frozen=True):
 
 
 class Speaks(msgspec.Struct, frozen=True):
-    """A version of zactor with its protocols: of launcher and hand, and the oldest and newest between processes."""
+    """A version of zactor with its protocols: of launcher and agent, and the oldest and newest between processes."""
 
     zactor: str = VERSION
     hand: int = PROTOCOL
@@ -52,7 +52,7 @@ class Speaks(msgspec.Struct, frozen=True):
         if self.hand == running.hand and max(self.link[0], running.link[0]) <= min(self.link[1], running.link[1]):
             return ""
         return (
-            f"zactor {self.zactor} cannot talk to zactor {running.zactor}, which runs: go back, or by way of a version "
+            f"zactor {self.zactor} cannot talk to zactor {running.zactor}, which runs: go back, or first to a version "
             "between them, or delete the manifests and apply them again (volumes stay)"
         )
 

@@ -13,7 +13,7 @@ KUBECTL = "kubectl"
 ANSWER_S = 60.0
 
 _OF_INPUT = '"STDIN": '
-"""The words before the reason for which the cluster has refused one of several objects."""
+"""The text before the reason for which the cluster has refused one of several objects."""
 
 
 class Declined(UserError):

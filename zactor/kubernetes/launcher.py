@@ -45,13 +45,13 @@ async def _lead(given: Inside, home: Home, tell: Tell, board: Switchboard, asked
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(GATHER_S):
             await board.complete.wait()
-    while True:  # a pod that calls late may know a higher take
+    while True:  # a pod that calls late may know a higher epoch
         await _take(given, home, tell, asked)
         await asyncio.sleep(0.1)
 
 
 async def _take(given: Inside, home: Home, tell: Tell, asked: asyncio.Event) -> None:
-    """Take over, and return when an agent refuses this take."""
+    """Take over, and return when an agent refuses this epoch."""
     changed = asyncio.Event()
     hosts = Hosts(
         given.topology, home.folder.parent, changed.set, lambda text: tell("hosts", LAUNCHER, "warning", text)

@@ -19,7 +19,7 @@ MAIL_PORT, BULK_PORT, HANDS_PORT, STATUS_PORT = 5000, 5001, 5002, 9464
 LAUNCHER = "launcher"
 
 GATEWAY = "-gateway"
-"""The end of the name of the Service at which programs reach the gateways of a set."""
+"""The end of the name of the Service at which clients reach the gateways of a set."""
 
 NAME_LENGTH_MAX = 52
 """Characters of a StatefulSet's name. Kubernetes adds 11 for a label, which may have 63."""

@@ -160,12 +160,12 @@ class Manifests:
                 )
 
     def _network(self) -> Object:
-        """Admit the topology's own pods and labelled programs, and anybody to probes and gateways."""
+        """Admit the topology's own pods and labelled clients, and anybody to probes and gateways."""
         ours = {"podSelector": {"matchLabels": self._labels()}}
         programs = {"podSelector": {"matchLabels": {CLIENT: self.name()}}}
-        doors = {(each.port, each.protocol) for found in self._gateways.values() for each in found if each.is_open}
+        gateways = {(each.port, each.protocol) for found in self._gateways.values() for each in found if each.is_open}
         ports = [
-            {"port": port, "protocol": protocol} for port, protocol in [(layout.STATUS_PORT, "TCP"), *sorted(doors)]
+            {"port": port, "protocol": protocol} for port, protocol in [(layout.STATUS_PORT, "TCP"), *sorted(gateways)]
         ]
         spec = {**ours, "policyTypes": ["Ingress"], "ingress": [{"from": [ours, programs]}, {"ports": ports}]}
         return self._object("networking.k8s.io/v1", "NetworkPolicy", "", spec=spec)
@@ -174,8 +174,10 @@ class Manifests:
         spec = {"maxUnavailable": min(1, quorum.spare), "selector": self._selector(*quorum.components)}
         return self._object("policy/v1", "PodDisruptionBudget", quorum.components[0], spec=spec)
 
-    def _service(self, component: str, ports: dict[str, int], doors: Sequence[GatewayPort] = (), **rest: Any) -> Object:
-        listed = _ports("port", ports, doors)
+    def _service(
+        self, component: str, ports: dict[str, int], gateways: Sequence[GatewayPort] = (), **rest: Any
+    ) -> Object:
+        listed = _ports("port", ports, gateways)
         return self._object(
             "v1", "Service", component, spec={**rest, "selector": self._labels(component), "ports": listed}
         )
@@ -183,7 +185,7 @@ class Manifests:
     def _launcher(self) -> list[Object]:
         ports = {"hands": layout.HANDS_PORT, "status": layout.STATUS_PORT}
         command = ["zactor", "up", "--take", "--pods", f"{MOUNTS}/{FILE}"]
-        # It has no readiness probe: the topology gets ready only after hands have reached this pod.
+        # It has no readiness probe: the topology gets ready only after agents have reached this pod.
         container = {"ports": _ports("containerPort", ports), "resources": _resources(USUAL, 0)}
         own = [self._mounts.topology, self._mounts.name, self._mounts.secret]
         pod = self._pod(LAUNCHER, command, container, own, set(), 2 * GRACE_S)
@@ -211,9 +213,9 @@ class Manifests:
         ports = {"mail": layout.MAIL_PORT, "bulk": layout.BULK_PORT, "status": layout.STATUS_PORT}
         command = ["python3", "-P", "-m", "zactor.kubernetes.pod", f"{MOUNTS}/{FILE}"]
         asked, limit = self.requests(pods), resources_of(self.topology, pods.processes[:1]).memory_bytes
-        doors = [each for each in self._gateways[pods.component] if each.is_possible]
+        gateways = [each for each in self._gateways[pods.component] if each.is_possible]
         container = {
-            "ports": _ports("containerPort", ports, doors),
+            "ports": _ports("containerPort", ports, gateways),
             "resources": _resources(asked, limit),
             "readinessProbe": _probe(READY, 1, 2),
         }
@@ -239,8 +241,8 @@ class Manifests:
             "template": pod,
             "volumeClaimTemplates": [{"metadata": {"name": "state"}, "spec": _given(claim)}],
         }
-        services = [self._service(pods.component, ports, doors, clusterIP="None", publishNotReadyAddresses=True)]
-        if reached := [each for each in doors if each.is_open]:
+        services = [self._service(pods.component, ports, gateways, clusterIP="None", publishNotReadyAddresses=True)]
+        if reached := [each for each in gateways if each.is_open]:
             # Clients need an address that stays, and that leads only to pods that are ready.
             services.append(self._service(pods.component, {}, reached))
             services[-1]["metadata"]["name"] += layout.GATEWAY
@@ -339,9 +341,9 @@ class Manifests:
         ]
 
 
-def _ports(key: str, ports: Mapping[str, int], doors: Sequence[GatewayPort] = ()) -> list[Object]:
+def _ports(key: str, ports: Mapping[str, int], gateways: Sequence[GatewayPort] = ()) -> list[Object]:
     listed: list[Object] = [{"name": name, key: port} for name, port in ports.items()]
-    named = {each.name: {"name": each.name, key: each.port, "protocol": each.protocol} for each in doors}
+    named = {each.name: {"name": each.name, key: each.port, "protocol": each.protocol} for each in gateways}
     return [*listed, *named.values()]
 
 

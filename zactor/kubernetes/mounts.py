@@ -1,7 +1,7 @@
 """The files that pods get: the topology, code and data, divided into public ones for ConfigMaps and secret ones.
 
 A pod reads the topology's file again. So whatever came from this computer is written out: secret settings, and the
-variables of `env_file`s. Those stand in a second file, which the first includes, and which is in a Secret.
+variables of `env_file`s. Those are in a second file, which the first includes, and which is in a Secret.
 """
 
 from __future__ import annotations
@@ -139,8 +139,8 @@ def _only_here(shipment: Shipment, topology: Topology) -> Iterator[Gap]:
     for node in topology.nodes.values():
         for setting, name in named_files(node, {*node.paths} - {*node.secret_files, *node.secrets}):
             if name[0] in "/~" and os.path.isfile(path := Path(name).expanduser()):
-                mend = "put it into the image, or name it by a relative path and add it to `files`"
-                text = f"nodes.{node.name}.settings.{setting}: {name} is not shipped; {mend}"
+                hint = "put it into the image, or name it by a relative path and add it to `files`"
+                text = f"nodes.{node.name}.settings.{setting}: {name} is not shipped; {hint}"
                 yield Gap(text, is_certain=path.is_relative_to(topology.folder))
 
 

@@ -54,10 +54,10 @@ class Pod:
             )
         self._given, self._home, self._process = given, home, process
         self._began_ns = time.time_ns()
-        self._hand = Agent(home, prepared, self._own, first_s=None)
+        self._agent = Agent(home, prepared, self._own, first_s=None)
         last = home.folder / INCARNATION
         if last.exists():
-            self._hand.processes[process.name] = ProcessRecord(given.keys.run, int(last.read_text()), code=HOST_LOST)
+            self._agent.processes[process.name] = ProcessRecord(given.keys.run, int(last.read_text()), code=HOST_LOST)
         self._logs = home.run_folder(given.keys.run)
         self._shown = {each.st_ino: each.st_size for each in map(Path.stat, self._logs.glob("*.jsonl"))}
         self._said = ""
@@ -66,9 +66,9 @@ class Pod:
 
     async def serve(self) -> None:
         """Run until SIGTERM."""
-        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, self._hand.leave, "its pod ends")
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, self._agent.leave, "its pod ends")
         async with status.serving(status.listening(self._given.address, STATUS_PORT), self._probe):
-            serving = asyncio.create_task(self._hand.serve())
+            serving = asyncio.create_task(self._agent.serve())
             while not serving.done():
                 await asyncio.wait((serving,), timeout=SHOW_S)
                 self._show()
@@ -92,14 +92,14 @@ class Pod:
 
     # --- for the launcher
     def _card(self) -> bytes:
-        runs = any(kept.runs for kept in self._hand.processes.values())
+        runs = any(kept.runs for kept in self._agent.processes.values())
         return msgspec.json.encode(Card(self._given.pod, self._process.name, self._began_ns, runs, Speaks()))
 
     def _provide(self, purpose: bytes) -> socket.socket:
         """Return a connection to the agent, or to the program that sends logs or state."""
         here, there = socket.socketpair()
         if purpose.decode() not in (FILES, STATE_MODE):
-            self._hand.attach(there)
+            self._agent.attach(there)
             return here
         words = ["-P", "-m", "zactor.launchers.hand", self._home.name, str(self._home.folder.parent), purpose.decode()]
         with there:
@@ -109,8 +109,8 @@ class Pod:
 
     # --- for Kubernetes
     async def _probe(self, path: str, _token: str) -> status.Reply:
-        """Answer a probe. Anybody in the cluster may ask, so the reasons stand in the pod's log alone."""
-        kept = self._hand.processes.get(self._process.name)
+        """Answer a probe. Anybody in the cluster may ask, so the reasons are in the pod's log alone."""
+        kept = self._agent.processes.get(self._process.name)
         if path == status.HEALTH:
             return status.verdict("" if kept is None or kept.code in (None, 0, HOST_LOST) else "failed")
         if path == status.READY:
@@ -119,7 +119,7 @@ class Pod:
 
     def _waits_for(self) -> str:
         """Return why the pod is not ready, or "". A process that runs needs no launcher."""
-        kept = self._hand.processes.get(self._process.name)
+        kept = self._agent.processes.get(self._process.name)
         if kept is None or kept.code == HOST_LOST:
             if self._caller.answer is None:
                 return f"no launcher with this key answers at {self._given.launcher}"

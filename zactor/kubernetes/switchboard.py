@@ -1,4 +1,4 @@
-"""The switchboard of a launcher pod: it takes the calls of hands, and has socket files for each pod that is connected.
+"""The switchboard of a launcher pod: it takes the calls of agents, and has socket files for each pod that is connected.
 
 The launcher, `logs` and `save` connect to these files where they would run ssh for a host.
 """

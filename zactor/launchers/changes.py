@@ -1,4 +1,4 @@
-"""The differences between a topology that runs and one that is wanted, node by node, in words for people.
+"""The differences between a topology that runs and one that is wanted, node by node, as text for people.
 
 A node that already runs as wanted has no change. Processes are compared by name. A process in both topologies keeps its
 number, and no number is used twice in a run, since the ids of messages contain it.
@@ -99,8 +99,8 @@ def listing(names: Collection[str]) -> str:
 def check_hosts(running: Topology, wanted: Topology) -> None:
     """Raise `UserError` if a running topology would get hosts, or lose all of them."""
     if bool(running.hosts) != bool(wanted.hosts):
-        mend = "bring it down first; the next `up` moves the state of its nodes"
-        raise UserError(f"{running.name} runs {'on' if running.hosts else 'without'} hosts; {mend}")
+        hint = "bring it down first; the next `up` moves the state of its nodes"
+        raise UserError(f"{running.name} runs {'on' if running.hosts else 'without'} hosts; {hint}")
 
 
 def check_moves(running: Topology, wanted: Topology, keeping: Collection[str]) -> None:

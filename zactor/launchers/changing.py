@@ -1,4 +1,4 @@
-"""One change of a running topology, from the questions to the last step.
+"""One change of a running topology, from asking the kinds to the last step.
 
 Without actors that a kind has to let go, it is one step. With them, new actors start and join first, so that they can
 take over. Then the kinds let go, and only then comes the step that stops anything (`zactor.replication.resizing`).
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class ChangeStep(NamedTuple):
-    """The way from the running topology to another one. The nodes `stops` must not run while `state` is carried out."""
+    """A step from the running topology to another. The nodes `stops` must not run while `state` is carried out."""
 
     topology: Topology
     changes: list[NodeChange]
@@ -46,10 +46,10 @@ class Changing:
         self._run, self._wanted, self._timeout_s = run, wanted, timeout_s
         self._discard, self._adopt = set[str](), set[str]()
         self._up = f"{command_name()} up"
-        if run.keeper is not None:
-            self._discard = run.keeper.named(consent.discard, wanted, run.topology)
-            self._adopt = run.keeper.named(consent.adopt, wanted)
-            self._up = run.keeper.command(wanted)
+        if run.custodian is not None:
+            self._discard = run.custodian.named(consent.discard, wanted, run.topology)
+            self._adopt = run.custodian.named(consent.adopt, wanted)
+            self._up = run.custodian.command(wanted)
         self._asking = Resizer(lambda: run.book, self._replicas, note, timeout_s, {*forced, *self._discard})
         self._resizes: Mapping[str, Resize] = {}
         self._going: list[str] = []
@@ -66,7 +66,7 @@ class Changing:
         `known`: the actors that come and go, if the run has them all already.
         """
         run = self._run
-        leaving = () if run.keeper is None else run.keeper.memory.leaving
+        leaving = () if run.custodian is None else run.custodian.memory.leaving
         self._resizes = resizes(run.topology, self._wanted, leaving) if known is None else known
         self._going = list(dict.fromkeys(name for resize in self._resizes.values() for name in resize.going))
         step = await self._step(self._wanted, run.plan(self._wanted))
@@ -124,20 +124,20 @@ class Changing:
         return outcome
 
     def _note_leaving(self, names: Collection[str], *, are_leaving: bool) -> None:
-        if self._run.keeper is not None:
-            self._run.keeper.let_go(names, are_leaving=are_leaving)
+        if self._run.custodian is not None:
+            self._run.custodian.let_go(names, are_leaving=are_leaving)
 
     async def _step(self, topology: Topology, changes: list[NodeChange], only: set[str] | None = None) -> ChangeStep:
         """Add the plan for the states to the changes. The operator's consent counts `only` for these nodes."""
-        run, keeper = self._run, self._run.keeper
-        if keeper is None:
+        run, custodian = self._run, self._run.custodian
+        if custodian is None:
             return ChangeStep(topology, changes, StatePlan(), {})
-        known = keeper.memory.records.keys() if only is None else keeper.memory.records.keys() & only
+        known = custodian.memory.records.keys() if only is None else custodian.memory.records.keys() & only
         adopt = self._adopt if only is None else self._adopt & only
         consent = Consent(tuple(sorted(self._discard & known)), tuple(sorted(adopt)))
         starting = {change.node for change in changes if change.sign in "+~"}
-        state = await keeper.plan(topology, Wish(consent, self._up, starting, self._going), run.away)
-        stops = state.stops(keeper.memory)
+        state = await custodian.plan(topology, Wish(consent, self._up, starting, self._going), run.away)
+        stops = state.stops(custodian.memory)
         running, there = placed(run.topology), placed(topology)
         # Only the end of a process tells that all writes of a plain node have reached its folder.
         ending = {running[name][0].name: name for name in stops if name in running and not running[name][1].durable}

@@ -104,27 +104,27 @@ class Apply(msgspec.Struct, frozen=True, tag="apply", forbid_unknown_fields=True
 
 
 class TakeImage(msgspec.Struct, frozen=True, tag="image", forbid_unknown_fields=True, omit_defaults=True):
-    """Take an image of the state of all nodes at one moment. It exists until the client closes its side."""
+    """Take a snapshot of the state of all nodes at one moment. It exists until the client closes its side."""
 
 
 class Admit(msgspec.Struct, frozen=True, tag="admit", forbid_unknown_fields=True, omit_defaults=True):
-    """Allow the program with this public key to join, with these rights."""
+    """Allow the client with this public key to join, with these rights."""
 
     public: Annotated[str, msgspec.Meta(min_length=40, max_length=40)]
     rights: Rights
 
     def applied(self, known: client_keys.Programs) -> client_keys.Programs:
-        """Return the programs after this change."""
+        """Return the clients after this change."""
         return client_keys.admitted(known, self.public, self.rights)
 
 
 class RevokeRequest(msgspec.Struct, frozen=True, tag="revoke", forbid_unknown_fields=True, omit_defaults=True):
-    """Revoke the key of that name, so that no program can join with it."""
+    """Revoke the key of that name, so that no client can join with it."""
 
     name: str
 
     def applied(self, known: client_keys.Programs) -> client_keys.Programs:
-        """Return the programs after this change."""
+        """Return the clients after this change."""
         return client_keys.revoked(known, self.name)
 
 
@@ -149,7 +149,7 @@ class ChangePlan(msgspec.Struct, frozen=True, tag="plan"):
 
 
 class SnapshotNumber(msgspec.Struct, frozen=True, tag="taken"):
-    """The number of an image, which can be read from now on (`zactor.live.cow_snapshot`)."""
+    """The number of a snapshot, which can be read from now on (`zactor.live.cow_snapshot`)."""
 
     number: int
 
@@ -366,10 +366,10 @@ IsThere = Callable[[float], bool]
 
 
 def with_image(home: Home, work: Callable[[int, IsThere], None]) -> None:
-    """Have the launcher take an image of the state of a running topology, and call `work` while the image exists.
+    """Have the launcher take a snapshot of the state of a running topology, and call `work` while the snapshot exists.
 
-    `work` gets the image's number, and a function that waits so many seconds and returns whether the image still
-    exists. Raises the errors of `ask_launcher`, and `UserError` when the image was lost meanwhile.
+    `work` gets the snapshot's number, and a function that waits so many seconds and returns whether the snapshot still
+    exists. Raises the errors of `ask_launcher`, and `UserError` when the snapshot was lost meanwhile.
     """
     with _connected(home) as connection:
         connection.settimeout(GRACE_S + TAKE_S)
@@ -425,8 +425,8 @@ def _answer(connection: socket.socket, home: Home, line: bytes, on_reply: Callab
 def _connected(home: Home) -> socket.socket:
     lock = home.running()
     if lock is not None and lock.is_hand:
-        mend = f"call this there, or take its place with: {command_name()} up --take"
-        raise Unreachable(f"the launcher of {home.name} is {lock.launcher}; {mend}")
+        hint = f"call this there, or take its place with: {command_name()} up --take"
+        raise Unreachable(f"the launcher of {home.name} is {lock.launcher}; {hint}")
     connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     connection.settimeout(BACKLOG_S)
     deadline_s = time.monotonic() + BACKLOG_S

@@ -138,7 +138,7 @@ def _each(homes: Mapping[str, LaunchedProcess]) -> list[LaunchedProcess]:
 
 
 def between(fault: ProcessFault, processes: Iterable[str], others: Iterable[str]) -> ProcessFault:
-    """Return a fault of the ways from processes to others, by their names; `*` is all but themselves.
+    """Return a fault of the paths from processes to others, by their names; `*` is all but themselves.
 
     Raises `UserError` when no two different processes are left.
     """

@@ -87,7 +87,7 @@ def _join(connection: socket.socket) -> None:
     try:
         while part := os.read(0, 1 << 16):
             connection.sendall(part)
-    except OSError:  # the agent has ended, and its last words may still be on their way
+    except OSError:  # the agent has ended, and its last lines may still be in flight
         answers.join(START_S)
     os._exit(0)
 

@@ -114,7 +114,7 @@ class InlineProcess:
             self._host.use_faults(faults, number, because)
 
     def use_image(self, step: ImageStep) -> None:
-        """Do a step of an image of the state. It reports the number when that is done."""
+        """Do a step of a snapshot of the state. It reports the number when that is done."""
         if self._host is not None:
             self._host.use_image(step)
 

@@ -50,7 +50,7 @@ def launch(
     """A topology to be launched by `with`, which gives a `Client`, or by `async with`, which gives an `AsyncClient`.
 
     It is a file, or a `zactor.Topology` made in Python. `inline` runs all nodes in a thread of this program, for a
-    debugger, and lets kinds be classes that only this program has. `overrides` are words such as
+    debugger, and lets kinds be classes that only this program has. `overrides` are arguments such as
     `greeter.salutation=Hi`, as `--set` takes them. `folder` is where state and runs are kept; default: `.zactor`
     beside the file, or in the current folder. `timeout_s` is for all nodes to be ready.
 
@@ -59,7 +59,7 @@ def launch(
     """
     require_linux()
     if isinstance(overrides, str):
-        raise UserError(f"overrides is a list of words, such as overrides=[{overrides!r}]")
+        raise UserError(f"overrides is a list of texts, such as overrides=[{overrides!r}]")
     with _reading:
         if isinstance(topology, build.Topology):
             checked = build.load(topology, inline=inline, overrides=overrides)
@@ -202,8 +202,8 @@ def _tell(event: str, name: str, state: str, because: str) -> None:
 def _explained(problem: AlreadyRunning) -> AlreadyRunning:
     """The same with what can be done about it."""
     name = problem.name
-    mend = f"; talk to it with zactor.Client({name!r}), or stop it with: {command_name()} down -t {name}"
-    return AlreadyRunning(name, problem.lock, mend)
+    hint = f"; talk to it with zactor.Client({name!r}), or stop it with: {command_name()} down -t {name}"
+    return AlreadyRunning(name, problem.lock, hint)
 
 
 def _check_no_loop() -> None:

@@ -78,8 +78,8 @@ class Launcher:
         engine: Engine = Inline() if is_inline(topology) else Local(prepared)
         if topology.hosts and not is_inline(topology):
             engine = self._hosts = Hosts(topology, home.folder.parent, self._on_hosts, self._warn)
-        self._keeper = StateCustodian(home)
-        self.run = Run(topology, home, run, engine, tell, self._keeper)
+        self._custodian = StateCustodian(home)
+        self.run = Run(topology, home, run, engine, tell, self._custodian)
         self._consent = consent
         self._alone_s = alone_s
         self._take = take
@@ -103,7 +103,7 @@ class Launcher:
     async def _start_on(self, hosts: Hosts, startup_s: float) -> None:
         """Start processes on several computers, or take over those that run there."""
         found = await hosts.open(self._home.cluster, self._alone_s, take=self._take)
-        if not found.met:  # this take would have no number that the hosts accept
+        if not found.met:  # this launcher would have no epoch that the hosts accept
             raise UserError("\n".join(found.away.values()))
         for warning in found.warnings:
             self._warn(warning)
@@ -118,33 +118,33 @@ class Launcher:
         else:
             self.run.curve, self.run.programs = self._home.curve(newest.book.curve), newest.book.programs
             client_keys.write(self._home, newest.book.programs)
-            self._keeper.use(self.run.topology)
+            self._custodian.use(self.run.topology)
             self.run.prepared.set()
             await self.run.resume(newest.book, startup_s)
             nodes = self.run.nodes
             for name, (process, instance) in placed(self.run.topology).items():
                 if nodes[name].state == "ready" and nodes[name].keeps:  # it may have no stamp
-                    self._keeper.keeps(instance, process, self.run.topology)
+                    self._custodian.keeps(instance, process, self.run.topology)
 
     async def _launch(self, startup_s: float, away: Mapping[str, str]) -> None:
         """Give the nodes their state, start them, and let those go that the file has lost since the last run.
 
         The processes of hosts that are `away` start when these answer.
         """
-        run, keeper, wanted = self.run, self._keeper, self.run.topology
+        run, custodian, wanted = self.run, self._custodian, self.run.topology
         try:
-            launch = await asyncio.to_thread(keeper.plan_launch, wanted, self._consent, away)
+            launch = await asyncio.to_thread(custodian.plan_launch, wanted, self._consent, away)
         except StateUnreadable as problem:
             raise StartFailed(str(problem)) from None
-        forced = keeper.named(self._consent.discard, launch.first)
+        forced = custodian.named(self._consent.discard, launch.first)
         for text in launch.state.notes:
             run.note(text)
         run.is_moving_state = True
-        await keeper.carry_out(launch.state, launch.first)
+        await custodian.carry_out(launch.state, launch.first)
         run.is_moving_state = False
         if launch.first is not wanted:
             run.use(launch.first)
-        keeper.use(launch.first)
+        custodian.use(launch.first)
         run.prepared.set()
         if away:
             await run.resume(Book(0, run.id, {}, {}, key=secrets.token_hex(16)), startup_s)
@@ -157,7 +157,7 @@ class Launcher:
                 raise StartFailed("\n".join(texts))
             for text in texts:
                 run.note(text)
-        keeper.flush()
+        custodian.flush()
 
     def _warn(self, text: str) -> None:
         self.run.say("hosts", "@launcher", "warning", text)
@@ -210,5 +210,5 @@ class Launcher:
             else:
                 await self.run.stop()
         finally:
-            self._keeper.flush()
-            self._keeper.close()
+            self._custodian.flush()
+            self._custodian.close()

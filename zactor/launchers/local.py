@@ -29,7 +29,7 @@ from zactor.live.stamps import Expected
 from zactor.topology.model import Instance, Topology
 
 EXIT_UNKNOWN = 255
-"""Exit code of a process that other code has waited for: a program may do so with all its children."""
+"""Exit code of a process that other code has waited for: an application may do so with all its children."""
 
 HOST_LOST = -1000
 """Exit code of a process whose host was off or had no launcher for too long, which is no failure of the process."""
@@ -60,7 +60,7 @@ class Handle(Protocol):
         """Set its faults. It reports the number when it has them."""
 
     def use_image(self, step: ImageStep) -> None:
-        """Do a step of an image of the state. It reports the number when that is done."""
+        """Do a step of a snapshot of the state. It reports the number when that is done."""
 
     def pause(self) -> None:
         """Pause it. Raises `UserError` where it cannot be paused alone."""
@@ -101,7 +101,7 @@ class SignalledProcess(Handle, Protocol):
         self.tell(Command(faults=faults, number=number, because=because))
 
     def use_image(self, step: ImageStep) -> None:
-        """Do a step of an image of the state. It reports the number when that is done."""
+        """Do a step of a snapshot of the state. It reports the number when that is done."""
         self.tell(Command(image=step))
 
     def pause(self) -> None:
@@ -173,7 +173,7 @@ class Local(Engine):
         self._listeners: Listeners | None = None
         self._turn = asyncio.Lock()
         self._marks = (f"{secrets.token_hex(8)}.{number}." for number in itertools.count(1))
-        self._ended: dict[int, str] = {}  # processes that have ended, but not all programs that they started
+        self._ended: dict[int, str] = {}  # processes that have ended, but not all subprocesses that they started
         self._sweeping = asyncio.Lock()
         self._outputs: list[Output] = []
 
@@ -213,7 +213,7 @@ class Local(Engine):
             asyncio.get_running_loop().call_later(LOOK_S, self._look)
 
     async def _sweep(self, pid: int, mark: str) -> None:
-        """End the programs that a process had started. Processes that end together are handled together."""
+        """End the subprocesses that a process had started. Processes that end together are handled together."""
         self._ended[pid] = mark
         async with self._sweeping:
             if pid in self._ended:
@@ -258,7 +258,7 @@ async def until_ended(pid: int) -> None:
     loop = asyncio.get_running_loop()
     try:
         process = Pidfd(pid)
-    except ProcessLookupError:  # the program has waited for it already
+    except ProcessLookupError:  # the application has waited for it already
         return
     except OSError:  # an older system
         await asyncio.to_thread(os.waitid, os.P_PID, pid, os.WEXITED | os.WNOWAIT)
@@ -311,7 +311,7 @@ class Child(SignalledProcess):
         return True
 
     async def _watch(self) -> None:
-        """Wait for its end. The end of its reports is not enough: a program that it forked may keep them open."""
+        """Wait for its end. The end of its reports is not enough: a subprocess that it forked may keep them open."""
         code = await self._wait()
         try:
             while self._hear():
@@ -320,7 +320,7 @@ class Child(SignalledProcess):
             asyncio.get_running_loop().remove_reader(self._reports)
             self._reports.close()
             if not self._commands.is_closing():
-                self._commands.abort()  # a forked program may keep the pipe full
+                self._commands.abort()  # a forked subprocess may keep the pipe full
             self._output.close()
             self._on_exit(code)
 
@@ -350,7 +350,7 @@ class Child(SignalledProcess):
     def signal(self, number: int) -> None:
         """Send it a signal, unless it has ended."""
         if not self._has_ended:
-            with suppress(ProcessLookupError):  # the program has waited for all its children
+            with suppress(ProcessLookupError):  # the application has waited for all its children
                 os.kill(self.pid, number)
 
 

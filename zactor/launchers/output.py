@@ -1,5 +1,5 @@
-"""Output that does not pass through Python's logging: of C libraries, crashes, and programs that actors started. It is
-moved into the run's log.
+"""Output that does not pass through Python's logging: of C libraries, crashes, and subprocesses that actors started. It
+is moved into the run's log.
 
 The process writes to a file, which is never full or slow and outlives the process; so nobody waits for the launcher.
 The launcher moves each line from there into the run's log, as an event with the name of the process. Moved lines are
@@ -45,7 +45,7 @@ class Output:
         try:
             self._move()
         except OSError:
-            pass  # The disk accepts no file now. The output stays in its place until the next look.
+            pass  # The disk accepts no file now. The output stays in its place until the next check.
 
     def _move(self) -> None:
         status = os.fstat(self._handle)
@@ -76,7 +76,7 @@ class Output:
         size = ctypes.c_int64(self._moved)
         how = _KEEP_SIZE | _PUNCH_HOLE
         if _fallocate is None or _fallocate(self._handle, how, ctypes.c_int64(0), size) != 0:
-            # This file system has no holes. Output that was written since the last look would be lost.
+            # This file system has no holes. Output that was written since the last check would be lost.
             os.ftruncate(self._handle, 0)
             self._moved = 0
         self._cut = self._moved

@@ -94,7 +94,7 @@ class LaunchedProcess:
         self.endpoint: str | None = None
         self.found: BookEntry | None = None  # its entry in the last launcher's book, until its host has answered
         self.gone: str | None = None  # why it is not restarted
-        self.because: str | None = None  # its last words before its end
+        self.because: str | None = None  # its last report before its end
         self.ending: str | None = None  # the reason why it was told to stop
         self.overdue: asyncio.TimerHandle | None = None  # for its kill, after it was told to stop
         self.progress_s = 0.0  # the loop's time when it was told to stop, or a node of it has last stopped

@@ -50,7 +50,7 @@ ROOM_S = 1.0
 """Seconds between two checks of a full disk, for processes that failed too often because of it."""
 
 SLOW_LOOK_S = 0.001
-"""Seconds of a look at all nodes above which the launcher pauses before the next, to spend only a tenth on looking."""
+"""Seconds of a check of all nodes above which the launcher pauses before the next, to spend only a tenth on checks."""
 
 ERROR_LENGTH_MAX = 200
 """Most characters of a node's last error in the book, which all processes get."""
@@ -94,7 +94,7 @@ class Processes:
         self.curve = ""
         """The secret key of the topology, if it has hosts."""
         self.programs: Programs = {}
-        """The programs that may join from other computers."""
+        """The clients that may join from other computers."""
         self.killed: dict[str, str] = {}
         """The nodes that had to be killed when the topology went down, and why."""
         self._away: dict[str, str] = {}
@@ -184,7 +184,7 @@ class Processes:
         self._changed.set()
 
     async def use_programs(self, programs: Programs) -> None:
-        """Allow these programs to join from now on, and no others. On return, all hosts that answer know of it."""
+        """Allow these clients to join from now on, and no others. On return, all hosts that answer know of it."""
         self.programs = programs
         if self._version:  # else they are in the first book
             self._publish()
@@ -527,7 +527,7 @@ class Processes:
             self.say("process", name, "gone", member.gone)
 
     def _wait_for_room(self, member: LaunchedProcess) -> None:
-        """Restart a process as soon as the disk has room. Its failures are counted from 0 again."""
+        """Restart a process as soon as the disk has free space. Its failures are counted from 0 again."""
         if self._home.has_room():
             member.restarts = Restarts()
             self._launch(member)
@@ -585,7 +585,7 @@ class Processes:
         if trouble:
             self.say("files", LAUNCHER, "unwritten", f"{trouble}; clients find no process that was started since")
         else:
-            self.say("files", LAUNCHER, "written", "there is room again")
+            self.say("files", LAUNCHER, "written", "there is free space again")
 
     def say(self, event: str, name: str, state: str, because: str, **fields: int) -> None:
         """Report a change on the terminal and in the log."""

@@ -67,8 +67,8 @@ class Resizer:
             if verdict.word != "yes":
                 how = "refuses to let" if verdict.word == "no" else "does not say whether it can let"
                 force = up + "".join(f" --discard-state {name}" for name in going)
-                mend = f"to give up their state, whatever that costs: {force}"
-                raise UserError(f"nothing was changed: {node} {how} {listing(going)} go\n  {verdict.text}\n  {mend}")
+                hint = f"to give up their state, whatever that costs: {force}"
+                raise UserError(f"nothing was changed: {node} {how} {listing(going)} go\n  {verdict.text}\n  {hint}")
             if verdict.text:
                 self._note(verdict.text)
 
@@ -106,7 +106,7 @@ class Resizer:
         return True
 
     async def _poll(self, node: str, message: Message[ResizeVerdict]) -> ResizeVerdict:
-        """Ask the replicas of a node until they agree or refuse. Returns `wait` or `pass` when the patience is over."""
+        """Ask the replicas of a node until they agree or refuse. Returns `wait` or `pass` at its timeout."""
         loop = asyncio.get_running_loop()
         heard: set[str] = set()
         shown_s = moved_s = loop.time()
@@ -139,8 +139,8 @@ class Resizer:
         if wait.error is None:
             return answer if isinstance(answer, ResizeVerdict) else ResizeVerdict("no", f"it answers {answer!r}")
         if isinstance(wait.error, Unhandled):
-            mend = f"if its code is older than its file, call: {command_name()} restart {name}"
-            return ResizeVerdict("no", f"it has no handler for {type(message).__name__}; {mend}")
+            hint = f"if its code is older than its file, call: {command_name()} restart {name}"
+            return ResizeVerdict("no", f"it has no handler for {type(message).__name__}; {hint}")
         return ResizeVerdict("no" if isinstance(wait.error, Refused) else "pass", str(wait.error))
 
     def _joined(self) -> LiveWorld:

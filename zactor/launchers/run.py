@@ -44,14 +44,20 @@ CHANGED = "changed in the topology"
 class Run(Processes):
     """A running topology. `tell` is called with each change of its nodes and processes.
 
-    With a `keeper` it knows where the state of its nodes is, and notices a state that is gone.
+    With a `custodian` it knows where the state of its nodes is, and notices a state that is gone.
     """
 
     def __init__(
-        self, topology: Topology, home: Home, run: str, engine: Engine, tell: Tell, keeper: StateCustodian | None = None
+        self,
+        topology: Topology,
+        home: Home,
+        run: str,
+        engine: Engine,
+        tell: Tell,
+        custodian: StateCustodian | None = None,
     ) -> None:
         super().__init__(topology, home, run, engine, tell)
-        self.keeper = keeper
+        self.custodian = custodian
         self.is_moving_state = False
         self.prepared = asyncio.Event()
         """Cleared while its launcher prepares the first start. Operations wait for it."""
@@ -146,7 +152,7 @@ class Run(Processes):
     # --- changes of the topology
     def plan(self, wanted: Topology) -> list[NodeChange]:
         """Return the differences of another topology. Raises `UserError` for one that this run cannot become."""
-        if self.keeper is None:
+        if self.custodian is None:
             check_moves(self._topology, wanted, [name for name, node in self.nodes.items() if node.keeps])
         check_hosts(self._topology, wanted)
         idle = {
@@ -227,34 +233,34 @@ class Run(Processes):
         finally:
             self.is_moving_state = False
         self._install(wanted)
-        if self.keeper is not None:
-            self.keeper.use(wanted, released)
+        if self.custodian is not None:
+            self.custodian.use(wanted, released)
         coming = dict.fromkeys(each.node for each in step.changes if each.sign in "+~")
         started = await self._start([name for name in coming if name not in stopped.failed], deadline_s)
-        if self.keeper is not None:
-            self.keeper.flush()
+        if self.custodian is not None:
+            self.custodian.flush()
         return stopped.and_then(started)
 
     async def _move_state(
         self, step: ChangeStep, stopped: RequestOutcome, ran: Collection[str], timeout_s: float
     ) -> None:
         """Carry out the plan for the states. If that fails, start those nodes again whose state is where it was."""
-        if self.keeper is None:
+        if self.custodian is None:
             return
-        before = self.keeper.memory.copy().records
+        before = self.custodian.memory.copy().records
         try:
             for name in step.stops.keys() & stopped.failed.keys():
                 raise UserError(f"{name}: {stopped.failed[name]}")
-            await self.keeper.carry_out(step.state, step.topology)
+            await self.custodian.carry_out(step.state, step.topology)
         except UserError as problem:
-            records = self.keeper.memory.records
+            records = self.custodian.memory.records
             is_renaming = any(record.becomes for record in records.values())
             self._held_back |= {name for name in step.stops if is_renaming or records.get(name) != before.get(name)}
             again = [name for name in ran if name not in self._held_back and name not in stopped.failed]
             await self._start(again, asyncio.get_running_loop().time() + timeout_s)
             idle = ", ".join(name for name in ran if name in self._held_back)
             rest = f"{idle} stay stopped" if idle else "the nodes run as before"
-            raise UserError(f"{problem}\n  no state is lost, and {rest}; call `up` again when that is mended") from None
+            raise UserError(f"{problem}\n  no state is lost, and {rest}; call `up` again when that is fixed") from None
         self._held_back.clear()
 
     def _check_held_back(self, names: Iterable[str]) -> None:
@@ -264,23 +270,23 @@ class Run(Processes):
     def _renumbered(self, wanted: Topology) -> Topology:
         return renumbered(wanted, {name: member.process.number for name, member in self._members.items()})
 
-    # --- the keeper's part in processes
+    # --- the custodian's part in processes
     def _assignment(self, member: LaunchedProcess) -> Assignment:
         assignment = super()._assignment(member)
-        if self.keeper is None:
+        if self.custodian is None:
             return assignment
-        expected = self.keeper.expected(member.process, assignment.instances, self._topology)
+        expected = self.custodian.expected(member.process, assignment.instances, self._topology)
         return msgspec.structs.replace(assignment, expected=expected)
 
     def _on_report(self, member: LaunchedProcess, incarnation: int, report: ProcessReport) -> None:
-        if self.keeper is not None and incarnation == member.incarnation:
+        if self.custodian is not None and incarnation == member.incarnation:
             if (stamped := report.stamped) is not None:
                 owner = member.nodes[stamped.folder].instance if stamped.folder in member.nodes else None
-                self.keeper.stamped(stamped, member.process, owner, self._topology)
+                self.custodian.stamped(stamped, member.process, owner, self._topology)
                 if stamped.setback:
                     self.say("state", stamped.folder, stamped.setback, "it repairs itself from its peers")
             elif report.state == "ready" and (node := member.nodes.get(report.node)) and node.instance.durable:
-                self.keeper.keeps(node.instance, member.process, self._topology)
+                self.custodian.keeps(node.instance, member.process, self._topology)
         super()._on_report(member, incarnation, report)
 
     # --- single nodes
@@ -335,10 +341,10 @@ class Run(Processes):
         for name, member in inside.items():
             assert member.handle is not None, "nothing has happened since it was looked at"
             instance = member.nodes[name].instance
-            if self.keeper is None:
+            if self.custodian is None:
                 member.handle.start_node(instance)
             else:
-                member.handle.start_node(instance, self.keeper.expected(member.process, [instance], self._topology))
+                member.handle.start_node(instance, self.custodian.expected(member.process, [instance], self._topology))
 
     async def _stop(self, reasons: Mapping[str, str], returning: Collection[str], deadline_s: float) -> RequestOutcome:
         """Stop nodes, each for its reason. For others, `returning` nodes have crashed, and so will come back."""

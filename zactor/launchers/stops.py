@@ -72,7 +72,7 @@ class Stops:
             self._watch(member)
 
     def _watch(self, member: LaunchedProcess) -> None:
-        """Kill a process whose time is over, or else look again when it will be."""
+        """Kill a process whose time is over, or else check again when it will be."""
         loop = asyncio.get_running_loop()
         if (left_s := member.progress_s + member.patience_s() - loop.time()) > 0:
             member.overdue = loop.call_later(left_s, self._watch, member)

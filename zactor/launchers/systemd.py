@@ -112,7 +112,7 @@ class SystemdService:
     def problems(self) -> list[str]:
         """Return why there can be no such unit."""
         found = [
-            f"{name} cannot stand in a file of systemd, which takes plain names and UTF-8; put the value into a file"
+            f"{name} does not fit into a file of systemd, which takes plain names and UTF-8; put the value in a file"
             for name, value in self.variables.items()
             if not re.fullmatch(r"[A-Za-z_]\w*", name, re.ASCII) or re.search("[\ud800-\udfff\ufeff]", value)
         ]
@@ -213,7 +213,7 @@ def _pattern(path: str) -> str:
 
 def _escaped(text: str) -> str:
     if not text.isprintable():
-        raise UserError(f"{text!r} has control characters, which cannot stand in a unit")
+        raise UserError(f"{text!r} has control characters, which a unit cannot hold")
     return text.replace("%", "%%")
 
 
@@ -231,6 +231,6 @@ def notify(state: str) -> None:
     """Tell systemd the state of this service, if it is one (sd_notify(3))."""
     address = os.environ.get("NOTIFY_SOCKET", "")
     if address:
-        # If systemd hears nothing, it says so itself.
+        # If systemd receives nothing, it says so itself.
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as channel, contextlib.suppress(OSError):
             channel.sendto(state.encode(), re.sub("^@", "\0", address))

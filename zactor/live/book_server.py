@@ -1,7 +1,7 @@
-"""Reception: answers to programs that ask for the topology's book, as far as their rights go.
+"""The book server answers clients that ask for the topology's book, as far as their rights go.
 
-A program with its own key cannot read the topology's book. It asks any process for it, and gets each later version by
-the same connection, as long as that exists. It repeats the question, to check the connection. Without news the answer
+A client with its own key cannot read the topology's book. It asks any process for it, and gets each later version by
+the same connection, as long as that exists. It repeats the query, to check the connection. Without news the answer
 is empty.
 """
 
@@ -19,26 +19,26 @@ if TYPE_CHECKING:
     from zactor.live.world import LiveWorld
 
 
-class Reception:
-    """The programs that have asked one process."""
+class BookServer:
+    """The clients that have asked one process."""
 
     def __init__(self, world: LiveWorld) -> None:
         self._world = world
         self._book: Book | None = None
-        self._askers: dict[str, int] = {}  # by connection: the version that the program has
+        self._askers: dict[str, int] = {}  # by connection: the version that the client has
         self._excerpts: dict[Rights, bytes] = {}  # of the present book
         world.kernel.peers.rights_of = world.sockets.rights_of
         world.kernel.peers.tell_book = self.answer
 
     def answer(self, source: str) -> bool:
-        """Answer a question that came by a connection. Return whether it is that of a program with its own key."""
+        """Answer a query that came by a connection. Return whether it is that of a client with its own key."""
         if self._world.sockets.rights_of(source) is None:
             return False
         self._tell(source, self._askers.setdefault(source, -1))
         return True
 
     def use(self, book: Book) -> None:
-        """Send a newer book to all programs that have asked."""
+        """Send a newer book to all clients that have asked."""
         self._book = book
         self._excerpts.clear()
         for source, version in list(self._askers.items()):
@@ -57,7 +57,7 @@ class Reception:
 
 
 def excerpt(book: Book, rights: Rights) -> Book:
-    """Return the part of a book that a program may know: its nodes, their processes, and no secret."""
+    """Return the part of a book that a client may know: its nodes, their processes, and no secret."""
     nodes = {node: process for node, process in book.nodes.items() if rights.concern(node)}
     homes, groups = set(nodes.values()), {name.partition("/")[0] for name in nodes}
     processes = {name: entry for name, entry in book.processes.items() if name in homes}
@@ -78,3 +78,7 @@ def excerpt(book: Book, rights: Rights) -> Book:
         programs={},
         rights=rights,
     )
+
+
+# Names of 0.1.0.
+Reception = BookServer

@@ -1,10 +1,11 @@
-"""Images of a state folder: its files as they were at one moment, read while nodes go on changing them.
+"""Copy-on-write snapshots of a state folder: its files as they were at one moment, read while nodes go on changing
+them.
 
 The moment itself costs nothing, whatever the size of the state. From then on the process keeps the old content of a
 file before it changes it (`FolderSnapshot`): the file gets a second name, a hard link, and bytes that are overwritten
-go into a log. The reader of the image (`Image`) reads a file as it is now, and that log afterwards: a file that is not
-in the log has not changed. The log and the links are in a folder beside the files, which is removed when the image is
-not needed any more.
+go into a log. The reader of the snapshot (`Image`) reads a file as it is now, and that log afterwards: a file that is
+not in the log has not changed. The log and the links are in a folder beside the files, which is removed when the
+snapshot is not needed any more.
 """
 
 from __future__ import annotations
@@ -23,8 +24,8 @@ from zactor.storage.journal import HEADER, record, scan
 from zactor.world import Append, DiskOperation, Remove, Rename, Truncate, Write
 
 IMAGES = "@.images"
-"""The folder for image data, within the folder of a node. No child of the node can have this name, since names have no
-`.`."""
+"""The folder for snapshot data, within the folder of a node. No child of the node can have this name, since names have
+no `.`."""
 
 LOG = "log"
 
@@ -49,10 +50,10 @@ class Overwritten(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class ImageStep(msgspec.Struct, frozen=True):
-    """A step by which a process takes part in an image. It reports when the step is done.
+    """A step by which a process takes part in a snapshot. It reports when the step is done.
 
     `hold`: its disk stands still. `take`: that was the moment, and its disk goes on. `join`: the moment has passed, and
-    the process has not changed anything yet. `end`: the image is no longer needed.
+    the process has not changed anything yet. `end`: the snapshot is no longer needed.
     """
 
     do: Literal["hold", "take", "join", "end"]
@@ -117,10 +118,10 @@ class _Log:
 
 
 class FolderSnapshot:
-    """Keeps the old content of the files of one folder, as of the moment of an image, before each change.
+    """Keeps the old content of the files of one folder, as of the moment of a snapshot, before each change.
 
     A restarted process continues the log of the last one. `trouble` is called once with the reason if that is
-    impossible, such as a full disk: then the image is lost, and the node goes on.
+    impossible, such as a full disk: then the snapshot is lost, and the node goes on.
     """
 
     def __init__(self, folder: Path, number: int, trouble: Callable[[str], None]) -> None:
@@ -150,7 +151,7 @@ class FolderSnapshot:
                     self._keep(to)
         except OSError as problem:
             self._is_lost = True
-            shutil.rmtree(self._place, ignore_errors=True)  # it may take the room that is missing
+            shutil.rmtree(self._place, ignore_errors=True)  # it may take the free space that is missing
             self._trouble(f"{self._folder}: what changes cannot be kept: {problem.strerror}")
 
     def _keep(self, file: str) -> tuple[Was, int] | None:
@@ -218,7 +219,7 @@ class FolderSnapshot:
 
 
 class Image:
-    """The files below a state folder as they were when an image of them was taken.
+    """The files below a state folder as they were when a snapshot of them was taken.
 
     With number 0 they are read as they are, which is right while no process changes them.
     """
@@ -284,7 +285,7 @@ def _pieces(name: bytes, handle: int, size: int, logs: tuple[_Log, ...]) -> Iter
 
 
 def forget_images(folder: Path, before: int = sys.maxsize) -> None:
-    """Remove the data of images from the folder of a node, except that of image `before` and later ones."""
+    """Remove the data of snapshots from the folder of a node, except that of snapshot `before` and later ones."""
     with contextlib.suppress(FileNotFoundError):
         kept = 0
         for name in os.listdir(folder / IMAGES):
@@ -297,7 +298,7 @@ def forget_images(folder: Path, before: int = sys.maxsize) -> None:
 
 
 def forget_all_images(state: Path, before: int = sys.maxsize) -> None:
-    """Remove the data of images below a state folder, except that of image `before` and later ones."""
+    """Remove the data of snapshots below a state folder, except that of snapshot `before` and later ones."""
     for folder, folders, _ in os.walk(state, followlinks=True):
         if IMAGES in folders:
             folders.remove(IMAGES)

@@ -45,7 +45,7 @@ from zactor.world import (
 )
 
 INLINE_BYTES = 256 << 10
-"""The largest write that is done without a thread: that costs 20 to 90 µs, less than the way through a thread, and
+"""The largest write that is done without a thread: that costs 20 to 90 µs, less than the call of a thread, and
 saves a third of the processor for a stream of writes. A kernel with too much to write delays it, by 200 ms at most at a
 time."""
 
@@ -58,7 +58,7 @@ after 10 ms, for one and a half minutes after a stall of 300 ms. Without a threa
 thread has to wake and needs the interpreter twice; but the process does nothing else meanwhile."""
 
 HELD_S = 1.0
-"""The longest time for which a disk stands still for an image, even if the launcher is gone."""
+"""The longest time for which a disk stands still for a snapshot, even if the launcher is gone."""
 
 OPEN_FILES = 64
 UNSYNCED_FILES = 256
@@ -75,7 +75,7 @@ Job = tuple["LiveFolder", int, DiskOperation, Callable[[], Any]]
 class LiveDisk:
     """The folders below `root`. `prepare(folder, path)` is called once before a folder is first used.
 
-    `trouble` is called with the reason if the present image of them is lost.
+    `trouble` is called with the reason if the present snapshot of them is lost.
     """
 
     def __init__(
@@ -96,11 +96,11 @@ class LiveDisk:
         self._wary_until_s = float("inf")  # until then every sync goes to a thread, as the first one does
         # No executor: its futures and locks cost a sync more than twice as much as a bare queue.
         self._jobs: SimpleQueue[Job | None] = SimpleQueue()
-        self._under_way = 0
+        self._in_flight = 0
         self._threads: list[Thread] = []
         self._image = 0  # the number of the present one
         self._held: asyncio.TimerHandle | None = None  # while the disk stands still
-        self._unsettled: set[LiveFolder] = set()  # folders with operations in flight at the moment of the image
+        self._unsettled: set[LiveFolder] = set()  # folders with operations in flight at the moment of the snapshot
         self._settled: Callable[[], None] = lambda: None
 
     def begin(self, token: int, operation: DiskOperation) -> None:
@@ -109,7 +109,7 @@ class LiveDisk:
         if folder is None:
             path = self._root / operation.folder
             folder = self._folders[operation.folder] = LiveFolder(path, partial(self._open, operation.folder, path))
-            folder.keeper = self._keeper(path)
+            folder.snapshot = self._snapshot_of(path)
         is_quick = self._is_quick(operation, folder.unsynced_bytes)
         if isinstance(operation, Append | Write):
             folder.unsynced_bytes += len(operation.data)
@@ -124,7 +124,7 @@ class LiveDisk:
     def write_synced(self, write: Write) -> bool:
         """Write and sync at once, if the disk is fast and the folder has nothing else to do. See `QuickDisk`."""
         folder, began_s = self._folders[write.folder], monotonic()
-        if folder.busy or folder.keeper or self._held or self.late_s or began_s < self._wary_until_s:
+        if folder.busy or folder.snapshot or self._held or self.late_s or began_s < self._wary_until_s:
             return False
         is_done = folder.write_synced(write)
         self._timed(began_s)
@@ -171,8 +171,8 @@ class LiveDisk:
             self._in_thread((folder, token, operation, self._work_of(folder, operation)))
 
     def _in_thread(self, job: Job) -> None:
-        self._under_way += 1
-        if len(self._threads) < min(self._under_way, THREADS):
+        self._in_flight += 1
+        if len(self._threads) < min(self._in_flight, THREADS):
             # `close` waits for it. After `sys.exit` in a handler nobody calls that, and the process must still end.
             thread = Thread(target=self._work, name=f"disk-{len(self._threads)}", daemon=True)
             self._threads.append(thread)
@@ -192,7 +192,7 @@ class LiveDisk:
     ) -> None:
         if self._closed:
             return
-        self._under_way -= 1
+        self._in_flight -= 1
         if not isinstance(operation, Sync):
             folder.busy = False
             self._settle(folder)
@@ -202,22 +202,22 @@ class LiveDisk:
             return
         self._complete(token, *result)
 
-    # --- images
+    # --- snapshots
     def hold(self, number: int) -> None:
-        """Stand still: start no operation before `use_image`. All processes do so, and the image is of that moment."""
+        """Stand still: start no operation before `use_image`. The snapshot is of the moment when all processes do."""
         if self._held is not None:
             self._held.cancel()
         self._image = number
         self._held = self._loop.call_later(HELD_S, self.use_image, 0)
 
     def is_held(self, number: int) -> bool:
-        """Return whether the disk has stood still for this image until now."""
+        """Return whether the disk has stood still for this snapshot until now."""
         return self._held is not None and self._image == number
 
     def use_image(self, number: int, settled: Callable[[], None] = lambda: None) -> None:
-        """Begin to keep for that image the old content of files that change, or with 0 nothing more; and go on.
+        """Begin to keep for that snapshot the old content of files that change, or with 0 nothing more; and go on.
 
-        `settled` is called when all operations that were in flight have ended: from then on the image can be read.
+        `settled` is called when all operations that were in flight have ended: from then on the snapshot can be read.
         """
         self._image = number
         self._unsettled = {folder for folder in self._folders.values() if folder.busy}
@@ -226,16 +226,16 @@ class LiveDisk:
             self._held.cancel()
             self._held = None
         for folder in self._folders.values():
-            folder.keeper = self._keeper(folder.path)
+            folder.snapshot = self._snapshot_of(folder.path)
             self._advance(folder)
         if not self._unsettled:
             settled()
 
-    def _keeper(self, path: Path) -> FolderSnapshot | None:
+    def _snapshot_of(self, path: Path) -> FolderSnapshot | None:
         return FolderSnapshot(path, self._image, self._lose_image) if self._image and self._held is None else None
 
     def _lose_image(self, because: str) -> None:
-        """Report, from any thread, that the image is lost. The change that caused it completes after this report."""
+        """Report, from any thread, that the snapshot is lost. The change that caused it completes after this report."""
         self._loop.call_soon_threadsafe(self._trouble, because)
 
     def _settle(self, folder: LiveFolder) -> None:
@@ -281,7 +281,7 @@ class LiveFolder:
         self.path = path
         self.busy = False
         self.queue: deque[tuple[int, DiskOperation]] = deque()
-        self.keeper: FolderSnapshot | None = None  # while there is an image of the folder
+        self.snapshot: FolderSnapshot | None = None  # while there is a snapshot of the folder
         self._prepare: Callable[[], None] | None = prepare
         self._files: OrderedDict[str, int] = OrderedDict()
         self.unsynced_bytes = 0
@@ -292,12 +292,12 @@ class LiveFolder:
 
     def perform(self, operation: DiskOperation) -> Any:
         """Do an operation now. Raises OSError."""
-        keeper = self.keeper  # another thread may remove it
+        snapshot = self.snapshot  # another thread may remove it
         if self._prepare is not None:
             self._prepare()
             self._prepare = None
-        if keeper is not None:
-            keeper.before(operation)
+        if snapshot is not None:
+            snapshot.before(operation)
         match operation:
             case Append(file=file, data=data):
                 return self._append(file, data)
@@ -378,7 +378,7 @@ class LiveFolder:
         # Not by fstat: after one, Linux gives the next write a new time, which makes its sync a third slower.
         size = os.lseek(handle, 0, os.SEEK_END)
         if follows and offset > size:
-            raise OSError(errno.ENOSPC, "no room for what was written before")
+            raise OSError(errno.ENOSPC, "no free space for what was written before")
         rest = memoryview(data)
         try:
             while rest:

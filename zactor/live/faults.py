@@ -55,7 +55,7 @@ class ProcessFault(msgspec.Struct, frozen=True, omit_defaults=True):
             return f"slowed by {by} a sync"
         if self.do == "skew":
             return f"skewed by {by}"
-        ways = ("cut off from", "sends nothing to", "hears nothing of")
+        ways = ("cut off from", "sends nothing to", "receives nothing from")
         if self.do == "slow":
             ways = (f"slowed by {by} to and from", f"slowed by {by} to", f"slowed by {by} from")
         way = ways[0] if self.out and self.into else ways[1] if self.out else ways[2]
@@ -145,11 +145,11 @@ class ProcessFaults:
         return True
 
     def _do(self, way: Way, waiting: deque[Callable[[], object]]) -> None:
-        """Do the first action that waits on a way. Each timer does one, so they keep their order."""
+        """Do the first action that waits on a path. Each timer does one, so they keep their order."""
         if self._late.get(way) is not waiting:
             return  # they were dropped
         if waiting[0]() is False and way[1]:
-            self._world.loop.call_later(RETRY_S, self._do, way, waiting)  # there is no room for it yet
+            self._world.loop.call_later(RETRY_S, self._do, way, waiting)  # there is no capacity for it yet
             return
         waiting.popleft()
         if not waiting:

@@ -1,4 +1,4 @@
-"""The lookout of a live process asks its nodes and its disk for early warnings, and logs when one begins and ends.
+"""The health check of a live process asks its nodes and its disk for early warnings, and logs when one begins and ends.
 
 It runs beside the kernel, and gives no actor an input. So recordings and simulations are the same without it.
 """
@@ -15,13 +15,13 @@ from zactor.kernel.scheduler import Kernel
 LOOK_S = 1.0
 
 LOOKS_MIN = 3
-"""Looks in a row that must find a warning. A start or a quick restart is then no reason for one."""
+"""Checks in a row that must find a warning. A start or a quick restart is then no reason for one."""
 
 FREE_SHARE_MIN, FREE_BYTES_MIN = 0.1, 5 << 30
 """A disk is nearly full when it has less than both."""
 
 
-class Lookout:
+class HealthCheck:
     """Fills in `Kernel.warnings`. `state` is the folder of the nodes' files."""
 
     def __init__(self, kernel: Kernel, state: Path) -> None:
@@ -29,7 +29,7 @@ class Lookout:
         self._looks: dict[tuple[str, str], int] = {}
 
     def look(self, nodes: Collection[str], keeping: Collection[str]) -> None:
-        """Look once. The disk concerns the nodes that are `keeping` files."""
+        """Check once. The disk concerns the nodes that are `keeping` files."""
         kernel, disk = self._kernel, self._disk() if keeping else {}
         found = {
             (node, name): text
@@ -57,3 +57,7 @@ class Lookout:
         if free >= min(FREE_SHARE_MIN * size, FREE_BYTES_MIN):
             return {}
         return {"disk_nearly_full": f"{free >> 20:,} of {size >> 20:,} MiB are free"}
+
+
+# Names of 0.1.0.
+Lookout = HealthCheck

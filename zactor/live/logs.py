@@ -48,8 +48,8 @@ OLDER = ".older.jsonl"
 
 
 class Lines:
-    """A file of events, one JSON object a line. Lost events are counted, and the count is logged when the disk has room
-    again.
+    """A file of events, one JSON object a line. Lost events are counted, and the count is logged when the disk has free
+    space again.
 
     The event of a printed line may be incomplete: it ends within its text if the process was killed there.
     """

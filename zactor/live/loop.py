@@ -1,7 +1,7 @@
 """The event loop of a process with nodes. Libraries share it with zactor, and their trouble stays theirs.
 
 An exception in a library's callback is logged, as in any asyncio program, and so is `SystemExit`. One in a callback of
-zactor is a mistake after which the kernel's state may be wrong.
+zactor is a bug after which the kernel's state may be wrong.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Standard input has the assignment, then commands, a JSON object a line. Its end means that the launcher is gone, and
 ends the process. Standard output carries reports. Both are moved to other descriptors before any code of users runs:
-programs that actors start have an empty standard input, and printed output goes into the log.
+subprocesses that actors start have an empty standard input, and printed output goes into the log.
 """
 
 from __future__ import annotations

@@ -1,10 +1,11 @@
-"""Leftovers: programs that a process of a topology started, and that would outlive it. They are ended with it.
+"""Orphans: subprocesses that a process of a topology started, and that would outlive it. They are ended with it.
 
-Every process has a session of its own, and a mark in its environment. The programs that it starts, directly or through
-others, inherit both, unless they get another session or another environment; then they still have one of the two.
+Every process has a session of its own, and a mark in its environment. The subprocesses that it starts, directly or
+through others, inherit both, unless they get another session or another environment; then they still have one of the
+two.
 
-A process id may belong to another process by the time it is used. So programs are killed through a file descriptor of
-the process (pidfd_open(2)), which was opened before the program was checked.
+A process id may belong to another process by the time it is used. So subprocesses are killed through a file descriptor
+of the process (pidfd_open(2)), which was opened before the subprocess was checked.
 """
 
 from __future__ import annotations
@@ -18,10 +19,10 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 MARK = "ZACTOR_PROCESS"
-"""The environment variable that names the process of a topology to which a program belongs."""
+"""The environment variable that names the process of a topology to which a subprocess belongs."""
 
 END_MS = 500
-"""Milliseconds to wait for a killed program, since the next process may need its resources, such as a port."""
+"""Milliseconds to wait for a killed subprocess, since the next process may need its resources, such as a port."""
 
 _PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434  # the same on all machines; Python may lack its own functions
 
@@ -56,7 +57,7 @@ def _call(number: int, *values: int) -> int:
 
 
 def end_leftovers(ended: Mapping[int, str]) -> None:
-    """Kill the leftovers of ended processes, by their process ids and marks.
+    """Kill the orphans of ended processes, by their process ids and marks.
 
     The ids must not be free for others: nobody has reaped these processes yet.
     """
@@ -74,7 +75,7 @@ def variable(mark: str) -> bytes:
 
 
 def is_marked(pid: int, marks: Collection[bytes]) -> bool:
-    """Return whether a program was started with one of these marks in its environment. Raises `OSError`."""
+    """Return whether a subprocess was started with one of these marks in its environment. Raises `OSError`."""
     environment = Path(f"/proc/{pid}/environ").read_bytes()
     return any(environment.startswith(mark) or b"\0" + mark in environment for mark in marks)
 

@@ -1,7 +1,7 @@
-"""Ports of actors: a ROUTER, PUB or SUB socket for programs that speak plain ZeroMQ, or one for datagrams.
+"""Ports of actors: a ROUTER, PUB or SUB socket for clients that speak plain ZeroMQ, or one for datagrams.
 
-Programs connect from this machine only, and none of their messages is trusted. The first message of a connection has
-its descriptor, which the socket's monitor also reports at its end. So the end of a program is known within a
+Clients connect from this machine only, and none of their messages is trusted. The first message of a connection has
+its descriptor, which the socket's monitor also reports at its end. So the end of a client is known within a
 millisecond.
 """
 
@@ -66,7 +66,7 @@ class Ports:
                 self._ports.pop(operation.folder).close()
             self._later(0.0, token, operation, REBINDS)
         elif port is None:
-            assert isinstance(operation, Hear | Say), "an actor listens before it hears"
+            assert isinstance(operation, Hear | Say), "an actor listens before it receives"
         elif isinstance(operation, Say):
             port.say(operation.messages)
         else:
@@ -86,8 +86,8 @@ class Ports:
             if problem.errno == errno.EADDRINUSE and tries:
                 self._later(REBIND_S, token, operation, tries - 1)
             else:
-                mend = MENDS.get(problem.errno or 0, "")
-                self._complete(token, None, Refused(f"cannot listen at {operation.address}: {problem.strerror}{mend}"))
+                hint = MENDS.get(problem.errno or 0, "")
+                self._complete(token, None, Refused(f"cannot listen at {operation.address}: {problem.strerror}{hint}"))
         else:
             self._ports[operation.folder] = port
             self._complete(token, port.address, None)
@@ -168,7 +168,7 @@ class _Port:
 
     def _look(self) -> None:
         if not self.hearing or self._socket.closed:
-            return  # it is checked again when the actor wants to hear
+            return  # it is checked again when the actor wants to receive
         self._monitor.drain()
         heard: list[list[bytes]] = []
         if self._take(heard):
@@ -260,7 +260,7 @@ class _Place:
     def __init__(self, path: str) -> None:
         self._path = Path(path)
         self._file: tuple[int, int] | None = None
-        self._door: AcceptLimiter | None = None
+        self._limiter: AcceptLimiter | None = None
         if path[0] == "@":  # an abstract name, which is no file, as libzmq writes it
             self.descriptor = listen(f"\0{path[1:]}").detach()
             return
@@ -269,16 +269,16 @@ class _Place:
         listening = listen(path)
         self._file = _identity(path)
         if raise_limit() < PLENTY:
-            self._door = AcceptLimiter(is_full)
-            self.descriptor = self._door.guard(self._path, listening)
-            self._door.start()
+            self._limiter = AcceptLimiter(is_full)
+            self.descriptor = self._limiter.guard(self._path, listening)
+            self._limiter.start()
         else:
             self.descriptor = listening.detach()
 
     def leave(self) -> None:
         """Remove the socket's file, if it still belongs to this one."""
-        if self._door is not None:
-            self._door.close()
+        if self._limiter is not None:
+            self._limiter.close()
         if self._file is not None and self._path.exists() and _identity(self._path) == self._file:
             self._path.unlink()
 

@@ -7,7 +7,7 @@ thread, no loop and no socket of ZeroMQ, so a fork can break nothing.
 
 A new process is a child of the launcher, which adopts it: the launcher waits for it, it dies with the launcher, and it
 does not notice when the fork server ends. When the launcher was killed, no other process is there to end the
-programs that those processes had started: the fork server does that last. See `zactor.launchers.forkserver` for
+subprocesses that those processes had started: the fork server does that last. See `zactor.launchers.forkserver` for
 the launcher's side.
 """
 
@@ -118,7 +118,7 @@ def _raise_gone(_number: int, _frame: object) -> NoReturn:
 
 
 def _end_with_launcher(started: Mapping[int, str]) -> None:
-    """End the leftovers of the processes that were started here.
+    """End the orphans of the processes that were started here.
 
     Their process ids may belong to others by now, so their forks are also identified by their command line.
     """
@@ -175,7 +175,7 @@ def _become(process: str, launcher: int, streams: Sequence[int]) -> NoReturn:
 
 
 def _show_command_line(*words: str) -> None:
-    """Make `ps` and `pgrep` show these words, in the memory of the process's own arguments."""
+    """Make `ps` and `pgrep` show these arguments, in the memory of the process's own arguments."""
     with contextlib.suppress(OSError):
         fields = Path("/proc/self/stat").read_bytes().rpartition(b")")[2].split()
         start, end = map(int, fields[45:47])  # arg_start and arg_end of proc(5)

@@ -25,7 +25,7 @@ from zactor.live.book import Book
 from zactor.live.collector import COLLECT_AFTER
 from zactor.live.cow_snapshot import ImageStep
 from zactor.live.faults import ProcessFault
-from zactor.live.health import LOOK_S, Lookout
+from zactor.live.health import LOOK_S, HealthCheck
 from zactor.live.net import addresses
 from zactor.live.stamps import Expected, Stamped, Stamps, StateMissing
 from zactor.live.statenote import check_note, inherit, prepare_folder
@@ -77,9 +77,9 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True):
     curve: str = ""
     """The secret key of the run (CURVE). Without one, a process accepts connections only from its own computer."""
     image: int = 0
-    """The number of the present image of the state, or 0."""
+    """The number of the present snapshot of the state, or 0."""
     programs: dict[str, Rights] = {}
-    """The programs with keys of their own, as in the book. Some may connect before the book comes."""
+    """The clients with keys of their own, as in the book. Some may connect before the book comes."""
     listeners: str = ""
     """The address of the `Listeners` that keep its listening sockets."""
     failed: tuple[int, ...] = ()
@@ -91,11 +91,11 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True):
     expected: dict[str, Expected] = {}
     """The launcher's record of the states of its nodes."""
     open_files: int = 0
-    """The limit of open files with which its launcher was started, for the programs that actors start."""
+    """The limit of open files with which its launcher was started, for the subprocesses that actors start."""
 
 
 class Command(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A line from the launcher: a book, a reason to stop, a node to start or to stop, faults, or a step of an image.
+    """A line from the launcher: a book, a reason to stop, a node to start or to stop, faults, or a step of a snapshot.
 
     `faults` replace all earlier ones. The process reports their `number` when it has them.
     """
@@ -116,7 +116,7 @@ class ProcessReport(msgspec.Struct, frozen=True, omit_defaults=True):
     `image`.
 
     `keeps`: the node has a state folder. If that changes when it is already ready, it reports `ready` again. The state
-    of an image is `held`, `taken` or `ended` after those steps, or else `lost`.
+    of a snapshot is `held`, `taken` or `ended` after those steps, or else `lost`.
     """
 
     event: str
@@ -195,13 +195,13 @@ class NodeProcess:
         self._record()
         self._losses = ProcessReport("losses")
         self.world.kernel.ledger.is_on, self.world.kernel.ledger.logged = True, self._report_losses
-        self._lookout = Lookout(self.world.kernel, Path(assignment.state))
+        self._health = HealthCheck(self.world.kernel, Path(assignment.state))
         self._looking = self._loop.call_later(LOOK_S, self._look)
 
     def _look(self) -> None:
         self._looking = self._loop.call_later(LOOK_S, self._look)
         self.world.kernel.ledger.flush()
-        self._lookout.look(self._instances, self._keeping)
+        self._health.look(self._instances, self._keeping)
         if because := self._stamps.look():
             self.world.kernel.life.end(None, because)
         self._report_crash()
@@ -252,7 +252,7 @@ class NodeProcess:
                 sibling(path, older).unlink()
 
     def _keep_failure(self) -> bool:
-        """Put the recording aside if its ring is about to overwrite the first failure. Return whether it was."""
+        """Keep a copy of the recording if its ring is about to overwrite the first failure. Return whether it was."""
         life, path, before = self.world.kernel.life, Path(self._assignment.recording), self._assignment.incarnation - 1
         has_failed, life.has_failed = life.has_failed, False
         if has_failed and before in self._assignment.failed:
@@ -351,7 +351,7 @@ class NodeProcess:
             self.world.kernel.life.start()
 
     def start_node(self, instance: Instance, expected: dict[str, Expected] | None = None) -> None:
-        """Start a new or a stopped node while the others go on. Its mistakes are reported."""
+        """Start a new or a stopped node while the others go on. Its errors are reported."""
         self._stamps.expected |= expected or {}
         try:
             self._check_state(instance)
@@ -372,7 +372,7 @@ class NodeProcess:
         self._report(ProcessReport("faults", number=number))
 
     def use_image(self, step: ImageStep) -> None:
-        """Do a step of an image of the state: see `zactor.live.cow_snapshot`."""
+        """Do a step of a snapshot of the state: see `zactor.live.cow_snapshot`."""
         disk, number = self.world.disk, step.number
         assert disk is not None, "a process has one"
         if step.do == "end":

@@ -31,7 +31,7 @@ DIGITS = 20
 """A stamp has a fixed length, so that a full disk can take the next one, and one sector holds it."""
 
 LOOKS_MAX, FILES_MAX = 50, 32
-"""Most folders that are checked in one look, and most entries of each whose times show a change."""
+"""Most folders that are checked in one check, and most entries of each whose times show a change."""
 
 CLOSE_S = 0.3
 """Seconds for the stamps of a process that stops. Further folders keep the stamp of the start."""
@@ -65,7 +65,7 @@ class StateMissing(UserError):
 class _Held(msgspec.Struct):
     handle: int
     inode: int
-    changed_ns: int = 0  # the time of the folder's last change, at the last look
+    changed_ns: int = 0  # the time of the folder's last change, at the last check
 
 
 def read_stamp(folder: Path) -> int:
@@ -104,7 +104,7 @@ def trouble_text(cause: str, where: object, found: int, expected: int) -> str:
     return f"in {where} is an older copy{f' of {moment(found)}' if found else ''}; it last ran {moment(expected)}"
 
 
-def mend_text(names: Sequence[str], cause: str, up: str = "zactor up") -> str:
+def hint_text(names: Sequence[str], cause: str, up: str = "zactor up") -> str:
     """Say what can be done about nodes whose state is `lost` or `older`."""
     adopt, discard = (up + "".join(f" --{do}-state {name}" for name in names) for do in ("adopt", "discard"))
     copy = f"; or go on with this copy: {adopt}" if cause == "older" else ""
@@ -170,7 +170,7 @@ class Stamps:
             return ""
         if not expected.repairs:
             text = trouble_text(cause, path, found, expected.stamp)
-            raise StateMissing(f"the state of {name} {text}; {mend_text([name], cause)}")
+            raise StateMissing(f"the state of {name} {text}; {hint_text([name], cause)}")
         return cause
 
     def _check_listed(self, name: str, expected: Expected) -> None:
@@ -178,7 +178,7 @@ class Stamps:
 
         if not is_listed(self._state, expected.folder, name):
             where = self._state / expected.folder
-            raise StateMissing(f"the state of {name} is missing in {where}; {mend_text([name], 'lost')}")
+            raise StateMissing(f"the state of {name} is missing in {where}; {hint_text([name], 'lost')}")
 
     def hold(self, folder: str, setback: str = "") -> None:
         """Stamp a folder that is used from now on, in any thread; for a child, that of its node.

@@ -28,9 +28,9 @@ def check_note(folder: Path, node: str, kind: str, cluster: str) -> None:
     """Raise `UserError` when a state folder belongs to another node or topology."""
     note = read_note(folder)
     if note is not None and (note.node, note.kind, note.cluster) != (node, kind, cluster):
-        mend = "move it away, or remove the state with: zactor down --delete-state"
+        hint = "move it away, or remove the state with: zactor down --delete-state"
         raise UserError(
-            f"{folder / STATE_NOTE}: the state belongs to {note.node} ({note.kind}) of another topology; {mend}"
+            f"{folder / STATE_NOTE}: the state belongs to {note.node} ({note.kind}) of another topology; {hint}"
         )
 
 

@@ -1,8 +1,8 @@
 """Printed output: text that nodes write to standard output and standard error goes into the run's log.
 
 Each line is an event with its time, its node and its message (`speakers.py`). Output without a known node has the name
-of the process alone. Output that does not pass through Python (of C libraries, of programs that an actor started, of a
-crash) is handled by `zactor.launchers.output`.
+of the process alone. Output that does not pass through Python (of C libraries, of subprocesses that an actor started,
+of a crash) is handled by `zactor.launchers.output`.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ _python_print = print
 
 
 class Beside:
-    """A stream of a program with inline nodes. It works as before, and output of nodes is also logged."""
+    """A stream of an application with inline nodes. It works as before, and output of nodes is also logged."""
 
     def __init__(self, stream: TextIO, level: str) -> None:
         self._stream = stream

@@ -1,8 +1,8 @@
-"""Gives the programs that actors start the signals and the limits that a script would give them.
+"""Gives the subprocesses that actors start the signals and the limits that a script would give them.
 
-A process with nodes does not react to Ctrl-C, and has raised its limit of open files. A program must inherit neither:
-some cannot be interrupted then, and those that use select(2) fail with descriptors above 1,023. Python has no hook
-between fork and exec, so the limit is lowered for the moment of a start.
+A process with nodes does not react to Ctrl-C, and has raised its limit of open files. A subprocess must inherit
+neither: some cannot be interrupted then, and those that use select(2) fail with descriptors above 1,023. Python has no
+hook between fork and exec, so the limit is lowered for the moment of a start.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def ignore_interrupts() -> None:
 
 
 class ScriptLimit:
-    """Starts programs with `usual` as their limit of open files, unless an actor has set a limit of its own."""
+    """Starts subprocesses with `usual` as their limit of open files, unless an actor has set a limit of its own."""
 
     def __init__(self, usual: int) -> None:
         openfiles.raise_limit()
@@ -45,7 +45,7 @@ class ScriptLimit:
         self._lock = threading.RLock()
 
     def install(self) -> None:
-        """Replace the functions of Python that start programs."""
+        """Replace the functions of Python that start subprocesses."""
         if not 0 < self._usual < self._raised[0]:
             return
         for module, name in _STARTS:
@@ -83,7 +83,7 @@ class ScriptLimit:
 
     def _by_shell(self, system: Callable[..., int]) -> Callable[..., int]:
         @functools.wraps(system)
-        def lowered(command: Any) -> int:  # it returns only at the end of the program, so its shell lowers the limit
+        def lowered(command: Any) -> int:  # it returns only at the end of the subprocess, so its shell lowers the limit
             return system(f"ulimit -Sn {self._usual}; {os.fsdecode(command)}" if self._is_ours() else command)
 
         return lowered

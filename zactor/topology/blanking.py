@@ -1,6 +1,6 @@
 """Blanking of secrets in the lines that diagnostics quote. Pure.
 
-A kind says which of its settings are secret. But a file with mistakes may have a wrong kind, a misspelled key, or no
+A kind says which of its settings are secret. But a file with errors may have a wrong kind, a misspelled key, or no
 valid YAML. So a value is also blanked if its key sounds secret, and so is every value of `env`.
 """
 

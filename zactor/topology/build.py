@@ -1,6 +1,6 @@
 """Topologies written in Python, with the same keys as in a file, and with classes as kinds.
 
-A topology is converted to the text of a file and then read, so it gets the same checks, and mistakes are shown in that
+A topology is converted to the text of a file and then read, so it gets the same checks, and errors are shown in that
 text. The result is the checked `model.Topology`.
 """
 

@@ -116,7 +116,7 @@ def check_settings(
 def _check_placed(
     nodes: dict[str, NodeConfig], kinds: dict[str, type[Actor]], tree: SourceTree, report: Diagnostics
 ) -> None:
-    """Ask kinds for mistakes in nodes whose settings and links fit."""
+    """Ask kinds for errors in nodes whose settings and links fit."""
     for name, node in nodes.items():
         for word, text in asked_of(kinds[name], "misplaced", node, list):
             path = (name, "links" if word in node.links else "settings", word)

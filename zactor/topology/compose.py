@@ -2,10 +2,10 @@
 
 - `include: [base.yaml]` includes other files. Mappings are merged key by key; any other value of the including file
   overrides the included one. A path in an included file is relative to that file.
-- `vars: {servers: 3}` are values for `${servers}` anywhere else: alone it has the value's type, in a text its words.
+- `vars: {servers: 3}` are values for `${servers}` anywhere else: alone it has the value's type, in a text it is text.
 - `ZACTOR_SET` and `--set` change a setting (`store.capacity=1GiB`) or a variable (`servers=5`), in that order.
 
-Every value keeps the place where it was written, so that a mistake in it is shown there.
+Every value keeps the place where it was written, so that an error in it is shown there.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ _REFERENCE = re.compile(r"\$(\$)?\{([^}]*)\}")
 
 
 class Composer:
-    """Makes a tree from a file. Mistakes go to the report, and it continues where it can."""
+    """Makes a tree from a file. Errors go to the report, and it continues where it can."""
 
     def __init__(self, report: Diagnostics) -> None:
         self._report = report
@@ -234,7 +234,7 @@ def overrides_from(words: Sequence[str]) -> Overrides:
     try:
         return {VARIABLE: shlex.split(os.environ.get(VARIABLE, "")), "--set": words}
     except ValueError as problem:
-        raise UserError(f"{VARIABLE} cannot be read: {problem}; quote its words as in a shell") from None
+        raise UserError(f"{VARIABLE} cannot be read: {problem}; quote its arguments as in a shell") from None
 
 
 def merge(below: SourceTree, above: SourceTree) -> SourceTree:
@@ -263,8 +263,8 @@ def read_text(path: Path) -> str:
     except UnicodeDecodeError as error:
         line = content.count(b"\n", 0, error.start) + 1
         found = error.object[error.start]
-        mend = "save it as UTF-8, if it is Windows-1252 (ANSI) or Latin-1 now"
-        raise UserError(f"{path}:{line}: a topology is UTF-8, found the byte {found:#04x}; {mend}") from error
+        hint = "save it as UTF-8, if it is Windows-1252 (ANSI) or Latin-1 now"
+        raise UserError(f"{path}:{line}: a topology is UTF-8, found the byte {found:#04x}; {hint}") from error
 
 
 def _mapping(tree: SourceTree, key: str) -> dict[str, SourceTree] | None:

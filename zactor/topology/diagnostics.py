@@ -1,7 +1,7 @@
-"""Diagnostics: all mistakes of a topology's file at once, each with its line and a caret under the place.
+"""Diagnostics: all errors of a topology's file at once, each with its line and a caret under the place.
 
 The stages that read a file add to one `Diagnostics`; only its owner raises. For each place and path only the first
-mistake is kept, since later ones are mostly its consequences. A line is quoted without the secrets that stand in it.
+error is kept, since later ones are mostly its consequences. A line is quoted without the secrets that are in it.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class Position(NamedTuple):
 
 
 class Diagnostic(msgspec.Struct, frozen=True):
-    """One mistake. `path` leads to the key (`nodes.kv.kind`), `source` is the text of the line.
+    """One error. `path` leads to the key (`nodes.kv.kind`), `source` is the text of the line.
 
     `caret` is the column in `source`, if blanked secrets have moved it.
     """
@@ -63,7 +63,7 @@ class Diagnostic(msgspec.Struct, frozen=True):
 
 
 class TopologyError(UserError):
-    """A topology's file has mistakes. `diagnostics` has all of them, in the order of the file."""
+    """A topology's file has errors. `diagnostics` has all of them, in the order of the file."""
 
     def __init__(self, diagnostics: tuple[Diagnostic, ...]) -> None:
         super().__init__("\n".join(str(diagnostic) for diagnostic in diagnostics))
@@ -71,7 +71,7 @@ class TopologyError(UserError):
 
 
 class Diagnostics:
-    """Collects the mistakes of a file, of the files that it includes, and of overrides."""
+    """Collects the errors of a file, of the files that it includes, and of overrides."""
 
     def __init__(self, file: str, text: str) -> None:
         self.file = file
@@ -95,7 +95,7 @@ class Diagnostics:
 
     @property
     def count(self) -> int:
-        """The number of mistakes so far."""
+        """The number of errors so far."""
         return len(self._found)
 
     def line(self, at: Position) -> str:
@@ -104,12 +104,12 @@ class Diagnostics:
         return lines[at.line - 1] if at.line <= len(lines) else ""
 
     def add(self, at: Position, path: str, message: str, hint: str = "") -> None:
-        """Add a mistake. `hint` ends the sentence: it begins with a space, or is empty."""
+        """Add an error. `hint` ends the sentence: it begins with a space, or is empty."""
         diagnostic = Diagnostic(at.file or self.file, at.line, at.column, path, message, hint, self.line(at))
         self._found.setdefault((at, path), diagnostic)
 
     def raise_if_any(self) -> None:
-        """Raise `TopologyError` with all mistakes, if there are any."""
+        """Raise `TopologyError` with all errors, if there are any."""
         if self._found:
             files = list(self._lines)
             places = sorted(self._found, key=lambda place: (files.index(place[0].file), *place))

@@ -33,7 +33,7 @@ _REFERENCE = re.compile(r"\$\{(\w+)(?::-([^}]*))?\}")
 
 
 class EnvReader:
-    """Reads `env` and `env_file`, and reports their mistakes. Each file is read once."""
+    """Reads `env` and `env_file`, and reports their errors. Each file is read once."""
 
     def __init__(self, report: Diagnostics, folder: Path) -> None:
         self._report = report
@@ -121,7 +121,7 @@ class Environments:
         return found
 
     def read(self, name: str) -> list[tuple[str, str, bool]]:
-        """Return each variable of a file: name, value, and whether it stands in single quotes. Raises `UserError`."""
+        """Return each variable of a file: name, value, and whether it is in single quotes. Raises `UserError`."""
         if name not in self._read:
             self._read[name] = _parse(self.path_of(name))
         return self._read[name]

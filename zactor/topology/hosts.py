@@ -43,7 +43,7 @@ class HostReader:
         self._names: Collection[str] = ()
 
     def hosts(self, tree: SourceTree) -> dict[str, Host]:
-        """Return the hosts in the order of the file. A host with a mistake still counts as known."""
+        """Return the hosts in the order of the file. A host with an error still counts as known."""
         hosts: dict[str, Host] = {}
         entries = self._values.mapping(tree, "hosts")
         self._names = list(entries)

@@ -25,22 +25,22 @@ SHOWN_COUNT_MAX = 8
 """Most names that an error lists."""
 
 HINTS_MAX = 30
-"""Most mistakes of a file for which the nearest node is looked for, since each search compares all names."""
+"""Most errors of a file for which the nearest node is looked for, since each search compares all names."""
 
 _INDEX = re.compile(r"0|[1-9][0-9]{0,3}")
 
 
 def complaint(
-    target: str, nodes: dict[str, NodeSpec], written: Collection[str], mistakes_count: int = 0
+    target: str, nodes: dict[str, NodeSpec], written: Collection[str], errors_count: int = 0
 ) -> tuple[str, str] | None:
-    """Return the mistake in the name of a node or an instance, and a hint; None if the name is right.
+    """Return the error in the name of a node or an instance, and a hint; None if the name is right.
 
-    `written` are the names of all nodes of the file. No mistake is reported for a node whose own entry is wrong.
-    `mistakes_count` is the number of mistakes that the file has so far.
+    `written` are the names of all nodes of the file. No error is reported for a node whose own entry is wrong.
+    `errors_count` is the number of errors that the file has so far.
     """
     name, slash, index = target.partition("/")
     if name not in written:
-        hint = did_you_mean(name, written) if mistakes_count < HINTS_MAX else ""
+        hint = did_you_mean(name, written) if errors_count < HINTS_MAX else ""
         hint = hint or f" The nodes are: {_listed(list(itertools.islice(written, SHOWN_COUNT_MAX + 1)))}."
         return f"there is no node {word(name)}.", hint
     node = nodes.get(name)

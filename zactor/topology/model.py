@@ -144,7 +144,7 @@ class NodeSpec(msgspec.Struct, frozen=True):
     """`Actor.room_on_disk` of each replica."""
     needs: tuple[Need, ...] = ()
     sources: tuple[SecretSource, ...] = ()
-    """The origins of the secrets in `settings` that do not stand in the topology."""
+    """The origins of the secrets in `settings` that do not appear in the topology."""
 
     def instances(self) -> list[str]:
         """Return the names of its instances: `store/0`, `store/1`, or only `greeter`."""
@@ -213,7 +213,7 @@ class Host(msgspec.Struct, frozen=True):
     python: str = ""
     folder: str = ""
     pod: str = ""
-    """The name of the pod that this host is. Its hand calls the launcher. No file has this key."""
+    """The name of the pod that this host is. Its agent calls the launcher. No file has this key."""
 
 
 class Process(msgspec.Struct, frozen=True):

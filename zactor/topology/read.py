@@ -1,6 +1,6 @@
 """Reading of a topology's file, with all checks and the placement. Start at `load`.
 
-All mistakes of a file are found at once. So each reader reports a mistake, and continues with what it understood. A
+All errors of a file are found at once. So each reader reports an error, and continues with what it understood. A
 node that it cannot understand is left out of the model, and its name causes no further reports.
 """
 
@@ -80,7 +80,7 @@ _LIMIT = re.compile(r"([0-9]{1,9}) in (\S+)")
 def load(path: Path, *, inline: bool = False, overrides: Sequence[str] = ()) -> Topology:
     """Return the checked and placed topology of a file; `inline` puts every instance into one process.
 
-    `overrides` are words such as `store.capacity=1GiB`; those of the environment come before them. The kinds that
+    `overrides` are arguments such as `store.capacity=1GiB`; those of the environment come before them. The kinds that
     it names are imported here; commands use `loading.py`. Raises `TopologyError` with all that is wrong, and a plain
     `UserError` when the file is missing, cannot be read, is no UTF-8 or exceeds `compose.FILE_SIZE_MAX`.
     """
@@ -224,7 +224,7 @@ def _clock(
 
 
 def _tells_the_time(node: NodeSpec | None, folder: Path) -> bool:
-    """Return whether a node answers questions for the time. A node with a wrong kind is not reported again."""
+    """Return whether a node answers querys for the time. A node with a wrong kind is not reported again."""
     if node is None:
         return True
     try:

@@ -78,8 +78,8 @@ def resizes(before: Topology, after: Topology, leaving: Collection[str] = ()) ->
         going = tuple(each for each in olds[former] if renames.get(each, each) not in news[name])
         coming = tuple(each for each in news[name] if each not in kept)
         if going and name != former:
-            mend = "make one change after the other, each with an `up`"
-            raise UserError(f"nothing was changed: {former} becomes {name}, and would lose {', '.join(going)}; {mend}")
+            hint = "make one change after the other, each with an `up`"
+            raise UserError(f"nothing was changed: {former} becomes {name}, and would lose {', '.join(going)}; {hint}")
         if going or coming:
             found[name] = Resize(going, coming)
     return found

@@ -1,4 +1,4 @@
-"""Secrets that do not stand in a topology: `{env: NAME}`, `{file: PATH}`, and `@PATH` in an override.
+"""Secrets that do not appear in a topology: `{env: NAME}`, `{file: PATH}`, and `@PATH` in an override.
 
 They are read where the command runs. The model has their values, as if they were written; the text of the topology
 keeps the references. No message here shows a value.

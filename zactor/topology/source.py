@@ -93,7 +93,7 @@ class SourceTree(msgspec.Struct, eq=False):
 def parse(
     text: str, report: Diagnostics, file: str = "", start: Position | None = None, path: tuple[str, ...] = ()
 ) -> SourceTree | None:
-    """Return the tree of a text, or None if it is no YAML. Mistakes go to the report.
+    """Return the tree of a text, or None if it is no YAML. Errors go to the report.
 
     `file` is the file's name in each `Position`; `start` is the place of the text in it, if not the beginning.
     `path` has the keys of a text that is only a part of a topology.
@@ -229,7 +229,7 @@ class _Builder:
             self._complain("merge keys are not part of YAML 1.2; write the keys out")
         elif first is not None:
             mapping.kept = False
-            self._complain(f"the key {word(text)} stands in line {first.line} already")
+            self._complain(f"the key {word(text)} is in line {first.line} already")
 
     def meaning(self, text: str) -> bool | float | Decimal | str | None:
         """Return the meaning of a plain word in the core schema. Infinity and NaN, which JSON lacks, stay text until

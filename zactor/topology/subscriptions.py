@@ -64,8 +64,8 @@ def check_topics(
         report.add(tree.place(node.name, section, name, of_key=True), join("nodes", node.name, section), text, hint)
 
     for topic, keep in node.keep.items():
-        for mistake in _mistakes(node, kinds[node.name], topic, None, needs_key=keep == EACH_KEY):
-            complain("keep", topic, *mistake)
+        for error in _errors(node, kinds[node.name], topic, None, needs_key=keep == EACH_KEY):
+            complain("keep", topic, *error)
     for source, patterns in node.subscribe.items():
         publisher, _, topic = source.partition(".")
         name = publisher.partition("/")[0]
@@ -73,11 +73,11 @@ def check_topics(
         if wrong is not None:
             complain("subscribe", source, *wrong)
         elif name in kinds and name in nodes:
-            for mistake in _mistakes(nodes[name], kinds[name], topic, kinds[node.name], needs_key="*" not in patterns):
-                complain("subscribe", source, *mistake)
+            for error in _errors(nodes[name], kinds[name], topic, kinds[node.name], needs_key="*" not in patterns):
+                complain("subscribe", source, *error)
 
 
-def _mistakes(
+def _errors(
     publisher: NodeSpec, kind: type[Actor], topic: str, subscriber: type[Actor] | None, *, needs_key: bool
 ) -> Iterator[tuple[str, str]]:
     topics = describe(kind).topics

@@ -1,6 +1,6 @@
 """Readers of plain values in a topology's tree: mappings, texts, counts and names.
 
-A method takes a value and its path. It reports mistakes, and returns what it understood.
+A method takes a value and its path. It reports errors, and returns what it understood.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ NAME_FORM = f"expected at most {NAME_LENGTH_MAX} of a-z, 0-9, _ and -, the first
 
 
 class Values:
-    """Reads plain values, and adds their mistakes to a report."""
+    """Reads plain values, and adds their errors to a report."""
 
     def __init__(self, report: Diagnostics) -> None:
         self._report = report

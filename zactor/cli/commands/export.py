@@ -171,8 +171,8 @@ def _keys(made: Manifests, kubectl: Kubectl | None, kept: Path) -> Keys:
     try:
         applied = [] if kubectl is None else kubectl.get("secret", made.name(KEYS))
     except Declined as problem:
-        mend = "ask for the role `edit` there, or name another --namespace, or " if problem.is_forbidden else ""
-        raise UserError(f"{problem}; {mend}export without the cluster: --offline") from None
+        hint = "ask for the role `edit` there, or name another --namespace, or " if problem.is_forbidden else ""
+        raise UserError(f"{problem}; {hint}export without the cluster: --offline") from None
     if applied or kept.exists():
         try:
             secret: Object = applied[0] if applied else YAML(typ="safe").load(kept)

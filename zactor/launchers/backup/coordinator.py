@@ -1,9 +1,9 @@
-"""Images: the state of a whole run at one moment, as a loss of power would leave it on all disks.
+"""State snapshots: the state of a whole run at one moment, as a loss of power would leave it on all disks.
 
 Nodes that agree on something must be saved together. Else one of two Raft peers could forget a vote by which the other
-one won, and vote again. So first all disks are halted. The moment of the image is when the last one stands still. Then
-all go on. This takes a message to each process and back. Actors are not stopped: they only wait a little longer for
-their disk.
+one won, and vote again. So first all disks are halted. The moment of the snapshot is when the last one stands still.
+Then all go on. This takes a message to each process and back. Actors are not stopped: they only wait a little longer
+for their disk.
 """
 
 from __future__ import annotations
@@ -22,22 +22,22 @@ from zactor.live.process import ProcessReport
 
 PATIENCE_S = (0.05, 0.1, 0.2, 0.4, 0.8)
 """Seconds for all disks to stand still, for each attempt. When a process is busy for longer, the others go on, and the
-image is tried again."""
+snapshot is tried again."""
 
 SETTLE_S = 30.0
-"""Seconds for operations that were in flight at the moment of an image: a disk may be slow."""
+"""Seconds for operations that were in flight at the moment of a snapshot: a disk may be slow."""
 
 TAKE_S = SETTLE_S + 2 * sum(PATIENCE_S)
-"""Seconds for an image to be taken or to fail."""
+"""Seconds for a snapshot to be taken or to fail."""
 
 END_S = 10.0
-"""Seconds for processes to confirm that they have kept all that the image needed."""
+"""Seconds for processes to confirm that they have kept all that the snapshot needed."""
 
 NO_ANSWER = "it does not answer: its process is paused, busy or hangs"
 
 
 class Images:
-    """The images of one run, one at a time. `until` waits for a report; `away` returns the hosts that do not answer."""
+    """The snapshots of one run, one at a time. `until` waits for a report; `away` returns the silent hosts."""
 
     def __init__(
         self,
@@ -53,13 +53,13 @@ class Images:
         self._is_busy = False
         self._last = 0
         self._steps: dict[str, str] = {}  # by process: the last step that it has done
-        self._lost: dict[str, str] = {}  # by process: why it could not keep what the image needs
+        self._lost: dict[str, str] = {}  # by process: why it could not keep what the snapshot needs
         self.number = 0
-        """The number of the present image, or 0. A process that starts now must know it."""
+        """The number of the present snapshot, or 0. A process that starts now must know it."""
 
     @property
     def is_busy(self) -> bool:
-        """Whether an image is being taken or read."""
+        """Whether a snapshot is being taken or read."""
         return self._is_busy
 
     def hear(self, member: LaunchedProcess, report: ProcessReport) -> None:
@@ -73,9 +73,9 @@ class Images:
             self._steps[member.process.name] = report.state
 
     async def take(self) -> int:
-        """Take an image of all nodes at one moment, and return its number. Call `end` when it is no longer needed.
+        """Take a snapshot of all nodes at one moment, and return its number. Call `end` when it is no longer needed.
 
-        Raises `UserError` while there is another image, and `Late` when a process does not answer.
+        Raises `UserError` while there is another snapshot, and `Late` when a process does not answer.
         """
         if self._is_busy:
             raise UserError("its state is being saved already")
@@ -92,7 +92,7 @@ class Images:
             raise
 
     async def _try(self, patience_s: float) -> dict[str, str]:
-        """Try to take an image. Return the processes that did not take part, and why."""
+        """Try to take a snapshot. Return the processes that did not take part, and why."""
         number = self._last = time.time_ns()
         self._lost, self._steps = {}, {}
         for member in self._members():
@@ -106,19 +106,19 @@ class Images:
         return self._lost or {member.process.name: "it still waits for its disk" for member in late}
 
     def renew(self, member: LaunchedProcess, number: int) -> None:
-        """Tell a process that was started with an older image's number the present one."""
+        """Tell a process that was started with an older snapshot's number the present one."""
         if number != self.number:
             _tell(member, ImageStep("join" if self.number else "end", self.number or number))
 
     async def until_lost(self) -> None:
-        """Wait until a process cannot keep what the image needs."""
+        """Wait until a process cannot keep what the snapshot needs."""
         await self._until(lambda: self._lost)
 
     async def end(self) -> dict[str, str]:
-        """Give the image up. Processes keep nothing more for it, and remove what they kept.
+        """Give the snapshot up. Processes keep nothing more for it, and remove what they kept.
 
         Returns the processes that could not keep what it needed, and why. If there are any, all that was read from the
-        image is invalid.
+        snapshot is invalid.
         """
         self._end()
         late = await self._behind("ended", END_S)

@@ -45,7 +45,7 @@ _LENGTH = struct.Struct(">I")
 
 
 class TransferRequest(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The first frame to a host: whether to replace its state, which image of it to read, or a job for single nodes.
+    """The first frame to a host: whether to replace its state, which snapshot of it to read, or a job for single nodes.
 
     `without`: nodes that are on other hosts now, so their old state here is useless.
     """
@@ -117,7 +117,7 @@ class ReplaceableState(Protocol):
 
 
 class LocalState:
-    """The state in a topology's folder: from an image, or with 0 the present one, while nobody can run the topology."""
+    """The state in a topology's folder: from a snapshot, or with 0 the present one, while nobody can run it."""
 
     def __init__(self, home: Home, image: int) -> None:
         self._home = home
@@ -236,7 +236,7 @@ class Remote:
         self._words = words
 
     def _there(self, job: StateJob) -> RemoteState:
-        # An older zactor knows no job. With the number of an image it reads at once, and takes no lock.
+        # An older zactor knows no job. With the number of a snapshot it reads at once, and takes no lock.
         return RemoteState(self._name, self._words, TransferRequest(image=1, job=job))
 
     def do(self, job: StateJob, files: Files | None = None) -> StateJobResult:
@@ -305,7 +305,7 @@ def _read(home: Home, frames: Frames, task: TransferRequest) -> None:
                 if (path[0] != "@" or path.startswith(f"{DURABLE}/")) and not path.startswith(elsewhere):
                     frames.send_file(path, pieces)
             frames.say()
-            frames.hear()  # it returns when the image is not needed any more
+            frames.hear()  # it returns when the snapshot is not needed any more
     finally:
         if task.image:
             forget_all_images(home.state, before=task.image + 1)  # a later one may have begun
@@ -324,7 +324,7 @@ def _replace(home: Home, frames: Frames) -> None:
 
 
 def sources(topology: Topology, home: Home, image: int) -> Sequence[AbstractContextManager[Source]]:
-    """Return the places to read a topology's state from: as in an image, or with 0 as it is now."""
+    """Return the places to read a topology's state from: as in a snapshot, or with 0 as it is now."""
     if not topology.hosts:
         return [LocalState(home, image)]
     living = _nodes_of(topology) | {durable_folder(process.name): process.host for process in topology.processes}

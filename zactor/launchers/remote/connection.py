@@ -54,7 +54,7 @@ TURN_S = 3.0
 _logins: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, asyncio.Semaphore] = weakref.WeakKeyDictionary()
 
 _met = msgspec.json.Decoder(AgentWelcome).decode
-_word = msgspec.json.Decoder(AgentEvent).decode
+_event = msgspec.json.Decoder(AgentEvent).decode
 
 
 def is_here(address: str) -> bool:
@@ -279,7 +279,7 @@ class AgentConnection:
         self._session = ReliableStream()
         self._stream: Stream | None = None
         self._news = asyncio.Event()
-        self._keeper = asyncio.get_running_loop().create_task(self._keep())
+        self._task = asyncio.get_running_loop().create_task(self._keep())
 
     def say(self, order: AgentCommand) -> None:
         """Send an order to the agent, now or when it answers again."""
@@ -321,12 +321,12 @@ class AgentConnection:
     def close(self) -> None:
         """Disconnect. The agent goes on."""
         self._is_closed = True  # a timeout that ends at the same moment swallows the cancellation
-        self._keeper.cancel()
+        self._task.cancel()
 
     async def left(self) -> None:
         """Disconnect, and wait until the connection has ended."""
         self.close()
-        await asyncio.wait((self._keeper,))
+        await asyncio.wait((self._task,))
 
     async def _keep(self) -> None:
         is_first = True
@@ -370,14 +370,14 @@ class AgentConnection:
                 body = self._session.hear(await stream.line(SILENT_S))
                 self._news.set()
                 if body is not None:
-                    word = _word(body)
-                    if word.refused:
-                        self.refused = word.refused
-                        raise UserError(word.refused)
-                    if word.ended:
+                    event = _event(body)
+                    if event.refused:
+                        self.refused = event.refused
+                        raise UserError(event.refused)
+                    if event.ended:
                         self._has_ended = self._is_closed = True  # another connection would start a new agent
                         return
-                    self._hear(self, word)
+                    self._hear(self, event)
         finally:
             beating.cancel()
 

@@ -2,8 +2,8 @@
 (`remote/connection.py`).
 
 A launcher first asks which processes run where (`survey`), and then takes over. The first launcher finds none. The next
-one, on any computer that reaches the hosts, goes on with those that run. Each take has a higher number than all before
-it.
+one, on any computer that reaches the hosts, goes on with those that run. Each takeover has a higher epoch than all
+before it.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ AHEAD_S = 0.1
 """Seconds by which a host's clock may be wrong without a warning."""
 
 TAKE_BITS = 32
-"""A book's version is the number of its take and a count, so a later launcher's book is always newer."""
+"""A book's version is its launcher's epoch and a count, so a later launcher's book is always newer."""
 
 
 class HostSurvey(msgspec.Struct, frozen=True):
@@ -52,7 +52,7 @@ class HostSurvey(msgspec.Struct, frozen=True):
 
     @property
     def take(self) -> int:
-        """The number of the next take."""
+        """The next epoch."""
         return 1 + max((met.take for met in self.met.values()), default=0)
 
     @property
@@ -101,8 +101,8 @@ def check_free(topology: str, found: HostSurvey) -> None:
         met = next(iter(busy.values()))
         launcher = f"Its launcher is {met.who}." if met.has_launcher else "It has no launcher."
         command = command_name()
-        mend = f"Go on with it by: {command} up --take; or end it by: {command} down"
-        raise UserError(f"{topology} runs already, on {', '.join(busy)}. {launcher} {mend}")
+        hint = f"Go on with it by: {command} up --take; or end it by: {command} down"
+        raise UserError(f"{topology} runs already, on {', '.join(busy)}. {launcher} {hint}")
 
 
 def check_same(topology: Topology, found: HostSurvey, cluster: str) -> None:
@@ -123,27 +123,29 @@ class HostLost(Exception):
 class RemoteProcess(SignalledProcess):
     """A process on a host."""
 
-    def __init__(self, engine: Hosts, way: AgentConnection, process: str, on_report: OnReport, on_exit: OnExit) -> None:
+    def __init__(
+        self, engine: Hosts, connection: AgentConnection, process: str, on_report: OnReport, on_exit: OnExit
+    ) -> None:
         self.pid = 0
         self.began: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._engine = engine
-        self._way = way
+        self._connection = connection
         self._process = process
         self._on_report = on_report
         self._on_exit = on_exit
 
-    def hear(self, word: AgentEvent) -> None:
+    def hear(self, event: AgentEvent) -> None:
         """Handle a report of the agent about the process."""
-        if word.failed:
-            self.began.set_exception(OSError(word.failed))
-        if word.pid:
-            self.pid = word.pid
+        if event.failed:
+            self.began.set_exception(OSError(event.failed))
+        if event.pid:
+            self.pid = event.pid
             self.began.set_result(None)
         loop = asyncio.get_running_loop()  # the process that awaits `began` gets this handle first
-        if word.report is not None:
-            loop.call_soon(self._on_report, word.report)
-        if word.code is not None:
-            loop.call_soon(self._on_exit, word.code)
+        if event.report is not None:
+            loop.call_soon(self._on_report, event.report)
+        if event.code is not None:
+            loop.call_soon(self._on_exit, event.code)
 
     def lose(self) -> None:
         """Note that its host was off, or had no launcher for too long."""
@@ -154,15 +156,15 @@ class RemoteProcess(SignalledProcess):
 
     def tell(self, command: Command) -> None:
         """Send the process a command, as soon as its host answers."""
-        self._engine.say(self._way, AgentCommand(self._process, command=command))
+        self._engine.say(self._connection, AgentCommand(self._process, command=command))
 
     def signal(self, number: int) -> None:
         """Send the process a signal, as soon as its host answers."""
-        self._engine.say(self._way, AgentCommand(self._process, signal=number))
+        self._engine.say(self._connection, AgentCommand(self._process, signal=number))
 
     def push(self, book: Book) -> None:
         """Send the process a book. All processes of its host get it in one line."""
-        self._engine.push(self._way, self._process, book)
+        self._engine.push(self._connection, self._process, book)
 
 
 class Hosts(Engine):
@@ -177,8 +179,8 @@ class Hosts(Engine):
         self._own = own
         self._changed = changed
         self._warn = warn
-        self._guests: dict[str, RemoteProcess] = {}
-        self._hands: dict[str, str] = {}  # by host, to notice a new agent
+        self._remotes: dict[str, RemoteProcess] = {}
+        self._agents: dict[str, str] = {}  # by host, to notice a new agent
         self._known: dict[str, ProcessRecord] = {}  # processes that run without a `RemoteProcess` yet
         self._homes: dict[str, str] = {}
         self._ports: dict[str, int] = {}
@@ -186,13 +188,13 @@ class Hosts(Engine):
         self._trying: asyncio.Task[None] | None = None
         self._reached: dict[str, asyncio.Future[dict[str, str]]] = {}
         self._greet = AgentHello(PROTOCOL, topology.name)
-        self._ways: dict[str, AgentConnection] = {}
+        self._connections: dict[str, AgentConnection] = {}
         self._places: dict[str, tuple[str, str] | None] = {}
         self._dismissed: dict[AgentConnection, asyncio.Task[None]] = {}
         self._about = AgentCommand()
         self._is_ending = False
         self.unused: set[str] = set()
-        """The hosts whose present hand has not started any process."""
+        """The hosts whose present agent has not started any process."""
 
     async def open(self, cluster: Callable[[str], str], alone_s: float | None, *, take: bool) -> HostSurvey:
         """Become the launcher that the agents obey. Raises `UserError` if the topology runs already, unless it may
@@ -219,76 +221,76 @@ class Hosts(Engine):
         """Use this topology from now on."""
         self._topology = topology
         self._homes |= {process.name: process.host for process in topology.processes}
-        for name in list(self._ways):
+        for name in list(self._connections):
             if _place(topology.hosts.get(name)) != self._places[name]:
                 self._dismiss(name)
         for name, host in topology.hosts.items():
-            if name not in self._ways:
+            if name not in self._connections:
                 self._places[name] = _place(host)
                 words = route_to(host, topology.name, self._own)
-                self._ways[name] = AgentConnection(name, words, self._greet, self._hear, self._on_way)
+                self._connections[name] = AgentConnection(name, words, self._greet, self._hear, self._on_connection)
             else:
-                self._ways[name].hurry()
+                self._connections[name].hurry()
         self._about = AgentCommand(topology=encode(topology).decode())
-        for name in self._hands:
-            self._ways[name].say(self._about)
+        for name in self._agents:
+            self._connections[name].say(self._about)
 
     def _dismiss(self, name: str) -> None:
-        """Dismiss a host that is not in the topology any more. Its hand is told to end when it answers again."""
-        way = self._ways.pop(name)
-        self._hands.pop(name, None)
-        way.say(AgentCommand(end=True))
-        self._dismissed[way] = asyncio.get_running_loop().create_task(_tell(way))
+        """Dismiss a host that is not in the topology any more. Its agent is told to end when it answers again."""
+        connection = self._connections.pop(name)
+        self._agents.pop(name, None)
+        connection.say(AgentCommand(end=True))
+        self._dismissed[connection] = asyncio.get_running_loop().create_task(_tell(connection))
 
     @property
     def over(self) -> str:
         """Return which launcher has taken over, or ""."""
-        return next((way.refused for way in self._ways.values() if way.refused), "")
+        return next((connection.refused for connection in self._connections.values() if connection.refused), "")
 
     def away(self) -> dict[str, str]:
         """Return the hosts that do not answer, and why."""
-        return {name: way.away for name, way in self._ways.items() if way.away}
+        return {name: connection.away for name, connection in self._connections.items() if connection.away}
 
     # --- processes
     async def known(self, process: str) -> Last:
         """Return the last known incarnation of a process, as soon as its host answers."""
-        await self._way_of(process).there()
+        await self._connection_of(process).there()
         kept = self._known.get(process)
         return Last() if kept is None else Last(kept.incarnation, kept.runs)
 
     async def start(self, assignment: Assignment, output: Path, on_report: OnReport, on_exit: OnExit) -> Handle:
         """Start a process on its host, or connect to this incarnation if it runs already."""
-        name, way = assignment.process, self._way_of(assignment.process)
-        met = await way.there()
-        self.unused.discard(way.name)
-        guest = RemoteProcess(self, way, name, on_report, on_exit)
+        name, connection = assignment.process, self._connection_of(assignment.process)
+        met = await connection.there()
+        self.unused.discard(connection.name)
+        remote = RemoteProcess(self, connection, name, on_report, on_exit)
         kept = self._known.pop(name, None)
         if kept is not None and kept.runs and (kept.run, kept.incarnation) == (assignment.run, assignment.incarnation):
-            self._guests[name], guest.pid = guest, kept.pid
+            self._remotes[name], remote.pid = remote, kept.pid
             for report in kept.reports.values():
                 asyncio.get_running_loop().call_soon(on_report, report)
-            return guest
-        order = self._order(assignment, output, met)
-        self._guests[name] = guest
-        self.say(way, order)
+            return remote
+        command = self._command(assignment, output, met)
+        self._remotes[name] = remote
+        self.say(connection, command)
         try:
-            await guest.began
-        except HostLost:  # before it began: the next hand has not got the order
+            await remote.began
+        except HostLost:  # before it began: the next agent has not got the order
             return await self.start(assignment, output, on_report, on_exit)
-        except OSError:  # perhaps its disk is full, with no room for the sources
-            way.code.discard(order.code)
+        except OSError:  # perhaps its disk is full, with no free space for the sources
+            connection.code.discard(command.code)
             raise
-        return guest
+        return remote
 
-    def _order(self, assignment: Assignment, output: Path, met: AgentWelcome) -> AgentCommand:
+    def _command(self, assignment: Assignment, output: Path, met: AgentWelcome) -> AgentCommand:
         """Return the order to start a process. Paths are relative to the topology's folder, which differs by host."""
         name = assignment.process
         host, own = self._homes[name], self._own / self._topology.name
         paths = {each: os.path.relpath(getattr(assignment, each), own) for each in ("state", "log", "recording")}
         place = self._topology.hosts[host]
-        way = self._ways[host]
+        connection = self._connections[host]
         sources, has_data = NOTHING, bool(self._topology.files)
-        if not way.has_sources:
+        if not connection.has_sources:
             sources, has_data = for_host(assignment.instances, self._topology)
         if not met.is_whole and not place.pod and (has_data or sources.within or assignment.environment):
             lacks = "no `env`, no `files`, and no code from outside the topology's folder"
@@ -301,8 +303,8 @@ class Hosts(Engine):
             directory=self._topology.folder if has_data else "",
             **paths,
         )
-        files = {} if sources.name in way.code else sources.files
-        way.code.add(sources.name)
+        files = {} if sources.name in connection.code else sources.files
+        connection.code.add(sources.name)
         return AgentCommand(
             name,
             start=placed,
@@ -328,65 +330,69 @@ class Hosts(Engine):
             self._ports[process] = port
         return self._ports[process]
 
-    def _way_of(self, process: str) -> AgentConnection:
-        return self._ways[self._homes[process]]
+    def _connection_of(self, process: str) -> AgentConnection:
+        return self._connections[self._homes[process]]
 
     # --- lines to the agents
-    def say(self, way: AgentConnection, order: AgentCommand) -> None:
+    def say(self, connection: AgentConnection, command: AgentCommand) -> None:
         """Send an agent an order, after its waiting book."""
         self._send_books()
-        way.say(order)
+        connection.say(command)
 
-    def push(self, way: AgentConnection, process: str, book: Book) -> None:
+    def push(self, connection: AgentConnection, process: str, book: Book) -> None:
         """Send a book to a process. All processes of one host get it in one line."""
         if not self._books:
             asyncio.get_running_loop().call_soon(self._send_books)
         if self._trying is None:
-            self._trying = asyncio.get_running_loop().create_task(self._try_ways(book))
-        readers = self._books[way][1] if way in self._books else {}
-        self._books[way] = (book, readers | {process: None})
+            self._trying = asyncio.get_running_loop().create_task(self._try_paths(book))
+        readers = self._books[connection][1] if connection in self._books else {}
+        self._books[connection] = (book, readers | {process: None})
 
     async def heard(self) -> None:
         """Wait until all hosts that answer have received their orders."""
         self._send_books()
-        await asyncio.gather(*(way.heard() for way in self._ways.values()))
+        await asyncio.gather(*(connection.heard() for connection in self._connections.values()))
 
     def _send_books(self) -> None:
         books, self._books = self._books, {}
-        for way, (book, readers) in books.items():
-            way.say(AgentCommand(book=book, readers=tuple(readers)))
+        for connection, (book, readers) in books.items():
+            connection.say(AgentCommand(book=book, readers=tuple(readers)))
 
     # --- lines from the agents
-    def _hear(self, way: AgentConnection, word: AgentEvent) -> None:
-        if word.reached is not None:
-            self._reached[way.name].set_result(word.reached)
-        elif word.process in self._guests:
-            guest = self._guests[word.process]
-            if word.code is not None or word.failed:
-                del self._guests[word.process]
-            guest.hear(word)
-        elif word.process in self._known:
-            self._known[word.process].note(word)
+    def _hear(self, connection: AgentConnection, event: AgentEvent) -> None:
+        if event.reached is not None:
+            self._reached[connection.name].set_result(event.reached)
+        elif event.process in self._remotes:
+            remote = self._remotes[event.process]
+            if event.code is not None or event.failed:
+                del self._remotes[event.process]
+            remote.hear(event)
+        elif event.process in self._known:
+            self._known[event.process].note(event)
 
-    def _on_way(self, way: AgentConnection) -> None:
+    def _on_connection(self, connection: AgentConnection) -> None:
         """Handle a host that is away or back, perhaps with a new agent: then its processes are gone."""
-        if way in self._dismissed:
+        if connection in self._dismissed:
             return
-        if not way.away and way.met is not None and self._hands.get(way.name) != way.met.hand:
-            is_first = way.name not in self._hands
-            self._hands[way.name] = way.met.hand
+        if (
+            not connection.away
+            and connection.met is not None
+            and self._agents.get(connection.name) != connection.met.hand
+        ):
+            is_first = connection.name not in self._agents
+            self._agents[connection.name] = connection.met.hand
             if not self._is_ending:  # the agent would end without confirming it
-                way.say(self._about)
-            lost = [name for name, host in self._homes.items() if host == way.name]
+                connection.say(self._about)
+            lost = [name for name, host in self._homes.items() if host == connection.name]
             for name in lost:
                 self._known.pop(name, None)
-                guest = self._guests.pop(name, None)
-                if guest is not None:
-                    guest.lose()
-            if all(kept.code == HOST_LOST for kept in way.met.processes.values()):
-                self.unused.add(way.name)
+                remote = self._remotes.pop(name, None)
+                if remote is not None:
+                    remote.lose()
+            if all(kept.code == HOST_LOST for kept in connection.met.processes.values()):
+                self.unused.add(connection.name)
             if is_first:
-                self._know(way.met)
+                self._know(connection.met)
         self._changed()
 
     def _know(self, met: AgentWelcome) -> None:
@@ -397,7 +403,7 @@ class Hosts(Engine):
                 self._ports[name] = int(split(bound.endpoint.partition(BESIDE)[0])[1])
 
     # --- the whole
-    async def _try_ways(self, book: Book) -> None:
+    async def _try_paths(self, book: Book) -> None:
         """Have each host try to connect to the processes that its own ones talk to, and warn of those that fail."""
         wanted: dict[str, dict[str, str]] = {}
         for one, other in self._pairs():
@@ -405,9 +411,9 @@ class Hosts(Engine):
             if self._homes[one] != self._homes[other] and endpoint is not None:
                 wanted.setdefault(self._homes[one], {}).update(dict.fromkeys(endpoint.split(BESIDE), other))
         loop = asyncio.get_running_loop()
-        self._reached = {host: loop.create_future() for host in wanted if not self._ways[host].away}
+        self._reached = {host: loop.create_future() for host in wanted if not self._connections[host].away}
         for host in self._reached:
-            self.say(self._ways[host], AgentCommand(reach=tuple(wanted[host])))
+            self.say(self._connections[host], AgentCommand(reach=tuple(wanted[host])))
         for host, answer in self._reached.items():
             own = self._topology.hosts[host].address
             failed = {wanted[host][address]: (address, because) for address, because in (await answer).items()}
@@ -430,37 +436,37 @@ class Hosts(Engine):
     async def end(self, *, forget: bool = False) -> None:
         """Stop all remaining processes and the agents, and wait for that. For hosts that are away see `owe`."""
         self._is_ending = True
-        for way in self._ways.values():
-            way.say(AgentCommand(end=True, forget=forget))
-            way.hurry()
+        for connection in self._connections.values():
+            connection.say(AgentCommand(end=True, forget=forget))
+            connection.hurry()
 
-        async def leave(name: str, way: AgentConnection) -> None:
-            await way.ended()
-            if way.has_heard:  # at once: the end of its connection must not count as a host that is away
-                await way.left()
-                self._ways.pop(name, None)
+        async def leave(name: str, connection: AgentConnection) -> None:
+            await connection.ended()
+            if connection.has_heard:  # at once: the end of its connection must not count as a host that is away
+                await connection.left()
+                self._connections.pop(name, None)
 
-        await asyncio.gather(*(leave(name, way) for name, way in self._ways.items()))
+        await asyncio.gather(*(leave(name, connection) for name, connection in self._connections.items()))
 
     async def owe(self) -> None:
         """Wait until the hosts that were away at the end have been told, or have another launcher."""
-        await asyncio.gather(*map(_tell, self._ways.values()), *self._dismissed.values())
+        await asyncio.gather(*map(_tell, self._connections.values()), *self._dismissed.values())
 
     def close(self) -> None:
-        """Disconnect from all hands. Their processes go on."""
+        """Disconnect from all agents. Their processes go on."""
         if self._trying is not None:
             self._trying.cancel()
-        for way in (*self._ways.values(), *self._dismissed):
-            way.close()
+        for connection in (*self._connections.values(), *self._dismissed):
+            connection.close()
 
 
-async def _tell(way: AgentConnection) -> None:
+async def _tell(connection: AgentConnection) -> None:
     """Wait until an agent has received all orders, or obeys another launcher; then disconnect."""
     with contextlib.suppress(UserError):
-        while not way.has_heard:
-            await way.there()
-            await way.heard()
-    way.close()
+        while not connection.has_heard:
+            await connection.there()
+            await connection.heard()
+    connection.close()
 
 
 def _place(host: Host | None) -> tuple[str, str] | None:

@@ -1,6 +1,6 @@
 """The pure part of an agent: its record of the processes on its host, and the launcher that it obeys.
 
-An agent belongs to one topology. It obeys the launcher with the highest **take**, whose number it writes to its disk
+An agent belongs to one topology. It obeys the launcher with the highest **epoch**, which it writes to its disk
 before it answers. So of two launchers on the sides of a broken network, the older one is refused when the network works
 again. Without a launcher the processes go on for as long as the last launcher allowed.
 """
@@ -63,12 +63,12 @@ class ProcessRecord(msgspec.Struct, omit_defaults=True):
         """Whether the process has not ended."""
         return self.code is None
 
-    def note(self, word: AgentEvent) -> None:
+    def note(self, event: AgentEvent) -> None:
         """Add a report about the process."""
-        self.pid = word.pid or self.pid
-        self.code = self.code if word.code is None else word.code
-        if word.report is not None:
-            self.reports[f"{word.report.event} {word.report.node}"] = word.report
+        self.pid = event.pid or self.pid
+        self.code = self.code if event.code is None else event.code
+        if event.report is not None:
+            self.reports[f"{event.report.event} {event.report.node}"] = event.report
 
 
 class AgentWelcome(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -156,7 +156,7 @@ class AgentState:
         now_s: float,
         first_s: float | None = NEW_S,
     ) -> None:
-        self._hand = hand
+        self._agent = hand
         self._zactor = zactor
         self._name = topology
         self.cluster = cluster
@@ -183,7 +183,7 @@ class AgentState:
             self._alone_s, self._left_s, self.is_wanted = greet.alone_s, None, True
         return AgentWelcome(
             protocol=PROTOCOL,
-            hand=self._hand,
+            hand=self._agent,
             zactor=self._zactor,
             wall_ns=wall_ns,
             cluster=self.cluster,
@@ -226,13 +226,13 @@ class AgentState:
         """Note that a process is being started, and forget its previous incarnation."""
         self.processes[process] = ProcessRecord(run, incarnation)
 
-    def say(self, word: AgentEvent) -> bytes:
+    def say(self, event: AgentEvent) -> bytes:
         """Note news of a process. Return the line that reports it to the launcher."""
-        if word.failed:
-            del self.processes[word.process]
-        elif word.process:
-            self.processes[word.process].note(word)
-        return self.session.say(encode(word))
+        if event.failed:
+            del self.processes[event.process]
+        elif event.process:
+            self.processes[event.process].note(event)
+        return self.session.say(encode(event))
 
 
 # Names of 0.1.0.

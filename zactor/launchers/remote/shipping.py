@@ -48,7 +48,7 @@ def check_hosts(topology: Topology) -> list[str]:
             continue
         try:
             shipment = gathered(instances, topology)
-            found |= dict.fromkeys(map(_unmatched, shipment.unmatched))  # a mistake, wherever the host is
+            found |= dict.fromkeys(map(_unmatched, shipment.unmatched))  # an error, wherever the host is
             own = list(gaps(shipment, nodes_of(instances, topology), topology))
             own += unset(shipment, processes, is_certain=False)  # a host may set the variable itself
         except UserError as problem:
@@ -70,8 +70,8 @@ def gaps(shipment: Shipment, nodes: Iterable[NodeSpec], topology: Topology) -> I
     """Yield what these nodes use here, and would not find among the shipped files."""
     yield from map(_unmatched, shipment.unmatched)
     for module, user in shipment.unfound.items():
-        mend = "name its file or folder in `files`"
-        yield Gap(f"{_shown(user, shipment)} imports {module}, which is neither installed nor shipped; {mend}")
+        hint = "name its file or folder in `files`"
+        yield Gap(f"{_shown(user, shipment)} imports {module}, which is neither installed nor shipped; {hint}")
     named = secret_files(topology)
     for node in nodes:
         for setting, name in named_files(node, [each for each in node.settings if each not in node.secrets]):
@@ -79,8 +79,8 @@ def gaps(shipment: Shipment, nodes: Iterable[NodeSpec], topology: Topology) -> I
             is_path = setting in node.paths
             is_there = os.path.isfile(path) or (is_path and path != shipment.folder and _has_files(path))
             if _is_relative(name) and is_there and setting not in node.secret_files and not _has(shipment, path):
-                mend = f"add it to `files`, or name an absolute path that exists where {node.name} runs"
-                yield Gap(f"nodes.{node.name}.settings.{setting}: {name} is not shipped; {mend}", is_path)
+                hint = f"add it to `files`, or name an absolute path that exists where {node.name} runs"
+                yield Gap(f"nodes.{node.name}.settings.{setting}: {name} is not shipped; {hint}", is_path)
             named.add(path)
     yield from _opened(shipment, named | {shipment.folder / Path(topology.file).name})
 
@@ -90,7 +90,7 @@ def _unmatched(pattern: str) -> Gap:
 
 
 def _opened(shipment: Shipment, known: set[Path]) -> Iterator[Gap]:
-    """Yield the files here whose names stand in the code."""
+    """Yield the files here whose names are in the code."""
     for source in sorted(shipment.imported):
         found = scan(shipment.files[source])
         above = [each for each in source.parents if each.is_relative_to(shipment.root)]
@@ -118,8 +118,8 @@ def inherited(shipment: Shipment, processes: Iterable[Process]) -> dict[str, Pat
 def unset(shipment: Shipment, processes: Iterable[Process], *, is_certain: bool) -> Iterator[Gap]:
     """Yield the variables that the code gets here, and would not get elsewhere."""
     for name, source in inherited(shipment, processes).items():
-        mend = f"set it by `env`, or by the line {name}=${{{name}}} in an `env_file`"
-        yield Gap(f"{_shown(source, shipment)} reads the variable {name}, which is not shipped; {mend}", is_certain)
+        hint = f"set it by `env`, or by the line {name}=${{{name}}} in an `env_file`"
+        yield Gap(f"{_shown(source, shipment)} reads the variable {name}, which is not shipped; {hint}", is_certain)
 
 
 def nodes_of(instances: Iterable[Instance], topology: Topology) -> list[NodeSpec]:

@@ -1,4 +1,4 @@
-"""The keeper of a topology's state: it has the memory, looks at the places, and carries out a `StatePlan`.
+"""The custodian of a topology's state: it has the memory, looks at the places, and carries out a `StatePlan`.
 
 Each step changes the files first and the memory afterwards, and a moved state leaves its old place last. So after an
 interruption the memory still names a place that has the state, and the next `up` does the rest.
@@ -236,7 +236,9 @@ class StateCustodian:
                 name, replace(records[name], place=place, folder=found.folder), None if first.is_durable else first
             )
         self._commit()
-        with contextlib.suppress(UserError):  # a copy that stays behind is older, and is put aside if the node returns
+        with contextlib.suppress(
+            UserError
+        ):  # a copy that stays behind is older, and goes to `aside/` if the node returns
             await asyncio.to_thread(self._do, first.place, StateJob("leave", names, generation=written[names[0]].order))
 
     def _put(self, name: str, record: Record, before: Record | None) -> None:

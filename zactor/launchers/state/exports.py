@@ -100,8 +100,8 @@ def _compare(last: StateMemory, topology: Topology, discard: Collection[str]) ->
             problems[name] = f"{name} would go, and nobody would ask {node}; {how}"
     if problems:
         flags = "".join(f" --discard-state {name}" for name in sorted(problems))
-        mend = f"undo that change; or, if the state is saved or not needed, export with:{flags}"
-        raise UserError("\n  ".join(["nothing was exported:", *sorted(problems.values()), mend]))
+        hint = f"undo that change; or, if the state is saved or not needed, export with:{flags}"
+        raise UserError("\n  ".join(["nothing was exported:", *sorted(problems.values()), hint]))
     kept = [
         name for name, record in records.items() if record.is_active and name not in there and record.kind != UNKNOWN
     ]

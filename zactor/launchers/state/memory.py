@@ -116,8 +116,8 @@ def read_memory(home: Home, file: str = MEMORY) -> StateMemory | None:
     except (FileNotFoundError, NotADirectoryError):
         return None
     except (msgspec.MsgspecError, UnicodeDecodeError) as problem:
-        mend = "remove it, and the state that is there is adopted"
-        raise UserError(f"{path}, which says where the state of the nodes is, is damaged: {problem}; {mend}") from None
+        hint = "remove it, and the state that is there is adopted"
+        raise UserError(f"{path}, which says where the state of the nodes is, is damaged: {problem}; {hint}") from None
 
 
 def write_memory(home: Home, memory: StateMemory, file: str = MEMORY) -> None:

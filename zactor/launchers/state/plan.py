@@ -16,7 +16,7 @@ from zactor.errors import UserError
 from zactor.launchers.changes import NAMES_MAX, chosen, listing
 from zactor.launchers.state.files import FoundState, StateSurvey
 from zactor.launchers.state.memory import Consent, Record, StateMemory, StatePlace, place_of
-from zactor.live.stamps import mend_text, trouble_text
+from zactor.live.stamps import hint_text, trouble_text
 from zactor.storage.statefolder import durable_folder
 from zactor.topology.model import NodeSpec, Topology
 from zactor.topology.resizes import can_be_renamed, placed, predecessors
@@ -105,8 +105,8 @@ class _Planner:
                 self._plan_rename(old, new)
         for name, record in self._records.items():
             if record.becomes and record.becomes != self._plan.renames.get(self._former.get(name, name)):
-                mend = f"call up with the file that has {record.becomes}"
-                self._problems.append(f"the state of {name} was being renamed to {record.becomes}; {mend}")
+                hint = f"call up with the file that has {record.becomes}"
+                self._problems.append(f"the state of {name} was being renamed to {record.becomes}; {hint}")
         self._check_renamed_durable()
         for name in self._to_check():
             self._plan_place(name, self._records[name])
@@ -141,8 +141,8 @@ class _Planner:
         if new in self._records and not self._records[new].is_released:
             if (is_said or record.is_active) and not self._is_empty(old):
                 if not self._is_empty(new):
-                    mend = f"give one up: {up} --discard-state {new}, or {up} --discard-state {old}"
-                    self._problems.append(f"{new} would take over the state of {old}, and has one of its own; {mend}")
+                    hint = f"give one up: {up} --discard-state {new}, or {up} --discard-state {old}"
+                    self._problems.append(f"{new} would take over the state of {old}, and has one of its own; {hint}")
                     return
             else:
                 return
@@ -152,11 +152,11 @@ class _Planner:
             self._records[new] = self._records.pop(old)
             self._plan.notes.append(f"{new}: takes over the state of {old}")
         elif not record.is_released and not self._is_empty(old):
-            mend = f"give it to {new}: {up} --adopt-state {new}"
+            hint = f"give it to {new}: {up} --adopt-state {new}"
             if node.repairs:
-                mend = f"the peers of a {node.kind} know it by its name, so keep that name"
+                hint = f"the peers of a {node.kind} know it by its name, so keep that name"
             self._problems.append(
-                f"{new} would start without the state of {old}; {mend}; or start empty: {up} --discard-state {old}"
+                f"{new} would start without the state of {old}; {hint}; or start empty: {up} --discard-state {old}"
             )
 
     def _is_empty(self, name: str) -> bool:
@@ -311,11 +311,11 @@ class _Planner:
         formers = [self._former.get(name, name) for name in names]
         lines = [f"the state of {old} {self._troubles[name][1]}" for old, name in zip(formers, names, strict=True)]
         more = [f"and so on, for {len(names)} nodes"] * (len(names) > NAMES_MAX)
-        mend = mend_text(self._shortest(formers), cause, self._wish.up)
-        self._problems.append("\n  ".join([*lines[:NAMES_MAX], *more, mend]))
+        hint = hint_text(self._shortest(formers), cause, self._wish.up)
+        self._problems.append("\n  ".join([*lines[:NAMES_MAX], *more, hint]))
 
     def _shortest(self, names: list[str]) -> list[str]:
-        """Return words for exactly these states: the name of a node where all its replicas are meant."""
+        """Return arguments for exactly these states: the name of a node where all its replicas are meant."""
         meant = set(names)
         others = {name.partition("/")[0] for name in self._memory.records if name not in meant}
         stems = (name.partition("/")[0] for name in names)

@@ -1,7 +1,7 @@
-"""Inquiries of a program that has its own key: it asks a running topology for its book.
+"""The book client asks a running topology for its address book, for a client that has its own key.
 
 Any process answers (`book_server.py`). So several are asked at a time, and one that is lost is replaced by another.
-There is no thread and no event loop: `look` reads the answers, sends the questions that are due, and never waits.
+There is no thread and no event loop: `look` reads the answers, sends the querys that are due, and never waits.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ LINES = 3
 """The number of processes that are asked at a time: two may be lost without a gap."""
 
 ASK_S = 1.0
-"""Seconds between two questions to a process. News comes without a question; this notices dead connections."""
+"""Seconds between two querys to a process. News comes without a query; this notices dead connections."""
 
 SILENT_S = 2.5
 """Seconds without an answer after which another process is asked."""
@@ -103,7 +103,7 @@ class Inquiry:
         self.heard_s = 0.0
 
     def look(self) -> bytes | None:
-        """Return the news since the last look, or None."""
+        """Return the news since the last check, or None."""
         answer = None
         with self._lock:
             self._dial()

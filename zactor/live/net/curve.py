@@ -82,11 +82,11 @@ def accepts_key(address: str, curve: str, within_s: float) -> bool:
 
 
 class Admission:
-    """Answers libzmq's questions for admission, for all sockets of one context.
+    """Answers libzmq's querys for admission, for all sockets of one context.
 
     `users` has the user id of each admitted public key: the key itself, or `RUN` for the run's own. libzmq passes it
     with each message of the connection, as `User-Id`. `refused(address, key)` is called for all others. `programs` has
-    the rights of each program's key; a revoked one has none.
+    the rights of each client's key; a revoked one has none.
     """
 
     def __init__(self, context: zmq.Context[Any], keys: KeyPair, refused: Callable[[str, str], None]) -> None:
@@ -98,10 +98,10 @@ class Admission:
         self._socket = context.socket(zmq.ROUTER)  # a REP socket would be stuck with a request that it cannot answer
         self._socket.bind(HANDLER)
         self._loop.add_reader(int(self._socket.get(zmq.FD)), self._drain)
-        self._loop.call_soon(self._drain)  # the first edge comes only after a first look
+        self._loop.call_soon(self._drain)  # the first edge comes only after a first check
 
     def admit(self, programs: Mapping[str, Rights]) -> None:
-        """Admit these programs from now on, besides those with the run's own key."""
+        """Admit these clients from now on, besides those with the run's own key."""
         self.programs = programs
         self.users = self._own | {z85.decode(key.encode()): key for key, rights in programs.items() if rights.may}
 

@@ -56,7 +56,7 @@ class UnixConnection(ABC):
         self._socket: socket.socket | None = None
         self._unsent: deque[list[bytes | memoryview]] = deque()
         self._is_ready = False  # the handshake is over
-        self._is_stuck = False  # it waits for room
+        self._is_stuck = False  # it waits for capacity
         self._has_sent = False  # at least one byte of a message has left
         self._is_closed = False
         self._timer: asyncio.TimerHandle | None = None
@@ -117,7 +117,7 @@ class UnixConnection(ABC):
 
     # --- in
     def _on_events(self, events: int) -> None:
-        """Write if there is room. Read one piece, the rest of a large part, or all if the other side has gone."""
+        """Write if there is capacity. Read one piece, the rest of a large part, or all if the other side has gone."""
         if events & OUT and self._is_ready:
             self._write()
         decoder = self._decoder
@@ -153,7 +153,7 @@ class UnixConnection(ABC):
 
     @abstractmethod
     def _take(self, messages: list[list[bytes]], size: int) -> None:
-        """Hand on the messages that `size` more bytes have completed."""
+        """Pass on the messages that `size` more bytes have completed."""
 
     # --- the end
     @abstractmethod
@@ -161,7 +161,7 @@ class UnixConnection(ABC):
         """Handle the end of the socket."""
 
     def shut(self, reason: str, detail: str) -> None:
-        """End the connection of a stranger, and count it."""
+        """End the connection of an unauthenticated peer, and count it."""
         if self._socket is not None:
             pid, _, _ = struct.unpack("3i", self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
             self._ipc.owner.stranger(f"pid {pid}", reason, detail)
@@ -229,14 +229,14 @@ class Dialled(UnixConnection):
         if has_sent:
             self._pause_ms = transport.RECONNECT_MS
             self._unsent.clear()  # the link notices the gap
-        else:  # perhaps a handler here was busy for so long that it counted as a stranger
+        else:  # perhaps a handler here was busy for so long that it counted as an unauthenticated peer
             self._dial_later()
         if self._to.lane == CONTROL and (has_sent or not was_ready):
             self._ipc.endings.append(partial(self._ipc.owner.hung_up, self._to))
 
 
 class InboundConnection(UnixConnection):
-    """A connection to the inbox. It is a stranger's until the kernel has accepted its first message."""
+    """A connection to the inbox. It is an unauthenticated peer's until the kernel has accepted its first message."""
 
     def __init__(self, ipc: Ipc, accepted: socket.socket) -> None:
         super().__init__(ipc, "")

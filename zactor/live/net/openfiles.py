@@ -32,7 +32,7 @@ AT_ONCE, CROWDED, FULL = 1 / 16, 2 / 3, 5 / 6
 files than `FULL` are open. Beyond `CROWDED`, new clients are refused."""
 
 CLOSED_S = 0.02
-"""Seconds between two checks whether there is room again."""
+"""Seconds between two checks whether there is capacity again."""
 
 BACKLOG, BACKLOG_SCARCE = 100, 16
 """Connections that may wait to be accepted, normally and where files are scarce. They are accepted even when the
@@ -84,7 +84,7 @@ class AcceptLimiter(threading.Thread):
     """Makes the sockets unreachable while `is_full`, by renaming their files. It checks at each new connection."""
 
     def __init__(self, is_full: Callable[[], bool]) -> None:
-        super().__init__(name="door", daemon=True)
+        super().__init__(name="accept limiter", daemon=True)
         self._is_full = is_full
         self._sockets: dict[Path, socket.socket] = {}
         self._waking, self._wake = os.pipe()

@@ -93,12 +93,12 @@ class Sockets:
         return BESIDE.join(bound)
 
     def admit(self, programs: Mapping[str, Rights]) -> None:
-        """Admit programs with these public keys, and close the connections of those whose rights were revoked."""
+        """Admit clients with these public keys, and close the connections of those whose rights were revoked."""
         if self._tcp is not None:
             self._tcp.admit(programs)
 
     def rights_of(self, source: str) -> Rights | None:
-        """Return the rights of the sender of a connection, if it is a program with its own key."""
+        """Return the rights of the sender of a connection, if it is a client with its own key."""
         return None if self._tcp is None else self._tcp.rights_of(source)
 
     def crowded(self) -> str:

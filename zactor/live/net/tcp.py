@@ -23,7 +23,7 @@ from zactor.kernel.wire import BULK, CONTROL, SOCKET_SIZE_MAX, ConnectionRoute
 from zactor.live.net import addresses
 from zactor.live.net.curve import RUN, Admission, KeyPair, secure
 from zactor.live.net.handshakes import FAILED, Refusals
-from zactor.live.net.tcp_monitor import EVENTS, POLLIN, Bare, Doorkeeper, Monitor
+from zactor.live.net.tcp_monitor import EVENTS, POLLIN, Bare, Monitor, TcpMonitor
 from zactor.live.net.transport import (
     BACKLOG,
     HIGH_WATER_FRAMES,
@@ -153,12 +153,12 @@ class Tcp:
         self._owner = owner
         self._stranger, self._take_in = owner.stranger, owner.take_in
         self._silence_ms, self._keys, self._server = silence_ms, keys, server
-        self._programs: dict[str, str] = {}  # public keys of programs with their own key, by source
+        self._programs: dict[str, str] = {}  # public keys of clients with their own key, by source
         self._admission: Admission | None = None
         self._loop = asyncio.get_running_loop()
         self._context = _CONTEXTS.take(is_client=is_client)
         self._inbox: Socket | None = None
-        self._doorkeeper: Doorkeeper | None = None
+        self._monitor: TcpMonitor | None = None
         self._drains: dict[Socket, Callable[[], None]] = {}  # functions that read a socket
         self._looking: set[Socket] = set()  # those that will be checked again
         self._is_behind = False  # the inbox has more frames than were read at once
@@ -184,7 +184,7 @@ class Tcp:
                 inbox.close(0)
                 raise OSError(addresses.trouble(wanted, problem.errno or 0)) from None
             bound.append(bytes(inbox.getsockopt(zmq.LAST_ENDPOINT)).rstrip(b"\0").decode())
-        self._doorkeeper = Doorkeeper(
+        self._monitor = TcpMonitor(
             inbox, bound, self._ended, self._stranger, lambda: self._is_behind, has_keys=self._keys is not None
         )
         self._inbox = inbox
@@ -200,7 +200,7 @@ class Tcp:
             self._stranger(address, "revoked key", f"key {revoked.name} was revoked")
 
     def admit(self, programs: Mapping[str, Rights]) -> None:
-        """Admit programs with these public keys, and close the connections of those whose rights were revoked."""
+        """Admit clients with these public keys, and close the connections of those whose rights were revoked."""
         if self._admission is not None:
             self._admission.admit(programs)
             self._cast_out_revoked()
@@ -210,17 +210,17 @@ class Tcp:
         return rights is not None and not rights.may
 
     def _cast_out_revoked(self) -> None:
-        """Close the connections of programs whose keys were revoked."""
-        assert self._doorkeeper is not None
+        """Close the connections of clients whose keys were revoked."""
+        assert self._monitor is not None
         for source in list(self._programs):
             rights, identity = self.rights_of(source), self._identities.get(source)
             if identity is not None and rights is not None and not rights.may:
-                self._doorkeeper.shut(identity, "revoked key", f"key {rights.name} was revoked")
+                self._monitor.shut(identity, "revoked key", f"key {rights.name} was revoked")
                 if identity in self._sources:  # else it has just ended by itself
                     self._cast_out(identity, NOWHERE)
 
     def rights_of(self, source: str) -> Rights | None:
-        """Return the rights of the sender of a connection, if it is a program with its own key."""
+        """Return the rights of the sender of a connection, if it is a client with its own key."""
         key = self._programs.get(source)
         if key is None or self._admission is None:
             return None
@@ -279,7 +279,7 @@ class Tcp:
     def _read(self, socket: Socket, drain: Callable[[], None]) -> None:
         self._drains[socket] = drain
         self._loop.add_reader(int(socket.get(zmq.FD)), self._take_in, drain)
-        self._loop.call_soon(self._take_in, drain)  # the first edge comes only after a first look
+        self._loop.call_soon(self._take_in, drain)  # the first edge comes only after a first check
 
     def look_again(self, socket: Socket) -> None:
         """Read a socket soon if a frame came while this process sent one, since that may not be announced."""
@@ -337,7 +337,7 @@ class Tcp:
 
     def _refused(self, identity: bytes, source: str) -> None:
         """Count a refused message. If its connection was closed for that, drop its further messages."""
-        descriptor = None if self._doorkeeper is None else self._doorkeeper.refused(identity, source)
+        descriptor = None if self._monitor is None else self._monitor.refused(identity, source)
         if descriptor is not None:
             self._cast_out(identity, descriptor)
 
@@ -352,12 +352,12 @@ class Tcp:
     def _take_first(self, inbox: Socket, identity: bytes) -> None:
         """Read the first message of an identity, and note the sender and its connection."""
         part = inbox.recv(copy=False)
-        assert self._doorkeeper is not None
+        assert self._monitor is not None
         descriptor = int(part.get(zmq.SRCFD))
-        if self._outcasts.get(identity) == descriptor and self._doorkeeper.is_new(descriptor):
+        if self._outcasts.get(identity) == descriptor and self._monitor.is_new(descriptor):
             self._drop(inbox, identity)  # perhaps left behind by it, and the descriptor is a member's by now
             return
-        is_here = self._doorkeeper.met(identity, descriptor)
+        is_here = self._monitor.met(identity, descriptor)
         if not is_here and identity in self._outcasts:
             self._drop(inbox, identity)
             return
@@ -376,7 +376,7 @@ class Tcp:
             self._cast_out_revoked()
             return
         if self._owner.take_first(source, frame, blobs):
-            self._doorkeeper.accepted(identity)
+            self._monitor.accepted(identity)
         else:
             self._refused(identity, source)
 
@@ -414,8 +414,8 @@ class Tcp:
 
     def close(self) -> None:
         """Let the last frames be sent, for at most `LINGER_MS`, and free everything."""
-        if self._inbox is not None and self._doorkeeper is not None:
-            self._doorkeeper.close()
+        if self._inbox is not None and self._monitor is not None:
+            self._monitor.close()
             self.release(self._inbox)
             self._inbox = None
         if self._admission is not None:

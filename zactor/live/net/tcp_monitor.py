@@ -1,4 +1,4 @@
-"""The doorkeeper watches the connections that a tcp inbox has accepted, and closes those of strangers.
+"""The monitor watches the connections that a tcp inbox has accepted, and closes those of unauthenticated peers.
 
 A socket monitor reports when a connection begins and ends, with its file descriptor; the first message of the
 connection has the same descriptor. So the end of a process is noticed within a millisecond. And a connection that is
@@ -52,13 +52,13 @@ class Monitor:
         self._loop = asyncio.get_running_loop()
         address = f"inproc://events-{int(watched.get(zmq.FD))}"
         watched.monitor(address, events)
-        # If this queue were full, libzmq's I/O thread would wait for room, with a lock that `close` needs. So it has no
+        # If this queue were full, libzmq's I/O thread would wait, with a lock that `close` needs. So it has no
         # limit. An event is about 100 bytes, and the queue only holds the connections of one turn.
         self._socket: zmq.Socket[bytes] = watched.context.socket(zmq.PAIR)
         self._socket.set(zmq.RCVHWM, 0)
         self._socket.connect(address)
         self._loop.add_reader(int(self._socket.get(zmq.FD)), self.drain)
-        self._loop.call_soon(self.drain)  # the first edge comes only after a first look
+        self._loop.call_soon(self.drain)  # the first edge comes only after a first check
 
     def drain(self) -> None:
         """Handle all waiting events."""
@@ -74,7 +74,7 @@ class Monitor:
         self._socket.close(0)
 
 
-class Doorkeeper:
+class TcpMonitor:
     """The connections of one inbox. `ended(identity)` is called when a connection with an identity ends."""
 
     def __init__(
@@ -93,7 +93,7 @@ class Doorkeeper:
         self._loop = asyncio.get_running_loop()
         self._addresses = endpoints
         self._family = socket.AF_INET6 if addresses.is_ipv6(endpoints[0]) else socket.AF_INET
-        # The system counts bytes received by tcp. With keys, libzmq collects nothing from strangers.
+        # The system counts bytes received by tcp. With keys, libzmq collects nothing from unauthenticated peers.
         self._is_counted = not has_keys
         self._waiting: dict[int, tuple[float, str]] = {}  # by descriptor of those not introduced: start and name
         self._has_keys = has_keys
@@ -130,7 +130,7 @@ class Doorkeeper:
         patience_s = BEHIND_S if is_behind else transport.INTRODUCED_S
         surplus = 0 if is_behind else len(self._waiting) - transport.STRANGERS_MAX
         for index, (descriptor, (since_s, _name)) in enumerate(list(self._waiting.items())):
-            if index < surplus:  # a new member says HELLO in time; the oldest strangers did not
+            if index < surplus:  # a new member says HELLO in time; the oldest unauthenticated peers did not
                 del self._waiting[descriptor]
                 self._shut(
                     descriptor,
@@ -246,3 +246,7 @@ class Doorkeeper:
 
 def _address(name: object) -> str:
     return addresses.join(name[0], name[1]) if isinstance(name, tuple) else ""
+
+
+# Names of 0.1.0.
+Doorkeeper = TcpMonitor

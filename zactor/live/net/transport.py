@@ -12,11 +12,12 @@ PARTS_MAX = 4 * FRAME_LETTERS
 """Most parts of a message. No process of zactor sends more."""
 
 HIGH_WATER_FRAMES = 2 * WINDOW_FRAMES
-"""The length of the queue for one connection. A peer's window is much smaller, so only strangers ever fill it."""
+"""The length of the queue for one connection. A peer's window is much smaller, so only unauthenticated peers ever fill
+it."""
 
 BACKLOG = 1024
 """Connections that the system accepts while the inbox is busy. Others are retried after a second, and a
-member may be among them when a thousand strangers connect."""
+member may be among them when a thousand unauthenticated peers connect."""
 
 LINGER_MS = 100
 """Milliseconds for the last acknowledgements to be sent. A goodbye has already emptied the connections to all that
@@ -50,7 +51,7 @@ class Outlet(Protocol):
     """A connection by which frames leave."""
 
     def send(self, frame: bytes, blobs: list[bytes]) -> bool:
-        """Send a frame. Return False if there is no room."""
+        """Send a frame. Return False if there is no capacity."""
 
 
 class OwnOutlet(Outlet, Protocol):

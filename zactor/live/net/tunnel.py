@@ -1,8 +1,8 @@
 """A tunnel carries streams of bytes between a launcher and an agent that calls it, over one encrypted connection.
 
-It takes the place of ssh where the addresses of hands change all the time. The `TunnelCaller` repeats its *card*, which
-says who it is, and the `TunnelExchange` repeats its answer. Only the exchange opens streams. All streams end with their
-connection, so none has a gap: the exchange names each connection again, and the caller notices another name.
+It takes the place of ssh where the addresses of agents change all the time. The `TunnelCaller` repeats its *card*,
+which says who it is, and the `TunnelExchange` repeats its answer. Only the exchange opens streams. All streams end with
+their connection, so none has a gap: the exchange names each connection again, and the caller notices another name.
 
 A message has three frames: its kind, the name of a stream or connection, and its content.
 """
@@ -29,7 +29,7 @@ SILENT_S = 3.0
 
 PIECE_BYTES = 256 << 10
 PIECES_MAX = 8
-"""Pieces of a stream that may be on their way. A slow reader holds up its own stream, and no other."""
+"""Pieces of a stream that may be in flight. A slow reader holds up its own stream, and no other."""
 
 Send = Callable[[bytes, bytes, bytes], None]
 
@@ -136,8 +136,8 @@ class _Socket:
 class TunnelExchange:
     """The launcher's end of all tunnels. It admits only callers with the same secret key.
 
-    `greet` gets each card and returns the answer. `part` gets a tunnel that has ended, `refused` the address of a
-    stranger.
+    `greet` gets each card and returns the answer. `part` gets a tunnel that has ended, `refused` the address of an
+    unauthenticated peer.
     """
 
     def __init__(
