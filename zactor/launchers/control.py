@@ -290,8 +290,6 @@ class Control:
         return ControlDone(outcome)
 
     async def _change_programs(self, request: Admit | RevokeRequest) -> ControlDone:
-        if not self._run.curve:
-            raise UserError(f"{self._home.name} runs on this computer alone, where nobody needs a key")
         known = request.applied(self._run.programs)
         client_keys.write(self._home, known)
         await self._run.use_programs(known)

@@ -97,6 +97,7 @@ class Launcher:
         await self._control.open()
         self._announce()
         if self._hosts is None:
+            self.run.programs = client_keys.read(self._home)
             return await self._before_asked(self._launch(startup_s, {}))
         return await self._before_asked(self._start_on(self._hosts, startup_s))
 

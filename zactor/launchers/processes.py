@@ -16,7 +16,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Protocol
 
 import msgspec
 
@@ -94,7 +94,7 @@ class Processes:
         self.curve = ""
         """The secret key of the topology, if it has hosts."""
         self.programs: Programs = {}
-        """The clients that may join from other computers."""
+        """The clients with keys or tokens of their own."""
         self.killed: dict[str, str] = {}
         """The nodes that had to be killed when the topology went down, and why."""
         self._away: dict[str, str] = {}
@@ -536,6 +536,13 @@ class Processes:
 
     def _publish(self) -> None:
         self._version += 1
+        book = self._next_book()
+        for member in self._members.values():
+            if member.handle is not None:
+                member.handle.push(book)
+        self._files.write("book.json", book)
+
+    def _next_book(self) -> Book:
         entries: dict[str, BookEntry] = {}
         nodes: dict[str, str] = {}
         stopped: dict[str, str] = {}
@@ -547,19 +554,25 @@ class Processes:
             entries[name] = member.found or BookEntry(member.process.number, member.incarnation, *place)
             nodes |= dict.fromkeys(member.nodes, name)
             stopped |= member.stopped()
-        timeout_ns = self._topology.peer_timeout_ns
-        version = self.first_version + self._version
-        programs, kinds = dict(self.programs), kinds_of(self._topology) if self.programs else {}
-        keys = (self._key, timeout_ns, self.curve)
-        errors = {name: node.error[:ERROR_LENGTH_MAX] for name, node in self.nodes.items() if node.error}
-        past: dict[str, Any] = {"errors": errors, "dead_letters": dict(self._dead_letters), "lost": dict(self._lost)}
-        past["durable"] = tuple(name for name, node in self.nodes.items() if node.instance.durable)
-        past["links"] = followed_links(self._topology)
-        book = Book(version, self.id, nodes, entries, stopped, *keys, self._away, programs, kinds, **past)
-        for member in self._members.values():
-            if member.handle is not None:
-                member.handle.push(book)
-        self._files.write("book.json", book)
+        return Book(
+            self.first_version + self._version,
+            self.id,
+            nodes,
+            entries,
+            stopped,
+            key=self._key,
+            peer_timeout_ns=self._topology.peer_timeout_ns,
+            curve=self.curve,
+            away=self._away,
+            programs=dict(self.programs),
+            kinds=kinds_of(self._topology) if self.programs else {},
+            errors={name: node.error[:ERROR_LENGTH_MAX] for name, node in self.nodes.items() if node.error},
+            dead_letters=dict(self._dead_letters),
+            lost=dict(self._lost),
+            durable=tuple(name for name, node in self.nodes.items() if node.instance.durable),
+            links=followed_links(self._topology),
+            gateway_curve=(self.curve or self._home.curve()) if self.programs else "",
+        )
 
     def _tell(self, event: str, name: str, state: str, because: str) -> None:
         """Report a change on the terminal. If that cannot be written, processes still get what they need."""

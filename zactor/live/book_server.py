@@ -75,6 +75,7 @@ def excerpt(book: Book, rights: Rights) -> Book:
         lost={},
         key="",
         curve="",
+        gateway_curve="",
         programs={},
         rights=rights,
     )
