@@ -169,7 +169,7 @@ def test_a_hand_that_is_new_has_none_of_the_sources_that_were_sent(monkeypatch: 
 
     async def main() -> None:
         found = AgentConnection("x", [connection.SSH], GREET, lambda _way, _word: None, changed)
-        await asyncio.wait((found._keeper,))
+        await asyncio.wait((found._task,))
 
     monkeypatch.setattr(connection.Stream, "open", connect)
     monkeypatch.setattr(connection, "AGAIN_S", 0.0)

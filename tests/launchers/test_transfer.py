@@ -74,7 +74,7 @@ def test_a_host_that_ends_in_the_middle_of_a_file_is_named(tmp_path: Path) -> No
         _path, pieces = next(state.files())
         content = iter(pieces)
         assert next(content)
-        state._process.kill()
+        state._pipes.process.kill()
         with pytest.raises(UserError, match=r"^host b: the connection has ended$"):
             list(content)
 
