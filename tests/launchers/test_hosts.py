@@ -131,7 +131,7 @@ def test_a_hand_says_that_it_cannot_keep_the_sources(tmp_path: Path) -> None:
         hand._carry_out(AgentCommand("a", assigned(tmp_path, instance("a")), code="c", files={"../../mine.py": b""}))
         await asyncio.wait(hand._starting.values())
 
-        (said,) = hand._state.session.repeat(0)
+        (said,) = hand.state.session.repeat(0)
         assert b'"failed":"../../mine.py leads out of the folder of the sources"' in said
 
     asyncio.run(main())

@@ -150,7 +150,7 @@ def started(folder: Path, **order: object) -> tuple[list[Assignment], bytes]:
         assignment = msgspec.structs.replace(assigned(folder, instance("a")), directory="/there")
         hand._carry_out(AgentCommand("a", assignment, code="c", **order))
         await asyncio.wait(hand._starting.values())
-        return b"".join(hand._state.session.repeat(0))
+        return b"".join(hand.state.session.repeat(0))
 
     return placed, asyncio.run(main())
 

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from zactor.kubernetes.layout import BULK_PORT, MAIL_PORT, STATUS_PORT, PodSet
 from zactor.launchers.remote.shipping import Gap, nodes_of
-from zactor.topology.model import Topology
+from zactor.topology.model import Process, Topology
 
 _ADDRESS = re.compile(r"(?:(\w+)://)?\[?([\w.:*-]*?)\]?:0*([1-9][0-9]{0,4})/?")
 _ANYWHERE = ("", "*", "0.0.0.0", "::")  # noqa: S104 - compared, not bound
@@ -38,11 +38,9 @@ class GatewayPort(NamedTuple):
         return self.protocol == "UDP" or self.port not in (MAIL_PORT, BULK_PORT, STATUS_PORT)
 
 
-def gateways_of(pods: PodSet, topology: Topology) -> list[GatewayPort]:
-    """Return the gateways in the pods of a set."""
-    found = {
-        node.name: _ADDRESS.fullmatch(node.listen.strip()) for node in nodes_of(pods.processes[0].instances, topology)
-    }
+def gateways_of(process: Process, topology: Topology) -> list[GatewayPort]:
+    """Return the gateways in the pod of a process."""
+    found = {node.name: _ADDRESS.fullmatch(node.listen.strip()) for node in nodes_of(process.instances, topology)}
     return [
         GatewayPort(node, "UDP" if address[1] == "udp" else "TCP", address[2], int(address[3]))
         for node, address in found.items()
@@ -52,7 +50,7 @@ def gateways_of(pods: PodSet, topology: Topology) -> list[GatewayPort]:
 
 def unreachable(pods: PodSet, topology: Topology) -> Iterator[Gap]:
     """Yield the gateways of a set that a pod cannot run, or that no other pod would reach."""
-    for each in gateways_of(pods, topology):
+    for each in gateways_of(pods.processes[0], topology):
         place, anywhere = f"nodes.{each.node}.settings.listen", f"0.0.0.0:{each.port}"
         if each.is_open and not each.is_possible:
             yield Gap(f"{place}: each pod has the port {each.port} for itself; choose another")

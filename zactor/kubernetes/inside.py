@@ -18,8 +18,9 @@ from zactor.topology.loading import GivenTopology
 from zactor.topology.model import Topology
 from zactor.version import VERSION
 
-NAME, FOLDER = "topology.yaml", "folder"
-"""The keys of the topology's ConfigMap: its file, and the place of its folder among the code, if it has one."""
+NAME, FOLDER, RELEASED = "topology.yaml", "folder", "released"
+"""The keys of the topology's ConfigMap: its file, the place of its folder among the code, and the stamps of
+`--adopt-state` and `--discard-state`. The last two may be missing."""
 
 FILE, CODE, KEYS, SECRETS = f"topology/{NAME}", "code", "keys", "secrets"
 """The places of the ConfigMaps and the Secrets, below one folder."""
@@ -76,6 +77,7 @@ class Inside(msgspec.Struct, frozen=True):
     folder: Path
     keys: Keys
     topology: Topology
+    released: dict[str, int] = {}
 
     @property
     def cluster(self) -> str:
@@ -102,7 +104,9 @@ def inside(file: Path) -> Inside:
         part.rename(root)
     copy = root / os.fsdecode((root / _WITHIN).read_bytes()) / file.name
     topology = in_pods(GivenTopology.of(copy).load(), namespace, zone)
-    return Inside(pod, address, launcher, Path(folder, topology.name), keys, topology)
+    stamps = file.with_name(RELEASED)
+    released = msgspec.json.decode(stamps.read_bytes(), type=dict[str, int]) if stamps.exists() else {}
+    return Inside(pod, address, launcher, Path(folder, topology.name), keys, topology, released)
 
 
 def _copy(mounted: Path, copy: Path) -> None:

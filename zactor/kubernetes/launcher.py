@@ -1,31 +1,95 @@
 """The launcher in a pod: it takes over what runs, starts what does not, and leaves all of it running at its end.
 
-It keeps nothing. The run and its keys are in the Secret, and all else is with the agents. So the first launcher does
-the same as every later one.
+It has no volume. The run and its keys are in the Secret, and all else is with the agents (`witnesses.py`). So the first
+launcher does the same as every later one.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Callable, Collection, Iterable
+
+import msgspec
 
 from zactor.errors import UserError
 from zactor.home import client_keys
-from zactor.home.folders import Home
+from zactor.home.folders import Busy, Home
 from zactor.kubernetes.inside import Inside
 from zactor.kubernetes.switchboard import Switchboard
+from zactor.kubernetes.witnesses import WITNESS_S, WitnessedPods, key_of
 from zactor.launchers.changes import renumbered
 from zactor.launchers.control import Control
+from zactor.launchers.process_state import LaunchedProcess
 from zactor.launchers.processes import LAUNCHER, Tell
-from zactor.launchers.remote.engine import TAKE_BITS, Hosts
+from zactor.launchers.remote.engine import TAKE_BITS
+from zactor.launchers.remote.protocol import AgentMemory
 from zactor.launchers.run import Run
 from zactor.live.book import Book
+from zactor.live.process import ProcessReport
+from zactor.live.stamps import Expected
+from zactor.topology.model import Instance, Topology
+from zactor.topology.resizes import placed
 
 GATHER_S = 4.0
 """Seconds to wait for missing pods. An agent whose launcher has vanished calls again after `tunnel.SILENT_S`."""
 
 RESUME_S = 2.0
 """Seconds for processes to bind before the first book. A later one is in the next book."""
+
+CHECK_S = 0.5
+"""Seconds between two checks whether the pods that go have ended."""
+
+
+class PodRun(Run):
+    """A run in pods. Its memory of state is with their agents, and its books keep the processes that are `going`."""
+
+    def __init__(self, topology: Topology, home: Home, last: Book, pods: WitnessedPods, tell: Tell) -> None:
+        super().__init__(topology, home, last.run, pods, tell)
+        self._pods, self._last = pods, last
+        running = {name for name, entry in last.processes.items() if entry.endpoint}
+        self.going = running - {process.name for process in topology.processes}
+
+    async def wait_for_going(self, running: Callable[[], Collection[str]]) -> None:
+        """Keep the processes that go in the book while they are `running`, so that their last answers still arrive."""
+        await asyncio.sleep(GATHER_S)
+        while self.going:
+            if ended := self.going.difference(running()):
+                self.going -= ended
+                self._publish()
+            await asyncio.sleep(CHECK_S)
+
+    async def start_released(self, keys: Collection[str]) -> None:
+        """Start the nodes that may now go on with the state that they have. They may have been refused before."""
+        there = placed(self.topology).items()
+        if names := [name for name, (process, instance) in there if key_of(process.name, instance) in keys]:
+            await asyncio.sleep(GATHER_S)  # for the reports of those that run
+            with contextlib.suppress(Busy):
+                await self.start_nodes(names, WITNESS_S)
+
+    def merge_clients(self, memory: AgentMemory) -> None:
+        """Add the keys of clients that a pod has kept. A key that is revoked anywhere stays revoked."""
+        revoked = {key: rights for key, rights in memory.clients.items() if not rights.may}
+        merged = {**memory.clients, **self.programs, **revoked}
+        if merged != self.programs:
+            self.programs = merged
+            client_keys.write(self._home, merged)
+            if self._version:
+                self._publish()
+
+    def _next_book(self) -> Book:
+        book, last = super()._next_book(), self._last
+        nodes = {node: process for node, process in last.nodes.items() if process in self.going}
+        processes = {name: last.processes[name] for name in self.going}
+        return msgspec.structs.replace(book, nodes=nodes | book.nodes, processes=processes | book.processes)
+
+    def _expected(self, member: LaunchedProcess, instances: Iterable[Instance]) -> dict[str, Expected]:
+        return self._pods.expected(member.process, instances)
+
+    def _on_report(self, member: LaunchedProcess, incarnation: int, report: ProcessReport) -> None:
+        if (stamped := report.stamped) is not None:
+            self._pods.remember({f"{member.process.name} {stamped.folder}": stamped.stamp})
+        super()._on_report(member, incarnation, report)
 
 
 async def launch(given: Inside, home: Home, tell: Tell, asked: asyncio.Event) -> None:
@@ -45,35 +109,44 @@ async def _lead(given: Inside, home: Home, tell: Tell, board: Switchboard, asked
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(GATHER_S):
             await board.complete.wait()
+    memory = AgentMemory(dict(given.released))
     while True:  # a pod that calls late may know a higher epoch
-        await _take(given, home, tell, asked)
+        await _take_over(given, home, tell, board, memory, asked)
         await asyncio.sleep(0.1)
 
 
-async def _take(given: Inside, home: Home, tell: Tell, asked: asyncio.Event) -> None:
+async def _take_over(
+    given: Inside, home: Home, tell: Tell, board: Switchboard, memory: AgentMemory, asked: asyncio.Event
+) -> None:
     """Take over, and return when an agent refuses this epoch."""
     changed = asyncio.Event()
-    hosts = Hosts(
-        given.topology, home.folder.parent, changed.set, lambda text: tell("hosts", LAUNCHER, "warning", text)
+    pods = WitnessedPods(
+        given.topology, home.folder.parent, changed.set, lambda text: tell("hosts", LAUNCHER, "warning", text), memory
     )
-    found = await hosts.open(lambda _known: home.cluster(given.cluster), None, take=True)
+    found = await pods.open(lambda _known: home.cluster(given.cluster), None, take=True)
     book = (found.newest and found.newest.book) or Book(0, given.keys.run, {}, {}, key=given.keys.hello)
     topology = renumbered(given.topology, {name: entry.number for name, entry in book.processes.items()})
-    hosts.use(topology)
-    run = Run(topology, home, given.keys.run, hosts, tell)
+    pods.use(topology)
+    run = PodRun(topology, home, msgspec.structs.replace(book, run=given.keys.run), pods, tell)
     run.first_version, run.curve = found.take << TAKE_BITS, home.curve(given.keys.key)
     run.programs = book.programs or client_keys.read(home)
     client_keys.write(home, run.programs)
-    control = Control(run, home, asked.set)
+    if found.newest is None:
+        pods.heard_of = run.merge_clients
+    control, tasks = Control(run, home, asked.set), list[asyncio.Task[None]]()
     await control.open()
     try:
         await run.resume(book, RESUME_S)
-        tell("launcher", LAUNCHER, "ready", f"take {found.take}; {len(found.met)} of {len(topology.hosts)} pods answer")
-        while not hosts.over:
+        answers = f"{len(found.met)} of {len(topology.hosts)} pods answer"
+        tell("launcher", LAUNCHER, "ready", f"epoch {found.take}; {answers}")
+        tasks += map(asyncio.create_task, (run.wait_for_going(board.others.values), run.start_released(given.released)))
+        while not pods.over:
             changed.clear()
             run.look_at_hosts()
-            run.revive(hosts.unused)
+            run.revive(pods.unused)
             await changed.wait()
     finally:
+        for task in tasks:
+            task.cancel()
         await control.close()
-        await run.hand_over(hosts.over or "its pod ends")
+        await run.hand_over(pods.over or "its pod ends")

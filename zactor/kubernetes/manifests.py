@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import math
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
@@ -12,8 +13,9 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.kubernetes import layout
+from zactor.kubernetes.draining import drainers_of
 from zactor.kubernetes.gateways import GatewayPort, gateways_of, unreachable
-from zactor.kubernetes.inside import CODE, FILE, KEYS, SECRETS, Keys, Speaks
+from zactor.kubernetes.inside import CODE, FILE, KEYS, RELEASED, SECRETS, Keys, Speaks
 from zactor.kubernetes.layout import LAUNCHER, PodSet, Quorum, name_of
 from zactor.kubernetes.mounts import Mounts
 from zactor.kubernetes.yamltext import as_yaml as as_yaml
@@ -21,7 +23,7 @@ from zactor.launchers.remote.agent import seconds_to_stop
 from zactor.launchers.remote.shipping import Gap, nodes_of, warnings_of
 from zactor.launchers.remote.sources import may_read_data, sources_of
 from zactor.live.http import HEALTH, READY
-from zactor.topology.model import Resources, Topology
+from zactor.topology.model import Instance, Resources, Topology
 from zactor.topology.resources import resources_of
 from zactor.units import format_size
 from zactor.values.words import encode
@@ -50,12 +52,16 @@ GRACE_S = 5
 
 
 class Options(msgspec.Struct, frozen=True, kw_only=True):
-    """The choices of an export. `together`: one computer may hold a whole quorum."""
+    """The choices of an export. `together`: one computer may hold a whole quorum.
+
+    `released` has the stamps of the nodes that may go on with whatever state their volumes have.
+    """
 
     image: str
     namespace: str = ""
     storage_class: str = ""
     together: bool = False
+    released: dict[str, int] = {}
 
 
 class Manifests:
@@ -68,13 +74,15 @@ class Manifests:
     def __init__(self, topology: Topology, options: Options) -> None:
         self.topology, self.options = topology, options
         self._mounts = Mounts(topology)
+        if options.released:
+            self._mounts.topology[RELEASED] = encode(options.released)
         try:
             self.sets = layout.sets_of(topology)
         except UserError as problem:
             warnings_of([Gap(str(problem)), *self._mounts.gaps])
             raise
         self.quorums = layout.quorums_of(topology)
-        self._gateways = {each.component: gateways_of(each, topology) for each in self.sets}
+        self._gateways = {each.component: gateways_of(each.processes[0], topology) for each in self.sets}
         self._digest_key = b""
         far = [gap for each in self.sets for gap in unreachable(each, topology)]
         self.warnings = warnings_of([*self._mounts.gaps, *far, *self._too_large()])
@@ -221,11 +229,14 @@ class Manifests:
         }
         instances = pods.processes[0].instances
         nodes = {each.node for each in instances}
-        anywhere = [msgspec.structs.replace(each, folder="") for each in instances]
+        anywhere = list(map(_lasting, instances))
         reads = any(map(may_read_data, nodes_of(instances, self.topology)))
         own = [anywhere, self.topology.peer_timeout_ns, sources_of(instances, self.topology if reads else None).name]
         own += filter(None, (pods.processes[0].environment, self._mounts.keys_of(nodes)))
-        pod = self._pod(pods.component, command, container, own, nodes, int(seconds_to_stop(instances)) + GRACE_S)
+        grace_s = int(seconds_to_stop(instances)) + GRACE_S
+        if any(drainers_of(process, self.topology) for process in pods.processes):
+            grace_s += math.ceil(pods.processes[0].stop_timeout_ns / 1e9)
+        pod = self._pod(pods.component, command, container, own, nodes, grace_s)
         pod["spec"] |= self._apart(pods.component)
         claim = {
             "accessModes": ["ReadWriteOnce"],
@@ -339,6 +350,14 @@ class Manifests:
             ),
             *({"name": name, "value": value} for name, value in values.items()),
         ]
+
+
+def _lasting(instance: Instance) -> Instance:
+    """Return the part of an instance whose change replaces its pod: all but the targets of links that follow."""
+    followed = {name for role in instance.follows or () for name in instance.links.get(role, ())}
+    links = {role: targets for role, targets in instance.links.items() if role not in (instance.follows or ())}
+    overflow = {name.partition("/")[0] if name in followed else name: each for name, each in instance.overflow.items()}
+    return msgspec.structs.replace(instance, folder="", links=links, overflow=overflow)
 
 
 def _ports(key: str, ports: Mapping[str, int], gateways: Sequence[GatewayPort] = ()) -> list[Object]:

@@ -3,7 +3,7 @@
     python -m zactor.kubernetes.pod FILE
 
 The launcher decides when the process starts, and gives it the book. Settings and code are the pod's own, so that
-Kubernetes alone decides when they change. SIGTERM stops the process in order.
+Kubernetes alone decides when they change. SIGTERM has the nodes drained, and stops the process in order.
 """
 
 from __future__ import annotations
@@ -23,12 +23,14 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.home.folders import AgentHome
+from zactor.kubernetes.draining import drain
+from zactor.kubernetes.gateways import gateways_of
 from zactor.kubernetes.inside import Card, Inside, Speaks, inside
 from zactor.kubernetes.layout import HANDS_PORT, STATUS_PORT
 from zactor.launchers.forkserver import ForkServer
 from zactor.launchers.local import HOST_LOST
 from zactor.launchers.remote.agent import Agent
-from zactor.launchers.remote.protocol import FILES, STATE_MODE, ProcessRecord
+from zactor.launchers.remote.protocol import FILES, STATE_MODE, AgentMemory, ProcessRecord
 from zactor.live import http as status
 from zactor.live.exit import end_after
 from zactor.live.logs import OLDER
@@ -36,11 +38,18 @@ from zactor.live.net import addresses
 from zactor.live.net.tunnel import TunnelCaller
 from zactor.live.process import Assignment
 from zactor.storage.atomic import write_whole
+from zactor.topology.model import Instance
 
 INCARNATION = "incarnation"
 """The file with the number of the last incarnation. A launcher has no disk, and must not give a number twice."""
 
+MEMORY = "witness.json"
+"""The file with the agent's `AgentMemory`."""
+
 SHOW_S = 0.25
+
+SERVICE_S = 2.0
+"""Seconds for which a gateway goes on after SIGTERM, since Kubernetes takes its pod out of the Service only then."""
 
 
 class Pod:
@@ -58,6 +67,9 @@ class Pod:
         last = home.folder / INCARNATION
         if last.exists():
             self._agent.processes[process.name] = ProcessRecord(given.keys.run, int(last.read_text()), code=HOST_LOST)
+        self._written = b""
+        with contextlib.suppress(FileNotFoundError, msgspec.MsgspecError):  # the other witnesses have it, too
+            self._agent.state.memory = msgspec.json.decode((home.folder / MEMORY).read_bytes(), type=AgentMemory)
         self._logs = home.run_folder(given.keys.run)
         self._shown = {each.st_ino: each.st_size for each in map(Path.stat, self._logs.glob("*.jsonl"))}
         self._said = ""
@@ -66,20 +78,43 @@ class Pod:
 
     async def serve(self) -> None:
         """Run until SIGTERM."""
-        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, self._agent.leave, "its pod ends")
+        terminated = asyncio.Event()
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, terminated.set)
         async with status.serving(status.listening(self._given.address, STATUS_PORT), self._probe):
-            serving = asyncio.create_task(self._agent.serve())
+            serving, leaving = asyncio.create_task(self._agent.serve()), asyncio.create_task(self._leave(terminated))
             while not serving.done():
                 await asyncio.wait((serving,), timeout=SHOW_S)
                 self._show()
+                await self._write_memory()
+        leaving.cancel()
         self._caller.close()
         serving.result()
+
+    async def _leave(self, terminated: asyncio.Event) -> None:
+        """Wait for SIGTERM and for the work in flight, and then stop the process."""
+        await terminated.wait()
+        state, topology = self._agent.state, self._given.topology
+        try:
+            if (first := state.book) is not None and any(kept.runs for kept in state.processes.values()):
+                if any(each.is_open for each in gateways_of(self._process, topology)):
+                    await asyncio.sleep(SERVICE_S)
+                if left := await drain(self._process, topology, lambda: state.book or first):
+                    _log("warning", "pod_not_drained", f"{left}; raise its stop_timeout")
+        finally:
+            self._agent.leave("its pod ends")
+
+    async def _write_memory(self) -> None:
+        """Write the agent's memory to the volume if it has changed. On a full volume it is tried again."""
+        if (content := msgspec.json.encode(self._agent.state.memory)) != self._written:
+            with contextlib.suppress(OSError):
+                await asyncio.to_thread(write_whole, self._home.folder / MEMORY, content, mode=0o600)
+                self._written = content
 
     def _own(self, assignment: Assignment) -> Assignment:
         """Return the assignment with the address, the settings and the environment of this pod."""
         write_whole(self._home.folder / INCARNATION, str(assignment.incarnation).encode())
         own = {each.name: each for each in self._process.instances}
-        instances = tuple(own.get(each.name, each) for each in assignment.instances)
+        instances = tuple(_following(own.get(each.name, each), each) for each in assignment.instances)
         topology = self._given.topology
         return msgspec.structs.replace(
             assignment,
@@ -144,9 +179,20 @@ class Pod:
         because = self._waits_for()
         if because != self._said:
             self._said = because
-            event = {"event": "pod_not_ready", "because": because} if because else {"event": "pod_ready"}
-            sys.stdout.buffer.write(msgspec.json.encode({"level": "info", **event}) + b"\n")
+            _log("info", "pod_not_ready" if because else "pod_ready", because)
         sys.stdout.buffer.flush()
+
+
+def _following(own: Instance, given: Instance) -> Instance:
+    """Return a pod's own instance with the launcher's targets of the links that follow. The pod's file may be older."""
+    links = {role: targets for role, targets in given.links.items() if role in (own.follows or ())}
+    overflow = {name: given.overflow[name] for targets in links.values() for name in targets if name in given.overflow}
+    return msgspec.structs.replace(own, links=own.links | links, overflow=own.overflow | overflow)
+
+
+def _log(level: str, event: str, because: str = "") -> None:
+    line = {"level": level, "event": event} | ({"because": because} if because else {})
+    sys.stdout.buffer.write(msgspec.json.encode(line) + b"\n")
 
 
 def main() -> None:

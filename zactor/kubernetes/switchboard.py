@@ -33,6 +33,8 @@ class Switchboard:
         self._home = given.folder
         self._processes = {process.host: process.name for process in given.topology.processes}
         self._pods: dict[str, tuple[Tunnel, Card, contextlib.ExitStack]] = {}
+        self.others: dict[Tunnel, str] = {}
+        """The processes that still run in pods which are not in the topology any more."""
         self._give_up = give_up
         shutil.rmtree(self._home / PODS, ignore_errors=True)
         (self._home / PODS).mkdir(mode=0o700)
@@ -53,6 +55,7 @@ class Switchboard:
                 self._give_up()
             return misfit.encode()
         if self._processes.get(card.pod) != card.process:
+            self.others[tunnel] = card.process if card.runs else ""
             return f"the launcher's topology has no process {card.process} in {card.pod}".encode()
         if card.pod in self._pods:
             known, older, _ = self._pods[card.pod]
@@ -78,6 +81,7 @@ class Switchboard:
             self.complete.set()
 
     def _part(self, tunnel: Tunnel) -> None:
+        self.others.pop(tunnel, None)
         for pod in [pod for pod, (known, _, _) in self._pods.items() if known is tunnel]:
             self._pods.pop(pod)[2].close()
 

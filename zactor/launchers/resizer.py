@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from typing import Any
 
 from zactor.actor import Actor
@@ -97,6 +97,12 @@ class Resizer:
             elif verdict.text:
                 self._note(verdict.text)
         return outcome
+
+    async def draining(self, name: str, going: tuple[str, ...]) -> AsyncIterator[str]:
+        """Have one actor let others go, and yield its progress. It ends when the actor agrees, or does not answer."""
+        while (verdict := await self._ask(name, "", LetGo(going=going))).word == "wait":
+            yield verdict.text
+            await asyncio.sleep(ROUND_S)
 
     def _is_forced(self, node: str, going: Collection[str], verdict: ResizeVerdict) -> bool:
         if not all(name in self._forced for name in going):

@@ -33,8 +33,9 @@ from zactor.launchers.state.memory import NO_CONSENT, Consent, StatePlace
 from zactor.live.book import Book
 from zactor.live.faults import ProcessFault
 from zactor.live.process import Assignment, ProcessReport
+from zactor.live.stamps import Expected
 from zactor.supervision import Restarts
-from zactor.topology.model import Process, Topology
+from zactor.topology.model import Instance, Process, Topology
 from zactor.topology.resizes import Resize
 
 REMOVED = "removed from the topology"
@@ -273,18 +274,20 @@ class Run(Processes):
     # --- the custodian's part in processes
     def _assignment(self, member: LaunchedProcess) -> Assignment:
         assignment = super()._assignment(member)
-        if self.custodian is None:
-            return assignment
-        expected = self.custodian.expected(member.process, assignment.instances, self._topology)
-        return msgspec.structs.replace(assignment, expected=expected)
+        return msgspec.structs.replace(assignment, expected=self._expected(member, assignment.instances))
+
+    def _expected(self, member: LaunchedProcess, instances: Iterable[Instance]) -> dict[str, Expected]:
+        """Return the states that a process has to find before it starts these nodes."""
+        return {} if self.custodian is None else self.custodian.expected(member.process, instances, self._topology)
 
     def _on_report(self, member: LaunchedProcess, incarnation: int, report: ProcessReport) -> None:
+        stamped = report.stamped if incarnation == member.incarnation else None
+        if stamped is not None and stamped.setback:
+            self.say("state", stamped.folder, stamped.setback, "it repairs itself from its peers")
         if self.custodian is not None and incarnation == member.incarnation:
-            if (stamped := report.stamped) is not None:
+            if stamped is not None:
                 owner = member.nodes[stamped.folder].instance if stamped.folder in member.nodes else None
                 self.custodian.stamped(stamped, member.process, owner, self._topology)
-                if stamped.setback:
-                    self.say("state", stamped.folder, stamped.setback, "it repairs itself from its peers")
             elif report.state == "ready" and (node := member.nodes.get(report.node)) and node.instance.durable:
                 self.custodian.keeps(node.instance, member.process, self._topology)
         super()._on_report(member, incarnation, report)
@@ -341,10 +344,7 @@ class Run(Processes):
         for name, member in inside.items():
             assert member.handle is not None, "nothing has happened since it was looked at"
             instance = member.nodes[name].instance
-            if self.custodian is None:
-                member.handle.start_node(instance)
-            else:
-                member.handle.start_node(instance, self.custodian.expected(member.process, [instance], self._topology))
+            member.handle.start_node(instance, self._expected(member, [instance]))
 
     async def _stop(self, reasons: Mapping[str, str], returning: Collection[str], deadline_s: float) -> RequestOutcome:
         """Stop nodes, each for its reason. For others, `returning` nodes have crashed, and so will come back."""

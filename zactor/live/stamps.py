@@ -41,12 +41,14 @@ class Expected(msgspec.Struct, frozen=True, omit_defaults=True):
     """The launcher's record of a state: its folder, with at least this stamp.
 
     `inode`: that of the stamp in a process that did not stop in order. `repairs`: the node may start without the state.
+    `hint` says what to do about a missing state where `up` cannot be called; `{}` in it stands for the node.
     """
 
     folder: str
     stamp: int = 0
     inode: int = 0
     repairs: bool = False
+    hint: str = ""
 
 
 class Stamped(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -170,7 +172,7 @@ class Stamps:
             return ""
         if not expected.repairs:
             text = trouble_text(cause, path, found, expected.stamp)
-            raise StateMissing(f"the state of {name} {text}; {hint_text([name], cause)}")
+            raise StateMissing(f"the state of {name} {text}; {expected.hint.format(name) or hint_text([name], cause)}")
         return cause
 
     def _check_listed(self, name: str, expected: Expected) -> None:

@@ -57,6 +57,7 @@ def _of_kind(kind: type[Actor]) -> dict[str, Any]:
         "zoned": tuple(name for name, each in types.items() if HOST_ZONE in getattr(each, "__metadata__", ())),
         "asked": "zactor.MayGo" in kind._wires,
         "repairs": declared("repairs_itself") is True,
+        "only_drains": declared("only_drains") is True,
         "inherits": bool(kind.inherits),
         "handles": tuple(message.wire for message in about.messages.values()),
         "paths": tuple(name for name, each in types.items() if _holds_path(each)),

@@ -144,7 +144,9 @@ class NodeSpec(msgspec.Struct, frozen=True):
     """`Actor.room_on_disk` of each replica."""
     needs: tuple[Need, ...] = ()
     sources: tuple[SecretSource, ...] = ()
-    """The origins of the secrets in `settings` that do not appear in the topology."""
+    """The origins of the secrets in `settings` that are not in the topology."""
+    only_drains: bool = False
+    """Whether its `LetGo` only waits for work in flight, so that a pod may ask it whenever the pod ends."""
 
     def instances(self) -> list[str]:
         """Return the names of its instances: `store/0`, `store/1`, or only `greeter`."""

@@ -41,6 +41,7 @@ from zactor.kubernetes.checks import of_quorums, problems
 from zactor.kubernetes.inside import KEYS, Keys
 from zactor.kubernetes.kubectl import Declined, Kubectl
 from zactor.kubernetes.manifests import SECRET_FILE, Manifests, Object, Options, as_yaml
+from zactor.kubernetes.witnesses import released
 from zactor.launchers import systemd as units
 from zactor.launchers.remote.shipping import check_hosts
 from zactor.launchers.state.exports import SYSTEMD, check_export, remember_export
@@ -76,6 +77,10 @@ def kubernetes(
     discard_state: Annotated[
         list[str] | None, typer.Option(metavar="NODE", help="Let a node lose its state; can be repeated.")
     ] = None,
+    adopt_state: Annotated[
+        list[str] | None,
+        typer.Option(metavar="NODE", help="Let a node go on with a volume that is empty or older; can be repeated."),
+    ] = None,
     set_: SetOption = None,
     folder: DirOption = None,
 ) -> None:
@@ -89,7 +94,13 @@ def kubernetes(
     home, target = home_for(topology, folder), f"kubernetes-{namespace}".rstrip("-")
     found, notes = _tried(lambda: check_export(home, topology, target, discard_state or ()))
     try:
-        options = Options(image=image, namespace=namespace, storage_class=storage_class, together=together)
+        stamps = released(topology, adopt_state or ())
+        for name in discard_state or ():
+            with contextlib.suppress(UserError):  # it may name a node that goes
+                stamps |= released(topology, [name])
+        options = Options(
+            image=image, namespace=namespace, storage_class=storage_class, together=together, released=stamps
+        )
         made = Manifests(topology, options)
     except UserError as problem:
         raise UserError("\n".join([str(problem), *found])) from None

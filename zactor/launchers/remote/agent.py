@@ -74,10 +74,10 @@ class Agent:
         self._home = home
         take = home.folder / TAKE
         taken = int(take.read_text()) if take.exists() else 0
-        self._state = AgentState(
+        self.state = AgentState(
             secrets.token_hex(8), VERSION, home.name, home.known_cluster(), taken, time.monotonic(), first_s
         )
-        self.processes = self._state.processes
+        self.processes = self.state.processes
         self._local = Local(prepared)
         self._children: dict[str, Child] = {}
         self._starting: dict[str, asyncio.Task[None]] = {}
@@ -95,13 +95,13 @@ class Agent:
         path = reachable(self._home.sockets / SOCKET)
         server = await asyncio.start_unix_server(self._on_connection, path, limit=LINE_BYTES_MAX)
         try:
-            while self._state.is_wanted and not self._leaving and not self._state.is_alone(time.monotonic()):
+            while self.state.is_wanted and not self._leaving and not self.state.is_alone(time.monotonic()):
                 await self._news(LOOK_S)
             await self._stop()
             if self._is_forgotten and not self._children:
                 await asyncio.to_thread(shutil.rmtree, self._home.state)
             server.close()
-            if not self._state.is_wanted:
+            if not self.state.is_wanted:
                 self._say(AgentEvent(ended=True))
         finally:
             server.close()
@@ -123,7 +123,7 @@ class Agent:
 
     async def _stop(self) -> None:
         """Stop the remaining processes. Those that do not stop in time are killed."""
-        because = "no launcher came back to its host" if self._state.is_wanted else "the topology goes down"
+        because = "no launcher came back to its host" if self.state.is_wanted else "the topology goes down"
         for child in self._children.values():
             child.stop(self._leaving or because)
         await self._gone(max((self._stop_s[name] for name in self._children), default=0.0))
@@ -157,8 +157,8 @@ class Agent:
         try:
             async for line in reader:
                 if writer is self._launcher:
-                    body = self._state.session.hear(line)
-                    writer.write(self._state.session.confirm())
+                    body = self.state.session.hear(line)
+                    writer.write(self.state.session.confirm())
                     if body is not None:
                         self._carry_out(_order(body))
                 else:
@@ -169,25 +169,25 @@ class Agent:
             sys.stderr.write(f"{time.strftime('%H:%M:%S')} a connection was ended: {problem}\n")
         if writer is self._launcher:
             self._launcher = None
-            self._state.left(time.monotonic())
+            self.state.left(time.monotonic())
         writer.close()
 
     def _meet(self, greet: AgentHello, writer: asyncio.StreamWriter) -> None:
-        before, session = self._state.take, self._state.session
-        met = self._state.greet(greet, time.time_ns())
+        before, session = self.state.take, self.state.session
+        met = self.state.greet(greet, time.time_ns())
         if not met.refused and met.take != before:
             write_whole(self._home.folder / TAKE, str(met.take).encode())
         writer.write(encode(met) + b"\n")
         if greet.take and not met.refused:
             if self._launcher is not None:
-                if session is not self._state.session:  # else the same launcher has renewed its connection
-                    self._launcher.write(session.say(encode(AgentEvent(refused=self._state.taken_over()))))
+                if session is not self.state.session:  # else the same launcher has renewed its connection
+                    self._launcher.write(session.say(encode(AgentEvent(refused=self.state.taken_over()))))
                 self._launcher.close()
             self._launcher = writer
-            writer.writelines(self._state.session.repeat(greet.heard))
+            writer.writelines(self.state.session.repeat(greet.heard))
 
     def _say(self, event: AgentEvent) -> None:
-        line = self._state.say(event)
+        line = self.state.say(event)
         if self._launcher is not None:
             self._launcher.write(line)
 
@@ -195,7 +195,7 @@ class Agent:
     def _carry_out(self, order: AgentCommand) -> None:
         child = self._children.get(order.process)
         if order.topology:
-            self._state.topology = order.topology
+            self.state.topology = order.topology
             self._file = file_of(msgspec.json.decode(order.topology, type=Topology))
         if order.start is not None and not self._leaving:  # else the next agent gets the order
             self._begin(order, order.start)
@@ -205,17 +205,18 @@ class Agent:
             child.tell(order.command)
         if child is not None and order.signal:
             child.signal(order.signal)
+        self.state.memory.learn(order.stamps)
         if order.reach:
             self._spawn(self._reach(order.reach))
         if order.end:
-            self._state.is_wanted = False
+            self.state.is_wanted = False
             self._is_forgotten = order.forget
             self._ended.set()
 
     def _begin(self, order: AgentCommand, assignment: Assignment) -> None:
         """Start a process, in the place of its last incarnation."""
         name = assignment.process
-        self._state.began(name, assignment.run, assignment.incarnation)
+        self.state.began(name, assignment.run, assignment.incarnation)
         task = self._starting[name] = asyncio.create_task(self._start(assignment, order))
         task.add_done_callback(lambda _task: self._starting.pop(name))
 
@@ -255,7 +256,7 @@ class Agent:
 
     def _on_report(self, name: str, report: ProcessReport) -> None:
         # Of a host that goes away, a book would call the nodes stopped, and the next launcher would leave them so.
-        if not self._leaving and name not in self._replaced:
+        if (not self._leaving or report.stamped) and name not in self._replaced:
             self._say(AgentEvent(name, report=report))
 
     def _on_exit(self, name: str, code: int) -> None:
@@ -279,18 +280,18 @@ class Agent:
 
     # --- files for others
     def _use_book(self, book: Book, readers: tuple[str, ...]) -> None:
-        self._state.book = book
+        self.state.book, self.state.memory.clients = book, book.programs
         for name in readers:
             if name in self._children:
                 self._children[name].push(book)
-        self._home.note(book.run, self._file, self._state.who)
+        self._home.note(book.run, self._file, self.state.who)
         if self._home.has_launcher():
             return  # the launcher writes them in the same folder
         folder = self._home.run_folder(book.run)
         self._home.make_run(book.run)
         if self._files is None or self._files.folder != folder:
             self._files = RunFiles(folder, lambda _trouble: None)
-        self._files.write("run.json", msgspec.Raw(self._state.topology.encode()))
+        self._files.write("run.json", msgspec.Raw(self.state.topology.encode()))
         self._files.write("book.json", book)
 
     def _code(self, code: str) -> Path:
@@ -304,10 +305,10 @@ class Agent:
                 raise UserError(f"{name} leads out of the folder of the sources")
             make_folders(path.parent)
             write_whole(path, content, durable=False, mode=0o700 if name in order.programs else 0o600)
-        self._state.code = (*self._state.code, order.code)
+        self.state.code = (*self.state.code, order.code)
 
     async def _reach(self, addresses: tuple[str, ...]) -> None:
-        curve = "" if self._state.book is None else self._state.book.curve
+        curve = "" if self.state.book is None else self.state.book.curve
         answers = await asyncio.gather(*(asyncio.to_thread(unreachable, address, curve) for address in addresses))
         wrong = {address: because for address, because in zip(addresses, answers, strict=True) if because}
         self._say(AgentEvent(reached=wrong))

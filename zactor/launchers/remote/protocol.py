@@ -11,6 +11,7 @@ from collections.abc import Mapping
 
 import msgspec
 
+from zactor.kernel.rights import Rights
 from zactor.launchers.remote.stream import ReliableStream
 from zactor.live.book import Book
 from zactor.live.process import Assignment, Command, ProcessReport
@@ -68,7 +69,24 @@ class ProcessRecord(msgspec.Struct, omit_defaults=True):
         self.pid = event.pid or self.pid
         self.code = self.code if event.code is None else event.code
         if event.report is not None:
-            self.reports[f"{event.report.event} {event.report.node}"] = event.report
+            subject = event.report.stamped.folder if event.report.stamped else event.report.node
+            self.reports[f"{event.report.event} {subject}"] = event.report
+
+
+class AgentMemory(msgspec.Struct, omit_defaults=True):
+    """The things that an agent keeps for a launcher without a disk: the keys of clients, and stamps of other pods.
+
+    A negative stamp releases a state from all stamps up to that time.
+    """
+
+    stamps: dict[str, int] = {}
+    clients: dict[str, Rights] = {}
+
+    def learn(self, stamps: Mapping[str, int]) -> dict[str, int]:
+        """Keep the stamps that are later than the known ones, and return them."""
+        news = {key: stamp for key, stamp in stamps.items() if abs(stamp) > abs(self.stamps.get(key, 0))}
+        self.stamps |= news
+        return news
 
 
 class AgentWelcome(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -94,6 +112,7 @@ class AgentWelcome(msgspec.Struct, frozen=True, omit_defaults=True):
     code: tuple[str, ...] = ()
     refused: str = ""
     is_whole: bool = False
+    memory: AgentMemory = msgspec.field(default_factory=AgentMemory)
 
     @property
     def runs(self) -> bool:
@@ -126,6 +145,8 @@ class AgentCommand(msgspec.Struct, frozen=True, omit_defaults=True):
     within: str = ""
     programs: tuple[str, ...] = ()
     fixed: Mapping[str, str] = {}
+    stamps: Mapping[str, int] = {}
+    """For the agent's `AgentMemory`."""
 
 
 class AgentEvent(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -165,6 +186,7 @@ class AgentState:
         self.session = ReliableStream()
         self.processes: dict[str, ProcessRecord] = {}
         self.book: Book | None = None
+        self.memory = AgentMemory()
         self.topology = ""
         self.code: tuple[str, ...] = ()
         self._alone_s = first_s
@@ -198,6 +220,7 @@ class AgentState:
             code=self.code,
             refused=refused,
             is_whole=True,
+            memory=self.memory,
         )
 
     def _refusal(self, greet: AgentHello) -> str:

@@ -38,6 +38,7 @@ def check_export(home: Home, topology: Topology, target: str, discard: Collectio
     last = read_memory(home, _file(target))
     if last is not None:
         return _compare(last, topology, discard)
+    chosen(discard, placed(topology))
     memory = read_memory(home)
     if memory is None or not memory.records:
         return [nothing]
@@ -95,7 +96,7 @@ def _compare(last: StateMemory, topology: Topology, discard: Collection[str]) ->
             problems[former] = f"{name} would start without the state of {former}, which stays in its volume"
     doubts = [f"{problems.pop(name)}, if it has files" for name in list(problems) if records[name].kind == UNKNOWN]
     for node, resize in resizes(last.last or topology, topology).items():
-        for name in set(resize.going) - given_up:
+        for name in () if topology.nodes[node].only_drains else set(resize.going) - given_up:
             how = "remove or drain it by the commands of its kind first"
             problems[name] = f"{name} would go, and nobody would ask {node}; {how}"
     if problems:

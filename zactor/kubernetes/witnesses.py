@@ -1,0 +1,148 @@
+"""The memory of a topology in a cluster: how new the state in each volume is at least.
+
+The launcher has no volume. So it sends the stamps of each process (`zactor.live.stamps`) to the next pods, its
+**witnesses**, which keep them on their own volumes. A new launcher collects them again, and a process checks its volume
+against them before it starts. Stamps only rise, so copies are merged by their maximum, and an old copy does no harm.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Callable, Collection, Iterable, Mapping
+from pathlib import Path
+
+from zactor.launchers.changes import chosen
+from zactor.launchers.local import Last
+from zactor.launchers.remote.connection import AgentConnection
+from zactor.launchers.remote.engine import Hosts
+from zactor.launchers.remote.protocol import AgentCommand, AgentMemory
+from zactor.launchers.state.plan import group_of
+from zactor.live.stamps import Expected
+from zactor.storage.statefolder import durable_folder
+from zactor.topology.model import Instance, Process, Topology
+from zactor.topology.resizes import placed
+
+WITNESSES_MAX = 3
+"""Pods that keep the stamps of one process. So the cost grows with the pods, and not with their square."""
+
+WITNESS_S = 30.0
+"""Most seconds for which the start of a process waits for its witnesses. Their computers may be off for good."""
+
+SEND_S = 0.1
+"""Seconds for which new stamps are gathered before they go to the witnesses."""
+
+HINT = "put its volume back; or go on with what it has: zactor export kubernetes FILE --adopt-state {}, and apply"
+
+
+def key_of(process: str, instance: Instance) -> str:
+    """Return the key of the stamp that a node's state has. The durable nodes of a process share one."""
+    return f"{process} {durable_folder(process) if instance.durable else instance.name}"
+
+
+def released(topology: Topology, patterns: Collection[str]) -> dict[str, int]:
+    """Return stamps that release these nodes from all stamps until now. Raises `UserError` for an unknown name."""
+    there = placed(topology)
+    return {key_of(there[name][0].name, there[name][1]): -time.time_ns() for name in chosen(patterns, there)}
+
+
+class WitnessedPods(Hosts):
+    """Starts processes in pods, and keeps `memory` on their volumes. `heard_of` gets the memory of each pod."""
+
+    def __init__(
+        self,
+        topology: Topology,
+        own: Path,
+        changed: Callable[[], None],
+        warn: Callable[[str], None],
+        memory: AgentMemory,
+    ) -> None:
+        super().__init__(topology, own, changed, warn)
+        self.memory = memory
+        self.heard_of: Callable[[AgentMemory], None] = lambda _memory: None
+        pods = [process.host for process in topology.processes]
+        steps = range(1, min(WITNESSES_MAX + 1, len(pods)))
+        self._witnesses = {
+            process.name: [pods[(index + step) % len(pods)] for step in steps]
+            for index, process in enumerate(topology.processes)
+        }
+        self._has_run: dict[str, bool] = {}  # by pod that has answered: whether its volume was in use before
+        self._answered = asyncio.Event()
+        self._checked: set[str] = set()  # processes that have waited for their witnesses
+        self._unsent: dict[str, int] = {}
+
+    def expected(self, process: Process, instances: Iterable[Instance]) -> dict[str, Expected]:
+        """Return what a process has to find on its volume before it starts these nodes."""
+        found = {}
+        for instance in instances:
+            key = key_of(process.name, instance)
+            if (stamp := self.memory.stamps.get(key, 0)) > 0:
+                folder = key.partition(" ")[2]
+                found[folder] = Expected(folder, stamp, repairs=self._has_peers(instance), hint=HINT)
+        return found
+
+    def _has_peers(self, instance: Instance) -> bool:
+        """Return whether a node can get its state back from others."""
+        nodes = self._topology.nodes
+        if instance.node not in nodes or not nodes[instance.node].repairs:
+            return False
+        group = {
+            name for name, node in nodes.items() if node.repairs and group_of(node) == group_of(nodes[instance.node])
+        }
+        return any(
+            self.memory.stamps.get(key_of(process.name, each), 0) > 0
+            for process, each in placed(self._topology).values()
+            if each.node in group and each.name != instance.name
+        )
+
+    def remember(self, stamps: Mapping[str, int]) -> None:
+        """Note stamps, and send those that are new to their witnesses."""
+        news = self.memory.learn(stamps)
+        if news and not self._unsent:
+            asyncio.get_running_loop().call_later(SEND_S, self._send_news)
+        self._unsent |= news
+
+    def _send_news(self) -> None:
+        news, self._unsent = self._unsent, {}
+        self._send(news, self._connections)
+
+    def _send(self, stamps: Mapping[str, int], pods: Collection[str]) -> None:
+        """Send these pods the stamps that they are witnesses of. A pod that is away gets all when it is back."""
+        by_pod: dict[str, dict[str, int]] = {}
+        for key, stamp in stamps.items():
+            for pod in self._witnesses.get(key.partition(" ")[0], ()):
+                if pod in pods and not self._connections[pod].away:
+                    by_pod.setdefault(pod, {})[key] = stamp
+        for pod, own in by_pod.items():
+            self._connections[pod].say(AgentCommand(stamps=own))
+
+    def _on_connection(self, connection: AgentConnection) -> None:
+        if not connection.away and (welcome := connection.met) is not None:
+            self.remember(welcome.memory.stamps)
+            self._send(self.memory.stamps, [connection.name])
+            if connection.name not in self._has_run:
+                self._has_run[connection.name] = bool(welcome.processes)
+                self.heard_of(welcome.memory)
+                self._answered.set()
+        super()._on_connection(connection)
+
+    async def known(self, process: str) -> Last:
+        """Return the last known incarnation of a process. One that does not run first waits for its witnesses."""
+        last, witnesses = await super().known(process), self._witnesses[process]
+        if last.runs or process in self._checked:
+            return last
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(WITNESS_S):
+                while not self._has_heard(witnesses):
+                    self._answered.clear()
+                    await self._answered.wait()
+        if not self._has_heard(witnesses):
+            silent = ", ".join(pod for pod in witnesses if pod not in self._has_run)
+            self._warn(f"{process} starts although {silent} did not answer, so a lost volume may go unnoticed")
+        self._checked.add(process)
+        return await super().known(process)
+
+    def _has_heard(self, witnesses: list[str]) -> bool:
+        """Return whether all witnesses have answered, or one whose own volume is not new."""
+        return any(map(self._has_run.get, witnesses)) or all(pod in self._has_run for pod in witnesses)
