@@ -1,8 +1,8 @@
 """A member that starts: it goes on in its group, or finds it, or forms it together with all others.
 
-`forming` and `doubts` make the decisions; this module asks the peers and writes the file. The file is written after the
-journal was begun, and a member takes part after that. So a member that crashed before has promised nothing, and tries
-again.
+`identity`, `founders` and `doubts` make the decisions; this module asks the peers and writes the file. The file is
+written after the journal was begun, and a member takes part after that. So a member that crashed before has promised
+nothing, and tries again.
 
 A member whose group was replaced (`lineage`) moves its log into a folder `given-up.N`, and joins as a new one.
 """
@@ -19,6 +19,7 @@ from zactor.message import Message
 from zactor.storage.setbacks import clear_setback, read_setback
 
 from .doubts import ElectionDoubt, doubt_of, is_related, successor
+from .founders import are_void, co_founders
 from .identity import (
     PeerIdentity,
     PeerMemory,
@@ -77,8 +78,9 @@ class Founding(Generic[A, R]):
         self._joined = PeerIdentity(0, {})  # a member of the group that it is about to join
         self._is_older = self._is_inquiring = self._is_writing = self._is_recovering = False
         self.doubt: ElectionDoubt | None = None
+        self._wanted: tuple[int, ...] = ()  # the progress of the leader when this member joined
         self.is_lost = False
-        """Its launcher has found its folder missing, and it has heard no leader since."""
+        """The launcher or the peers know that its folder was lost, and no leader has brought it the log since."""
 
     @property
     def lack(self) -> str:
@@ -87,7 +89,15 @@ class Founding(Generic[A, R]):
             return "has an empty folder, and waits for a leader to add it to the group"
         if not self._missing:
             return "has no group yet"
-        return f"has no group yet, and waits for {', '.join(self._missing)}: a group begins with all its peers"
+        return f"has no group yet, and waits for {', '.join(self._missing)}: {self._rule}"
+
+    @property
+    def _rule(self) -> str:
+        return f"a group begins with all its {'founders' if self._known.founders else 'peers'}"
+
+    def on_leader_heard(self) -> None:
+        """Note that the group has a leader. A lost folder is repaired when the log has come as far as the leader's."""
+        self.is_lost = self.is_lost and self._actor.progress < self._wanted
 
     @property
     def is_kept_waiting(self) -> bool:
@@ -104,7 +114,7 @@ class Founding(Generic[A, R]):
         """The identity of this member."""
         actor, known = self._actor, self._known
         if not actor.has_group:
-            return PeerIdentity(known.token, known.genesis, known.lineage)
+            return PeerIdentity(known.token, known.genesis, known.lineage, founders=known.founders)
         leads = actor.core.leadership is not None
         return PeerIdentity(
             known.token, known.genesis, known.lineage, known.followed, actor.progress, leads, self._is_older
@@ -136,12 +146,18 @@ class Founding(Generic[A, R]):
         if setback.cause == "restored" and setback.wall_ns != known.restored_ns:
             await self.remember(lineage=next_lineage(known.lineage, setback.wall_ns), restored_ns=setback.wall_ns)
             actor.log.warning("state_restored", floor=self._known.lineage[0], because="a save was restored")
+        is_empty = not known.identity and self._found is None
+        if setback.cause == "new" and is_empty and actor.regrouping.may_found(setback.founders):
+            await self.remember(token=draw_token(actor.rng), founders=setback.founders)
+            because = "the launcher knows that no peer ever had a state, and does not reach the others"
+            actor.log.info("named_founder", founders=setback.founders, because=because)
         self.is_lost = setback.cause == "lost"
         self._is_older = setback.cause == "older" and bool(known.identity)
         if not self._is_older:
             await clear_setback(actor)
 
     def _take_part(self, found: R) -> None:
+        self._wanted = self._joined.progress if self._joined.leads else ()
         self._found, self._joined = None, PeerIdentity(0, {})
         self._actor.enter(self._known.lineage)
         self.take_part(found, self._known)
@@ -280,13 +296,27 @@ class Founding(Generic[A, R]):
         actor = self._actor
         while not actor.has_group:
             heard = self._of_last_lineage(await self._ask_all())
-            self._note(() if has_formed(heard) else tuple([name for name, here in heard.items() if here is None]))
             try:
-                await self.meet(heard)
+                await (self._join_group(heard) if has_formed(heard) else self._form_group(heard))
             except DiskFull as error:
                 actor.log.error("log_full", because=str(error), rule="a peer begins when there is room")
             if not actor.has_group:
                 await actor.sleep(SEEK_S)
+
+    async def _join_group(self, heard: dict[str, PeerIdentity | None]) -> None:
+        name, joined = self._actor.ref.name, self._joined
+        is_known = name in (joined.followed or joined.genesis) and joined.genesis.get(name) != self._known.token
+        self.is_lost |= is_known and joined.progress[:1] != (0,)
+        self._note(())
+        await self.meet(heard)
+
+    async def _form_group(self, heard: dict[str, PeerIdentity | None]) -> None:
+        if self._found is None and are_void(self._known.founders, heard):
+            await self.remember(token=draw_token(self._actor.rng), founders=())
+            return
+        needed = co_founders(self._known.founders, heard)
+        self._note(tuple([name for name, here in needed.items() if here is None]))
+        await self.meet(needed)
 
     def _of_last_lineage(self, heard: dict[str, PeerIdentity | None]) -> dict[str, PeerIdentity | None]:
         """Take members of an earlier lineage for silent, and note the group that this member will be in."""
@@ -302,8 +332,7 @@ class Founding(Generic[A, R]):
     def _note(self, missing: tuple[str, ...]) -> None:
         """Log the peers for which this member waits, whenever that changes."""
         if missing and missing != self._missing:
-            because = "a group begins with all its peers"
-            self._actor.log.warning("waits_for_peers", peers=missing, because=because)
+            self._actor.log.warning("waits_for_peers", peers=missing, because=self._rule)
         self._missing = missing
 
     async def _ask_all(self) -> dict[str, PeerIdentity | None]:

@@ -30,18 +30,18 @@ def wrong_settings(setting: Callable[[str], int]) -> Iterator[tuple[str, str]]:
 def warnings_of(member: Member[Any], founding: Founding[Any, Any], down: frozenset[str]) -> dict[str, str]:
     """Return the early warnings of a member, while the actors `down` are down."""
     if founding.is_lost:
-        return {"state_lost": "its folder was missing or discarded, and no leader has brought it the log yet"}
+        return {"state_lost": "it started with an empty folder, and no leader has brought it the log yet"}
     if not member.has_group:
         return {"no_group": f"it {founding.lack}"} if founding.is_kept_waiting else {}
     found = member.regrouping.warnings() if member.is_serving else {}
+    if founding.doubt and founding.doubt.because:
+        found["state_outdated"] = founding.doubt.because
     away = (member.nodes & down) | (member.voters - member.nodes)
     without = f"without {', '.join(sorted(away))}"
     if away and not member.can_commit_without(away):
         return found | {"quorum_lost": f"{without} there is no quorum"}
     is_at_risk = bool(away) and not all(member.can_commit_without({*away, name}) for name in member.nodes)
-    if member.trouble and founding.doubt:
-        found["state_outdated"] = member.trouble
-    elif member.trouble and not is_at_risk:  # else the peers that are down explain it
+    if member.trouble and "state_outdated" not in found and not is_at_risk:  # else the peers that are down explain it
         found["no_leader"] = member.trouble
     if is_at_risk:
         found["quorum_at_risk"] = f"{without}, one more failure ends the quorum"

@@ -1,8 +1,8 @@
 """The beginning of a group: its first members are written down, so that a peer that has lost its disk is recognized.
 
-A group is formed once, by all peers together. Each draws a token and writes it down, gets the tokens of all others, and
-then writes down the same list. From then on, a peer with an empty disk, or with another token than in the list, counts
-as a new one: it has forgotten its promises (Chandra and others, "Paxos Made Live", 5.1).
+A group is formed once, by all peers together or by its `founders`. Each draws a token and writes it down, gets the
+tokens of the others, and then writes down the same list. From then on, a peer with an empty disk, or with another token
+than in the list, counts as a new one: it has forgotten its promises (Chandra and others, "Paxos Made Live", 5.1).
 """
 
 from __future__ import annotations
@@ -30,8 +30,8 @@ class PeerIdentity(msgspec.Struct, frozen=True, array_like=True):
     """The identity of a peer. `token`: drawn when its disk was empty. `genesis`: the tokens of the first members, by
     name.
 
-    It is empty while the group has not formed, as far as that peer knows. `lineage` and `followed` are as in
-    `PeerMemory`. `progress`: how far its log has come; a greater one is more up to date, and that of an empty log
+    It is empty while the group has not formed, as far as that peer knows. `lineage`, `followed` and `founders` are as
+    in `PeerMemory`. `progress`: how far its log has come; a greater one is more up to date, and that of an empty log
     begins with 0. `is_older`: its folder is known to be an older copy, and it has not caught up yet.
     """
 
@@ -42,6 +42,7 @@ class PeerIdentity(msgspec.Struct, frozen=True, array_like=True):
     progress: tuple[int, ...] = ()
     leads: bool = False
     is_older: bool = False
+    founders: tuple[str, ...] = ()
 
 
 class PeerMemory(msgspec.Struct, frozen=True, array_like=True):
@@ -50,7 +51,8 @@ class PeerMemory(msgspec.Struct, frozen=True, array_like=True):
 
     `lineage`: that of its log. `restored_ns`: the last `restore` that is a part of it. `followed`: the nodes of the
     topology that its group has followed (`regrouping`); if empty, the first members. `aside`: a folder into which the
-    files of a log that was given up are being moved.
+    files of a log that was given up are being moved. `founders`: the peers with which its token may form the group;
+    if empty, all.
     """
 
     token: int
@@ -60,6 +62,7 @@ class PeerMemory(msgspec.Struct, frozen=True, array_like=True):
     restored_ns: int = 0
     followed: tuple[str, ...] = ()
     aside: str = ""
+    founders: tuple[str, ...] = ()
 
 
 def node_of(identity: str) -> str:

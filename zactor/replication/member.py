@@ -394,7 +394,8 @@ class Member(Actor, Generic[C]):
     def look_at_the_group(self, now_ns: int) -> None:
         """Note whether the group has a leader, and let its members follow the topology."""
         if self.hears_leader:
-            self._led_ns, self._founding.is_lost = now_ns, False
+            self._led_ns = now_ns
+            self._founding.on_leader_heard()
         self._is_leaderless = now_ns - self._led_ns > SILENT_TIMEOUTS * self.election_timeout
         if self._lineage is not None:
             self._regrouping.look()

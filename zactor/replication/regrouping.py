@@ -132,6 +132,11 @@ class Regrouping(Generic[A]):
         """The nodes that are to become members."""
         return ((self.eligible - self._actor.followed) | self._welcomed) - self.leaving
 
+    def may_found(self, founders: Collection[str]) -> bool:
+        """Return whether these nodes are enough to begin the group: a majority of its voters, with valid quorums."""
+        voters = self.eligible.intersection(founders)
+        return 2 * len(voters) > len(self.eligible) and self._is_quorum(voters, voters)
+
     def look(self) -> None:
         """Remember the changes of the topology that are carried out. At the leader, begin the next one."""
         actor, members = self._actor, self.members
