@@ -22,6 +22,7 @@ from zactor.launchers.changes import NodeChange, chosen, listing, new
 from zactor.launchers.control import Apply, ChangePlan, FaultRequest, Heal, Nodes, ask_launcher
 from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.state.memory import NO_CONSENT, Consent
+from zactor.live.commandline import hide_overrides
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
 from zactor.topology.resizes import predecessors, resizes
@@ -32,6 +33,7 @@ def change_running(
     topology: Topology, home: Home, lock: LockFile, timeout_s: float, *, consent: Consent = NO_CONSENT
 ) -> int:
     """Have a launcher run this topology from here on. Returns an exit code when that is done."""
+    hide_overrides()
     started_s = time.monotonic()
     planned: list[NodeChange] = []
     wanted = _preview(topology, home, lock, timeout_s, consent).changes

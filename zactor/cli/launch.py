@@ -29,6 +29,7 @@ from zactor.launchers.remote.engine import ALONE_S
 from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.launchers.systemd import notify
 from zactor.live import stdout
+from zactor.live.commandline import hide_overrides
 from zactor.live.loop import NodeLoop
 from zactor.live.process import calm_allocator
 from zactor.topology.model import Topology
@@ -54,6 +55,7 @@ class Apart:
 
 def part() -> Apart | int:
     """Go on in a process of its own. Returns that there; here the exit code, when it is ready or has ended."""
+    hide_overrides()  # this command waits, and the launcher keeps its arguments
     reading, writing = os.pipe()
     child = os.fork()
     if child == 0:
@@ -87,6 +89,7 @@ def run_up(
 
     `left`: what another launcher has left on its hosts, to go on with; `yes`: and then to change to this topology.
     """
+    hide_overrides()
     wanted = topology if yes else None
     if left is not None:
         topology = left.topology

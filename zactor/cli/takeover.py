@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from typing import NamedTuple
 
 import msgspec
@@ -10,7 +11,9 @@ import msgspec
 from zactor.cli.common import say
 from zactor.errors import UserError
 from zactor.home.folders import Home, command_name
+from zactor.home.runfiles import RunFiles
 from zactor.launchers.changes import NodeChange, differences
+from zactor.launchers.process_state import STOPPED_FILE, RequestOutcome
 from zactor.launchers.remote.engine import Hosts, survey
 from zactor.topology.model import Topology
 
@@ -53,15 +56,19 @@ def _moved(running: Topology, here: Topology) -> Topology:
 def end_all(topology: Topology, home: Home, *, forget: bool = False) -> dict[str, str]:
     """End a topology's processes on its hosts, whoever its launcher is; `forget`: remove their state there, too.
 
-    Returns the hosts that do not answer, and why.
+    Returns the hosts that do not answer, and why. Like a launcher, it notes in the run's folder which nodes did not
+    stop in time.
     """
 
     async def end() -> dict[str, str]:
         hosts = Hosts(topology, home.folder.parent, lambda: None, lambda _text: None)
-        await hosts.open(home.cluster, None, take=True)
+        found = await hosts.open(home.cluster, None, take=True)
         await hosts.end(forget=forget)
         away = hosts.away()
         hosts.close()
+        if (cut_short := hosts.cut_short(found)) and found.newest and found.newest.book:
+            with contextlib.closing(RunFiles(home.run_folder(found.newest.book.run), say)) as files:
+                files.write(STOPPED_FILE, RequestOutcome(cut_short=cut_short))
         return away
 
     return asyncio.run(end())

@@ -28,6 +28,7 @@ from zactor.launchers.processes import Processes
 from zactor.launchers.processes import StartFailed as StartFailed
 from zactor.launchers.processes import Tell as Tell
 from zactor.launchers.processes import file_stem as file_stem
+from zactor.launchers.remote import shipping
 from zactor.launchers.state.custodian import StateCustodian
 from zactor.launchers.state.memory import NO_CONSENT, Consent, StatePlace
 from zactor.live.book import Book
@@ -84,7 +85,7 @@ class Run(Processes):
     ) -> RequestOutcome:
         """Start nodes that do not run, and wait until they are ready. Their processes' restarts count from 0 again."""
         async with self._one_at_a_time(timeout_s) as deadline_s:
-            self._check_held_back(names)
+            self._check_startable(names)
             self._renew(renewed, restarts=False)
             nodes = self.nodes
             words = {name: "runs already" if nodes[name].runs else "started" for name in names}
@@ -101,7 +102,7 @@ class Run(Processes):
     ) -> RequestOutcome:
         """Stop nodes in order, and start their next incarnations."""
         async with self._one_at_a_time(timeout_s) as deadline_s:
-            self._check_held_back(names)
+            self._check_startable(names)
             self._renew(renewed)
             stopped = await self._stop(dict.fromkeys(names, because), names, deadline_s)
             started = await self._start([name for name in names if name not in stopped.failed], deadline_s)
@@ -264,7 +265,10 @@ class Run(Processes):
             raise UserError(f"{problem}\n  no state is lost, and {rest}; call `up` again when that is fixed") from None
         self._held_back.clear()
 
-    def _check_held_back(self, names: Iterable[str]) -> None:
+    def _check_startable(self, names: Collection[str]) -> None:
+        """Raise `UserError` if nodes would start without their state, or without a file that their new code needs."""
+        for warning in shipping.check_hosts(self._topology, set(names)):
+            self.say("hosts", LAUNCHER, "warning", warning)
         for name in self._held_back.intersection(names):
             raise UserError(f"the state of {name} is being moved; finish that with: {command_name()} up")
 

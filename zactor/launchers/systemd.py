@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from zactor.errors import UserError
-from zactor.home.folders import file_of
+from zactor.home.folders import file_of, home_of
 from zactor.launchers.remote import connection
 from zactor.launchers.remote.shipping import inherited
 from zactor.launchers.remote.sources import gathered_in
@@ -73,6 +73,19 @@ def name_of(topology: Topology) -> str:
 def environment_of(topology: Topology) -> str:
     """Return the name of the file with the variables of a topology's unit."""
     return f"zactor-{topology.name}.env"
+
+
+def steps(topology: Topology, user: str) -> list[str]:
+    """Return the commands that start the unit of a topology in its usual folder."""
+    return SystemdService(topology, home_of(topology, None).folder.parent, user, {}).steps()
+
+
+def unit(topology: Topology, folder: Path, flags: Sequence[str], user: str) -> str:
+    """Return the unit of a topology whose state is below `folder`. Raises `UserError`."""
+    service = SystemdService(topology, folder, user, {})
+    if problems := service.problems():
+        raise UserError("\n".join(problems))
+    return service.unit(flags, folder / topology.name / environment_of(topology))
 
 
 class SystemdService:

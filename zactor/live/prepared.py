@@ -14,7 +14,6 @@ the launcher's side.
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import errno
 import gc
 import importlib
@@ -28,6 +27,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from zactor.live import main as live
+from zactor.live.commandline import show_command_line
 from zactor.live.exit import end_after
 from zactor.live.orphans import MARK, end_all, is_marked, variable
 from zactor.live.process import die_with_parent
@@ -66,7 +66,7 @@ def forget_all_but(channel: socket.socket) -> None:
 def serve(channel: socket.socket, launcher: int) -> NoReturn:
     """Fork on request, until the launcher has gone."""
     die_with_parent(launcher, signal.SIGTERM)  # a fork of the launcher may keep the socket open
-    _show_command_line("zactor.live.prepared", str(launcher))
+    show_command_line("zactor.live.prepared", str(launcher))
     registry.look_around()
     # Imported modules are never garbage. If the children's garbage collectors skip them, their memory stays shared.
     gc.collect()
@@ -170,17 +170,8 @@ def _become(process: str, launcher: int, streams: Sequence[int]) -> NoReturn:
     os.setsid()
     sys.argv = ["zactor.live.main", process, str(launcher)]
     sys.modules["__main__"] = live
-    _show_command_line(*sys.argv)
+    show_command_line(*sys.argv)
     end_after(live.main)
-
-
-def _show_command_line(*words: str) -> None:
-    """Make `ps` and `pgrep` show these arguments, in the memory of the process's own arguments."""
-    with contextlib.suppress(OSError):
-        fields = Path("/proc/self/stat").read_bytes().rpartition(b")")[2].split()
-        start, end = map(int, fields[45:47])  # arg_start and arg_end of proc(5)
-        room = end - start - 1
-        ctypes.memmove(start, os.fsencode("\0".join(words))[:room].ljust(room), room)
 
 
 if __name__ == "__main__":

@@ -45,6 +45,7 @@ from zactor.kubernetes.witnesses import released
 from zactor.launchers import systemd as units
 from zactor.launchers.remote.shipping import check_hosts
 from zactor.launchers.state.exports import SYSTEMD, check_export, remember_export
+from zactor.live.commandline import hide_overrides
 from zactor.live.net.curve import new_secret
 from zactor.version import VERSION
 
@@ -88,6 +89,7 @@ def kubernetes(
 
     It first checks them against the cluster of your kubectl, and creates nothing there.
     """
+    hide_overrides()
     output = _folder(output)
     _refuse(_wrong_flags(namespace, image, storage_class))
     topology = load_file(file, overrides=set_ or ())
@@ -208,6 +210,7 @@ def systemd(
     folder: DirOption = None,
 ) -> None:
     """Write a unit that runs a topology as a service of this computer."""
+    hide_overrides()
     output = _folder(output)
     if file == STANDARD:
         raise UserError("a unit reads its topology at each start, so it needs a file: name one")

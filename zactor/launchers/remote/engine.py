@@ -21,6 +21,7 @@ import msgspec
 from zactor.errors import UserError
 from zactor.home.folders import command_name
 from zactor.launchers.local import HOST_LOST, Engine, Handle, Last, OnExit, OnReport, SignalledProcess
+from zactor.launchers.process_state import LaunchedProcess
 from zactor.launchers.remote.connection import AgentConnection, look, route_to
 from zactor.launchers.remote.protocol import PROTOCOL, AgentCommand, AgentEvent, AgentHello, AgentWelcome, ProcessRecord
 from zactor.launchers.remote.shipping import check_hosts, for_host
@@ -447,6 +448,21 @@ class Hosts(Engine):
                 self._connections.pop(name, None)
 
         await asyncio.gather(*(leave(name, connection) for name, connection in self._connections.items()))
+
+    def cut_short(self, before: HostSurvey) -> dict[str, str]:
+        """After `end`: return the nodes that ran `before` and did not stop in time, and how."""
+        ran = {name for met in before.met.values() for name, kept in met.processes.items() if kept.runs}
+        found = {}
+        for process in self._topology.processes:
+            if process.name in ran and (kept := self._known.get(process.name)) is not None:
+                member = LaunchedProcess(process)
+                for report in kept.reports.values():
+                    if report.event == "life" and report.node in member.nodes:
+                        member.life(report.node, report.state, report.because)
+                if kept.code:
+                    member.cut_off(kept.code)
+                found |= {name: node.cut_short for name, node in member.nodes.items() if node.cut_short}
+        return found
 
     async def owe(self) -> None:
         """Wait until the hosts that were away at the end have been told, or have another launcher."""

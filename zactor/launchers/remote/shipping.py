@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -38,11 +38,16 @@ def for_host(instances: tuple[Instance, ...], topology: Topology) -> tuple[Sourc
     return shipment.sources(), has_data
 
 
-def check_hosts(topology: Topology) -> list[str]:
-    """Return warnings about files that other hosts may lack. Raises `UserError` with each one that they would lack."""
+def check_hosts(topology: Topology, only: Collection[str] | None = None) -> list[str]:
+    """Return warnings about files that other hosts may lack. Raises `UserError` with each one that they would lack.
+
+    `only` limits the check to the processes of these nodes.
+    """
     found: dict[Gap, None] = {}
     for name, host in topology.hosts.items():
         processes = [process for process in topology.processes if process.host == name]
+        if only is not None:
+            processes = [process for process in processes if any(each.name in only for each in process.instances)]
         instances = tuple(each for process in processes for each in process.instances)
         if not instances or host.pod:
             continue
