@@ -29,6 +29,7 @@ from zactor.debug.outcome import Failures
 from zactor.debug.outcome import ReplayOutcome as ReplayOutcome
 from zactor.debug.shown import code_of, output_after, own_message, place_of, recorded_text, same_value
 from zactor.debug.shown import text_of as text_of
+from zactor.durability.continuity import UNEXPECTED
 from zactor.errors import ActorFailed, Failure, UserError
 from zactor.kernel import events
 from zactor.kernel.asks import unsendable_answer
@@ -601,6 +602,9 @@ class Replay:
         known = answers.pop(0)
         if self._version != VERSION and getattr(ask.message, "wire", "") == f"{BUILT_IN}GetCopy":
             self._unknown += 1  # a copy of a state is in the format of the version that gives it
+            return
+        if error is None and value.__class__ is Opaque and value.name == UNEXPECTED and known.wire != "error":
+            self._unknown += 1  # the acknowledgement of earlier versions has no number
             return
         output = f"the answer to {format_id(ask.id)}"
         if error is None:
