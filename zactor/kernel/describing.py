@@ -1,28 +1,38 @@
-"""Questions to a kernel about the messages of its nodes, for programs that do not have their classes.
+"""Queries to a kernel about the messages of its nodes, for clients that do not have their classes.
 
-`Describe` returns the messages of a node. `Write` encodes one from words; the asker then sends it as an `Opaque`, like
-any other message. `Show` converts the answer to JSON. A kernel answers at once, and no actor notices these questions.
-Kernels before version 0.2 do not answer them.
+For commands: `Describe` returns the messages of a node. `Write` encodes one from arguments; the asker then sends it as
+an `Opaque`, like any other message. `Show` converts the answer to JSON. Gateways have three queries of their own: see
+`zactor.contracts`. A kernel answers at once, and no actor notices. Kernels before version 0.2 do not answer.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
+from functools import cache, partial
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from zactor.actor import Actor, describe
-from zactor.errors import ActorStopped, Failure, Forbidden, Refused, UserError
-from zactor.kernel.cell import RemoteAsk
-from zactor.kernel.descriptions import FieldArgument, KindDescription, ShownAnswer, built, description_of, shown
+from zactor.errors import ActorFailed, ActorStopped, Failure, Forbidden, Refused, UserError
+from zactor.kernel.cell import Cell, RemoteAsk
+from zactor.kernel.descriptions import (
+    FieldArgument,
+    KindDescription,
+    ShownAnswer,
+    built,
+    description_of,
+    output_of,
+    passes_on,
+    shown,
+)
 from zactor.kernel.layouts import Layout, layout_of
 from zactor.kernel.link import PeerLink
 from zactor.kernel.versions import read_answer
 from zactor.kernel.wire import Letter, split
 from zactor.message import Message, Opaque, decoder
 from zactor.values.codec import encoded
+from zactor.values.text import readable
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -69,9 +79,7 @@ class Show(Message[ShownAnswer], wire="$show"):
 
     def answered(self, kind: type[Actor]) -> ShownAnswer:
         """Return the answer for a node of this kind."""
-        body, blobs, layout = msgspec.structs.astuple(self.result)
-        mark = "" if layout is None else layout.mark
-        return shown(read_answer(_message(kind, self.message), msgspec.Raw(body), blobs, mark, layout))
+        return shown(_decoded(output_of(_message(kind, self.message)), *msgspec.structs.astuple(self.result)))
 
 
 Question = Describe | Write | Show
@@ -85,8 +93,9 @@ def _message(kind: type[Actor], name: str) -> type[Message[Any]]:
 
 
 def controls(kernel: Kernel) -> dict[str, Callable[[PeerLink, str, str, Letter], None]]:
-    """Return the handlers of these questions, by their wire names."""
-    return {kind.wire: partial(_on_question, kernel, kind) for kind in (Describe, Write, Show)}
+    """Return the handlers of these queries, by their wire names."""
+    of_commands = {kind.wire: partial(_on_question, kernel, kind) for kind in (Describe, Write, Show)}
+    return of_commands | {wire: partial(_on_gateway, kernel, wire) for wire in ("$contract", "$accept", "$render")}
 
 
 def _on_question(
@@ -108,3 +117,61 @@ def _on_question(
         except (Exception, SystemExit) as problem:  # a validator or a default of a user has failed
             error = Refused(f"a message of {question.node} cannot be converted: {type(problem).__name__}: {problem}")
     kernel.mailroom.answer(None, RemoteAsk(link.process, letter.id, 0, ()), value, error)
+
+
+def _on_gateway(kernel: Kernel, wire: str, link: PeerLink, _target: str, _sender: str, letter: Letter) -> None:
+    """Answer a gateway. Clients with keys may not send these queries."""
+    from zactor.contracts.model import QUERIES  # only a process behind a gateway loads them
+
+    query = decoder(QUERIES[wire])(letter.body)
+    cell = kernel.cells.get(query.node)
+    value = None
+    error: Failure | None = None
+    try:
+        if cell is None:
+            error = ActorStopped(f"there is no actor {query.node}")
+        else:
+            value = _for_gateway(cell, query)
+    except Refused as refusal:  # of a validator
+        error = refusal
+    except (Exception, SystemExit) as problem:  # a validator, a default or a serializer of a user has failed
+        error = ActorFailed(f"a message of {query.node} cannot be converted: {type(problem).__name__}: {problem}")
+    kernel.mailroom.answer(None, RemoteAsk(link.process, letter.id, 0, ()), value, error)
+
+
+def _for_gateway(cell: Cell, query: Any) -> Any:
+    from zactor.contracts import describe as contracts
+    from zactor.contracts.inputs import WrongField, accepted
+    from zactor.contracts.model import Acceptance, AcceptFields, GetContract, WireValue
+    from zactor.contracts.outputs import rendered
+
+    kind: Any = cell.kind
+    if isinstance(query, GetContract):
+        links = [cell.given.get(role) or () for role in passes_on(kind)]
+        behind = tuple(ref.name for refs in links for ref in (refs if isinstance(refs, tuple) else (refs,)))
+        contract = contracts.contract_of(kind, layout_of)
+        return msgspec.structs.replace(contract, behind=behind, failures=contracts.known_failures())
+    if isinstance(query, AcceptFields):
+        content = query.content if query.secret is None else query.secret.reveal().encode("latin-1")
+        try:
+            message = accepted(_message(kind, query.message), content, query.format)
+        except WrongField as wrong:
+            return Acceptance(None, wrong.path, readable(str(wrong)))
+        body, blobs = split(message)
+        return Acceptance(WireValue(encoded(body), blobs, layout_of(message.__class__)))
+    if query.is_published:
+        output: Any = contracts.published_by(kind)[query.message]
+    else:
+        output = output_of(_message(kind, query.message))
+    body, blobs, layout = msgspec.structs.astuple(query.output)
+    return encoded(rendered(_decoded(output, body, blobs, layout and Layout(*layout))))
+
+
+def _decoded(output: Any, body: bytes, blobs: tuple[bytes, ...], layout: Layout | None) -> Any:
+    """Decode an answer, an item or a published message of that type."""
+    return read_answer(_answered_by(output), msgspec.Raw(body), blobs, layout.mark if layout else "", layout)
+
+
+@cache
+def _answered_by(output: Any) -> Any:
+    return type("Output", (), {"answer": output})

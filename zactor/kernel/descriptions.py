@@ -14,7 +14,7 @@ import msgspec
 from zactor.actor import Actor, describe
 from zactor.errors import Failure, Refused, UserError
 from zactor.kernel.layouts import Layout, layout_of
-from zactor.message import Message, Opaque
+from zactor.message import Message, Opaque, is_stream, item_type
 from zactor.values import words
 from zactor.values.codec import encoded
 from zactor.values.secret import BLANK, Secret, holds_secret, is_secret
@@ -50,6 +50,8 @@ class MessageDescription(msgspec.Struct, frozen=True):
     """Whether the answer is nothing, a text, a number or a truth value, so that msgpack alone decodes it."""
     is_idempotent: bool
     layout: Layout
+    is_stream: bool = False
+    """Whether its handler yields. Then `answer` and `has_plain_answer` are about the items."""
 
     def listed(self) -> str:
         """Return its fields: `name: str, count: int = 1`."""
@@ -111,16 +113,23 @@ def passes_on(kind: type[Actor]) -> tuple[str, ...]:
 
 def described(message: type[Message[Any]]) -> MessageDescription:
     """Describe a message."""
+    answer = output_of(message)
     return MessageDescription(
         name=message.__name__,
         wire=message.wire,
         about=inspect.cleandoc(message.__doc__ or ""),
         fields=tuple(map(_described_field, _fields(message).values())),
-        answer=words.type_name(message.answer),
-        has_plain_answer=all(arm in (None, type(None), str, int, bool) for arm in arms_of(message.answer)),
+        answer=words.type_name(answer),
+        has_plain_answer=all(arm in (None, type(None), str, int, bool) for arm in arms_of(answer)),
         is_idempotent=message.idempotent,
         layout=layout_of(message),
+        is_stream=is_stream(message),
     )
+
+
+def output_of(message: Any) -> Any:
+    """Return the type that the caller of a message gets: that of the answer, or of a stream's items."""
+    return item_type(message) if is_stream(message) else message.answer
 
 
 def _described_field(field: msgspec.structs.FieldInfo) -> FieldDescription:

@@ -1,0 +1,73 @@
+"""Makes the contract of a kind from its classes, in the process that has imported them."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable
+from typing import Any
+
+from zactor import errors
+from zactor.actor import Actor, describe
+from zactor.contracts.model import FailureContract, LayoutParts, MessageContract, NodeContract
+from zactor.contracts.outputs import form_of
+from zactor.contracts.schemas import docstring_of, schema_of
+from zactor.errors import Failure
+from zactor.message import Message, Opaque, Ref, is_stream, item_type
+from zactor.values.secret import holds_secret
+from zactor.values.shapes import class_of, types_in
+
+
+@functools.lru_cache(maxsize=1024)
+def contract_of(kind: type[Actor], layout_of: Callable[[Any], LayoutParts]) -> NodeContract:
+    """Return the contract of a kind, without what depends on its node and its process."""
+    left_out: dict[str, str] = {}
+
+    def contracts(messages: dict[str, type[Message[Any]]], *, is_published: bool) -> dict[str, MessageContract]:
+        found = {}
+        for name, message in messages.items():
+            try:
+                if not is_published and Ref in map(class_of, types_in(message)):
+                    left_out[name] = "it has a Ref, by which a caller could reach any actor"
+                elif message is not Opaque:
+                    found[name] = _contract(message, layout_of(message), is_published)
+            except Exception as problem:  # one message with an odd type does not hide the others
+                left_out[name] = f"its types cannot be described: {type(problem).__name__}: {problem}"
+        return found
+
+    handled = contracts(describe(kind).messages, is_published=False)
+    return NodeContract(handled, contracts(published_by(kind), is_published=True), left_out, Opaque in kind._handlers)
+
+
+def published_by(kind: type[Actor]) -> dict[str, type[Message[Any]]]:
+    """Return the messages that the topics of a kind name."""
+    return {message.__name__: message for messages in describe(kind).topics.values() for message in messages}
+
+
+def _contract(message: type[Message[Any]], layout: LayoutParts, is_published: bool) -> MessageContract:
+    output = message if is_published else item_type(message) if is_stream(message) else message.answer
+    fields, is_plain = schema_of(message, "validation")
+    return MessageContract(
+        name=message.__name__,
+        wire=message.wire,
+        about=docstring_of(message),
+        layout=layout,
+        fields=fields,
+        output=None if output in (None, type(None)) else schema_of(output, "serialization")[0],
+        is_idempotent=message.idempotent,
+        is_stream=is_stream(message),
+        has_key=hasattr(message, "key"),
+        holds_secret=holds_secret(message),
+        has_plain_fields=is_plain,
+        output_form=form_of(output),
+    )
+
+
+def known_failures() -> dict[str, FailureContract]:
+    """Return the subclasses of `Failure` that this process knows and a gateway may not, by their wire names."""
+    found = {}
+    for kind in Failure.by_wire.values():
+        base = next(each for each in kind.__mro__ if each.__module__ == errors.__name__ and issubclass(each, Failure))
+        status = getattr(kind, "http_status", 0)
+        if base is not kind:
+            found[kind.wire] = FailureContract(base.wire, int(status) if isinstance(status, int) else 0)
+    return found

@@ -1,0 +1,242 @@
+"""JSON Schemas of types, with fields by their names. `msgspec.json.schema` would describe a message as an array.
+
+A schema describes what `inputs.py` accepts and what `outputs.py` writes. pydantic describes its own models.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import datetime
+import decimal
+import enum
+import inspect
+import math
+import re
+import typing
+import uuid
+from collections.abc import Collection, Hashable, Iterator, Mapping
+from pathlib import PurePath
+from typing import Any, Literal
+
+import msgspec
+
+from zactor.contracts.fields import ClassField, fields_in, has_named_fields, limits_of, tag_of, union_arms
+from zactor.contracts.model import Schema
+from zactor.contracts.outputs import rendered
+from zactor.values.classes import base_of
+from zactor.values.secret import holds_secret, is_secret
+from zactor.values.shapes import Bulk, Ref, class_of, is_model, is_row, pair_types, resolved, types_of, unit_of
+
+DEFS = "#/$defs/"
+
+_DECIMAL = {
+    "anyOf": [{"type": "string", "pattern": r"^-?[0-9]+(\.[0-9]+)?([Ee][+-]?[0-9]{1,4})?$"}, {"type": "number"}]
+}
+_BY_SCHEMA_ALONE = (type(None), bool, int, float, str, Any)
+_BY_FORMAT = (bytes, datetime.date, uuid.UUID)
+_EMPTY_FACTORIES = (list, dict, set, tuple, frozenset)
+
+
+class Definitions:
+    """Named schemas, to which others refer by `prefix`. Different schemas of one name get different names."""
+
+    def __init__(self, prefix: str = DEFS) -> None:
+        self.schemas: dict[str, Schema] = {}
+        self._prefix = prefix
+        self._names: dict[Hashable, str] = {}
+
+    def reserve(self, identity: Hashable, name: str, suffix: str = "") -> tuple[str, bool]:
+        """Return the name for a schema, and whether the schema is new. A name that is taken gets the suffix."""
+        if identity in self._names:
+            return self._names[identity], False
+        name = re.sub(r"[^A-Za-z0-9]+", "_", name).strip("_") or "Value"
+        names = (name, name + suffix, *(f"{name}{number}" for number in range(2, len(self.schemas) + 3)))
+        self._names[identity] = free = next(each for each in names if each not in self.schemas)
+        self.schemas[free] = {}
+        return free, True
+
+    def reference(self, name: str) -> Schema:
+        """Return a reference to a schema."""
+        return {"$ref": self._prefix + name}
+
+    def absorb(self, schema: Schema, suffix: str = "") -> Schema:
+        """Take over the `$defs` of a schema. Return the rest of it, which then refers to these definitions."""
+        own = schema.get("$defs", {})
+        reserved = {name: self.reserve(_identity(name, own), name, suffix) for name in own}
+        targets = {DEFS + name: self._prefix + new for name, (new, _) in reserved.items()}
+        for name, (new, is_new) in reserved.items():
+            if is_new:
+                self.schemas[new] = _redirected(own[name], targets) | {"title": new}
+        rest: Schema = _redirected({key: part for key, part in schema.items() if key != "$defs"}, targets)
+        return rest
+
+
+def _identity(name: str, definitions: Mapping[str, Schema]) -> bytes:
+    """Return a definition with all others that it refers to."""
+    names = [name]
+    for each in names:  # which grows meanwhile
+        texts = dict.fromkeys(_texts(definitions[each]))
+        names += [other for other in definitions if DEFS + other in texts and other not in names]
+    return msgspec.json.encode([(each, definitions[each]) for each in names])
+
+
+def _texts(part: Any) -> Iterator[str]:
+    if isinstance(part, str):
+        yield part
+    elif isinstance(part, dict | list):
+        for each in part.values() if isinstance(part, dict) else part:
+            yield from _texts(each)
+
+
+def _redirected(part: Any, targets: Mapping[str, str]) -> Any:
+    """Return a schema with other references. A discriminator has them under other keys than `$ref`."""
+    if isinstance(part, dict):
+        return {key: _redirected(each, targets) for key, each in part.items()}
+    if isinstance(part, list):
+        return [_redirected(each, targets) for each in part]
+    return targets.get(part, part) if isinstance(part, str) else part
+
+
+def schema_of(annotation: Any, mode: Literal["validation", "serialization"]) -> tuple[Schema, bool]:
+    """Return the schema of a type, and whether it is plain: msgspec can check and encode a value by it alone."""
+    writer = _SchemaWriter(annotation, mode)
+    schema = writer.of(annotation)
+    named = writer.definitions.schemas
+    return schema | {"$defs": named} if named else schema, writer.is_plain
+
+
+def docstring_of(kind: type) -> str:
+    """Return the docstring that the author of a class wrote. Python invents one for dataclasses and named tuples."""
+    text = vars(kind).get("__doc__") or ""
+    return "" if text.startswith(f"{kind.__name__}(") else inspect.cleandoc(text)
+
+
+class _SchemaWriter:
+    def __init__(self, root: Any, mode: str) -> None:
+        self.definitions = Definitions()
+        self.is_plain = True
+        self._root, self._mode = root, mode
+        self._open: list[Any] = []  # the classes whose fields are being described
+
+    def of(self, annotation: Any) -> Schema:
+        kind, limits = resolved(annotation), limits_of(annotation)
+        if annotation == Bulk or unit_of(annotation) is not None or any(each.extra_json_schema for each in limits):
+            self.is_plain = False
+        if kind in _BY_SCHEMA_ALONE or kind in _BY_FORMAT:
+            self.is_plain &= not limits or kind in _BY_SCHEMA_ALONE
+            return msgspec.json.schema(typing.Annotated[kind, *limits] if limits and annotation != Bulk else kind)
+        schema = self._bare(kind)
+        counted = "Items" if schema.get("type") == "array" else "Properties"
+        for each in limits:
+            more: Schema = {"description": each.description, "examples": each.examples}
+            more |= {f"min{counted}": each.min_length, f"max{counted}": each.max_length}
+            schema |= {key: value for key, value in more.items() if value is not None} | (each.extra_json_schema or {})
+        return schema
+
+    def _bare(self, kind: Any) -> Schema:
+        own = class_of(kind)
+        if (arms := union_arms(kind)) != (kind,):
+            return {"anyOf": [self.of(arm) for arm in arms]} if len(arms) > 1 else self.of(arms[0])
+        if own is Literal:
+            return self._choice(typing.get_args(kind))
+        if not isinstance(own, type):
+            self.is_plain = False
+            return {}
+        if issubclass(own, enum.Enum) and not issubclass(own, enum.Flag):
+            self.is_plain &= "_missing_" not in vars(own)
+            return self._named(kind, lambda: self._choice(list(own)))
+        if has_named_fields(own):
+            return self._named(kind, lambda: self._object(kind))
+        if issubclass(own, Collection) and own.__module__ != "numpy" and not issubclass(own, str | bytes | bytearray):
+            return self._collection(kind) if not issubclass(own, enum.Flag) else self._other(kind)
+        return self._other(kind)
+
+    def _named(self, kind: Any, describe: typing.Callable[[], Schema]) -> Schema:
+        own = class_of(kind)
+        title = "_".join(getattr(each, "__name__", "") for each in (own, *typing.get_args(kind)))
+        name, is_new = self.definitions.reserve(kind, title)
+        self.is_plain &= kind not in self._open
+        if is_new:
+            self._open.append(kind)
+            about = {"description": text} if (text := docstring_of(own)) else {}
+            self.definitions.schemas[name] = {"title": name} | about | describe()
+            self._open.pop()
+        return self.definitions.reference(name)
+
+    def _choice(self, members: Collection[Any]) -> Schema:
+        values = [rendered(each) for each in members]
+        kinds = {type(each) for each in values}
+        self.is_plain &= bool(kinds) and kinds <= {str, int, type(None)}
+        return {"enum": values} | (msgspec.json.schema(*kinds) if kinds in ({str}, {int}) else {})
+
+    def _object(self, kind: Any) -> Schema:
+        own, fields = class_of(kind), fields_in(kind)
+        config = getattr(own, "__struct_config__", None)
+        is_array = config is not None and config.array_like
+        self.is_plain &= is_array == (kind is self._root) and not hasattr(own, "__post_init__")
+        self.is_plain &= not (dataclasses.is_dataclass(own) and len(fields) < len(dataclasses.fields(own)))
+        properties = {each.name: self._field(each) for each in fields}
+        required = [each.name for each in fields if each.is_required]
+        if (tag := tag_of(own)) is not None:
+            properties, required = {tag[0]: self._choice(tag[1:])} | properties, [tag[0], *required]
+            self.is_plain = False
+        return {"type": "object", "properties": properties, "required": required, "additionalProperties": False}
+
+    def _field(self, field: ClassField) -> Schema:
+        schema = self.of(field.type)
+        if field.is_required:
+            return schema
+        default = field.factory() if field.factory in _EMPTY_FACTORIES else field.default
+        is_shown = default is not msgspec.NODEFAULT and default is not msgspec.UNSET and not holds_secret(field.type)
+        if not is_shown or (isinstance(default, float) and not math.isfinite(default)):
+            self.is_plain = False
+            return schema
+        return schema | {"default": msgspec.to_builtins(rendered(default), str_keys=True)}
+
+    def _collection(self, kind: Any) -> Schema:
+        own, parts = class_of(kind), typing.get_args(kind)
+        if issubclass(own, Mapping):
+            key, item = pair_types(kind)
+            self.is_plain &= own is dict and key in (str, Any)
+            names = {"pattern": "^(0|-?[1-9][0-9]{0,17})$"} if key is int else self.of(key)
+            has_rule = key not in (str, Any) and (key is int or names.get("type") == "string")
+            return {"type": "object", "additionalProperties": self.of(item)} | (
+                {"propertyNames": names} if has_rule else {}
+            )
+        if is_row(own) or (own is tuple and parts and parts[-1] is not Ellipsis):
+            self.is_plain = False
+            items = [self.of(each) for each in (types_of(kind).values() if is_row(own) else parts)]
+            least = len(items) - len(getattr(own, "_field_defaults", ()))
+            return {"type": "array", "prefixItems": items, "minItems": least, "maxItems": len(items)}
+        self.is_plain &= own in (list, tuple)
+        return {"type": "array", "items": self.of(parts[0] if parts else Any)}
+
+    def _other(self, kind: Any) -> Schema:
+        """Return the schema of a type that only the node can convert."""
+        self.is_plain, own = False, class_of(kind)
+        if is_model(own):
+            with contextlib.suppress(Exception):  # pydantic has no schema for arbitrary classes
+                return self._model(own)
+            return {"type": "object"}
+        if is_secret(own):
+            return {"type": "string", "format": "password"}
+        if own is Ref or issubclass(own, PurePath):
+            return {"type": "string"}
+        if own is decimal.Decimal:
+            return dict(_DECIMAL)
+        if own in (datetime.datetime, datetime.time):
+            return {"type": "string", "format": "time" if own is datetime.time else "date-time"}
+        if own.__module__ == "numpy":
+            return {"type": "array", "items": {}}
+        with contextlib.suppress(TypeError):
+            return msgspec.json.schema(int if issubclass(own, enum.Flag) else base_of(own) or own)
+        return {}
+
+    def _model(self, model: Any) -> Schema:
+        schema = model.model_json_schema(mode=self._mode)
+        named = schema.pop("$defs", {})
+        if "$ref" not in schema:  # a model that contains itself is among its definitions already
+            name = model.__name__ + "_" * (model.__name__ in named)
+            named, schema = named | {name: schema}, {"$ref": DEFS + name}
+        return self.definitions.absorb(schema | {"$defs": named})
