@@ -1,7 +1,7 @@
-"""The HTTP server of gateways: uvicorn, with the limits that it leaves to a proxy. It needs `zactor[s3]`.
+"""The HTTP server of gateways: uvicorn, with the limits that it leaves to a proxy. It needs `zactor[http]`.
 
-It limits the size of a head, silence, and the number of connections. It speaks HTTP/1.1 alone: an offer to change the
-protocol (`Upgrade`) is passed over, as RFC 9110 7.8 allows, and the request is served with its body.
+It limits size and time of a head, silence, and the number of connections. It speaks HTTP/1.1 alone: an offer to change
+the protocol (`Upgrade`) is passed over, as RFC 9110 7.8 allows, and the request is served with its body.
 
 A gateway gives `HttpServer` an ASGI application, and a function that words a `HttpFault` in its own protocol. The
 application reads and answers each request through an `HttpExchange`.
@@ -14,12 +14,13 @@ import contextlib
 import resource
 import socket
 import ssl
+from asyncio.sslproto import SSLProtocol
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, Literal
 
 import httptools
 import uvicorn
-from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
+from uvicorn.protocols.http.httptools_impl import STATUS_LINE, HttpToolsProtocol
 
 from zactor.live.listeners import BACKLOG
 
@@ -29,12 +30,19 @@ PIPELINE_MAX = 16
 SILENT_S = 60.0
 """Seconds for a client to send or to take the next piece."""
 
+HEAD_S = 10.0
+"""Seconds for a whole head from its first byte, and for the handshake of TLS."""
+
+UNFINISHED_MAX = 1024
+"""Most connections in the middle of a head or a handshake. Beyond it the oldest ends, so they hold 32 MiB at most."""
+
 DRAIN_S = 2.0
 """Seconds in which the rest of a refused body is discarded. Many clients read no answer before they have sent all."""
 
 SMALL_READS, LARGE_READS = 16 << 10, 1 << 20
 
 ACCEPTS_AT_ONCE = 64
+CONNECTIONS_MAX = 16_384
 FILES_SPARE = 512
 """Open files that connections leave to the rest of the process. ZeroMQ ends a process that has none."""
 
@@ -59,10 +67,18 @@ def in_plain_text(fault: HttpFault) -> tuple[str, bytes]:
 
 
 class HttpServer(uvicorn.Server):
-    """Serves an ASGI application at a listening socket, until it is cancelled."""
+    """Serves an ASGI application at a listening socket, until it is cancelled.
+
+    `has_many_clients`: a connection with TLS has a small buffer, which slows large bodies.
+    """
 
     def __init__(
-        self, application: Callable[..., Any], tls: ssl.SSLContext | None, wording: Wording = in_plain_text
+        self,
+        application: Callable[..., Any],
+        tls: ssl.SSLContext | None,
+        wording: Wording = in_plain_text,
+        *,
+        has_many_clients: bool = False,
     ) -> None:
         config = uvicorn.Config(
             application,
@@ -79,22 +95,35 @@ class HttpServer(uvicorn.Server):
             backlog=ACCEPTS_AT_ONCE,
         )
         config.load()
-        config.ssl = tls
+        if tls is not None:
+            wrapper = _LeanTlsConnection if has_many_clients else _TlsConnection
+            config.http_protocol_class = lambda **given: wrapper(HttpConnection(**given), tls)  # type: ignore[assignment]
         super().__init__(config)
         self._wording = wording
         self._idle: dict[HttpConnection, float] = {}
+        self._unfinished: dict[HttpConnection | _TlsConnection, float] = {}
 
-    async def run_at(self, listener: socket.socket) -> None:
-        """Serve. Requests that are in flight at the end are broken off, and clients repeat them."""
+    async def run_at(
+        self, listener: socket.socket, finish_s: float = 0.0, ending: Callable[[], Awaitable[None]] | None = None
+    ) -> None:
+        """Serve. At the end requests in flight get `finish_s`; then `ending` is awaited, and the rest is broken off."""
         try:
             await self.serve([listener])
         finally:
             for server in getattr(self, "servers", ()):
                 server.close()
-            for connection in list(self.server_state.connections):
-                connection.transport.abort()
-            for task in self.server_state.tasks:
-                task.cancel()
+            try:
+                if finish_s and self.server_state.tasks:
+                    for connection in list(self.server_state.connections):
+                        connection.shutdown()
+                    await asyncio.wait(self.server_state.tasks, timeout=finish_s)
+                if ending is not None:
+                    await ending()
+            finally:
+                for each in [*self.server_state.connections, *self._unfinished]:
+                    each.drop()  # type: ignore[union-attr]
+                for task in self.server_state.tasks:
+                    task.cancel()
 
     @contextlib.contextmanager
     def capture_signals(self) -> Iterator[None]:
@@ -104,16 +133,18 @@ class HttpServer(uvicorn.Server):
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:
         """Begin to accept connections."""
         files = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-        self.lifespan.state.update(idle=self._idle, most=max(files // 4, files - FILES_SPARE), wording=self._wording)
+        most = min(max(files // 4, files - FILES_SPARE), CONNECTIONS_MAX)
+        self.lifespan.state.update(idle=self._idle, unfinished=self._unfinished, most=most, wording=self._wording)
         await super().startup(sockets)
         for each in sockets or ():  # asyncio has one number for the queue, and for what it accepts at once
             each.listen(BACKLOG)
 
     async def on_tick(self, counter: int) -> bool:
-        """End the connections that were idle for too long."""
-        before_s = asyncio.get_running_loop().time() - SILENT_S
-        while self._idle and next(iter(self._idle.values())) < before_s:
-            next(iter(self._idle)).drop()
+        """End the connections that were idle for too long, or take too long for a head."""
+        now_s = asyncio.get_running_loop().time()
+        for waiting, limit_s in ((self._idle, SILENT_S), (self._unfinished, HEAD_S)):
+            while waiting and next(iter(waiting.values())) < now_s - limit_s:
+                next(iter(waiting)).drop()
         return await super().on_tick(counter)
 
 
@@ -154,13 +185,17 @@ class HttpExchange:
             raise HttpFault("incomplete_body", "the connection has ended before the body")
         return bytes(message["body"])
 
-    async def begin(self, status: int, lines: list[tuple[bytes, bytes]], size: int | None) -> None:
-        """Send the head of the answer, whose body has `size` bytes; None: it is chunked."""
+    async def skip_body(self) -> None:
+        """Discard the rest of the body, if that is quick. Else the connection is closed after the answer."""
         if self.has_body and not self._is_held_back:
-            with contextlib.suppress(TimeoutError, HttpFault):  # then the connection is closed
+            with contextlib.suppress(TimeoutError, HttpFault):
                 async with asyncio.timeout(DRAIN_S):
                     while self.has_body:
                         await self.piece()
+
+    async def begin(self, status: int, lines: list[tuple[bytes, bytes]], size: int | None) -> None:
+        """Send the head of the answer, whose body has `size` bytes; None: it is chunked."""
+        await self.skip_body()
         if size is not None and status not in (204, 304):
             lines.append((b"content-length", b"%d" % size))
         if self.has_body:  # else the next request would be taken for it
@@ -197,8 +232,99 @@ class HttpExchange:
             raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, is_on)
 
 
+class DirectExchange(HttpExchange):
+    """An exchange that writes to the connection itself: an answer costs one system call, and no write has to wait.
+
+    Header lines are bytes that end with CR LF. They are not checked, so a text of users has no place in them.
+    """
+
+    def __init__(
+        self, scope: Any, receive: Callable[[], Awaitable[Any]], send: Callable[[Any], Awaitable[None]]
+    ) -> None:
+        super().__init__(scope, receive, send)
+        self.is_streaming = False
+        """Whether the head of an answer without a size was sent, and not yet its end."""
+        self._cycle = send.__self__  # type: ignore[attr-defined]
+        self._connection: HttpConnection = scope["state"]["connection"]
+        self._is_chunked = scope["http_version"] != "1.0"
+        self._is_head = scope["method"] == "HEAD"
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the client has much to read, so that `drained` should be awaited."""
+        return self._connection.flow.write_paused
+
+    async def drained(self) -> None:
+        """Wait until the client has read most of what was written, or has gone."""
+        await self._connection.flow.drain()
+
+    def on_lost(self, callback: Callable[[], object] | None) -> None:
+        """Have a function called if the connection ends before `release`."""
+        self._connection.on_lost = callback
+        if callback is not None and not self.is_connected:
+            callback()
+
+    def whole_body(self) -> bytes | None:
+        """Return the body if all of it has come and none was read. Else use `piece`."""
+        if self._cycle.more_body:
+            return None
+        body, self.has_body = bytes(self._cycle.body), False
+        self._cycle.body.clear()
+        self._connection.flow.resume_reading()  # else the end of the connection would not be noticed
+        return body
+
+    def send_head(self, status: int, lines: bytes, body: bytes | None, first: bytes = b"") -> None:
+        """Send the head with the whole `body`; or with None and the `first` piece, and the others by `push`."""
+        cycle = self._cycle
+        if body is None:
+            self.is_streaming = True
+            lines += b"transfer-encoding: chunked\r\n" if self._is_chunked else b""
+            body = self._chunk(first)
+        elif status != 204:
+            lines += b"content-length: %d\r\n" % len(body)
+        if self.has_body:  # the next request would be taken for it
+            cycle.keep_alive = False
+        if not cycle.keep_alive:
+            lines += b"connection: close\r\n"
+        self.has_begun = cycle.response_started = True
+        date = cycle.default_headers[0][1] if cycle.default_headers else b""
+        self._write(b"%bdate: %b\r\n%b\r\n%b" % (STATUS_LINE[status], date, lines, b"" if self._is_head else body))
+
+    def push(self, piece: bytes) -> None:
+        """Send a piece of an answer without a size."""
+        self._write(self._chunk(piece))
+
+    def finish(self, last: bytes = b"") -> None:
+        """End the answer, with its last piece if it has no size."""
+        cycle = self._cycle
+        if self.is_streaming:
+            self.is_streaming = False
+            self._write(self._chunk(last) + b"0\r\n\r\n" if self._is_chunked else last)
+        cycle.response_complete = True
+        self._connection.on_lost = None
+        if not cycle.keep_alive:
+            self._connection.close_soon()
+        self._connection.on_response_complete()
+
+    def release(self) -> None:
+        """End the request. An answer that is not finished is broken off."""
+        if not self._cycle.response_complete:
+            self._connection.on_lost = None
+            self._cycle.disconnected = True
+            self.transport.abort()
+
+    def _chunk(self, piece: bytes) -> bytes:
+        return b"%x\r\n%b\r\n" % (len(piece), piece) if piece and self._is_chunked else piece
+
+    def _write(self, content: bytes) -> None:
+        if content and not self.transport.is_closing():
+            self.transport.write(content)
+
+
 class HttpConnection(HttpToolsProtocol):
     """One connection. While it waits for a request it is idle: it ends after `SILENT_S`, or to make room."""
+
+    on_lost: Callable[[], object] | None = None
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         """Begin to wait for a request."""
@@ -206,6 +332,8 @@ class HttpConnection(HttpToolsProtocol):
         read_at_most(transport, SMALL_READS)
         self._idle: dict[HttpConnection, float] = self.app_state["idle"]
         self._idle[self] = self.loop.time()
+        self._unfinished: dict[Any, float] = self.app_state["unfinished"]
+        self._is_in_head = False
         self._plain_bytes = 0  # since the last sign of progress: a head, or some of a body
         self._is_offer = False  # the head that was just read offers another protocol
         if len(self.connections) > self.app_state["most"]:
@@ -214,17 +342,25 @@ class HttpConnection(HttpToolsProtocol):
     def drop(self) -> None:
         """End at once."""
         self._idle.pop(self, None)
+        self._unfinished.pop(self, None)
         self.transport.abort()
+
+    def close_soon(self) -> None:
+        """End when the client has read all. One that does not read is idle."""
+        self._idle.setdefault(self, self.loop.time())
+        self.transport.close()
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Forget the connection."""
         self._idle.pop(self, None)
+        self._unfinished.pop(self, None)
         super().connection_lost(exc)
+        if self.on_lost is not None:
+            self.on_lost()
 
     def data_received(self, data: bytes) -> None:
         """Read on, unless a head has no end."""
         self._plain_bytes += len(data)
-        self._unset_keepalive_if_required()
         while data:
             try:
                 self.parser.feed_data(data)
@@ -242,6 +378,13 @@ class HttpConnection(HttpToolsProtocol):
             self._refuse(HttpFault("head_too_large", f"a head has at most {HEAD_BYTES_MAX} bytes"))
         elif len(self.pipeline) > PIPELINE_MAX:
             self.drop()
+        elif self._is_in_head and (self.cycle is None or self.cycle.response_complete):
+            _note_unfinished(self._unfinished, self, self.loop.time())
+
+    def on_message_begin(self) -> None:
+        """Begin a head."""
+        self._is_in_head = True
+        super().on_message_begin()
 
     def _without_offer(self) -> bytes:
         """Return the last head without `Upgrade`, for a new parser. The old one takes the body for another protocol."""
@@ -270,9 +413,10 @@ class HttpConnection(HttpToolsProtocol):
         self._is_offer = self.parser.should_upgrade()
         if self._is_offer:
             return
-        self._plain_bytes = 0
+        self._plain_bytes, self._is_in_head = 0, False
         self._idle.pop(self, None)
-        self.scope["state"]["transport"] = self.transport
+        self._unfinished.pop(self, None)
+        self.scope["state"] = {"transport": self.transport, "connection": self}
         super().on_headers_complete()
 
     def on_body(self, body: bytes) -> None:
@@ -286,10 +430,12 @@ class HttpConnection(HttpToolsProtocol):
             super().on_message_complete()
 
     def on_response_complete(self) -> None:
-        """Wait for the next request."""
-        if not self.pipeline:
+        """Go on with the next request, or wait for it. `on_tick` ends the wait, which saves uvicorn's timer."""
+        if self.pipeline:
+            super().on_response_complete()
+        elif not self.transport.is_closing():
             self._idle.setdefault(self, self.loop.time())
-        super().on_response_complete()
+            self.flow.resume_reading()
 
     def pause_writing(self) -> None:
         """Count a client that does not read as idle."""
@@ -301,6 +447,44 @@ class HttpConnection(HttpToolsProtocol):
         if self.cycle and not self.cycle.response_complete:
             self._idle.pop(self, None)
         super().resume_writing()
+
+
+class _TlsConnection(SSLProtocol):
+    """TLS around a connection. asyncio's own would hide a client from all limits until its handshake is done."""
+
+    def __init__(self, inner: HttpConnection, context: ssl.SSLContext) -> None:
+        handshake = inner.loop.create_future()
+        super().__init__(inner.loop, inner, context, handshake, server_side=True)
+        self._unfinished: dict[Any, float] = inner.app_state["unfinished"]
+        self._most: int = inner.app_state["most"]
+        self._count = inner.connections.__len__
+        handshake.add_done_callback(self._on_handshake)
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        assert isinstance(transport, asyncio.Transport)
+        self._raw = transport
+        super().connection_made(transport)
+        _note_unfinished(self._unfinished, self, asyncio.get_running_loop().time())
+        if self._count() + len(self._unfinished) > self._most + FILES_SPARE // 2:
+            next(iter(self._unfinished)).drop()
+
+    def _on_handshake(self, handshake: asyncio.Future[None]) -> None:
+        handshake.exception()  # a client's failure is no error of ours
+        self._unfinished.pop(self, None)
+
+    def drop(self) -> None:
+        self._unfinished.pop(self, None)
+        self._raw.abort()
+
+
+class _LeanTlsConnection(_TlsConnection):
+    max_size = SMALL_READS  # asyncio gives each connection a buffer of 256 KiB
+
+
+def _note_unfinished(unfinished: dict[Any, float], connection: object, now_s: float) -> None:
+    unfinished.setdefault(connection, now_s)
+    if len(unfinished) > UNFINISHED_MAX:
+        next(iter(unfinished)).drop()
 
 
 def read_at_most(transport: asyncio.BaseTransport, size: int) -> None:

@@ -6,19 +6,54 @@ Nothing that it does here passes the actor's mailbox or its recording.
 from __future__ import annotations
 
 import socket
+from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
+from typing import Any, TypeVar
 
 from zactor.clients.aio import AsyncClient
-from zactor.live import stdout
+from zactor.clients.subscriptions import AsyncSubscription
+from zactor.durability.idempotency import IdempotencyKey
+from zactor.errors import ActorStopped, Refused
+from zactor.kernel.cell import Mail
+from zactor.kernel.layouts import Layout as Layout
+from zactor.kernel.rights import Right as Right
+from zactor.kernel.rights import Rights as Rights
+from zactor.live import speakers, stdout
+from zactor.live.book import Book
 from zactor.live.listeners import BACKLOG as BACKLOG
 from zactor.live.listeners import borrowed
-from zactor.live.world import Book, LiveWorld
+from zactor.live.world import LiveWorld
+from zactor.message import Message, Opaque
+from zactor.topics import Interest
+
+A = TypeVar("A")
+
+
+def is_possible() -> bool:
+    """Return whether the calling actor has real sockets. In a simulation it has none."""
+    return stdout.speaker() is not None
 
 
 def client() -> AsyncClient:
     """Return a new client of the actor's own topology, for `async with`."""
     return AsyncClient(_OwnBooks(*_caller()))
+
+
+def gateway_client() -> GatewayClient:
+    """Return a new client for a gateway, for `async with`."""
+    return GatewayClient(_OwnBooks(*_caller()))
+
+
+def log(level: str, event: str, fields: dict[str, Any], message_id: int = 0) -> None:
+    """Write an event to the actor's log. With the id of a message, `zactor trace` shows it there."""
+    speakers.Speaker(*_caller(), Mail(None, message_id, 0, message_id, 0, None)).write(level, event, fields)
+
+
+def server_key() -> str:
+    """Return the topology's secret key for CURVE, or "" while it has neither hosts nor keys of clients."""
+    book = _caller()[0].book
+    return "" if book is None else book.curve or book.gateway_curve
 
 
 def listening(host: str, port: int) -> AbstractAsyncContextManager[socket.socket]:
@@ -30,6 +65,60 @@ def listening(host: str, port: int) -> AbstractAsyncContextManager[socket.socket
 def folder() -> Path:
     """Return the folder of the topology's file, to which paths in its settings are relative."""
     return _caller()[0].folder
+
+
+class GatewayClient(AsyncClient):
+    """The client of a gateway. It sends messages whose classes it does not have, and its bad ones end no node."""
+
+    def __init__(self, books: _OwnBooks) -> None:
+        super().__init__(books)
+        self.is_gateway = True
+        self.gateway_name = books.name
+        self._listeners: list[Callable[[], None]] = []
+        self._describing: set[tuple[str, int]] = set()  # the processes that are known to answer queries
+
+    def on_book(self, callback: Callable[[], None]) -> None:
+        """Have a function called after each change of the address book."""
+        self._listeners.append(callback)
+
+    def _look(self) -> None:
+        before = self._joined and self._joined.book
+        super()._look()
+        if self._joined is not None and self._joined.book is not before:
+            for callback in self._listeners:
+                callback()
+
+    @property
+    def last_id(self) -> int:
+        """The id of the message that was just asked or sent."""
+        return self._here().kernel.sequence
+
+    def ask_once(
+        self, node: str, message: Opaque, timeout_s: float, key: str, scope: str, fingerprint: bytes
+    ) -> Awaitable[Opaque]:
+        """Ask with an idempotency key that belongs to `scope`. Requests with equal fingerprints are the same."""
+        return self.ask(node, message, timeout_s, idempotency_key=IdempotencyKey(key, scope, fingerprint))
+
+    async def query(self, node: str, query: Message[A], timeout_s: float) -> A:
+        """Ask the kernel of a node. Raises `Failure`: `Refused` if its zactor is too old to answer."""
+        process = self.book.nodes.get(node)
+        if process is None:
+            raise ActorStopped(f"there is no actor {node}")
+        life = process, self.book.processes[process].incarnation
+        if life not in self._describing:
+            if (await self.inspect(process, timeout_s)).get("version", "0.1.").startswith("0.1."):
+                raise Refused(f"{node} runs zactor 0.1, which does not describe its messages")
+            self._describing.add(life)
+        return await self._ask_kernel(process, query, timeout_s)
+
+    def subscribe_undecoded(self, node: str, message: str, key: str) -> AsyncSubscription[Opaque]:
+        """Do as `subscribe` for the messages of this name."""
+        joined = self._here_and_now()
+        subscription = AsyncSubscription(self.names(node), Opaque, "*", node)
+        subscription._interests = (Interest(key=key, message=message),)
+        subscription._join(joined.kernel)
+        self._subscriptions.add(subscription)
+        return subscription
 
 
 def _caller() -> tuple[LiveWorld, str]:

@@ -32,18 +32,20 @@ Address = Annotated[str, msgspec.Meta(pattern=r"^tcp://.+:[0-9]+$")]
 
 
 class KeyFile(msgspec.Struct, frozen=True):
-    """The content of a key file. `server` is the public key of the topology's processes.
+    """The content of a key file. `server` is the public key of the topology's processes and gateways.
 
     `behind`: for each kind that passes messages on undecoded, the kinds at the ends of its links, whose messages it
-    accepts, too.
+    accepts, too. `public` belongs to `secret`: a socket of plain ZeroMQ needs both. A topology without hosts has no
+    `addresses`.
     """
 
     topology: str
     name: str
     secret: Z85Key
     server: Z85Key
-    addresses: Annotated[tuple[Address, ...], msgspec.Meta(min_length=1)]
+    addresses: tuple[Address, ...]
     behind: dict[str, dict[str, tuple[str, ...]]] = {}
+    public: str = ""
 
 
 class KeyHome(Home):
@@ -56,6 +58,8 @@ class KeyHome(Home):
             self._key = msgspec.json.decode(path.read_bytes(), type=KeyFile)
         except msgspec.MsgspecError as problem:
             raise UserError(f"{path}: this is no key file: {problem}") from None
+        if not self._key.addresses:
+            raise UserError(f"{path}: {self._key.topology} has no hosts, so this key is only for its gateway.zeromq")
         self.name = self._key.topology
         self._book: Book | None = None
 

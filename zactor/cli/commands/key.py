@@ -1,4 +1,4 @@
-"""`key`: programs on other computers may join a running topology, each with rights of its own."""
+"""`key`: keys for clients on other computers and tokens for callers of gateways, each with rights of its own."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ import typer
 from zactor.cli.commands.topology import stopped_topology
 from zactor.cli.common import (
     STANDARD,
-    DirOption,
     JsonOption,
-    TopologyOption,
     find_running,
     home_for,
     print_json,
     print_table,
     say,
 )
+from zactor.cli.flags import ONLY, Commands, TopologyFlags
+from zactor.clients.httptokens import hash_of_token, is_token, new_token
 from zactor.errors import UserError
 from zactor.home import client_keys
 from zactor.home.address_books import BOOK
@@ -33,7 +33,7 @@ from zactor.live.world import Book
 from zactor.plugins.apart import apart
 from zactor.topology.model import NAME_LENGTH_MAX, Topology
 
-app = typer.Typer()
+app = Commands()
 
 NameArgument = Annotated[str, typer.Argument(metavar="KEY", help="Its name, such as report.")]
 
@@ -42,7 +42,7 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 
 @app.callback()
 def key() -> None:
-    """Let programs on other computers join: make keys with rights, list and revoke them."""
+    """Make keys for clients and tokens for gateways, list them, and revoke them."""
 
 
 @app.command()
@@ -53,28 +53,35 @@ def new(
     ] = ",".join(RIGHTS),
     node: Annotated[
         list[str] | None,
-        typer.Option("-n", "--node", metavar="PATTERN", help="Only to nodes like kv*; it may be said again."),
+        typer.Option("-n", "--node", metavar="PATTERN", help="Only to nodes like kv*; may be repeated."),
     ] = None,
     output: Annotated[
         Path | None, typer.Option("-o", metavar="FILE", help=f"Write it there; default: KEY{KEY_SUFFIX}.")
     ] = None,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TopologyFlags = ONLY,
+    token: Annotated[bool, typer.Option("--token", help="Print a bearer token for HTTP gateways instead.")] = False,
 ) -> None:
-    """Make a key file, with which a program joins from any computer that reaches the hosts.
+    """Make a key file for a client on another computer, or a token for HTTP gateways.
 
-    It takes the place of the topology's name: `zactor ask -t report.key`, or `Client("report.key")`. Whoever has it has
-    its rights, until it is revoked.
+    A key file takes the place of the topology's name: `zactor ask -t report.key`, or `Client("report.key")`. It also
+    has the keys for `gateway.zeromq`. The holder of a key or token has its rights until it is revoked.
     """
     from zactor.home.keyfile import KeyFile
 
+    if token:
+        place = _find(*flags)
+        _new_token(place, Rights(_checked_name(name), _rights(may), _nodes(place.topology, node or ["*"])), output)
+        return
     file = output or Path(f"{name}{KEY_SUFFIX}")
     if file != STANDARD and file.suffix != KEY_SUFFIX:
         raise UserError(f"{file}: the name of a key file ends in {KEY_SUFFIX}, by which it is known")
-    place = _find(topology, folder)
+    place = _find(*flags)
     rights = Rights(_checked_name(name), _rights(may), _nodes(place.topology, node or ["*"]))
-    at = client_keys.addresses_of(place.topology, place.book)
-    if not at:
+    if not place.topology.hosts and all(each.kind != "gateway.zeromq" for each in place.topology.nodes.values()):
+        hint = "for an HTTP gateway make a token, with --token"
+        raise UserError(f"{place.home.name} has neither hosts nor a gateway.zeromq, so no client needs a key; {hint}")
+    at = client_keys.addresses_of(place.topology, place.book) if place.topology.hosts else ()
+    if place.topology.hosts and not at:
         raise UserError(
             f"{place.home.name} does not run, and no host says where it listens: "
             "start it first, or give its hosts ports, such as ports: 5000..5099"
@@ -82,43 +89,69 @@ def new(
     client_keys.admitted(place.programs(), "", rights)  # before anything is written
     pair = KeyPair.of(new_secret())
     server = KeyPair.of(place.curve()).public.decode()
-    content = KeyFile(place.home.name, name, pair.secret.decode(), server, at, apart(_behind, place.topology, rights))
+    behind = apart(_behind, place.topology, rights) if at else {}
+    content = KeyFile(place.home.name, name, pair.secret.decode(), server, at, behind, pair.public.decode())
     if file == STANDARD:
         place.change(Admit(pair.public.decode(), rights))
         typer.echo(msgspec.json.format(msgspec.json.encode(content)))
         say(f"{name}: {rights}; keep it in a file whose name ends in {KEY_SUFFIX}, and that only you can read")
         return
-    _write(file, content)
+    _issue(place, Admit(pair.public.decode(), rights), file, msgspec.json.format(msgspec.json.encode(content)))
+    if at and all(host.ports is None for host in place.topology.hosts.values()):
+        hint = "with ports for a host, such as ports: 5000..5099, it would hold for ever"
+        say(f"{file} holds until {place.home.name} is started again; {hint}")
+
+
+def _new_token(place: _Place, rights: Rights, file: Path | None) -> None:
+    """Make a token, and print it or write it to a file. The topology keeps only its hash."""
+    client_keys.admitted(place.programs(), "", rights)  # before anything is written
+    token = new_token()
+    request = Admit(hash_of_token(token.encode()), rights)
+    if file is not None and file != STANDARD:
+        _issue(place, request, file, token.encode())
+        return
+    place.change(request)
+    typer.echo(token)
+    say(f"{rights.name}: {rights}; send the token as `Authorization: Bearer TOKEN`. It is not shown again")
+
+
+def _issue(place: _Place, request: Admit, file: Path, content: bytes) -> None:
+    """Write a secret to a new file that only its owner may read, and admit its holder."""
     try:
-        place.change(Admit(pair.public.decode(), rights))
+        handle = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    except FileExistsError:
+        raise UserError(f"{file} is there already; name another file with -o") from None
+    try:
+        with open(handle, "wb") as opened:
+            opened.write(content + b"\n")
+        place.change(request)
     except BaseException:
         file.unlink()
         raise
-    typer.echo(f"{file}: {rights}")
-    if all(host.ports is None for host in place.topology.hosts.values()):
-        mend = "with ports for a host, such as ports: 5000..5099, it would hold for ever"
-        say(f"{file} holds until {place.home.name} is started again; {mend}")
+    typer.echo(f"{file}: {request.rights}")
 
 
 @app.command("list")
-def list_(as_json: JsonOption = False, topology: TopologyOption = None, folder: DirOption = None) -> None:
-    """List the keys that programs have, and their rights."""
-    place = _find(topology, folder)
+def list_(as_json: JsonOption = False, flags: TopologyFlags = ONLY) -> None:
+    """List the keys and tokens, and their rights."""
+    place = _find(*flags)
     known = {public: rights for public, rights in place.programs().items() if rights.may}
     if as_json:
         for public, rights in known.items():
-            print_json({"key": rights.name, "may": rights.may, "nodes": rights.nodes, "public": public})
+            about = {"key": rights.name, "may": rights.may, "nodes": rights.nodes, "public": public}
+            print_json(about | {"token": is_token(public)})
     elif known:
-        rows = ((rights.name, ",".join(rights.may), " ".join(rights.nodes)) for rights in known.values())
+        names = {public: f"{each.name} (token)" if is_token(public) else each.name for public, each in known.items()}
+        rows = ((names[public], ",".join(each.may), " ".join(each.nodes)) for public, each in known.items())
         print_table(("KEY", "MAY", "NODES"), rows)
     else:
-        say(f"no program has a key of {place.home.name}; make one with: {command_name()} key new KEY")
+        say(f"{place.home.name} has no keys or tokens; make one with: {command_name()} key new KEY")
 
 
 @app.command()
-def revoke(name: NameArgument, topology: TopologyOption = None, folder: DirOption = None) -> None:
-    """Revoke a key: its connections end at once, and nobody comes in with it any more."""
-    place = _find(topology, folder)
+def revoke(name: NameArgument, flags: TopologyFlags = ONLY) -> None:
+    """Revoke a key or a token: its connections and streams end at once."""
+    place = _find(*flags)
     place.change(RevokeRequest(name))
     typer.echo(f"{name}: revoked")
     for host, because in (place.book.away if place.book is not None else {}).items():
@@ -137,7 +170,7 @@ class _Place(NamedTuple):
 
     def curve(self) -> str:
         """The secret key of the topology."""
-        if self.book is not None:
+        if self.book is not None and self.book.curve:
             return self.book.curve
         self.home.make()
         return self.home.curve()
@@ -152,7 +185,7 @@ class _Place(NamedTuple):
 
 
 def _find(topology: str | None, folder: Path | None) -> _Place:
-    """The topology that is meant, whether it runs or not. Raises `UserError` for one without hosts."""
+    """Return the topology that is meant, whether it runs or not. Raises `UserError`."""
     try:
         home, lock = find_running(topology, folder)
     except NotRunning:
@@ -166,8 +199,6 @@ def _find(topology: str | None, folder: Path | None) -> _Place:
             place = _Place(home, home.read_run(lock.run), book)
         except FileNotFoundError:
             raise UserError(f"{home.name} is being started; try again when it is ready") from None
-    if not place.topology.hosts:
-        raise UserError(f"{place.home.name} has no hosts, so no other computer reaches it, and here nobody needs a key")
     return place
 
 
@@ -196,21 +227,10 @@ def _nodes(topology: Topology, patterns: list[str]) -> tuple[str, ...]:
 
 
 def _behind(topology: Topology, rights: Rights) -> dict[str, dict[str, tuple[str, ...]]]:
-    """The kinds behind the nodes that a program may talk to, so that `ask` knows their messages."""
+    """The kinds behind the nodes that a client may talk to, so that `ask` knows their messages."""
     from zactor.cli.message_args import kinds_behind
     from zactor.topology.instances import kinds_in
 
     kinds_in(topology.processes)
     instances = {instance.name: instance for process in topology.processes for instance in process.instances}
     return kinds_behind(filter(rights.concern, instances), instances)
-
-
-def _write(file: Path, content: msgspec.Struct) -> None:
-    """Write a file that only its owner may read, and that was not there."""
-    text = msgspec.json.format(msgspec.json.encode(content)) + b"\n"
-    try:
-        handle = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-    except FileExistsError:
-        raise UserError(f"{file} is there already; name another file with -o") from None
-    with open(handle, "wb") as opened:
-        opened.write(text)

@@ -1,0 +1,115 @@
+"""The actors of gateways. Each runs a server beside itself, which has a client of its own; no request passes a mailbox
+or the recording of the gateway.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator
+from typing import TYPE_CHECKING, ClassVar, TypeAlias
+
+from zactor.actor import Actor, LinkChanged, NodeConfig, link, on
+from zactor.message import Message, Opaque, Refs
+from zactor.units import Duration, Nanoseconds
+
+from .exposure import Exposure
+
+if TYPE_CHECKING:
+    from .running import News, Ready, ServerReport
+    from .service import GatewayService
+
+Serve: TypeAlias = Callable[["GatewayService", "Ready"], Awaitable[None]]
+"""The server of a protocol. It calls `ready` with its address, and runs until it is cancelled."""
+
+
+class Endpoint(Message[str], idempotent=True):
+    """Asks a gateway for its address."""
+
+
+class ServerActor(Actor):
+    """A node that runs the coroutine `serve` beside itself, and shows its counters."""
+
+    needs_own_process: ClassVar[bool] = True
+
+    async def serve(self, report: ServerReport, ready: Ready) -> None:
+        """Listen, call `ready`, and serve until cancelled. Raises `UserError`."""
+        raise NotImplementedError
+
+    async def on_start(self) -> None:
+        """Begin to serve. Raises `UserError`."""
+        from .running import RunningServer  # `zactor check` and `zactor kinds` need no client
+
+        self._news: News = (0, 0, 0, {})
+        self._address, self._running = "", RunningServer(self.serve)
+        self._address = str(await self.call(self._running.start))
+        if self._address:
+            self.log.info("listening", address=self._address)
+            self.then(self.call(self._running.news), self._on_news)
+
+    def _on_news(self, news: News | None, error: Exception | None) -> None:
+        if news is None:
+            raise error or AssertionError("a call has a result or an error")
+        self.count("requests", news[0] - self._news[0])
+        self.count("refused", news[1] - self._news[1])
+        self._news = news
+        self.then(self.call(self._running.news), self._on_news)
+
+    async def on_stop(self) -> None:
+        """Let the server finish its requests."""
+        if self._address:
+            await self.call(self._running.stop)
+
+    def status(self) -> str:
+        """Show the address and the counts of requests."""
+        requests, refused, in_flight, _ = self._news
+        return f"{self._address}, requests: {requests}, refused: {refused}, in flight: {in_flight}"
+
+    def early_warnings(self, down: frozenset[str]) -> dict[str, str]:  # noqa: ARG002
+        """Warn of a pattern in `expose` that names no message."""
+        return self._news[3]
+
+    @on
+    def endpoint(self, message: Endpoint) -> str:  # noqa: ARG002
+        """Answer with the address."""
+        return self._address
+
+
+class GatewayActor(ServerActor):
+    """A gateway that serves the messages which `expose` names, of its linked `nodes`. An ask may take `timeout`."""
+
+    nodes: Refs[Opaque] = link(follow=True)
+    expose: str | tuple[str, ...] = ()
+    timeout: Duration = Nanoseconds(60 * 10**9)
+
+    @classmethod
+    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
+        """Refuse a gateway that would serve nothing, and patterns of nodes to which it has no link."""
+        for error in Exposure(placed.settings["expose"]).errors(placed.links["nodes"]):
+            yield "expose", error
+        if placed.settings["timeout"] < 10**6:
+            yield "timeout", "expected at least 1ms"
+
+    def server(self) -> Serve:
+        """Return the server of this gateway's protocol. Raises `UserError`."""
+        raise NotImplementedError
+
+    async def serve(self, report: ServerReport, ready: Ready) -> None:
+        """Run the server of the protocol on a `GatewayService`."""
+        from zactor.clients import sidecar
+
+        from .service import GatewayService
+
+        server = self.server()
+        async with sidecar.gateway_client() as client:
+            linked = [each.name for each in self.nodes]
+            service = GatewayService(client, linked, Exposure(self.expose), self.timeout / 1e9, report)
+            following = asyncio.create_task(service.catalog.follow())
+            try:
+                await server(service, ready)
+            finally:
+                following.cancel()
+
+    @on
+    async def relink(self, message: LinkChanged) -> None:
+        """Serve the replicas that the nodes have now."""
+        await self.call(self._running.relink, [each.name for each in message.targets])

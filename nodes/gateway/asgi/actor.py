@@ -1,0 +1,70 @@
+"""The node `gateway.asgi`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, ClassVar
+
+from zactor.actor import NodeConfig, link
+from zactor.errors import UserError
+from zactor.message import Opaque, Refs
+from zactor.plugins import registry
+
+from ..actor import ServerActor
+from ..http.actor import needing_http
+from ..http.settings import LISTEN, SECRET_FILES, WebSettings
+
+if TYPE_CHECKING:
+    from ..running import Ready, ServerReport
+
+
+class AsgiGateway(ServerActor):
+    """Runs the ASGI application `app`, such as `./web.py:app`, at `listen`. Its client is `request.state.zactor`.
+
+    `nodes`: the nodes that start before it and stop after it. `certificate` and `private_key`: files for TLS. `tokens`:
+    whether callers need one; by default they do beyond loopback. `origins`: pages in browsers that may call it without
+    tokens. `domains`: names of the gateway beside `localhost`.
+    """
+
+    app: str
+    nodes: Refs[Opaque] = link(follow=True)
+    listen: str = LISTEN
+    certificate: Path | None = None
+    private_key: Path | None = None
+    tokens: bool | None = None
+    origins: str | tuple[str, ...] = ()
+    domains: str | tuple[str, ...] = ()
+
+    secret_files: ClassVar[tuple[str, ...]] = SECRET_FILES
+
+    @classmethod
+    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
+        """Refuse an app that cannot be imported, and an address that is not safe."""
+        try:
+            application_of(placed.settings["app"])
+        except UserError as problem:
+            yield "app", str(problem)
+        yield from WebSettings.among(placed.settings).errors(checks_own_rights=True)
+
+    async def serve(self, report: ServerReport, ready: Ready) -> None:
+        """Run the app until cancelled. Raises `UserError`."""
+        with needing_http():
+            from .server import serve_application
+
+        await serve_application(application_of(self.app), WebSettings.among(self), report, ready)
+
+
+def application_of(name: str) -> Any:
+    """Import `./file.py:app` or `module:app`. Raises `UserError`."""
+    if registry.is_file(name):
+        return registry.class_beside(name, "ASGI application", callable)
+    module, _, attribute = name.partition(":")
+    hint = f"for a file beside the topology write ./{module.replace('.', '/')}.py:{attribute or 'app'}"
+    try:
+        found = registry.load(name, None)
+    except UserError as problem:
+        raise UserError(f"{problem}; {hint}") from None
+    if not callable(found):
+        raise UserError(f"{name} is no ASGI application")
+    return found

@@ -1,0 +1,90 @@
+"""Runs a user's ASGI application on the HTTP server of gateways, with its lifespan and with a client."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator
+from typing import Any
+
+from zactor.clients import sidecar
+from zactor.clients.httpserver import HttpExchange
+from zactor.errors import UserError
+
+from ..errors import GatewayError
+from ..http.admission import WebAdmission
+from ..http.listener import serve_at
+from ..http.problems import problem_json, problem_lines
+from ..http.settings import WebSettings
+from ..running import Ready, ServerReport
+
+
+async def serve_application(application: Any, settings: WebSettings, report: ServerReport, ready: Ready) -> None:
+    """Serve until cancelled. Raises `UserError`, also if the start of the application fails."""
+    async with sidecar.gateway_client() as client:
+        admission = WebAdmission(settings, client, follows_topology=False)
+        state: dict[str, Any] = {"zactor": client}
+        with contextlib.suppress(AttributeError):  # the lifespan of Starlette and FastAPI gets only the app
+            application.state.zactor = client
+        keys: dict[asyncio.Transport, str] = {}  # the token of each request in flight
+
+        def end_revoked() -> None:
+            for transport, key in keys.items():
+                try:
+                    admission.rights_of(key)
+                except GatewayError:
+                    transport.abort()
+
+        async def answer(scope: Any, receive: Any, send: Any) -> None:
+            report.requests += 1
+            headers, transport = dict(scope["headers"]), scope["state"]["transport"]
+            is_preflight = scope["method"] == "OPTIONS" and b"access-control-request-method" in headers
+            try:
+                key = "" if is_preflight and admission.needs_token else admission.admit(headers)
+            except GatewayError as error:
+                report.refused += 1
+                lines = [
+                    (each[0], each[2]) for line in problem_lines(error).splitlines() if (each := line.partition(b": "))
+                ]
+                return await HttpExchange(scope, receive, send).refuse(error.status, lines, problem_json(error))
+            scope["state"] = state | {"zactor_rights": admission.rights_of(key) if key else None}
+            keys[transport] = key
+            try:
+                await application(scope, receive, send)
+            finally:
+                del keys[transport]
+
+        client.on_book(end_revoked)
+        report.in_flight = keys.__len__
+        async with _lifespan(application, state):
+            await serve_at(settings, answer, ready)
+
+
+@contextlib.asynccontextmanager
+async def _lifespan(application: Any, state: dict[str, Any]) -> AsyncIterator[None]:
+    """Run the protocol `lifespan` of ASGI. An application that raises before its first message does not know it."""
+    events: asyncio.Queue[dict[str, str]] = asyncio.Queue()
+    replies: asyncio.Queue[dict[str, str]] = asyncio.Queue()
+
+    async def run() -> None:
+        scope = {"type": "lifespan", "asgi": {"version": "3.0", "spec_version": "2.0"}, "state": state}
+        try:
+            await application(scope, events.get, replies.put)
+        except Exception as problem:
+            if events.empty():
+                replies.put_nowait({"type": "failed", "message": f"{type(problem).__name__}: {problem}"})
+        replies.put_nowait({"type": "ended"})
+
+    events.put_nowait({"type": "lifespan.startup"})
+    task = asyncio.create_task(run())
+    try:
+        if (reply := await replies.get())["type"].endswith("failed"):
+            raise UserError(f"the app has failed at its start: {reply.get('message', '')}")
+        try:
+            yield
+        finally:
+            events.put_nowait({"type": "lifespan.shutdown"})
+            if not task.done() and (reply := await replies.get())["type"].endswith("failed"):
+                sidecar.log("error", "app_shutdown_failed", {"because": reply.get("message", "")})
+    finally:
+        task.cancel()

@@ -1,0 +1,115 @@
+"""The limits of the bodies that callers send. They are checked before any value is built, in linear time."""
+
+from __future__ import annotations
+
+import codecs
+from itertools import accumulate
+from typing import Any
+
+import msgpack  # type: ignore[import-untyped]
+import msgspec
+
+from zactor.message import MESSAGE_SIZE_MAX
+from zactor.values.text import text_of
+
+from .errors import GatewayError
+
+DEPTH_MAX = 64
+"""Most lists and maps within each other."""
+
+CONTAINERS_MAX = 250_000
+"""Most lists and maps in a body. Each takes some 100 bytes as a value, and only one or two in the body."""
+
+_NO_STRUCTURE = bytes(set(range(256)) - set(b'"[]{}'))
+_STEPS = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
+_MARKS = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
+_check_syntax = msgspec.json.Decoder(msgspec.Raw).decode
+
+
+def too_large() -> GatewayError:
+    """Return the error for a body or a message above 8 MiB."""
+    return GatewayError(413, "TooLarge", f"a request has at most {MESSAGE_SIZE_MAX >> 20} MiB")
+
+
+def malformed(because: object) -> GatewayError:
+    """Return the error for a body that cannot be read."""
+    return GatewayError(400, "BadRequest", str(because))
+
+
+def bounded_json(body: bytes) -> bytes:
+    """Return a body as UTF-8 if it is within the limits. No body means no fields. Raises `GatewayError`."""
+    if len(body) > MESSAGE_SIZE_MAX:
+        raise too_large()
+    if body.startswith(_MARKS):  # as Windows saves files
+        try:
+            body = text_of(body).encode()
+        except UnicodeError:
+            raise malformed("the body is no JSON: it is no UTF-8") from None
+    if len(body) > DEPTH_MAX and body.count(b"[") + body.count(b"{") > DEPTH_MAX:
+        unescaped = body.replace(b"\\\\", b"").replace(b'\\"', b"")
+        marks = unescaped.translate(None, _NO_STRUCTURE).replace(b'""', b"")
+        brackets = b"".join(marks.split(b'"')[::2])
+        depths = accumulate(memoryview(brackets[: 2 * CONTAINERS_MAX].translate(_STEPS)).cast("b"))
+        _check_structure(max(depths, default=0), len(brackets) // 2)
+    return body or b"{}"
+
+
+def check_json(body: bytes) -> None:
+    """Raise `GatewayError` if a bounded body is no JSON."""
+    try:
+        body.decode()
+        _check_syntax(body)
+    except UnicodeError:
+        raise malformed("the body is no JSON: it is no UTF-8") from None
+    except (msgspec.DecodeError, RecursionError) as problem:
+        raise malformed(f"the body is no JSON: {str(problem).removeprefix('JSON is malformed: ')}") from None
+
+
+def unpacked(body: bytes) -> Any:
+    """Return the value of a body in msgpack. Of its extensions only timestamps are read. Raises `GatewayError`."""
+    if len(body) > MESSAGE_SIZE_MAX:
+        raise too_large()
+    count = 0
+
+    def counted(container: Any) -> Any:
+        nonlocal count
+        count += 1
+        if count > CONTAINERS_MAX:
+            _check_structure(0, count)
+        return container
+
+    try:
+        # `unpackb` allows no length that the body cannot hold.
+        value = msgpack.unpackb(
+            body or b"\x80", strict_map_key=False, timestamp=3, list_hook=counted, object_hook=counted, ext_hook=_no_ext
+        )
+    except msgpack.StackError:
+        raise _too_deep() from None
+    except (ValueError, TypeError, OverflowError, msgpack.UnpackException) as problem:
+        raise malformed(f"the body is not one value in msgpack: {str(problem)[:100] or 'a wrong byte'}") from None
+    if count > DEPTH_MAX:
+        _check_structure(_depth_of(value), count)
+    return value
+
+
+def _no_ext(code: int, _content: bytes) -> None:
+    raise ValueError(f"it has the extension {code}")
+
+
+def _depth_of(value: Any) -> int:
+    level, depth = [value], 0
+    while level and depth <= DEPTH_MAX:
+        parts = (each.values() if each.__class__ is dict else each for each in level)
+        level, depth = [part for each in parts for part in each if part.__class__ in (list, dict)], depth + 1
+    return depth
+
+
+def _check_structure(depth: int, count: int) -> None:
+    if depth > DEPTH_MAX:
+        raise _too_deep()
+    if count > CONTAINERS_MAX:
+        raise GatewayError(413, "TooLarge", f"a request has at most {CONTAINERS_MAX:,} lists and maps")
+
+
+def _too_deep() -> GatewayError:
+    return malformed(f"a request has at most {DEPTH_MAX} lists and maps within each other")

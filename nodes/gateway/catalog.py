@@ -1,0 +1,186 @@
+"""The catalog of a gateway: a route for each message that it serves, made from the contracts that its nodes give.
+
+The catalog asks again whenever the address book changes, so it follows new code and new replicas. A node that is away
+keeps its last contract.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+from collections.abc import Iterator, Sequence
+from fnmatch import fnmatchcase
+from typing import Any, TypeVar
+
+import msgspec
+
+from zactor.clients.sidecar import GatewayClient, Layout
+from zactor.contracts.model import FailureContract, GetContract, MessageContract, NodeContract
+from zactor.errors import ActorStopped, AskTimeout, ConnectionLost, Failure, Refused
+from zactor.message import Message
+
+from .exposure import Exposure, is_about
+from .mirror import mirror_of
+
+A = TypeVar("A")
+
+DESCRIBE_S = 5.0
+"""Seconds for a process to give a contract. One whose handler blocks is asked again."""
+
+AGAIN_S = 1.0
+ATTEMPTS_MAX = 3
+"""Most replicas that are tried for one query."""
+
+
+class MessageRoute:
+    """A message that is served at `node`. `kind_at` is the node that has its class: another one behind a balancer."""
+
+    __slots__ = ("contract", "decode_json", "is_published", "is_stream", "kind_at", "layout", "mirror", "name", "node")
+
+    def __init__(self, node: str, kind_at: str, contract: MessageContract, mirror: Any, *, is_published: bool) -> None:
+        self.node, self.kind_at, self.contract, self.is_published = node, kind_at, contract, is_published
+        self.name, self.is_stream = contract.name, contract.is_stream
+        self.mirror, self.layout = mirror, Layout(*contract.layout)
+        self.decode_json = None if mirror is None else msgspec.json.Decoder(mirror).decode
+
+
+class Catalog:
+    """The routes to the `linked` actors. `routes` and `topics` are by node and message."""
+
+    def __init__(self, client: GatewayClient, linked: Sequence[str], exposure: Exposure) -> None:
+        self.linked, self.exposure = tuple(linked), exposure
+        self.routes: dict[tuple[str, str], MessageRoute] = {}
+        self.topics: dict[tuple[str, str], MessageRoute] = {}
+        self.failures: dict[str, FailureContract] = {}
+        self._client = client
+        self._contracts: dict[str, NodeContract] = {}  # by node, without the number of a replica
+        self._behind: dict[str, tuple[str, ...]] = {}
+        self._mirrors: dict[bytes, Any] = {}  # by schema
+        self._turns = itertools.count()
+        self._is_stale, self._is_fresh = asyncio.Event(), asyncio.Event()
+
+    def refresh(self) -> None:
+        """Have the contracts asked for again."""
+        self._is_fresh.clear()
+        self._is_stale.set()
+
+    async def settled(self) -> None:
+        """Wait, for a few seconds at most, until the nodes have answered since the last change."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(DESCRIBE_S):
+                await self._is_fresh.wait()
+
+    async def follow(self) -> None:
+        """Keep the routes up to date, until cancelled."""
+        while True:
+            was_stale = self._is_stale.is_set()
+            self._is_stale.clear()
+            seen = set(map(_node_of, self.linked))
+            is_whole = all(await asyncio.gather(*(self._describe(node, seen) for node in list(seen))))
+            self._build()
+            if not self._is_stale.is_set():
+                self._is_fresh.set()
+            with contextlib.suppress(TimeoutError):
+                # Once more after a change: a balancer may have got its new links later than we got the book.
+                async with asyncio.timeout(AGAIN_S if was_stale or not is_whole else None):
+                    await self._is_stale.wait()
+
+    def is_described(self, actor: str) -> bool:
+        """Return whether the contracts of a node, and of all behind it, are known."""
+        return all(node in self._contracts for node in self._reached(_node_of(actor)))
+
+    def left_out(self, actor: str, message: str) -> str:
+        """Return why a message of a node is never served, or ""."""
+        contracts = (self._contracts.get(node) for node in self._reached(_node_of(actor)))
+        return next((each.left_out[message] for each in contracts if each and message in each.left_out), "")
+
+    def unmatched(self) -> Iterator[tuple[str, str]]:
+        """Yield each pattern that serves nothing although its nodes are known, with one of these nodes."""
+        for pattern in self.exposure.patterns:
+            actors = [each for each in self.linked if is_about(pattern, each)]
+            names = (name for node, name in (*self.routes, *self.topics) if node in actors)
+            is_used = any(fnmatchcase(name, pattern.rpartition(".")[2]) for name in names)
+            if actors and not is_used and all(map(self.is_described, actors)):
+                yield pattern, actors[0]
+
+    def names_at(self, actor: str) -> list[str]:
+        """Return the messages that could be served at a node."""
+        contracts = filter(None, map(self._contracts.get, self._reached(_node_of(actor))))
+        return sorted({name for each in contracts for name in (*each.handled, *each.published)})
+
+    async def query(self, node: str, query: Message[A], timeout_s: float) -> A:
+        """Ask the kernel of any replica of a node. The replicas take turns. Raises `Failure`."""
+        book = self._client.book
+        replicas = [
+            name
+            for name, process in book.nodes.items()
+            if _node_of(name) == node and name not in book.stopped and book.processes[process].endpoint
+        ] or [name for name in book.nodes if _node_of(name) == node]
+        failure: Failure = ActorStopped(f"{node} has no replica")
+        first = next(self._turns)
+        for turn in range(first, first + min(len(replicas), ATTEMPTS_MAX)):
+            name = replicas[turn % len(replicas)]
+            try:
+                return await self._client.query(name, msgspec.structs.replace(query, node=name), timeout_s)  # type: ignore[type-var]
+            except (ActorStopped, ConnectionLost) as problem:
+                failure = problem
+        raise failure
+
+    async def _describe(self, node: str, seen: set[str]) -> bool:
+        """Get the contracts of a node and of those behind it. Return whether all have answered."""
+        try:
+            contract = await self.query(node, GetContract(node=""), DESCRIBE_S)
+        except (ActorStopped, AskTimeout, ConnectionLost, Refused):
+            return False
+        if contract.behind:  # a pool without workers keeps its messages
+            self._behind[node] = tuple(dict.fromkeys(map(_node_of, contract.behind)))
+        if contract != self._contracts.get(node):
+            self._contracts[node] = contract
+            self.failures |= contract.failures
+            self._build()  # at once: another node may take long
+        further = [each for each in self._behind.get(node, ()) if each not in seen]
+        seen.update(further)
+        return all(await asyncio.gather(*(self._describe(each, seen) for each in further)))
+
+    def _reached(self, node: str) -> list[str]:
+        """Return a node, then those to which it passes messages on."""
+        found = [node]
+        for each in found:  # which grows meanwhile
+            found += [other for other in self._behind.get(each, ()) if other not in found]
+        return found
+
+    def _build(self) -> None:
+        known, self._mirrors = self._mirrors, {}
+        self.routes, self.topics = {}, {}
+        for actor in self.linked:
+            own = _node_of(actor)
+            for node in reversed(self._reached(own)):  # a node handles a message before it passes it on
+                contract = self._contracts.get(node)
+                for name, message in contract.handled.items() if contract else ():
+                    if contract and self._serves(actor, contract, message):
+                        mirror = self._mirror(message, known)
+                        self.routes[actor, name] = MessageRoute(actor, node, message, mirror, is_published=False)
+            published = self._contracts[own].published if own in self._contracts else {}
+            is_whole = all(each in self.linked for each in self._client.book.nodes if _node_of(each) == own)
+            for name, message in published.items():
+                for place in {actor, own if is_whole else actor}:  # the node's name means all its replicas
+                    if self.exposure.covers(place, name):
+                        self.topics[place, name] = MessageRoute(place, own, message, None, is_published=True)
+
+    def _serves(self, actor: str, contract: NodeContract, message: MessageContract) -> bool:
+        if contract.passes_on and message.wire.startswith("balancer."):  # these are for operators, and its timers
+            return message.name == "Status" and "Status" in self.exposure.messages_at(actor)
+        return self.exposure.covers(actor, message.name)
+
+    def _mirror(self, message: MessageContract, known: dict[bytes, Any]) -> Any:
+        if not message.has_plain_fields:
+            return None
+        key = msgspec.json.encode(message.fields)
+        if key not in self._mirrors:
+            self._mirrors[key] = known[key] if key in known else mirror_of(message.fields)
+        return self._mirrors[key]
+
+
+def _node_of(actor: str) -> str:
+    return actor.partition("/")[0]

@@ -1,0 +1,76 @@
+"""The errors that callers of a gateway get: a name, the status of HTTP, and a text without traceback or secret."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from zactor.contracts.inputs import FieldPath
+from zactor.contracts.model import FailureContract
+from zactor.errors import (
+    ActorStopped,
+    AskTimeout,
+    ConnectionLost,
+    Failure,
+    Forbidden,
+    NotBegun,
+    OutcomeUnknown,
+    Overloaded,
+    Refused,
+    TooLarge,
+    UserError,
+)
+from zactor.values.secret import hidden
+from zactor.values.text import join, readable
+
+_PERHAPS = "it may have been handled"
+
+
+class GatewayError(Exception):
+    """The end of a request without an answer. `path` leads to a wrong field; `cause` is only for the log."""
+
+    def __init__(self, status: int, name: str, text: str, path: FieldPath | None = None, cause: str = "") -> None:
+        super().__init__(text)
+        self.status, self.name, self.path, self.cause = status, name, path, cause
+
+
+def invalid(message: str, path: FieldPath, because: str) -> GatewayError:
+    """Return the error for a wrong, missing or unknown field."""
+    return GatewayError(422, "Invalid", f"{join(message, *path)}: {because}", path)
+
+
+def unavailable(because: str) -> GatewayError:
+    """Return the error for a request that was not sent, and may be repeated."""
+    return GatewayError(503, "Unavailable", f"{because}; the request was not handled")
+
+
+def error_of(problem: Exception, known: Mapping[str, FailureContract]) -> GatewayError:
+    """Return the error for the caller. `known` are the failures of users, whose classes the gateway does not have."""
+    if isinstance(problem, GatewayError):
+        return problem
+    if isinstance(problem, UserError):
+        return GatewayError(400, "BadRequest", str(problem))
+    name, text, status = type(problem).__name__, str(problem), getattr(problem, "http_status", 0)
+    wire, _, rest = text.partition(": ")
+    if type(problem) is Refused and wire in known:
+        name, text, status = wire.rpartition(".")[2], rest, known[wire].http_status
+        problem = Failure.from_wire(known[wire].base, rest, problem.detail)
+    if isinstance(problem, Refused):
+        usual = 403 if isinstance(problem, Forbidden) else 409
+        return GatewayError(status if 400 <= status <= 599 else usual, name, hidden(readable(text)))
+    status, sentence = _outcome(problem)
+    return GatewayError(status, name if isinstance(problem, Failure) else "InternalError", sentence, cause=text)
+
+
+def _outcome(failure: Exception) -> tuple[int, str]:
+    """Return status and text. The failure's own text stays in the log: it may have whatever a handler has raised."""
+    if isinstance(failure, Overloaded | NotBegun):
+        return 503, "the node has more requests than it can take; this one was not handled"
+    if isinstance(failure, ConnectionLost) and not failure.sent:
+        return 503, "the node cannot be reached; the request was not handled"
+    if isinstance(failure, ConnectionLost | ActorStopped):
+        return 502, f"the node has stopped or was lost while it had the request; {_PERHAPS}"
+    if isinstance(failure, AskTimeout | OutcomeUnknown):
+        return 504, f"the time for the request is over; {_PERHAPS}"
+    if isinstance(failure, TooLarge):
+        return 500, "the answer is larger than 8 MiB"
+    return 500, "the request has failed; the log of the topology has the reason"

@@ -1,0 +1,1 @@
+"""The kind `gateway.http`: messages as JSON, streams and topics as server-sent events."""

@@ -1,0 +1,55 @@
+"""The node `gateway.http`."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from pathlib import Path
+from typing import ClassVar
+
+from zactor.actor import NodeConfig
+from zactor.errors import UserError
+
+from ..actor import GatewayActor, Serve
+from .settings import LISTEN, SECRET_FILES, WebSettings
+
+
+class HttpGateway(GatewayActor):
+    """Serves by HTTP, at `listen`, the messages that `expose` names, of its linked `nodes`.
+
+    `timeout`: the time for an answer, and for each item of a stream. `certificate` and `private_key`: files for TLS.
+    `tokens`: whether callers need one; by default they do beyond loopback, and once the topology has had a token.
+    `origins`: pages in browsers that may call it. `domains`: names of the gateway beside `localhost`.
+    """
+
+    listen: str = LISTEN
+    certificate: Path | None = None
+    private_key: Path | None = None
+    tokens: bool | None = None
+    origins: str | tuple[str, ...] = ()
+    domains: str | tuple[str, ...] = ()
+
+    secret_files: ClassVar[tuple[str, ...]] = SECRET_FILES
+
+    @classmethod
+    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
+        """Refuse wrong patterns, and an address that is not safe."""
+        yield from super().misplaced(placed)
+        yield from WebSettings.among(placed.settings).errors(checks_own_rights=False)
+
+    def server(self) -> Serve:
+        """Return the HTTP server. Raises `UserError` if its packages are not installed."""
+        with needing_http():
+            from .server import WebGateway
+
+        settings = WebSettings.among(self)
+        return lambda service, ready: WebGateway(settings, service).run(ready)
+
+
+@contextlib.contextmanager
+def needing_http() -> Iterator[None]:
+    """Raise `UserError` for an import that fails without the extra `http`."""
+    try:
+        yield
+    except ModuleNotFoundError as problem:
+        raise UserError(f"this gateway needs the package {problem.name}: pip install 'zactor[http]'") from None

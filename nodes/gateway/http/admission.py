@@ -1,0 +1,110 @@
+"""Who may call an HTTP gateway: the holder of a token, or without tokens any program of this computer.
+
+A browser is such a program, and sends what foreign pages tell it. So without tokens `Host` must be a name of loopback,
+against DNS rebinding, and `Origin` one of the setting `origins`.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Mapping
+from typing import TypeAlias
+
+from zactor.clients.httpaccess import is_loopback
+from zactor.clients.httptokens import hash_of_token, is_token
+from zactor.clients.sidecar import GatewayClient, Rights
+
+from ..errors import GatewayError
+from .settings import WebSettings
+
+Headers: TypeAlias = Mapping[bytes, bytes]
+
+KEEP_S = 600
+"""Seconds for which a browser need not ask again whether a page may call."""
+
+
+class WebAdmission:
+    """Checks callers. `follows_topology`: without the setting, tokens are needed once the topology has had one."""
+
+    def __init__(self, settings: WebSettings, client: GatewayClient, *, follows_topology: bool) -> None:
+        self.origins = settings.pages()
+        self.needs_token = settings.is_open if settings.tokens is None else settings.tokens
+        self._client, self._is_open, self._domains = client, settings.is_open, settings.names()
+        self._is_own_host = functools.lru_cache(maxsize=64)(self._check_host)
+        if follows_topology and settings.tokens is None:
+            client.on_book(self._look)
+            self._look()
+
+    def _look(self) -> None:
+        self.needs_token |= any(map(is_token, self._client.book.programs))  # revoking the last one opens nothing
+
+    def admit(self, headers: Headers, token: bytes = b"") -> str:
+        """Return the hash of the caller's token, or "" if none is needed. Raises `GatewayError`."""
+        if not self.needs_token:
+            self.check_local(headers)
+            return ""
+        if b"authorization" in headers:
+            scheme, _, token = headers[b"authorization"].partition(b" ")
+            token = token.strip() if scheme.lower() == b"bearer" else b""
+        if not token:
+            hint = "Authorization: Bearer TOKEN; its operator makes one with: zactor key new NAME --token"
+            raise GatewayError(401, "Unauthorized", f"this gateway needs the header {hint}")
+        key = hash_of_token(token)
+        self.rights_of(key)
+        return key
+
+    def rights_of(self, key: str) -> Rights | None:
+        """Return the present rights of a caller whom `admit` has let in; None means all. Raises `GatewayError`."""
+        if not key and not self.needs_token:
+            return None
+        rights = self._client.book.programs.get(key)
+        if rights is None or not rights.may:
+            because = "this gateway needs a token from now on" if not key else "this token is unknown or was revoked"
+            raise GatewayError(401, "Unauthorized", because)
+        return rights
+
+    def check_local(self, headers: Headers) -> None:
+        """Refuse what a foreign page makes a browser of this computer send. Raises `GatewayError`."""
+        if self._is_open:
+            return
+        host = headers.get(b"host", b"localhost")
+        if not self._is_own_host(host):
+            text = (
+                "without tokens this gateway serves callers that name it 127.0.0.1, localhost, or one of its `domains`"
+            )
+            raise GatewayError(403, "Forbidden", text)
+        if b"origin" in headers or headers.get(b"sec-fetch-site") in (b"cross-site", b"same-site"):
+            origin = headers.get(b"origin", b"")
+            is_link = not origin and headers.get(b"sec-fetch-dest") == b"document"  # no page can read it
+            if not (is_link or origin.partition(b"://")[2] == host or self.origins.allows(origin.decode("latin-1"))):
+                text = "without tokens this gateway serves only the pages of its setting `origins` (CORS)"
+                raise GatewayError(403, "Forbidden", text)
+
+    def _check_host(self, header: bytes) -> bool:
+        text = header.decode("latin-1").lower()
+        host = text[1:].partition("]")[0] if text[:1] == "[" else text.partition(":")[0].removesuffix(".")
+        return is_loopback(host) or host.endswith(".localhost") or host in self._domains
+
+    def cors(self, headers: Headers) -> bytes:
+        """Return the header lines of any answer. A cache must not give one page the answer to another."""
+        origin = headers.get(b"origin", b"")
+        if not origin or not self.origins.allows(origin.decode("latin-1")):
+            return b"vary: Origin\r\n"
+        exposed = b"Zactor-Message-Id, Retry-After, Preference-Applied, WWW-Authenticate"
+        return b"vary: Origin\r\naccess-control-allow-origin: %b\r\naccess-control-expose-headers: %b\r\n" % (
+            origin,
+            exposed,
+        )
+
+    def preflight(self, headers: Headers) -> bytes:
+        """Return the further header lines for a browser that asks whether a page may call. Raises `GatewayError`."""
+        origin = headers[b"origin"].decode("latin-1")
+        if not self.origins.allows(origin):
+            text = f"CORS is not enabled for {origin[:200]}: add it to the setting `origins` of the gateway"
+            raise GatewayError(403, "Forbidden", text)
+        lines = b"access-control-allow-methods: GET, POST\r\naccess-control-max-age: %d\r\n" % KEEP_S
+        if b"access-control-request-headers" in headers:
+            lines += b"access-control-allow-headers: %b\r\n" % headers[b"access-control-request-headers"]
+        if b"access-control-request-private-network" in headers:
+            lines += b"access-control-allow-private-network: true\r\n"
+        return lines

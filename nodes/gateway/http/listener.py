@@ -1,0 +1,57 @@
+"""The listening socket of an HTTP gateway, with its certificate, which is read again when it changes."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ssl
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from zactor.clients import sidecar
+from zactor.clients.httpaccess import WatchedFiles, cannot_listen, read_certificate, renewing, url_of
+from zactor.clients.httpserver import HttpServer
+from zactor.errors import UserError
+
+from ..running import Ready
+from .problems import worded
+from .settings import WebSettings
+
+LOOK_S = 1.0
+
+FINISH_S = 2.0
+"""Seconds for requests in flight when the gateway stops."""
+
+
+async def serve_at(
+    settings: WebSettings,
+    application: Callable[..., Any],
+    ready: Ready,
+    ending: Callable[[], Awaitable[None]] | None = None,
+) -> None:
+    """Serve an ASGI application until cancelled. `ending` ends requests after `FINISH_S`. Raises `UserError`."""
+    host, port = settings.address()
+    tls = None
+    if settings.certificate is not None:
+        paths = (settings.certificate, settings.private_key or settings.certificate)
+        tls = WatchedFiles(read_certificate, *(sidecar.folder() / each.expanduser() for each in paths))
+    async with contextlib.AsyncExitStack() as stack:
+        try:
+            listener = await stack.enter_async_context(sidecar.listening(host, port))
+        except OSError as problem:
+            raise cannot_listen(settings.listen, problem) from None
+        if tls is not None:
+            stack.callback(asyncio.create_task(_reload(tls)).cancel)
+        ready(url_of(host, listener.getsockname()[1], has_tls=tls is not None))
+        server = HttpServer(application, None if tls is None else renewing(tls), worded, has_many_clients=True)
+        await server.run_at(listener, FINISH_S, ending)
+
+
+async def _reload(tls: WatchedFiles[ssl.SSLContext]) -> None:
+    while True:
+        await asyncio.sleep(LOOK_S)
+        try:
+            if tls.refresh():
+                sidecar.log("info", "file_reloaded", {"file": str(tls.paths[0])})
+        except (UserError, OSError) as problem:
+            sidecar.log("warning", "reload_failed", {"because": f"{problem}; the last good one stays in use"})

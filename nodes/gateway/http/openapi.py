@@ -1,0 +1,146 @@
+"""The OpenAPI 3.1 document of a gateway, made from the contracts of its nodes."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+from zactor.clients.sidecar import Rights
+from zactor.contracts.schemas import Definitions
+from zactor.topics import PATTERN_LENGTH_MAX
+
+from ..catalog import MessageRoute
+from ..service import GatewayService
+from .problems import PROBLEM_JSON
+
+_TEXT = {"type": "string"}
+_PROBLEM = {
+    "description": "An error, as RFC 9457 describes it.",
+    "type": "object",
+    "properties": {
+        "type": _TEXT,
+        "title": _TEXT,
+        "status": {"type": "integer"},
+        "error": _TEXT | {"description": "The name of the error, such as Overloaded or that of a subclass of Refused."},
+        "detail": _TEXT,
+        "path": _TEXT | {"description": "The wrong field, such as items[2].count."},
+        "message_id": _TEXT | {"description": "The id for `zactor trace`."},
+    },
+    "required": ["type", "title", "status", "error", "detail"],
+}
+_STATUSES = {
+    400: "The request is malformed.",
+    401: "The request has no valid token.",
+    403: "The caller does not have this right.",
+    404: "This message is not served.",
+    408: "The body came too slowly.",
+    409: "The handler has refused the request.",
+    413: "The request is too large.",
+    415: "The body is not declared as JSON.",
+    422: "A field is wrong, missing or unknown.",
+    500: "The handler has failed.",
+    502: "The node was lost. The request may have been handled.",
+    503: "The request was not handled, and may be repeated.",
+    504: "The time is over. The request may have been handled.",
+}
+_OF_TOPICS = (400, 401, 403, 404, 422, 503)
+_MESSAGE_ID = {"Zactor-Message-Id": {"description": "The id for `zactor trace`.", "schema": _TEXT}}
+_PREFER = {
+    "name": "Prefer",
+    "in": "header",
+    "description": "With `respond-async` the answer is 202, without the result.",
+    "schema": _TEXT,
+}
+_KEY = {
+    "name": "Idempotency-Key",
+    "in": "header",
+    "description": "A repeated request with this key gets the first answer, for 24 hours. It has up to 255 bytes.",
+    "schema": _TEXT | {"minLength": 1, "maxLength": 255},
+}
+_PATTERN = {
+    "name": "key",
+    "in": "query",
+    "description": "Only messages whose key is like this pattern: `*` is any text, `?` one character.",
+    "schema": _TEXT | {"maxLength": PATTERN_LENGTH_MAX, "default": "*"},
+}
+
+
+def document(service: GatewayService, rights: Rights | None) -> dict[str, Any]:
+    """Return the description of all that a caller with these rights is served. None means that no token is needed."""
+    catalog, writer = service.catalog, _Writer(service, has_tokens=rights is not None)
+    paths: dict[str, dict[str, Any]] = {}
+    for (node, name), route in sorted(catalog.routes.items()):
+        if rights is None or rights.allow("ask", node) or rights.allow("tell", node):
+            paths.setdefault(f"/v1/{node}/{name}", {})["post"] = writer.post(route)
+    for (node, name), route in sorted(catalog.topics.items()):
+        if rights is None or rights.allow("watch", node):
+            paths.setdefault(f"/v1/{node}/{name}", {})["get"] = writer.get(route)
+    found: dict[str, Any] = {
+        "openapi": "3.1.0",
+        "info": {"title": service.client.gateway_name, "version": "1"},
+        "paths": paths,
+        "components": {"schemas": writer.definitions.schemas},
+    }
+    if rights is not None:
+        found["components"]["securitySchemes"] = {"token": {"type": "http", "scheme": "bearer"}}
+        found["security"] = [{"token": []}]
+    return found
+
+
+class _Writer:
+    def __init__(self, service: GatewayService, *, has_tokens: bool) -> None:
+        self.definitions = Definitions("#/components/schemas/")
+        self._service, self._has_tokens = service, has_tokens
+        self._problem = self.definitions.absorb({"$ref": "#/$defs/Problem", "$defs": {"Problem": _PROBLEM}})
+        self._ids = Definitions()
+
+    def post(self, route: MessageRoute) -> dict[str, Any]:
+        contract = route.contract
+        body = {"application/json": {"schema": self.definitions.absorb(contract.fields)}}
+        is_needed = bool(contract.fields["$defs"][contract.fields["$ref"].rpartition("/")[2]]["required"])
+        answers: dict[str, Any] = {}
+        parameters = []
+        if contract.is_stream:
+            answers["200"] = self._events(route, "An event for each item. The last event is `end` or `error`.")
+        else:
+            if contract.output is None:
+                answers["204"] = {"description": "The message was handled."}
+            else:
+                content = {"application/json": {"schema": self.definitions.absorb(contract.output, "Output")}}
+                answers["200"] = {"description": "The answer.", "content": content}
+            is_durable = self._service.is_durable(route)
+            answers["202"] = {"description": "The message is committed." if is_durable else "The message has arrived."}
+            parameters = [_PREFER, _KEY] if is_durable else [_PREFER]
+        chosen = {each.http_status for each in self._service.catalog.failures.values() if 400 <= each.http_status < 600}
+        return self._about(route, "") | {
+            "parameters": parameters,
+            "requestBody": {"required": is_needed, "content": body},
+            "responses": {status: each | {"headers": _MESSAGE_ID} for status, each in answers.items()}
+            | self._problems({*_STATUSES, *chosen}),
+        }
+
+    def get(self, route: MessageRoute) -> dict[str, Any]:
+        events = self._events(route, "An event for each published message. An event `missed` counts lost ones.")
+        return self._about(route, "subscribe_") | {
+            "parameters": [_PATTERN] if route.contract.has_key else [],
+            "responses": {"200": events} | self._problems(set(_OF_TOPICS)),
+        }
+
+    def _about(self, route: MessageRoute, verb: str) -> dict[str, Any]:
+        words = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "_", f"{verb}{route.node}_{route.name}").lower()
+        about = {"operationId": self._ids.reserve((verb, route.node, route.name), words)[0], "tags": [route.node]}
+        first, _, rest = route.contract.about.partition("\n\n")
+        return about | ({"summary": " ".join(first.split())} if first else {}) | ({"description": rest} if rest else {})
+
+    def _events(self, route: MessageRoute, about: str) -> dict[str, Any]:
+        """Return the response for events. OpenAPI 3.1 has no place for the schema of their data."""
+        item = self.definitions.absorb(route.contract.output or {"type": "null"}, "Output")
+        return {"description": about, "content": {"text/event-stream": {"schema": _TEXT, "x-data-schema": item}}}
+
+    def _problems(self, statuses: set[int]) -> dict[str, Any]:
+        content = {PROBLEM_JSON: {"schema": self._problem}}
+        return {
+            str(status): {"description": _STATUSES.get(status, _STATUSES[409]), "content": content}
+            for status in sorted(statuses)
+            if status != 401 or self._has_tokens
+        }

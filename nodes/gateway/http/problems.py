@@ -1,0 +1,60 @@
+"""JSON for callers: answers, and errors as the problem details of RFC 9457."""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+from typing import Any
+
+import msgspec
+
+from zactor.clients.httpserver import HttpFault
+from zactor.message import format_id
+from zactor.values import words
+from zactor.values.text import join, readable
+
+from ..errors import GatewayError
+
+PROBLEM_JSON = "application/problem+json"
+
+_encode = msgspec.json.Encoder().encode
+_PHRASES = {each.value: each.phrase for each in HTTPStatus}
+_LINES = {401: b'www-authenticate: Bearer realm="zactor"\r\n', 429: b"retry-after: 1\r\n", 503: b"retry-after: 1\r\n"}
+
+
+def to_json(value: Any) -> bytes:
+    """Return a plain value as one line of JSON. A number that JSON lacks is a word, such as "NaN"."""
+    line = _encode(value)
+    return _encode(words.plain(value)) if b"null" in line and value.__class__ is not str else line
+
+
+def problem_json(error: GatewayError, message_id: int = 0) -> bytes:
+    """Return the body for an error."""
+    body: dict[str, Any] = {
+        "type": "about:blank",
+        "title": _PHRASES.get(error.status, error.name),
+        "status": error.status,
+        "error": error.name,
+        "detail": readable(str(error)),
+    }
+    if error.path is not None:
+        body["path"] = readable(join("", *error.path))
+    if message_id:
+        body["message_id"] = format_id(message_id)
+    return _encode(body)
+
+
+def problem_lines(error: GatewayError) -> bytes:
+    """Return the header lines for an error."""
+    return b"content-type: %b\r\n%b" % (PROBLEM_JSON.encode(), _LINES.get(error.status, b""))
+
+
+def error_of_fault(fault: HttpFault) -> GatewayError:
+    """Return the error for a request that breaks the rules of HTTP."""
+    if fault.kind == "timeout":
+        return GatewayError(408, "RequestTimeout", str(fault))
+    return GatewayError(400, "BadRequest", str(fault))
+
+
+def worded(fault: HttpFault) -> tuple[str, bytes]:
+    """Return content type and body of the answer 400 that the server gives by itself."""
+    return PROBLEM_JSON, problem_json(GatewayError(400, "BadRequest", str(fault)))

@@ -1,0 +1,129 @@
+"""A request in flight, and the budget of memory that all requests of a gateway share."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from zactor.clients.httpserver import DirectExchange
+from zactor.message import MESSAGE_SIZE_MAX, format_id
+
+from ..bodies import too_large
+from ..errors import GatewayError, unavailable
+from .problems import problem_json, problem_lines
+
+BODY_S = 60.0
+"""Seconds for a whole body."""
+
+SMALL_BYTES = 16 << 10
+HELD_BYTES_MAX = 64 << 20
+"""Bytes of bodies whose answers have not come. Beyond it only small bodies are taken."""
+
+SLOW_BYTES_MAX, SLOW_MAX = 64 << 20, 2048
+"""Bytes and number of the bodies and answers that their callers are still sending or reading."""
+
+EVENTS = b"content-type: text/event-stream\r\ncache-control: no-store, no-transform\r\nx-accel-buffering: no\r\n"
+
+
+class MemoryBudget:
+    """Counts the bytes that requests hold. When slow callers hold too many, the one that began first is ended."""
+
+    def __init__(self) -> None:
+        self.held_bytes = 0
+        self._slow: dict[WebRequest, int] = {}
+        self._slow_bytes = 0
+
+    def add_slow(self, request: WebRequest, size: int) -> None:
+        """Count bytes that wait for a caller."""
+        self._slow[request] = self._slow.get(request, 0) + size
+        self._slow_bytes += size
+        while len(self._slow) > 1 and (self._slow_bytes > SLOW_BYTES_MAX or len(self._slow) > SLOW_MAX):
+            oldest = next(iter(self._slow))
+            self.remove_slow(oldest)
+            oldest.end(unavailable("too many slow requests hold the memory of this gateway"))
+
+    def remove_slow(self, request: WebRequest) -> None:
+        """Stop counting the bytes that waited for a caller."""
+        self._slow_bytes -= self._slow.pop(request, 0)
+
+
+class WebRequest:
+    """A request and its answer. `lines` are the header lines that any answer to it has."""
+
+    __slots__ = ("budget", "ended", "exchange", "headers", "id", "key", "lines", "scope", "size", "task")
+
+    def __init__(self, exchange: DirectExchange, scope: Any, budget: MemoryBudget) -> None:
+        self.exchange, self.scope, self.budget = exchange, scope, budget
+        self.headers: dict[bytes, bytes] = dict(scope["headers"])
+        self.task: Any = asyncio.current_task()
+        self.lines = b""
+        self.id = self.size = 0  # of its message, and of its body
+        self.key: str | None = None  # the hash of its token, once it was admitted
+        self.ended: GatewayError | None = None
+
+    def end(self, error: GatewayError) -> None:
+        """End the request from outside of its task, which then gives the caller this error."""
+        if self.ended is None:
+            self.ended = error
+            self.task.cancel()
+
+    def sent_as(self, message_id: int) -> None:
+        """Note the id of its message."""
+        self.id = message_id
+        self.lines += b"zactor-message-id: %b\r\n" % format_id(message_id).encode()
+
+    async def body(self) -> bytes:
+        """Read the body. Raises `GatewayError` and `HttpFault`."""
+        body = self.exchange.whole_body()
+        if body is None:
+            body = await self._slow_body()
+        if len(body) > SMALL_BYTES and self.budget.held_bytes + len(body) > HELD_BYTES_MAX:
+            raise unavailable("the requests in flight hold the memory of this gateway")
+        self.size = len(body)
+        self.budget.held_bytes += self.size
+        return body
+
+    async def _slow_body(self) -> bytes:
+        if int(self.headers.get(b"content-length", 0)) > MESSAGE_SIZE_MAX:
+            raise too_large()
+        body = bytearray()
+        try:
+            async with asyncio.timeout(BODY_S):
+                self.budget.add_slow(self, 0)
+                while self.exchange.has_body:
+                    body += (piece := await self.exchange.piece())
+                    if len(body) > MESSAGE_SIZE_MAX:
+                        raise too_large()
+                    self.budget.add_slow(self, len(piece))
+        except TimeoutError:
+            raise GatewayError(408, "RequestTimeout", f"a body is sent within {BODY_S:g} s") from None
+        finally:
+            self.budget.remove_slow(self)
+        return bytes(body)
+
+    async def answer(self, status: int, lines: bytes, body: bytes = b"") -> None:
+        """Send a whole answer."""
+        if self.exchange.has_body and self.ended is None:
+            await self.exchange.skip_body()
+        self.exchange.send_head(status, self.lines + lines, body)
+        if self.exchange.is_full:
+            await self.drained()
+        self.exchange.finish()
+
+    async def drained(self) -> None:
+        """Wait until the caller has taken what was written."""
+        self.budget.add_slow(self, self.exchange.transport.get_write_buffer_size())
+        try:
+            await self.exchange.drained()
+        finally:
+            self.budget.remove_slow(self)
+
+    async def refuse(self, error: GatewayError, lines: bytes = b"") -> None:
+        """Give the caller an error: as its answer, or as the last event."""
+        exchange = self.exchange
+        if exchange.is_full and self.ended is not None:  # it would not read this either
+            exchange.transport.abort()
+        elif not exchange.has_begun:
+            await self.answer(error.status, problem_lines(error) + lines, problem_json(error, self.id))
+        else:
+            exchange.finish(b"event: error\ndata: %b\n\n" % problem_json(error, self.id))

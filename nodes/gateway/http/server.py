@@ -1,0 +1,296 @@
+"""The ASGI application of `gateway.http`. Read `WebGateway._serve` first.
+
+Each request has one task. It is cancelled when the connection ends, and that cancels the handler.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import re
+from collections.abc import Sequence
+from typing import Any
+from urllib.parse import parse_qs
+
+from zactor.actor import Down
+from zactor.clients import sidecar
+from zactor.clients.httpserver import DirectExchange, HttpFault
+from zactor.clients.sidecar import Rights
+from zactor.message import Opaque
+from zactor.topics import PATTERN_LENGTH_MAX
+
+from ..catalog import MessageRoute
+from ..errors import GatewayError, invalid, unavailable
+from ..running import Ready
+from ..service import NEEDS_NODE, GatewayService, plain_here
+from .admission import WebAdmission
+from .listener import serve_at
+from .openapi import document
+from .problems import error_of_fault, to_json
+from .requests import EVENTS, MemoryBudget, WebRequest
+from .settings import WebSettings
+
+COMMENT_S = 15.0
+"""Seconds between two comments in each stream of events, so that proxies keep the connection."""
+
+SUBSCRIBE_S = 1.0
+"""Seconds for publishers to confirm a subscription. One that is away gets it when it is back."""
+
+PUBLISHED_AT_ONCE = 64
+
+JSON = b"content-type: application/json\r\n"
+
+_JSON_TYPE = re.compile(rb"application/([a-z0-9.+-]+\+)?json *(;.*)?", re.IGNORECASE)
+_ASYNC = re.compile(rb"(^|,) *respond-async *(,|;|$)", re.IGNORECASE)
+_TRACEPARENT = re.compile(rb"(?!ff)[0-9a-f]{2}-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9a-f][13579bdf]")
+"""The header of W3C Trace Context, if it has the flag `sampled`."""
+
+
+class WebGateway:
+    """Serves the messages of a `GatewayService` by HTTP."""
+
+    def __init__(self, settings: WebSettings, service: GatewayService) -> None:
+        self._settings, self._service = settings, service
+        self._admission = WebAdmission(settings, service.client, follows_topology=True)
+        self._budget = MemoryBudget()
+        self._requests: set[WebRequest] = set()
+        self._watches: dict[str, asyncio.Task[None]] = {}
+        self._down: set[str] = set()
+        self._documents: tuple[object, dict[tuple[Rights | None, bool], bytes]] = None, {}
+        service.report.in_flight = self._requests.__len__
+        service.on_book(self._end_revoked)
+
+    async def run(self, ready: Ready) -> None:
+        """Serve until cancelled. Raises `UserError`."""
+        keeping = asyncio.create_task(self._keep_open())
+        self._watch_linked()
+        try:
+            await serve_at(self._settings, self._answer, ready, self._end_all)
+        finally:
+            for task in (keeping, *self._watches.values()):
+                task.cancel()
+
+    # --- requests
+    async def _answer(self, scope: Any, receive: Any, send: Any) -> None:
+        request = WebRequest(DirectExchange(scope, receive, send), scope, self._budget)
+        request.exchange.on_lost(request.task.cancel)
+        self._service.report.requests += 1
+        self._requests.add(request)
+        try:
+            try:
+                await self._serve(request)
+                return
+            except asyncio.CancelledError:
+                if request.ended is None:
+                    raise
+                request.task.uncancel()
+                problem: Exception = request.ended
+            except HttpFault as fault:
+                problem = error_of_fault(fault)
+            except Exception as other:  # a bug of ours ends one request, and not those of all callers
+                problem = other
+            about = {"method": scope["method"], "path": scope["path"][:200], "client": (scope["client"] or ("",))[0]}
+            await request.refuse(self._service.problem(problem, request.id, **about))
+        except asyncio.CancelledError:  # the caller has left, or the gateway ends
+            request.exchange.transport.abort()
+        finally:
+            request.exchange.release()
+            self._budget.held_bytes -= request.size
+            self._requests.discard(request)
+
+    async def _serve(self, request: WebRequest) -> None:
+        admission, headers = self._admission, request.headers
+        method, path = request.scope["method"], request.scope["path"]
+        if admission.origins:
+            request.lines = admission.cors(headers)
+        if method == "OPTIONS" and b"origin" in headers and b"access-control-request-method" in headers:
+            return await request.answer(204, admission.preflight(headers))
+        if path == "/ready":
+            return await self._ready(request)
+        query = _query_of(request) if method == "GET" else {}
+        # An `EventSource` cannot send headers, so its token is in the address (RFC 6750 2.3).
+        request.key = admission.admit(headers, query["access_token"].encode() if "access_token" in query else b"")
+        rights = admission.rights_of(request.key)
+        if path == "/openapi.json":
+            _check_method(request, ("GET", "HEAD"))
+            return await request.answer(200, JSON, await self._document(rights))
+        node, _, name = path.removesuffix("/")[4:].rpartition("/")
+        if not path.startswith("/v1/") or not node:
+            raise GatewayError(404, "NotFound", "this gateway serves /v1/NODE/Message, /openapi.json and /ready")
+        catalog = self._service.catalog
+        if method != "POST" or (node, name) not in catalog.routes:
+            if catalog.exposure.covers(node, name) and (node, name) not in catalog.topics:
+                await catalog.settled()
+            allowed = ["POST"] * ((node, name) in catalog.routes) + ["GET"] * ((node, name) in catalog.topics)
+            if allowed and (rights is None or rights.concern(node)):
+                _check_method(request, allowed)
+        if method == "GET":
+            return await self._subscribe(request, await self._service.route(node, name, "watch", rights), query)
+        return await self._post(request, node, name, rights)
+
+    async def _post(self, request: WebRequest, node: str, name: str, rights: Rights | None) -> None:
+        service, headers = self._service, request.headers
+        is_tell = b"prefer" in headers and _ASYNC.search(headers[b"prefer"]) is not None
+        if is_tell and (known := service.catalog.routes.get((node, name))) is not None:
+            is_tell = not known.is_stream  # a server may pass over a preference (RFC 7240)
+        route = await service.route(node, name, "tell" if is_tell else "ask", rights)
+        kind = headers.get(b"content-type", b"")
+        body = await request.body()
+        if body and kind != b"application/json" and not _JSON_TYPE.fullmatch(kind):
+            hint = "send the header Content-Type: application/json, as `curl --json` does"
+            raise GatewayError(415, "UnsupportedMediaType", f"the body of a request is JSON: {hint}")
+        key = _idempotency_key(headers[b"idempotency-key"], route, service) if b"idempotency-key" in headers else None
+        message = await service.message(route, body, "json")
+        if route.is_stream:
+            return await self._stream(request, route, message)
+        owner = "" if rights is None else rights.name
+        if is_tell:
+            message_id, arrival = service.tell(route, message, key, owner, body)
+            self._note_sent(request, message_id)
+            request.exchange.on_lost(None)  # a caller that does not wait for the result cannot cancel it
+            await arrival
+            return await request.answer(202, b"preference-applied: respond-async\r\n")
+        message_id, answer = service.ask(route, message, key, owner, body)
+        self._note_sent(request, message_id)
+        output = await answer
+        if route.contract.output is None:
+            return await request.answer(204, b"")
+        return await request.answer(200, JSON, to_json(await service.plain(route, output)))
+
+    def _note_sent(self, request: WebRequest, message_id: int) -> None:
+        request.sent_as(message_id)
+        parent = request.headers.get(b"traceparent")
+        if parent is not None and (matched := _TRACEPARENT.match(parent)):
+            rest = parent[matched.end() :]
+            if not rest or (rest[:1] == b"-" and parent[:2] != b"00"):  # later versions may have more fields
+                fields = {"traceparent": matched[0].decode(), "trace_id": matched[0][3:35].decode()}
+                sidecar.log("info", "request_traced", fields | {"path": request.scope["path"]}, message_id)
+
+    # --- events
+    async def _stream(self, request: WebRequest, route: MessageRoute, message: Opaque) -> None:
+        message_id, reader = self._service.stream(route, message)
+        self._note_sent(request, message_id)
+        exchange, count = request.exchange, 0
+        with contextlib.closing(reader):
+            items = await reader.several()  # the head waits for the first item, so an early failure has its status
+            events = await self._events(route, items)
+            exchange.send_head(200, request.lines + EVENTS, None, events)
+            while items:
+                count += len(items)
+                if exchange.is_full:  # the next read returns credit, so a slow caller slows the handler
+                    await request.drained()
+                items = await reader.several()
+                exchange.push(await self._events(route, items))
+        exchange.finish(b'event: end\ndata: {"items":%d}\n\n' % count)
+
+    async def _subscribe(self, request: WebRequest, route: MessageRoute, query: dict[str, str]) -> None:
+        key = query.get("key", "*")
+        for name in query.keys() - {"key", "access_token"}:
+            raise invalid(route.name, (name[:100],), "unknown parameter; a subscription has only `key`")
+        if len(key) > PATTERN_LENGTH_MAX:
+            raise invalid(route.name, ("key",), f"a pattern of keys has at most {PATTERN_LENGTH_MAX} characters")
+        if key != "*" and not route.contract.has_key:
+            raise invalid(route.name, ("key",), "this message has no key")
+        exchange, missed = request.exchange, 0
+        with contextlib.closing(self._service.client.subscribe_undecoded(route.node, route.name, key)) as subscription:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(SUBSCRIBE_S):
+                    await subscription.ready()
+            exchange.send_head(200, request.lines + EVENTS, None, b": subscribed\n\n")
+            while messages := await subscription.several(PUBLISHED_AT_ONCE):
+                exchange.push(await self._events(route, messages))
+                if subscription.missed > missed:
+                    exchange.push(b'event: missed\ndata: {"count":%d}\n\n' % (subscription.missed - missed))
+                    missed = subscription.missed
+                await (request.drained() if exchange.is_full else asyncio.sleep(0))
+        raise unavailable("the gateway stops")
+
+    async def _events(self, route: MessageRoute, outputs: Sequence[Opaque]) -> bytes:
+        """Return an event for each item. JSON has no line break, so no text of a user can begin an event."""
+        values = [plain_here(route, each) for each in outputs]
+        if NEEDS_NODE in values:
+            values = await asyncio.gather(*(self._service.plain(route, each) for each in outputs))
+        return b"".join([b"data: %b\n\n" % to_json(each) for each in values])
+
+    async def _keep_open(self) -> None:
+        while True:
+            await asyncio.sleep(COMMENT_S)
+            for request in self._requests:
+                if request.exchange.is_streaming and not request.exchange.is_full:
+                    request.exchange.push(b":\n\n")
+
+    def _end_revoked(self) -> None:
+        for request in self._requests:
+            try:
+                if request.key is not None:
+                    self._admission.rights_of(request.key)
+            except GatewayError as error:
+                request.end(error)
+
+    async def _end_all(self) -> None:
+        for request in self._requests:
+            request.end(
+                GatewayError(502, "GatewayStopped", "the gateway has stopped; the request may have been handled")
+            )
+        await asyncio.sleep(0)
+
+    # --- about the gateway
+    async def _document(self, rights: Rights | None) -> bytes:
+        catalog = self._service.catalog
+        await catalog.settled()
+        if self._documents[0] is not catalog.routes:
+            self._documents = catalog.routes, {}
+        documents, key = self._documents[1], (rights, self._admission.needs_token)
+        if key not in documents:
+            documents[key] = to_json(document(self._service, rights))
+        return documents[key]
+
+    async def _ready(self, request: WebRequest) -> None:
+        """Answer a probe, which has no token."""
+        if not self._admission.needs_token:
+            self._admission.check_local(request.headers)
+        _check_method(request, ("GET", "HEAD"))
+        catalog, book = self._service.catalog, self._service.client.book
+        self._watch_linked()
+        if not all(map(catalog.is_described, catalog.linked)):
+            await catalog.settled()
+        up = [name for name in catalog.linked if name not in self._down and name not in book.stopped]
+        ready = {name.partition("/")[0] for name in up if catalog.is_described(name)}
+        if away := sorted({name.partition("/")[0] for name in catalog.linked} - ready):
+            names = "a linked node" if self._admission.needs_token else ", ".join(away)
+            raise GatewayError(503, "Unavailable", f"not ready: {names}")
+        await request.answer(200, JSON, b'{"ready":true}')
+
+    def _watch_linked(self) -> None:
+        linked = set(self._service.catalog.linked) & self._service.client.book.nodes.keys()
+        for name in self._watches.keys() - linked:
+            self._watches.pop(name).cancel()
+            self._down.discard(name)
+        for name in linked - self._watches.keys():
+            self._watches[name] = asyncio.create_task(self._watch(name))
+
+    async def _watch(self, name: str) -> None:
+        async for notice in self._service.client.watch(name):
+            (self._down.add if isinstance(notice, Down) else self._down.discard)(name)
+
+
+def _check_method(request: WebRequest, allowed: Sequence[str]) -> None:
+    if request.scope["method"] not in allowed:
+        request.lines += b"allow: %b\r\n" % ", ".join(allowed).encode()
+        raise GatewayError(405, "MethodNotAllowed", f"this path takes {' and '.join(allowed)}")
+
+
+def _query_of(request: WebRequest) -> dict[str, str]:
+    text = request.scope["query_string"].decode(errors="replace")
+    return {name: values[-1] for name, values in parse_qs(text, keep_blank_values=True).items()}
+
+
+def _idempotency_key(header: bytes, route: MessageRoute, service: GatewayService) -> str | None:
+    """Return the key of a request, which may stand in quotes. An idempotent message needs none."""
+    if service.is_durable(route):
+        is_quoted = len(header) > 2 and header[:1] == header[-1:] == b'"'
+        return (header[1:-1] if is_quoted else header).decode(errors="surrogateescape")
+    if route.contract.is_idempotent:
+        return None
+    text = f"{route.node} is not durable and {route.name} is not idempotent, so a repeated request would be done again"
+    raise GatewayError(400, "BadRequest", f"{text}: leave out Idempotency-Key")

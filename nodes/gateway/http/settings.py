@@ -1,0 +1,75 @@
+"""The settings that `gateway.http` and `gateway.asgi` share, and the rules for where they may listen."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Self
+
+import msgspec
+
+from zactor.clients.httpaccess import AllowedOrigins, domain_of, host_and_port, is_loopback, listed
+from zactor.errors import UserError
+
+LISTEN = "127.0.0.1:8000"
+SECRET_FILES = ("certificate", "private_key")
+
+
+class WebSettings(msgspec.Struct, frozen=True):
+    """Where a gateway listens, and who may call it."""
+
+    listen: str = LISTEN
+    certificate: Path | None = None
+    private_key: Path | None = None
+    tokens: bool | None = None
+    origins: str | tuple[str, ...] = ()
+    domains: str | tuple[str, ...] = ()
+
+    @classmethod
+    def among(cls, settings: Any) -> Self:
+        """Take these settings from a mapping of all settings, or from an actor."""
+        given = (
+            settings
+            if isinstance(settings, dict)
+            else {name: getattr(settings, name) for name in cls.__struct_fields__}
+        )
+        return cls(*(given[name] for name in cls.__struct_fields__))
+
+    def errors(self, *, checks_own_rights: bool) -> Iterator[tuple[str, str]]:
+        """Yield the name of each setting that is wrong, and what is expected."""
+        for name, check in {"listen": self.address, "origins": self.pages, "domains": self.names}.items():
+            try:
+                check()
+            except UserError as problem:
+                yield name, str(problem)
+                return
+        if self.is_open and self.tokens is False and not checks_own_rights:
+            yield "tokens", f"other computers can reach {self.listen}, so callers need tokens: remove this setting"
+        if "*" in listed(self.origins) and not (self.is_open or self.tokens or checks_own_rights):
+            yield "origins", "with * and without `tokens: true`, every page that you visit could call your nodes"
+
+    @property
+    def is_open(self) -> bool:
+        """Whether other computers can reach the gateway."""
+        return not is_loopback(host_and_port(self.listen, LISTEN)[0])
+
+    def address(self) -> tuple[str, int]:
+        """Return host and port. Raises `UserError` for an address that is none, or is not safe with these settings."""
+        host, port = host_and_port(self.listen, LISTEN)
+        if self.certificate is None and not is_loopback(host):
+            hint = "set `certificate` and `private_key`, and make tokens with: zactor key new NAME --token"
+            raise UserError(f"other computers can reach {host}, so the gateway needs TLS and tokens: {hint}")
+        if self.certificate is None and (self.private_key or self.listen.strip().startswith("https:")):
+            raise UserError("TLS needs a certificate")
+        return host, port
+
+    def pages(self) -> AllowedOrigins:
+        """Return the origins of the pages that may call the gateway. Raises `UserError`."""
+        return AllowedOrigins(listed(self.origins))
+
+    def names(self) -> list[str]:
+        """Return the names of the gateway beside those of loopback. Raises `UserError`."""
+        for each in listed(self.domains):
+            if domain_of(each) is None:
+                raise UserError(f"expected names such as api.example.com, found {each!r}")
+        return [name for each in listed(self.domains) if (name := domain_of(each))]

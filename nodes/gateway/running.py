@@ -1,0 +1,84 @@
+"""A server that runs beside its actor. The actor reaches it by `self.call` alone, so a replay needs no server."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, TypeAlias
+
+from zactor.clients import sidecar
+
+LOOK_S = 1.0
+
+Ready: TypeAlias = Callable[[str], None]
+"""A function that a server calls with its address when it listens."""
+
+News: TypeAlias = tuple[int, int, int, dict[str, str]]
+"""All requests, refused ones, those in flight, and early warnings."""
+
+
+class ServerReport:
+    """The counters of a server, which its actor shows, and the functions that the server offers to its actor."""
+
+    def __init__(self) -> None:
+        self.requests = self.refused = 0
+        self.in_flight: Callable[[], int] = int
+        self.warnings: Callable[[], dict[str, str]] = dict
+        self.relink: Callable[[list[str]], None] = lambda _linked: None
+
+    def news(self) -> News:
+        """Return the counters as they are now."""
+        return self.requests, self.refused, self.in_flight(), self.warnings()
+
+
+class RunningServer:
+    """Starts and stops a server. `serve` runs until it is cancelled, and may then finish its requests."""
+
+    def __init__(self, serve: Callable[[ServerReport, Ready], Coroutine[Any, Any, None]]) -> None:
+        self._serve, self._report = serve, ServerReport()
+        self._task: asyncio.Task[None] | None = None
+        self._last = self._report.news()
+
+    def start(self) -> Awaitable[str] | str:
+        """Begin to serve, and give the address; "" in a simulation, where nobody could connect. Raises `UserError`."""
+        return self._start() if sidecar.is_possible() else ""
+
+    async def _start(self) -> str:
+        ready: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+        self._task = asyncio.create_task(self._serve(self._report, ready.set_result))
+        await self._wait(ready)
+        return ready.result()
+
+    async def news(self) -> News:
+        """Wait until the counters have changed. Raises what has ended the server."""
+        while True:
+            await self._wait(timeout_s=LOOK_S)
+            before, self._last = self._last, self._report.news()
+            if before != self._last:
+                return self._last
+
+    async def _wait(self, *others: asyncio.Future[Any], timeout_s: float | None = None) -> None:
+        assert self._task is not None, "it was started"
+        try:
+            await asyncio.wait((self._task, *others), timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
+        except asyncio.CancelledError:  # the actor has ended, perhaps by a failure
+            self._cancel()
+            raise
+        if self._task.cancelled():  # by `stop`: there will be no more news
+            await asyncio.Future()
+        if self._task.done():
+            self._task.result()
+
+    def relink(self, linked: list[str]) -> None:
+        """Tell the server the actors that its link leads to now."""
+        self._report.relink(linked)
+
+    async def stop(self) -> None:
+        """End the server, and wait for it."""
+        if self._task is not None:
+            self._cancel()
+            await asyncio.wait((self._task,))
+
+    def _cancel(self) -> None:
+        if self._task is not None and not self._task.cancelling():
+            self._task.cancel()

@@ -1,0 +1,294 @@
+"""The half of a gateway that knows no protocol: it finds routes, makes messages, asks nodes, and words errors.
+
+A request goes through `route`, `message`, one of `ask`, `tell` and `stream`, and `plain`. Each of them raises
+`GatewayError` or a `Failure`; `problem` turns either into the error for the caller.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import traceback
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Any, Literal
+
+import msgspec
+
+from zactor.clients import sidecar
+from zactor.clients.sidecar import GatewayClient, Layout, Right, Rights
+from zactor.contracts.inputs import WrongField, accepted
+from zactor.contracts.model import AcceptFields, BodyFormat, RenderOutput, WireValue
+from zactor.errors import ActorStopped, AskTimeout, ConnectionLost, Failure, TooLarge, UserError
+from zactor.message import Opaque
+from zactor.values.codec import SCALARS, decode_any, encoded
+from zactor.values.secret import Secret
+from zactor.values.text import did_you_mean
+
+from .bodies import bounded_json, check_json, too_large, unpacked
+from .catalog import Catalog, MessageRoute
+from .errors import GatewayError, error_of, invalid, unavailable
+from .exposure import Exposure
+from .running import ServerReport
+
+EVENTS_MAX = 20
+"""Refused requests that are logged in a second. All are counted."""
+
+EXACT_BYTES = 64 << 10
+"""Up to this size a wrong body is read a second time, in Python, for an error with more help."""
+
+RESTART_PAUSE_S = 0.1
+
+
+class GatewayService:
+    """Serves the messages that `exposure` names at the `linked` actors. An ask may take `timeout_s`."""
+
+    def __init__(
+        self, client: GatewayClient, linked: Sequence[str], exposure: Exposure, timeout_s: float, report: ServerReport
+    ) -> None:
+        self.client, self.timeout_s, self.report = client, timeout_s, report
+        self.catalog = Catalog(client, linked, exposure)
+        self._logged = (0, 0)  # a second, and the events in it
+        report.warnings, report.relink = self._warnings, self._relink
+        client.on_book(self.catalog.refresh)
+
+    @property
+    def keys(self) -> Mapping[str, Rights]:
+        """The rights of keys and tokens. A revoked one has none."""
+        return self.client.book.programs
+
+    def on_book(self, callback: Callable[[], None]) -> None:
+        """Have a function called after each change of the address book, which has the keys."""
+        self.client.on_book(callback)
+
+    def _relink(self, linked: Sequence[str]) -> None:
+        self.catalog.linked = tuple(linked)
+        self.catalog.refresh()
+
+    # --- routes
+    async def route(self, node: str, name: str, right: Right = "ask", rights: Rights | None = None) -> MessageRoute:
+        """Return the route of a message; for the right `watch`, of a published one. `rights` are the caller's."""
+        catalog = self.catalog
+        if rights is not None and not rights.allow(right, node):
+            raise GatewayError(403, "Forbidden", rights.refusal(right, node[:100]))
+        route = (catalog.topics if right == "watch" else catalog.routes).get((node, name))
+        if route is None and catalog.exposure.covers(node, name):
+            await catalog.settled()
+            route = (catalog.topics if right == "watch" else catalog.routes).get((node, name))
+        if route is None:
+            raise self._not_found(node, name, right, rights)
+        return route
+
+    def _not_found(self, node: str, name: str, right: Right, rights: Rights | None) -> GatewayError:
+        """Return an error that names only what this caller is served."""
+        catalog = self.catalog
+        is_named = node in catalog.linked and catalog.exposure.covers(node, name)
+        if is_named and not catalog.is_described(node):
+            return unavailable(f"{node} has not yet described its messages")
+        table = catalog.topics if right == "watch" else catalog.routes
+        served = [each for each in table if rights is None or rights.concern(each[0])]
+        if is_named and (because := catalog.left_out(node, name)):
+            hint = f" It is left out, since {because}."
+        elif replicas := [each for each, other in served if other == name and each.startswith(f"{node}/")]:
+            hint = f" Name one of its replicas, such as {replicas[0]}."
+        else:
+            hint = did_you_mean(f"{node}/{name}", [f"{each}/{other}" for each, other in served])
+        return GatewayError(404, "NotFound", f"this gateway does not serve {name[:100]} at {node[:100]}.{hint}")
+
+    def _warnings(self) -> dict[str, str]:
+        texts = []
+        for pattern, node in self.catalog.unmatched():
+            name, known = pattern.rpartition(".")[2], self.catalog.names_at(node)
+            because = self.catalog.left_out(node, name)
+            hint = f" It is left out, since {because}" if because else did_you_mean(name, known)
+            texts.append(f"{pattern} serves nothing.{hint or ' Its messages are: ' + (', '.join(known) or 'none')}")
+        return {"nothing_exposed": "; ".join(texts)} if texts else {}
+
+    # --- messages
+    async def message(self, route: MessageRoute, body: Any, form: BodyFormat | Literal["plain"]) -> Opaque:
+        """Return the message for a caller's body. With `plain` the body is a value that `unpacked` has returned."""
+        if form == "json":
+            body = bounded_json(body)
+        elif form == "msgpack":
+            body = unpacked(body)
+        contract = route.contract
+        if route.decode_json is None:
+            if form == "json":
+                check_json(body)
+            made = await self._accepted_by_node(route, body if form == "json" else encoded(body), form)
+            wire, blobs, layout = made.body, made.blobs, made.layout and Layout(*made.layout)
+        else:
+            try:
+                fields = route.decode_json(body) if form == "json" else msgspec.convert(body, route.mirror)
+            except (msgspec.DecodeError, UnicodeError, RecursionError) as problem:
+                raise _explained(route, body, form, problem) from None
+            wire, blobs, layout = encoded(msgspec.structs.astuple(fields)), (), route.layout
+        return Opaque(
+            name=contract.wire,
+            body=msgspec.Raw(wire),
+            blobs=blobs,
+            is_idempotent=contract.is_idempotent,
+            layout=layout,
+            is_stream=contract.is_stream,
+        )
+
+    async def _accepted_by_node(self, route: MessageRoute, content: bytes, form: str) -> WireValue:
+        query = AcceptFields(node="", message=route.name, format="json" if form == "json" else "msgpack")
+        given = {"secret": Secret(content.decode("latin-1"))} if route.contract.holds_secret else {"content": content}
+        self._check_running(route)
+        try:
+            result = await self._query(route, msgspec.structs.replace(query, **given))  # type: ignore[type-var]
+        except TooLarge:
+            raise too_large() from None
+        except (ActorStopped, AskTimeout, ConnectionLost):
+            raise unavailable(f"no process of {route.kind_at} has checked the fields") from None
+        if result.message is None:
+            raise invalid(route.name, result.path, result.because)
+        return result.message  # type: ignore[no-any-return]
+
+    async def _query(self, route: MessageRoute, query: Any) -> Any:
+        """Ask a process that has the class. A durable node is waited for while it restarts, as its messages do."""
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + self.timeout_s
+        while True:
+            try:
+                return await self.catalog.query(route.kind_at, query, deadline_s - loop.time())
+            except (ActorStopped, ConnectionLost):
+                if not self.is_durable(route) or loop.time() + RESTART_PAUSE_S >= deadline_s:
+                    raise
+            await asyncio.sleep(RESTART_PAUSE_S)
+
+    # --- requests
+    def is_durable(self, route: MessageRoute) -> bool:
+        """Return whether the node of a route is durable."""
+        return route.node in self.client.book.durable
+
+    def ask(
+        self, route: MessageRoute, message: Opaque, key: str | None = None, owner: str = "", body: bytes = b""
+    ) -> tuple[int, Awaitable[Opaque]]:
+        """Ask the node. Return the id of the message and the future of its answer, whose `cancel` ends the handler.
+
+        `key` is an idempotency key, `owner` the name of the caller's key or token, and `body` what the caller sent.
+        """
+        self._check_running(route)
+        try:
+            if key is None:
+                answer = self.client.ask(route.node, message, self.timeout_s)
+            else:
+                answer = self.client.ask_once(route.node, message, self.timeout_s, key, owner, body)
+        except TooLarge:
+            raise too_large() from None
+        return self.client.last_id, answer
+
+    def tell(
+        self, route: MessageRoute, message: Opaque, key: str | None = None, owner: str = "", body: bytes = b""
+    ) -> tuple[int, Awaitable[object]]:
+        """Tell the node. The result is there when its process has the message; at a durable node, when it is done."""
+        if self.is_durable(route) or (key is not None and not message.is_idempotent):
+            return self.ask(route, message, key, owner, body)
+        self._check_running(route)
+        try:
+            sent = self.client.send(route.node, message, min(self.timeout_s, 1.0))
+        except TooLarge:
+            raise too_large() from None
+        return self.client.last_id, self._arrival(route, sent)
+
+    async def _arrival(self, route: MessageRoute, sent: Awaitable[None]) -> None:
+        await sent
+        await self.client.taken(self.client.book.nodes[route.node], self.timeout_s)
+
+    def stream(self, route: MessageRoute, message: Opaque) -> tuple[int, Any]:
+        """Begin a stream. Return the id of the message, and the reader of its items."""
+        self._check_running(route)
+        client: Any = self.client
+        try:
+            reader = client.stream(route.node, message, self.timeout_s)
+        except TooLarge:
+            raise too_large() from None
+        return reader.id, reader
+
+    def _check_running(self, route: MessageRoute) -> None:
+        book = self.client.book
+        if route.node in book.stopped or route.node not in book.nodes:
+            raise unavailable(f"{route.node} is stopped")
+
+    # --- answers
+    async def plain(self, route: MessageRoute, output: Opaque) -> Any:
+        """Return an answer, an item or a published message as a plain value, with its fields by their names."""
+        value = plain_here(route, output)
+        if value is not NEEDS_NODE:
+            return value
+        travelled = WireValue(bytes(output.body), output.blobs, output.layout)
+        query = RenderOutput(node="", message=route.name, is_published=route.is_published, output=travelled)
+        return decode_any(await self._query(route, query))
+
+    def problem(self, exception: Exception, message_id: int = 0, **about: Any) -> GatewayError:
+        """Return the error for the caller. Count it, and log it with these fields."""
+        error = error_of(exception, self.catalog.failures)
+        self.report.refused += 1
+        second = int(asyncio.get_running_loop().time())
+        self._logged = second, self._logged[1] + 1 if self._logged[0] == second else 1
+        if self._logged[1] <= EVENTS_MAX and error.status not in (404, 409):  # these are answers that callers ask for
+            fields = {
+                "status": error.status,
+                "error": error.name,
+                "because": (error.cause or str(error))[:300],
+                **about,
+            }
+            if not isinstance(exception, GatewayError | Failure | UserError):
+                fields["traceback"] = "".join(traceback.format_exception(exception))
+            sidecar.log("error" if "traceback" in fields else "warning", "request_refused", fields, message_id)
+        return error
+
+
+NEEDS_NODE = object()
+"""The result of `plain_here` for a value that only its class can render."""
+
+
+def _no_extension(_code: int, _content: memoryview) -> None:
+    raise ValueError("an object")
+
+
+_decode = msgspec.msgpack.Decoder(ext_hook=_no_extension).decode
+
+
+def plain_here(route: MessageRoute, output: Opaque) -> Any:
+    """Do as `GatewayService.plain` without asking a node, or return `NEEDS_NODE`."""
+    form = route.contract.output_form
+    if form == "other":
+        return NEEDS_NODE
+    try:
+        value = _decode(output.body)
+        if value.__class__ in SCALARS:
+            return value
+        if value.__class__ is bytes:
+            return output.blobs[0] if output.blobs else value
+        if form == "fields" or output.blobs:
+            names, bulk = _fields_in(output.layout.text)
+            value = dict(zip(names, value, strict=True)) if form == "fields" else value
+            value.update(zip(bulk, output.blobs, strict=True))
+        msgspec.json.encode(value)  # raises for a key that JSON cannot have, such as a tuple
+        return msgspec.to_builtins(value, builtin_types=(bytes,))
+    except (ValueError, TypeError, AttributeError, LookupError):  # an object, or another version of its class
+        return NEEDS_NODE
+
+
+@functools.lru_cache(maxsize=1024)
+def _fields_in(layout: bytes) -> tuple[list[str], list[str]]:
+    """Return the names of all fields in the layout of a struct, and of those that travel as bulk."""
+    fields = msgspec.msgpack.decode(layout)[2]
+    return [each[0] for each in fields], [each[0] for each in fields if each[1] == "Bulk"]
+
+
+def _explained(route: MessageRoute, body: Any, form: str, problem: Exception) -> GatewayError:
+    """Return the error for a body that the mirror has refused. Raises it for one that is no JSON."""
+    if form == "json":
+        check_json(body)
+    assert isinstance(problem, msgspec.ValidationError), "the body is well-formed"
+    wrong = WrongField.of(problem)
+    content = body if form == "json" else encoded(body)
+    if len(content) <= EXACT_BYTES:
+        try:
+            accepted(route.mirror, content, "json" if form == "json" else "msgpack")
+        except WrongField as exact:
+            wrong = exact
+    return invalid(route.name, wrong.path, str(wrong))

@@ -1,0 +1,132 @@
+"""Who reaches an HTTP server of a gateway: its address, its certificate, and the pages that may call it."""
+
+from __future__ import annotations
+
+import ipaddress
+import os
+import re
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import TYPE_CHECKING, Generic, TypeVar
+
+from zactor.errors import UserError
+
+if TYPE_CHECKING:
+    import ssl
+
+T = TypeVar("T")
+
+_ADDRESS = re.compile(r"(?:https?://)?(?:\[([0-9A-Fa-f:.]+)\]|([A-Za-z0-9_.-]+)):([0-9]{1,5})/?")
+_DOMAIN = re.compile(r"(?:https?://)?(?:\*?\.)?([a-z0-9_-]+(?:\.[a-z0-9_-]+)*)\.?(?::[0-9]+)?/?")
+_ORIGIN = re.compile(r"([a-z][a-z0-9+.-]*)://((?:\*\.)?[a-z0-9_.-]+|\[[0-9a-f:.]+\])(:[0-9]{1,5}|:\*)?/?")
+_USUAL_PORTS = {("http", ":80"), ("https", ":443")}
+
+
+def host_and_port(listen: str, example: str) -> tuple[str, int]:
+    """Return the parts of a setting `listen`. Raises `UserError`, which shows the example."""
+    matched = _ADDRESS.fullmatch(listen.strip())
+    if matched is None or int(matched[3]) > 65_535:
+        raise UserError(f"expected an address such as {example}, found {listen!r}")
+    return matched[1] or matched[2], int(matched[3])
+
+
+def url_of(host: str, port: int, *, has_tls: bool) -> str:
+    """Return the URL of a server."""
+    return f"{'https' if has_tls else 'http'}://{f'[{host}]' if ':' in host else host}:{port}"
+
+
+def cannot_listen(listen: str, problem: OSError) -> UserError:
+    """Return the error for an address at which the system does not let a server listen."""
+    because = os.strerror(problem.errno) if problem.errno and problem.errno > 0 else "no such host"
+    return UserError(f"{listen}: {because.lower()}; listen at another address")
+
+
+def is_loopback(host: str) -> bool:
+    """Return whether only this computer reaches an address."""
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
+
+
+def domain_of(text: str) -> str | None:
+    """Return the name in `api.example.com` or in a URL of it, or None if it has none."""
+    matched = _DOMAIN.fullmatch(text.strip().lower())
+    return None if matched is None else matched[1]
+
+
+def listed(texts: str | Iterable[str]) -> list[str]:
+    """Return the items of a list, or of one text with commas."""
+    return [each.strip() for each in (texts.split(",") if isinstance(texts, str) else texts) if each.strip()]
+
+
+class AllowedOrigins:
+    """The setting `origins`: such as `https://app.example`, `https://*.example`, `http://localhost:*`, or `*`.
+
+    Raises `UserError` for a text that is no origin.
+    """
+
+    def __init__(self, origins: Iterable[str]) -> None:
+        patterns = [_pattern(each) for each in origins]
+        self._allowed = re.compile("|".join(patterns)) if patterns else None
+
+    def __bool__(self) -> bool:
+        return self._allowed is not None
+
+    def allows(self, origin: str) -> bool:
+        """Return whether a page of this origin may call the server."""
+        return self._allowed is not None and self._allowed.fullmatch(origin.lower()) is not None
+
+
+def _pattern(origin: str) -> str:
+    """Return a regular expression for the ways in which browsers write this origin."""
+    if origin.strip() == "*":
+        return ".+"
+    matched = _ORIGIN.fullmatch(origin.strip().lower())
+    if matched is None:
+        raise UserError(f"expected origins such as https://app.example or http://localhost:3000, found {origin!r}")
+    scheme, host, port = matched.groups("")
+    port = "(?::[0-9]+)?" if port == ":*" else "" if (scheme, port) in _USUAL_PORTS else port
+    return re.escape(f"{scheme}://{host}").replace(r"\*", "[a-z0-9_.-]+") + port
+
+
+def read_certificate(certificate: Path, private_key: Path) -> ssl.SSLContext:
+    """Read a certificate and its key. Raises `UserError`."""
+    import ssl  # it loads OpenSSL, which a check of settings does not need
+
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    try:
+        context.load_cert_chain(certificate, private_key, password="")
+    except OSError as problem:
+        hint = "expected a certificate and its private key in PEM, without a password"
+        raise UserError(f"{certificate}, {private_key}: {problem.strerror}; {hint}") from None
+    return context
+
+
+def renewing(certificate: WatchedFiles[ssl.SSLContext]) -> ssl.SSLContext:
+    """Return a context that gives each new connection the present certificate."""
+    certificate.value.sni_callback = lambda connection, _name, _first: setattr(connection, "context", certificate.value)
+    return certificate.value
+
+
+class WatchedFiles(Generic[T]):
+    """The `value` that a function reads from files. Raises `UserError`."""
+
+    def __init__(self, read: Callable[..., T], *paths: Path) -> None:
+        self.paths = paths
+        self._read = read
+        self._seen = self._states()
+        self.value = read(*paths)
+
+    def _states(self) -> object:
+        try:
+            return [(each.st_ino, each.st_ctime_ns, each.st_size) for each in map(Path.stat, self.paths)]
+        except OSError:  # reading says what is wrong
+            return None
+
+    def refresh(self) -> bool:
+        """Read the files if they have changed, and return whether they have. After an error the value stays."""
+        before, self._seen = self._seen, self._states()
+        if before != self._seen:
+            self.value = self._read(*self.paths)
+        return before != self._seen
