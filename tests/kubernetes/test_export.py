@@ -337,3 +337,17 @@ def test_a_verb_in_a_cluster_takes_input_only_if_it_names_it(line: str, reads: b
     pods.run_there("t", line.split())
 
     assert ("--stdin" in called) == reads
+
+
+def test_more_peers_and_a_released_state_replace_no_pod_but_the_launcher(project: Project) -> None:
+    project.put("t.yaml", STORE)
+    project.export()
+    before = project.template("t-kv")
+    project.put("t.yaml", STORE + "nodes: {kv: {replicas: 5}}")
+
+    assert project.export("t.yaml", "--adopt-state", "kv/1").code == 0
+
+    assert project.template("t-kv")["metadata"] == before["metadata"]
+    assert list(json.loads(project.objects()["ConfigMap", "t-topology"]["data"]["released"])) == ["kv/1 kv/1"]
+    for flag in ("--adopt-state", "--discard-state"):
+        assert "there is no node 'vk'" in project.export("t.yaml", flag, "vk").err[0]

@@ -1,55 +1,71 @@
-"""The programs of the pods without a cluster: processes on loopback, in a network of their own."""
+"""The programs of the pods without a cluster: a new launcher, and volumes that are lost or older."""
 
 from __future__ import annotations
 
-import os
-import shutil
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
 from tests.docs.pages import ROOT
-from zactor.live.net.curve import new_secret
+from tests.kubernetes.pods import needs_root, run_pods
 
-STORY = """
-set -eu; ip link set lo up
-export ZACTOR_LAUNCHER=127.0.0.9 ZACTOR_NAMESPACE=n ZACTOR_ZONE=z
-file=$PWD/topology/topology.yaml
-inside() {
-    d=$PWD/$1; mkdir -p $d
-    ZACTOR_POD=raft-kv-$1 ZACTOR_ADDRESS=127.0.0.$2 HOME=$d TMPDIR=$d ZACTOR_DIR=$d $3 >&2 &
-}
-pod() { inside kv-$1 $2 "python -m zactor.kubernetes.pod $file"; }
-launcher() { rm -rf launcher; inside launcher 9 "zactor up --take --pods $file"; }
-ready() { until curl -sf 127.0.0.$1:9464/ready >&2; do sleep 0.3; done; }
-export ZACTOR_DIR=$PWD/launcher
+pytestmark = [pytest.mark.live, needs_root]
 
-pod 0 10; pod 1 11; pod 2 12; last=$!
-launcher; first=$!; ready 1
+MOVED = """
+pod kv-0 10; pod kv-1 11; pod kv-2 12; launcher; ready 1
 zactor kv put greeting hello
 
-kill -9 $first; kill $last; wait $last; ready 10
-pod 2 13; launcher; ready 13; ready 1
+kill -9 $(cat launcher.pid); delete kv-2; ready 10
+pod kv-2 13; launcher; ready 13 1
 zactor kv get greeting
 cat kv-?/raft-kv/incarnation; echo
 zactor logs -n kv/2 | grep -om1 kv/2 | head -1
 """
 
 
-@pytest.mark.live
-@pytest.mark.skipif(
-    os.geteuid() != 0 or not all(map(shutil.which, ("ip", "curl"))), reason="it takes root, ip and curl"
-)
 def test_a_new_launcher_keeps_what_runs_and_starts_a_pod_that_has_moved(tmp_path: Path) -> None:
-    given = {"keys/key": new_secret(), "keys/token": "t", "keys/run": "20260101-000000-0000"}
-    for name, text in {**given, "topology/topology.yaml": (ROOT / "configs/raft-kv.yaml").read_text()}.items():
-        (tmp_path / name).parent.mkdir(exist_ok=True)
-        (tmp_path / name).write_text(text)
-    words = ["unshare", "-npf", "--kill-child", "--mount-proc", "timeout", "120", "sh", "-c", STORY]
-    environment = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "TMPDIR": str(tmp_path)}
+    said, logs = run_pods(tmp_path, (ROOT / "configs/raft-kv.yaml").read_text(), MOVED)
 
-    done = subprocess.run(words, cwd=tmp_path, env=environment, capture_output=True, text=True)
+    assert said == ["revision 2", "hello", "112", "kv/2"], logs
 
-    assert done.stdout.splitlines() == ["revision 2", "hello", "112", "kv/2"], done.stderr
+
+TALLY = """
+from zactor import Actor, Message, on
+class Add(Message[int]): ...
+class Tally(Actor, durable=True):
+    def __init__(self) -> None:
+        self.total = 0
+    @on
+    def add(self, message: Add) -> int:
+        self.total += 1
+        return self.total
+"""
+
+TALLIES = "name: t\nnodes: {tally: {kind: ./tally.py:Tally}, other: {kind: hello.greeter}}"
+
+VOLUMES = """
+pod tally-0 10; pod other-0 11; launcher; ready 1
+zactor ask tally Add; zactor key new kept -o kept.key >&2; zactor key new gone -o gone.key >&2
+delete tally-0; cp -a tally-0 older; pod tally-0 10; ready 10
+zactor key revoke gone >&2; zactor ask tally Add
+
+delete tally-0; mv tally-0 newest; pod tally-0 10
+logged tally-0 'is missing'; curl -s 127.0.0.10:9464/ready
+
+delete tally-0 other-0 launcher; rm -r tally-0; cp -a older tally-0; : >tally-0.log
+pod tally-0 10; launcher; logged launcher '1 of 2 pods answer'; pod other-0 11
+until grep -q 'adopt-state tally' tally-0.log; do sleep 0.3; done; logged tally-0 'is an older copy'
+zactor key list | grep -o 'kept\\|gone'
+
+cp -r code/. topology; zactor export kubernetes $file --offline --adopt-state tally -o out >&2 2>&1
+sed -n "s/^  released: '\\(.*\\)'/\\1/p" out/2-topology.yaml >topology/released
+delete launcher; launcher; ready 10 1
+zactor ask tally Add
+"""
+
+
+@pytest.mark.extra
+def test_a_volume_that_is_lost_or_older_is_noticed_also_after_all_pods_were_down(tmp_path: Path) -> None:
+    said, logs = run_pods(tmp_path, TALLIES, VOLUMES, {"code/tally.py": TALLY})
+
+    assert said == ["1", "2", "is missing", "not ready", "1 of 2 pods answer", "is an older copy", "kept", "2"], logs

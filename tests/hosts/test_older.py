@@ -1,0 +1,64 @@
+"""A process of zactor 0.1.0 talks to one of this version, as a node, a client, a launcher and the agent of a host."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.hosts.lab import ROOT, Lab, lab, missing
+from tests.hosts.topologies import store_on
+from zactor.version import VERSION
+
+OLDER = "294d9b2"
+
+pytestmark = [pytest.mark.extra, pytest.mark.skipif(missing() != "", reason=missing())]
+
+
+@pytest.fixture(scope="module")
+def older(tmp_path_factory: pytest.TempPathFactory) -> str:
+    """A Python that has the older zactor, from the history of this checkout."""
+    folder = tmp_path_factory.mktemp("older")
+    archive = subprocess.run(["git", "-C", ROOT, "archive", OLDER, "zactor", "nodes"], capture_output=True)
+    if archive.returncode:
+        pytest.skip(f"this checkout lacks the commit {OLDER}")
+    subprocess.run(["tar", "-xC", folder], input=archive.stdout, check=True)
+    python = folder / "python"
+    python.write_text(f'#!/bin/sh\nPYTHONPATH={folder} exec {sys.executable} "$@"\n')
+    python.chmod(0o755)
+    return str(python)
+
+
+@pytest.fixture
+def hosts(tmp_path: Path) -> Iterator[Lab]:
+    with lab(tmp_path, "a", "b") as found:
+        yield found
+
+
+@pytest.mark.parametrize("launcher", ["newer", "older"])
+def test_a_launcher_runs_a_store_with_an_agent_of_the_other_version(hosts: Lab, older: str, launcher: str) -> None:
+    pythons = dict(zip("ab", (sys.executable, older)[:: 1 if launcher == "newer" else -1], strict=True))
+    about = {"a": "address: 10.0.0.1", "b": f"address: 10.0.0.2, python: {pythons['b']}"}
+    (hosts.home("a") / "two.yaml").write_text(store_on("two", about, "a, b, b"))
+
+    def zactor(host: str, line: str) -> str:
+        return hosts.run(host, pythons[host], "-P", "-m", "zactor.cli.main", *line.split()).stdout
+
+    zactor("a", "up -d two.yaml")
+
+    versions = {row["node"]: row["version"] for row in map(json.loads, zactor("a", "ps --json").splitlines())}
+    assert [versions[node] == VERSION for node in ("kv/0", "kv/1")] == [launcher == "newer", launcher == "older"]
+    for writer, reader in ("ab", "ba"):
+        zactor(writer, f"kv put from {writer}")
+        assert zactor(reader, "kv get from") == f"{writer}\n"
+    zactor("a", "stop kv/2")  # from now on each put needs a peer of each version
+    zactor("a", "kv put from both")
+    zactor("a", "restart greeter")
+    assert zactor("a", "ask greeter Greet name=you") == "Hello, you!\n"
+    assert "kv/1" in zactor("a", "logs")
+    assert "saved" in zactor("a", "save saved")
+    zactor("a", "down")
