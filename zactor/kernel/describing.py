@@ -76,10 +76,12 @@ class Show(Message[ShownAnswer], wire="$show"):
     node: str
     message: str
     result: Encoded
+    is_exact: bool = False
 
     def answered(self, kind: type[Actor]) -> ShownAnswer:
         """Return the answer for a node of this kind."""
-        return shown(_decoded(output_of(_message(kind, self.message)), *msgspec.structs.astuple(self.result)))
+        answer = _decoded(output_of(_message(kind, self.message)), *msgspec.structs.astuple(self.result))
+        return shown(answer, is_exact=self.is_exact)
 
 
 Question = Describe | Write | Show
