@@ -23,8 +23,9 @@ from typing import NoReturn
 
 from zactor.cli import main
 from zactor.launchers.forkserver import _adopt
+from zactor.live.commandline import show_command_line
 from zactor.live.orphans import Pidfd
-from zactor.live.prepared import ROOM, STREAMS, _fork, _show_command_line
+from zactor.live.prepared import ROOM, STREAMS, _fork
 from zactor.plugins import registry
 
 REQUEST_BYTES_MAX = 1 << 18
@@ -159,7 +160,7 @@ def become(streams: Sequence[int], arguments: list[str], folder: str, environmen
     os.environ.update(environment)
     sys.argv = ["zactor", *arguments]
     sys.modules["__main__"] = main
-    _show_command_line("zactor.cli.main", *arguments)
+    show_command_line("zactor.cli.main", *arguments)
     main.command()
 
 
