@@ -58,8 +58,9 @@ class TooOld(Exception):
 class NodeAsker:
     """Sends messages to one node of a running topology. Each step may take `timeout_s`. Raises `UserError`."""
 
-    def __init__(self, client: TopologyClient, node: str, timeout_s: float) -> None:
+    def __init__(self, client: TopologyClient, node: str, timeout_s: float, *, is_exact: bool = False) -> None:
         client.ref(node)
+        self._is_exact = is_exact
         self._client, self._node, self._timeout_s = client, node, timeout_s
         self._processes = client.topology.processes
         self._instances = {each.name: each for process in self._processes for each in process.instances}
@@ -85,11 +86,12 @@ class NodeAsker:
         except (AskTimeout, OutcomeUnknown) as failure:
             raise type(failure)(str(failure).replace(Opaque.wire, found.message.wire, 1)) from None
         if not isinstance(answer, Opaque):
-            return shown(answer)
+            return shown(answer, is_exact=self._is_exact)
         if found.message.has_plain_answer and not answer.blobs:
-            return shown(msgspec.msgpack.decode(answer.body))
+            return shown(msgspec.msgpack.decode(answer.body), is_exact=self._is_exact)
         result = Encoded(bytes(answer.body), answer.blobs, answer.layout)
-        return await self._answer(found.instances, Show(node="", message=name, result=result), may_fail=False)
+        show = Show(node="", message=name, result=result, is_exact=self._is_exact)
+        return await self._answer(found.instances, show, may_fail=False)
 
     async def send(self, name: str, fields: Sequence[str], body: str | None) -> None:
         """Tell the node something, and wait until its process has it."""

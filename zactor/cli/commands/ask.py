@@ -19,6 +19,7 @@ from zactor.cli.common import (
     TopologyOption,
     seconds,
 )
+from zactor.cli.message_args import ExactOption
 
 app = typer.Typer()
 
@@ -54,6 +55,7 @@ def ask(
     body: BodyOption = None,
     timeout: TimeoutOption = "5s",
     as_json: JsonOption = False,
+    is_exact: ExactOption = False,
     topology: TopologyOption = None,
     folder: DirOption = None,
 ) -> None:
@@ -61,7 +63,9 @@ def ask(
     timeout_s = seconds(timeout)
 
     answer = _with_client(
-        topology, folder, lambda client: NodeAsker(client, node, timeout_s).ask(message, fields or [], body)
+        topology,
+        folder,
+        lambda client: NodeAsker(client, node, timeout_s, is_exact=is_exact).ask(message, fields or [], body),
     )
     if answer.text is not None and not as_json:
         typer.echo(answer.text)
