@@ -16,7 +16,8 @@ from zactor.errors import Failure, Refused, UserError
 from zactor.kernel.layouts import Layout, layout_of
 from zactor.message import Message, Opaque, is_stream, item_type
 from zactor.values import words
-from zactor.values.codec import encoded
+from zactor.values.codec import encoded, packed
+from zactor.values.exact import exact_json
 from zactor.values.secret import BLANK, Secret, holds_secret, is_secret
 from zactor.values.shapes import arms_of, bare
 from zactor.values.text import did_you_mean, join
@@ -169,7 +170,7 @@ def built(message: type[Message[Any]], given: tuple[FieldArgument, ...], start: 
     values |= {name: _convert(value, known[name], message) for name, value in written.items()}
     for name, value in values.items():
         try:
-            encoded(value)
+            encoded(packed(value, known[name].type))
         except UnicodeEncodeError:
             raise UserError(f"{message.__name__}.{name}: a text in a message is UTF-8") from None
     try:
@@ -178,8 +179,10 @@ def built(message: type[Message[Any]], given: tuple[FieldArgument, ...], start: 
         raise UserError(f"{message.__name__} refuses these values: {refusal}") from None
 
 
-def shown(answer: Any) -> ShownAnswer:
-    """Return an answer as people see it."""
+def shown(answer: Any, *, is_exact: bool = False) -> ShownAnswer:
+    """Return an answer as people see it. `is_exact`: in the JSON form that names its types."""
+    if is_exact:
+        return ShownAnswer(exact_json(answer).decode(), None)
     return ShownAnswer(words.to_json(words.plain(answer)), str.__str__(answer) if isinstance(answer, str) else None)
 
 
