@@ -1,0 +1,85 @@
+"""The requests and replies of the ZeroMQ gateway as values. `zactor help zeromq` has the protocol.
+
+The last frame of a message is its body in msgpack. The frames before it are its envelope, which each reply repeats.
+"""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+import msgpack
+
+from zactor.message import format_id
+
+from ..bodies import malformed, unpacked
+from ..errors import GatewayError
+
+CANCEL = "cancel"
+"""The body that cancels the requests with the same envelope."""
+
+ENVELOPE_BYTES_MAX = 1024
+
+_FORM = 'a request is one frame of msgpack: ["greeter", "Greet", {"name": "world"}]'
+
+
+class ZeroMQRequest(NamedTuple):
+    """A request whose form is right. Its node, its message and its fields are not checked yet."""
+
+    node: str
+    name: str
+    fields: dict[Any, Any]
+    idempotency_key: str | None
+
+
+def parse(body: bytes) -> ZeroMQRequest | None:
+    """Return the request in a body, or None for `CANCEL`. Raises `GatewayError`."""
+    value = unpacked(body)
+    if value.__class__ is not list or not 2 <= len(value) <= 4:
+        if value == CANCEL:
+            return None
+        raise malformed(_FORM)
+    node, name, fields, options = *value, *[None] * (4 - len(value))
+    if node.__class__ is not str or name.__class__ is not str:
+        raise malformed(f"the node and the name of the message are texts (str, and not bin); {_FORM}")
+    if fields.__class__ is not dict:
+        if fields not in (None, []):  # PHP and Lua write an empty map as an empty list
+            raise malformed(f"the fields are a map of their names; {_FORM}")
+        fields = {}
+    return ZeroMQRequest(node, name, fields, None if options in (None, []) else _key_in(options))
+
+
+def _key_in(options: Any) -> str | None:
+    if options.__class__ is not dict or options.keys() - {"idempotency_key"}:
+        raise malformed('the only option is {"idempotency_key": TEXT}')
+    key = options.get("idempotency_key")
+    if key is not None and key.__class__ is not str:
+        raise malformed("an idempotency_key is a text")
+    return key
+
+
+_pack = msgpack.Packer(default=str).pack  # a number beyond 64 bits becomes a text
+
+
+def answer(value: Any, message_id: int) -> bytes:
+    """Return the reply with the answer to a message."""
+    return _pack({"answer": value, "id": format_id(message_id)})  # type: ignore[no-any-return]
+
+
+def item(value: Any) -> bytes:
+    """Return the reply with one item of a stream."""
+    return _pack({"item": value})  # type: ignore[no-any-return]
+
+
+def end(count: int, message_id: int) -> bytes:
+    """Return the last reply of a stream that is complete."""
+    return _pack({"end": count, "id": format_id(message_id)})  # type: ignore[no-any-return]
+
+
+def error(problem: GatewayError, message_id: int) -> bytes:
+    """Return the reply with an error. It has an id only if a message was sent."""
+    reply: dict[str, Any] = {"error": problem.name, "text": str(problem), "status": problem.status}
+    if problem.path is not None:
+        reply["path"] = list(problem.path)
+    if message_id:
+        reply["id"] = format_id(message_id)
+    return _pack(reply)  # type: ignore[no-any-return]

@@ -1,0 +1,291 @@
+"""Serves the requests of ZeroMQ clients. Each request gets exactly one last reply, unless its client has gone.
+
+A request whose fields and answer the gateway can convert by itself needs no task: that is most of its cost.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+from collections.abc import Coroutine
+from functools import partial
+from typing import Any, TypeVar
+
+from zactor.clients import sidecar
+from zactor.clients.httpaccess import cannot_listen
+from zactor.clients.httptokens import is_token
+from zactor.clients.router import RouterClient, RouterServer, new_secret
+from zactor.clients.sidecar import Rights
+from zactor.message import Opaque
+
+from ..bodies import malformed
+from ..catalog import MessageRoute
+from ..errors import GatewayError, unavailable
+from ..running import Ready
+from ..service import NEEDS_NODE, GatewayService, plain_here
+from . import protocol
+from .protocol import ZeroMQRequest
+
+A = TypeVar("A")
+
+IN_FLIGHT_MAX = 4096
+"""Most requests of one connection that have no last reply yet."""
+
+CHECKED_BYTES_MAX = 32 << 20
+"""Bytes of all requests that wait for a node to describe its messages, or to check their fields."""
+
+FINISH_S = 2.0
+"""Seconds for the requests in flight when the gateway stops."""
+
+EVENTS_MAX = 10
+"""Refused connections that are logged one by one; after that, each time their number doubles."""
+
+
+class _Work:
+    """A request in flight. `awaited` is its future or its task."""
+
+    __slots__ = ("awaited", "client", "envelope", "id", "node", "owner")
+
+    def __init__(self, client: RouterClient, envelope: list[bytes]) -> None:
+        self.client, self.envelope = client, envelope
+        self.awaited: Any = None
+        self.id = 0
+        self.node = self.owner = ""
+
+
+class ZeroMQServer:
+    """The server of one gateway. `keys`: whether callers need one; None: once the topology has had one."""
+
+    def __init__(self, service: GatewayService, keys: bool | None) -> None:
+        self._service, self._keys = service, keys
+        self._router: RouterServer | None = None
+        self._secret = ""  # of the router
+        self._rooms: dict[RouterClient, asyncio.Event] = {}  # of the clients for which streams wait
+        self._checked_bytes = self._in_flight = self._refused = 0
+        self._is_stopping = False
+        service.report.in_flight = lambda: self._in_flight
+
+    async def run(self, host: str, port: int, ready: Ready) -> None:
+        """Serve until cancelled. Raises `UserError`."""
+        async with contextlib.AsyncExitStack() as stack:
+            shown = f"tcp://[{host}]" if ":" in host else f"tcp://{host}"
+            try:
+                listener = await stack.enter_async_context(sidecar.listening(host, port))
+            except OSError as problem:
+                raise cannot_listen(f"{shown}:{port}", problem) from None
+            news = asyncio.Event()
+            self._service.on_book(news.set)
+            stack.push_async_callback(self._stop)
+            self._follow_keys(listener)
+            ready(f"{shown}:{listener.getsockname()[1]}")
+            while await news.wait():
+                news.clear()
+                self._follow_keys(listener)
+
+    async def _stop(self) -> None:
+        self._is_stopping = True
+        until_s = asyncio.get_running_loop().time() + FINISH_S
+        try:
+            while self._in_flight and asyncio.get_running_loop().time() < until_s:  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+        finally:
+            self._close(
+                GatewayError(502, "GatewayStopped", "the gateway has stopped; the request may have been handled")
+            )
+
+    def _close(self, error: GatewayError) -> None:
+        router = self._router
+        if router is not None:
+            for work in [work for client in router.clients for work in client.work]:
+                self._fail(work, error)
+            router.close()
+            self._router = None
+
+    # --- keys
+    def _follow_keys(self, listener: socket.socket) -> None:
+        """Use the keys of the address book. End the requests that their keys no longer allow."""
+        keys = {key: rights for key, rights in self._service.keys.items() if not is_token(key)}
+        if keys and self._keys is None:
+            self._keys = True  # revoking the last key opens nothing
+        # Until the topology has a key of its own, nobody can know this one. So nobody comes in.
+        secret = (sidecar.server_key() or self._secret or new_secret()) if self._keys else ""
+        if self._router is None or secret != self._secret:
+            self._close(GatewayError(401, "Unauthorized", "this gateway needs CURVE and a key from now on"))
+            router = self._router = RouterServer(listener, secret, self._on_refused)
+            router.on_message, router.on_room, router.on_end = self._on_message, self._on_room, self._on_end
+            self._secret = secret
+            if self._keys and not keys:
+                sidecar.log("warning", "no_keys", {"because": "callers need a key: zactor key new NAME"})
+        self._router.admit(keys)
+        for work in [work for client in self._router.clients for work in client.work]:
+            try:
+                self._rights(work.client, work.node)
+            except GatewayError as error:
+                self._fail(work, error)
+
+    def _rights(self, client: RouterClient, node: str) -> Rights | None:
+        """Return the rights of a client that may ask a node; None means all. Raises `GatewayError`."""
+        if not client.key:
+            return None
+        rights = self._service.keys.get(client.key)
+        if rights is None or not rights.may:
+            raise GatewayError(401, "Unauthorized", "this key was revoked")
+        if not rights.allow("ask", node):
+            raise GatewayError(403, "Forbidden", rights.refusal("ask", node[:100]))
+        return rights
+
+    def _on_refused(self, reason: str, host: str) -> None:
+        self._refused = count = self._refused + 1
+        if count <= EVENTS_MAX or count & (count - 1) == 0:
+            sidecar.log("warning", "connection_refused", {"reason": reason, "client": host, "count": count})
+
+    # --- requests
+    def _on_message(self, client: RouterClient, frames: list[bytes]) -> None:
+        body = frames.pop()
+        work = _Work(client, frames)
+        client.work[work] = None
+        self._in_flight += 1
+        self._service.report.requests += 1
+        try:
+            request = self._parsed(work, body)
+            if request is None:
+                self._cancel(work)
+                return
+            work.node = request.node
+            rights = self._rights(client, request.node)
+            work.owner = "" if rights is None else rights.name
+            route = self._service.catalog.routes.get((request.node, request.name))
+            if route is not None and route.decode_json is not None:
+                self._begin(work, request, route, _at_once(self._service.message(route, request.fields, "plain")))
+                return
+            if self._checked_bytes + len(body) > CHECKED_BYTES_MAX:
+                raise _overloaded("too many bytes of requests wait for their nodes")
+            self._checked_bytes += len(body)
+            self._in_task(work, self._check(work, request, rights))
+            work.awaited.add_done_callback(partial(self._checked, len(body)))
+        except Exception as problem:  # a bug of ours ends one request, and not those of all clients
+            self._fail(work, problem)
+
+    def _parsed(self, work: _Work, body: bytes) -> ZeroMQRequest | None:
+        client, envelope = work.client, work.envelope
+        try:
+            if sum(map(len, envelope)) > protocol.ENVELOPE_BYTES_MAX:
+                work.envelope = []
+                raise malformed(f"the frames before the body have at most {protocol.ENVELOPE_BYTES_MAX} bytes")
+            request = protocol.parse(body)
+        except GatewayError:
+            if client.is_req and b"" in envelope:  # it may have sent several frames, and reads one
+                work.envelope = envelope[: envelope.index(b"") + 1]
+            raise
+        if request is not None and self._is_stopping:
+            raise unavailable("the gateway stops")
+        if request is not None and len(client.work) > IN_FLIGHT_MAX:
+            raise _overloaded(f"a connection has at most {IN_FLIGHT_MAX} requests in flight")
+        return request
+
+    def _cancel(self, cancel: _Work) -> None:
+        """Cancel the requests with the same envelope. A REQ socket waits for a reply, also if there are none."""
+        error = GatewayError(409, "Cancelled", "the client has cancelled the request; it may have been handled")
+        others = [work for work in cancel.client.work if work is not cancel and work.envelope == cancel.envelope]
+        for work in others:
+            self._end(work, protocol.error(error, work.id))
+        self._end(cancel, protocol.error(error, 0) if cancel.client.is_req and not others else None)
+
+    async def _check(self, work: _Work, request: ZeroMQRequest, rights: Rights | None) -> None:
+        route = await self._service.route(request.node, request.name, "ask", rights)
+        self._begin(work, request, route, await self._service.message(route, request.fields, "plain"))
+
+    def _checked(self, size: int, _task: object) -> None:
+        self._checked_bytes -= size
+
+    def _begin(self, work: _Work, request: ZeroMQRequest, route: MessageRoute, message: Opaque) -> None:
+        service, key = self._service, request.idempotency_key
+        if not message.is_stream:
+            fingerprint = b"" if key is None else protocol.item(request.fields)
+            work.id, work.awaited = service.ask(route, message, key, work.owner, fingerprint)
+            work.awaited.add_done_callback(partial(self._on_answer, work, route))
+        elif work.client.is_req:
+            raise malformed(f"{route.name} is a stream, and a REQ socket reads one reply: use a DEALER")
+        elif key is not None and not message.is_idempotent:
+            raise malformed(f"{route.name} is a stream, so it takes no idempotency_key")
+        else:
+            self._in_task(work, self._stream(work, route, message))
+
+    def _on_answer(self, work: _Work, route: MessageRoute, answer: asyncio.Future[Opaque]) -> None:
+        if answer.cancelled() or work not in work.client.work:
+            return
+        try:
+            value = plain_here(route, answer.result())
+            if value is NEEDS_NODE:
+                self._in_task(work, self._render(work, route, answer.result()))
+            else:
+                self._end(work, protocol.answer(value, work.id))
+        except Exception as problem:
+            self._fail(work, problem)
+
+    async def _render(self, work: _Work, route: MessageRoute, answer: Opaque) -> None:
+        self._end(work, protocol.answer(await self._service.plain(route, answer), work.id))
+
+    async def _stream(self, work: _Work, route: MessageRoute, message: Opaque) -> None:
+        """Send the items of a stream. The next ones are taken only when the client's connection has taken these."""
+        client, count = work.client, 0
+        work.id, reader = self._service.stream(route, message)
+        async with reader:
+            async for item in reader:
+                value = await self._service.plain(route, item)
+                self._send(work, protocol.item(value))
+                count += 1
+                while client.backlog:
+                    await self._rooms.setdefault(client, asyncio.Event()).wait()
+        self._end(work, protocol.end(count, work.id))
+
+    def _in_task(self, work: _Work, coroutine: Coroutine[Any, Any, None]) -> None:
+        work.awaited = asyncio.get_running_loop().create_task(coroutine)
+        work.awaited.add_done_callback(partial(self._on_task_done, work))
+
+    def _on_task_done(self, work: _Work, task: asyncio.Task[None]) -> None:
+        if not task.cancelled() and isinstance(problem := task.exception(), Exception):
+            self._fail(work, problem)
+
+    # --- replies
+    def _send(self, work: _Work, body: bytes) -> None:
+        if self._router is not None and work in work.client.work:
+            self._router.send(work.client, [*work.envelope, body])
+
+    def _fail(self, work: _Work, problem: Exception) -> None:
+        if work in work.client.work:
+            error = self._service.problem(problem, work.id, target=work.node[:100], key=work.owner)
+            self._end(work, protocol.error(error, work.id))
+
+    def _end(self, work: _Work, last: bytes | None) -> None:
+        """Send the last reply of a request, and cancel what is still done for it."""
+        if last is not None:
+            self._send(work, last)
+        if work in work.client.work:  # else the client has gone, perhaps just now
+            del work.client.work[work]
+            self._in_flight -= 1
+            if work.awaited is not None:
+                work.awaited.cancel()
+
+    def _on_room(self, client: RouterClient) -> None:
+        if client in self._rooms:
+            self._rooms.pop(client).set()
+
+    def _on_end(self, client: RouterClient) -> None:
+        self._rooms.pop(client, None)
+        for work in list(client.work):
+            self._end(work, None)
+
+
+def _overloaded(because: str) -> GatewayError:
+    return GatewayError(503, "Overloaded", f"{because}; this one was not handled")
+
+
+def _at_once(coroutine: Coroutine[Any, Any, A]) -> A:
+    """Return the result of a coroutine that never waits."""
+    try:
+        coroutine.send(None)
+    except StopIteration as done:
+        return done.value  # type: ignore[no-any-return]
+    raise AssertionError("the coroutine has waited")

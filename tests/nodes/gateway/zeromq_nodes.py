@@ -1,0 +1,92 @@
+"""The nodes behind the ZeroMQ gateway of `test_zeromq.py`."""
+
+from __future__ import annotations
+
+from datetime import date
+
+from zactor import Actor, Message, Refused, on
+
+
+class Echo(Message[bytes]):
+    content: bytes
+
+
+class Day(Message[None]):
+    day: date
+
+
+class Tomorrow(Message[Day]):
+    day: date
+
+
+class Blob(Message[bytes]):
+    size: int
+
+
+class Fail(Message[None]):
+    refuses: bool = False
+
+
+class Hang(Message[None]):
+    pass
+
+
+class Hanging(Message[int]):
+    pass
+
+
+class Hidden(Message[None]):
+    pass
+
+
+class Add(Message[int]):
+    by: int
+
+
+class SoldOut(Refused):
+    pass
+
+
+class Shop(Actor):
+    hanging = 0
+
+    @on
+    def echo(self, message: Echo) -> bytes:
+        return message.content
+
+    @on
+    def tomorrow(self, message: Tomorrow) -> Day:
+        return Day(day=date.fromordinal(message.day.toordinal() + 1))
+
+    @on
+    def blob(self, message: Blob) -> bytes:
+        return bytes(message.size)
+
+    @on
+    def fail(self, message: Fail) -> None:
+        raise SoldOut("nothing is left") if message.refuses else ValueError("the password is hunter2")
+
+    @on(interleave=True)
+    async def hang(self, message: Hang) -> None:
+        self.hanging += 1
+        try:
+            await self.sleep(3600)
+        finally:
+            self.hanging -= 1
+
+    @on
+    def count_hanging(self, message: Hanging) -> int:
+        return self.hanging
+
+    @on
+    def hidden(self, message: Hidden) -> None: ...
+
+
+class Till(Actor, durable=True):
+    def __init__(self) -> None:
+        self.total = 0
+
+    @on
+    def add(self, message: Add) -> int:
+        self.total += message.by
+        return self.total

@@ -1,0 +1,371 @@
+"""A ZeroMQ ROUTER for clients that nobody trusts, with limits on connections and on memory. Gateways use it.
+
+libzmq limits messages, and not bytes: it collects the frames of an endless message, and queues large answers for a
+client that does not read. Both show in the counters that Linux keeps of each TCP connection. So this module reads
+those, and closes a connection that holds too much.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import socket
+import struct
+from collections import deque
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+import zmq
+
+from zactor.kernel.rights import Rights
+from zactor.live.net.curve import Admission, KeyPair, secure
+from zactor.live.net.curve import new_secret as new_secret
+from zactor.live.net.openfiles import raise_limit
+from zactor.live.net.tcp_monitor import EVENTS, POLLIN, Bare, Monitor
+from zactor.message import MESSAGE_SIZE_MAX
+
+CONNECTIONS_MAX = 2000
+"""Most connections. A further one takes the place of the one that has been idle for longest."""
+
+HANDSHAKE_MS = 10_000
+
+FRAME_BYTES_MAX = 2 * MESSAGE_SIZE_MAX
+"""libzmq ends a connection that announces a longer frame. A shorter one that is too large gets an error."""
+
+FRAMES_MAX = 16
+"""Most frames of a message. A longer one ends its connection."""
+
+UNREAD_BYTES_MAX = FRAME_BYTES_MAX + (8 << 20)
+"""Bytes that a connection may send without completing a message: the longest frame, and the buffer of its socket."""
+
+UNSENT_BYTES = 1 << 20
+"""Bytes for one connection in libzmq's queue from which on further messages wait here."""
+
+BACKLOG_BYTES_MAX = 4 * MESSAGE_SIZE_MAX
+"""Bytes that may wait here for one connection. A client that leaves more unread loses its connection."""
+
+HELD_BYTES_MAX = 128 << 20
+"""Bytes of incomplete messages of all connections, and the same for waiting answers. Beyond it the largest go."""
+
+GROWTH_BYTES = 8 << 20
+"""Growth of the process after which all connections are checked for incomplete messages."""
+
+CHECK_S = 0.05
+RETRY_S = (0.001, 0.05)
+"""The first and the longest pause before waiting messages are offered to libzmq again."""
+
+READS_MAX = 256
+"""Messages that are read before the loop does something else."""
+
+MESSAGE_BYTES = 200
+"""Bytes that a waiting message costs besides its frames."""
+
+_MORE, _NOBLOCK, _SNDMORE = int(zmq.RCVMORE), int(zmq.NOBLOCK), int(zmq.NOBLOCK | zmq.SNDMORE)
+_counters = struct.Struct("120xQQ")  # linux/tcp.h: tcpi_bytes_acked, tcpi_bytes_received
+
+
+class RouterClient:
+    """One client. `key` is its public key, or "" without keys. `work` is for the gateway: empty while it is idle."""
+
+    __slots__ = (
+        "acked",
+        "backlog",
+        "backlog_bytes",
+        "descriptor",
+        "identity",
+        "is_open",
+        "is_req",
+        "key",
+        "unsent",
+        "work",
+    )
+
+    def __init__(self, identity: bytes, descriptor: int, key: str, *, is_req: bool) -> None:
+        self.identity, self.descriptor, self.key, self.is_req = identity, descriptor, key, is_req
+        self.is_open = True
+        self.work: dict[Any, None] = {}
+        self.backlog: deque[list[bytes]] = deque()
+        self.backlog_bytes = 0
+        self.unsent = 0  # bytes given to libzmq that the other side may not have
+        self.acked = 0  # the counter of the connection when `unsent` was last corrected
+
+
+class _Connection:
+    """A TCP connection. It has one client; a second one is of an earlier connection with the same descriptor."""
+
+    __slots__ = ("clients", "has_message", "mark")
+
+    def __init__(self) -> None:
+        self.clients: list[RouterClient] = []
+        self.has_message = False  # since the last check
+        self.mark = 0  # the bytes that it had sent at the first check after its last message
+
+
+class RouterServer:
+    """Serves a listening socket until `close`. With a `secret` key it admits only the clients that `admit` names.
+
+    `on_message(client, frames)` gets each message, `on_room(client)` is called when a client's backlog has left,
+    `on_end(client)` when it is gone, and `on_refused(reason, detail)` for each connection that is turned away.
+    """
+
+    on_message: Callable[[RouterClient, list[bytes]], None]
+    on_room: Callable[[RouterClient], None]
+    on_end: Callable[[RouterClient], None]
+
+    def __init__(self, listener: socket.socket, secret: str, on_refused: Callable[[str, str], None]) -> None:
+        self._loop, self._on_refused = asyncio.get_running_loop(), on_refused
+        self._family, self._port = listener.family, listener.getsockname()[1]
+        self._connections_max = min(CONNECTIONS_MAX, raise_limit() // 2)
+        self._connections: dict[int, _Connection] = {}  # by descriptor; the one that was idle for longest comes first
+        self._silent: dict[int, None] = {}  # those of them that never sent a message
+        self._clients: dict[bytes, RouterClient] = {}
+        self._blocked: dict[RouterClient, None] = {}
+        self._backlog_bytes = 0
+        self._retry: asyncio.TimerHandle | None = None
+        self._is_read_due = False
+        self._resident_bytes = _resident_bytes()
+        keys = KeyPair.of(secret) if secret else None
+        self._context: zmq.Context[Any] = zmq.Context(1)
+        self._socket = router = self._context.socket(zmq.ROUTER)
+        self._admission = None
+        if keys is not None:
+            self._admission = Admission(self._context, keys, lambda host, _key: on_refused("unknown key", host))
+            secure(router, keys, is_bound=True)
+        for option, value in (
+            (zmq.ROUTER_MANDATORY, 1),
+            (zmq.MAXMSGSIZE, FRAME_BYTES_MAX),
+            (zmq.RCVHWM, 64),
+            (zmq.HANDSHAKE_IVL, HANDSHAKE_MS),
+            (zmq.TCP_KEEPALIVE, 1),
+            (zmq.TCP_KEEPALIVE_IDLE, 30),
+            (zmq.TCP_KEEPALIVE_INTVL, 10),
+            (zmq.TCP_KEEPALIVE_CNT, 3),
+            (zmq.LINGER, 100),
+            (zmq.USE_FD, os.dup(listener.fileno())),
+        ):
+            router.set(option, value)
+        self._monitor = Monitor(router, zmq.EVENT_ACCEPTED | zmq.EVENT_DISCONNECTED, self._on_event)
+        router.bind(f"tcp://127.0.0.1:{self._port}")  # with USE_FD, libzmq only checks the form of the address
+        self._loop.add_reader(int(router.get(zmq.FD)), self._read)
+        self._read_soon()
+        self._check_timer = self._loop.call_later(CHECK_S, self._check)
+
+    def admit(self, keys: Mapping[str, Rights]) -> None:
+        """Admit new connections with these public keys, unless they have no rights."""
+        if self._admission is not None:
+            self._admission.admit(keys)
+
+    @property
+    def clients(self) -> list[RouterClient]:
+        """The clients that have sent a message."""
+        return list(self._clients.values())
+
+    def close(self) -> None:
+        """Stop serving. Messages that libzmq has get a moment to leave."""
+        for timer in (self._retry, self._check_timer):
+            if timer is not None:
+                timer.cancel()
+        for client in self.clients:
+            self._end(client)
+        self._monitor.close()
+        self._loop.remove_reader(int(self._socket.get(zmq.FD)))
+        self._socket.close()
+        if self._admission is not None:
+            self._admission.close()
+        self._context.term()
+
+    # --- connections
+    def _on_event(self, event: int, descriptor: int, _address: bytes) -> None:
+        self._forget(descriptor)
+        if event != zmq.EVENT_ACCEPTED:
+            return
+        self._connections[descriptor] = _Connection()
+        self._silent[descriptor] = None
+        if len(self._connections) > self._connections_max:
+            idle = (each for each, one in self._connections.items() if not any(c.work for c in one.clients))
+            oldest = next(iter(self._silent))
+            self._shut(next(idle) if oldest == descriptor else oldest, "too many connections")
+
+    def _forget(self, descriptor: int) -> None:
+        self._silent.pop(descriptor, None)
+        connection = self._connections.pop(descriptor, None)
+        for client in () if connection is None else connection.clients:
+            self._end(client)
+
+    def _end(self, client: RouterClient) -> None:
+        if client.is_open:
+            client.is_open = False
+            del self._clients[client.identity]
+            self._blocked.pop(client, None)
+            self._backlog_bytes -= client.backlog_bytes
+            client.backlog.clear()
+            self.on_end(client)
+
+    def _shut(self, descriptor: int, reason: str) -> None:
+        """End a connection. libzmq, which owns it, then notices that."""
+        host = ""
+        with contextlib.suppress(OSError), socket.socket(self._family, fileno=os.dup(descriptor)) as connection:
+            if connection.getsockname()[1:2] == (self._port,):  # else libzmq has closed it, and it is another file now
+                host = connection.getpeername()[0]
+                connection.shutdown(socket.SHUT_RDWR)
+        self._forget(descriptor)
+        self._on_refused(reason, host)
+
+    def _counters(self, descriptor: int) -> tuple[int, int]:
+        """Return the bytes that a connection has delivered, and those that it has received; 0 if it has ended."""
+        try:
+            connection = socket.socket(self._family, socket.SOCK_STREAM, 0, descriptor)
+        except OSError:
+            return 0, 0
+        try:
+            counters: Any = _counters.unpack(connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _counters.size))
+        except (OSError, struct.error):
+            counters = 0, 0
+        finally:
+            connection.detach()
+        return counters  # type: ignore[no-any-return]
+
+    def _check(self) -> None:
+        """Close the connections whose incomplete messages make the process grow."""
+        self._check_timer = self._loop.call_later(CHECK_S, self._check)
+        resident_bytes = _resident_bytes()
+        if resident_bytes < self._resident_bytes + GROWTH_BYTES:
+            self._resident_bytes = min(self._resident_bytes, resident_bytes)
+            return
+        self._resident_bytes = resident_bytes
+        self._read()
+        held = {}
+        for descriptor, connection in self._connections.items():
+            received = self._counters(descriptor)[1]
+            if connection.has_message:
+                connection.has_message, connection.mark = False, received
+            held[descriptor] = received - connection.mark
+        total = sum(held.values())
+        for descriptor in sorted(held, key=held.__getitem__, reverse=True):
+            if held[descriptor] <= UNREAD_BYTES_MAX and total <= HELD_BYTES_MAX:
+                break
+            total -= held[descriptor]
+            self._shut(descriptor, "incomplete message")
+
+    # --- in
+    def _read_soon(self) -> None:
+        """Check the socket again: after a send, it does not announce the messages that have come."""
+        if not self._is_read_due:
+            self._is_read_due = True
+            self._loop.call_soon(self._read)
+
+    def _read(self) -> None:
+        self._is_read_due = False
+        router, clients, has_keys = self._socket, self._clients, self._admission is not None
+        if router.closed:
+            return
+        for _ in range(READS_MAX):
+            if not Bare.get(router, EVENTS) & POLLIN:
+                return
+            identity = Bare.recv(router, _NOBLOCK)
+            client = clients.get(identity)
+            if client is None or has_keys or identity[0]:  # libzmq's own identities begin with 0, and are unique
+                first = router.recv(copy=False)
+                client, frames = self._client_of(identity, first), [first.bytes]
+            else:
+                frames = [Bare.recv(router)]
+            while Bare.get(router, _MORE):
+                frame = Bare.recv(router)
+                if len(frames) <= FRAMES_MAX:
+                    frames.append(frame)
+            if client is None:
+                continue
+            if len(frames) > FRAMES_MAX:
+                self._shut(client.descriptor, "too many frames")
+                continue
+            connection = self._connections[client.descriptor] = self._connections.pop(client.descriptor)
+            connection.has_message = True
+            self.on_message(client, frames)
+        self._read_soon()
+
+    def _client_of(self, identity: bytes, frame: Any) -> RouterClient | None:
+        """Return the sender of a frame, or None if its connection has ended."""
+        descriptor, key = int(frame.get(zmq.SRCFD)), "" if self._admission is None else _property(frame, "User-Id")
+        client = self._clients.get(identity)
+        if client is not None and (client.descriptor, client.key) == (descriptor, key):
+            return client
+        self._monitor.drain()
+        if client is not None:
+            self._end(client)
+        connection = self._connections.get(descriptor)
+        if connection is None:
+            return None
+        self._silent.pop(descriptor, None)
+        is_req = _property(frame, "Socket-Type") == "REQ"
+        client = self._clients[identity] = RouterClient(identity, descriptor, key, is_req=is_req)
+        connection.clients.append(client)
+        return client
+
+    # --- out
+    def send(self, client: RouterClient, frames: list[bytes]) -> None:
+        """Send a message, or add it to the client's `backlog`."""
+        if not client.is_open or (not client.backlog and self._offer(client, frames)):
+            return
+        size = sum(map(len, frames)) + MESSAGE_BYTES
+        client.backlog.append(frames)
+        client.backlog_bytes += size
+        self._backlog_bytes += size
+        self._blocked[client] = None
+        if client.backlog_bytes > BACKLOG_BYTES_MAX or self._backlog_bytes > HELD_BYTES_MAX:
+            self._shut(max(self._blocked, key=lambda each: each.backlog_bytes).descriptor, "answers are not read")
+        if self._retry is None:
+            self._retry = self._loop.call_later(RETRY_S[0], self._offer_again, RETRY_S[0])
+
+    def _offer(self, client: RouterClient, frames: list[bytes]) -> bool:
+        """Give a message to libzmq. Return False if its connection has no room."""
+        if client.unsent >= UNSENT_BYTES:
+            acked = self._counters(client.descriptor)[0]
+            client.unsent, client.acked = max(0, client.unsent - max(0, acked - client.acked)), acked
+            if client.unsent >= UNSENT_BYTES:
+                return False
+        if client.identity[0]:  # another client may have chosen the identity of one that has just gone
+            self._monitor.drain()
+            if not client.is_open:
+                return True
+        router = self._socket
+        self._read_soon()
+        try:
+            Bare.send(router, client.identity, _SNDMORE)
+        except zmq.Again:
+            return False
+        except zmq.ZMQError:  # it has gone
+            self._end(client)
+            return True
+        for frame in frames[:-1]:
+            Bare.send(router, frame, _SNDMORE)
+        Bare.send(router, frames[-1], _NOBLOCK)
+        client.unsent += len(frames[-1])
+        return True
+
+    def _offer_again(self, pause_s: float) -> None:
+        """Send backlogs. libzmq tells when some connection has room, but not which one; so this is done by a timer."""
+        before = self._backlog_bytes
+        for client in list(self._blocked):
+            while client.backlog and self._offer(client, client.backlog[0]) and client.is_open:
+                size = sum(map(len, client.backlog.popleft())) + MESSAGE_BYTES
+                client.backlog_bytes -= size
+                self._backlog_bytes -= size
+            if client.is_open and not client.backlog:
+                del self._blocked[client]
+                before = -1
+                self.on_room(client)
+        pause_s = min(2 * pause_s, RETRY_S[1]) if self._backlog_bytes == before else RETRY_S[0]
+        self._retry = self._loop.call_later(pause_s, self._offer_again, pause_s) if self._blocked else None
+
+
+def _property(frame: Any, name: str) -> str:
+    try:
+        return str(frame.get(name))
+    except zmq.ZMQError:  # libzmq has none that is empty
+        return ""
+
+
+def _resident_bytes() -> int:
+    return int(Path("/proc/self/statm").read_bytes().split()[1]) * os.sysconf("SC_PAGE_SIZE")
