@@ -1,6 +1,6 @@
 """`zactor kv`: read and change the keys of a running store.
 
-Each command finds the topology and the store in it, and calls `KvClient`. Keys and values are words; `-` stands for
+Each command finds the topology and the store in it, and calls `KvClient`. Keys and values are arguments; `-` is
 standard input.
 """
 
@@ -12,7 +12,7 @@ import sys
 from collections.abc import Callable, Coroutine
 from contextlib import nullcontext
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, cast, get_args
+from typing import TYPE_CHECKING, Annotated, Any, NamedTuple, cast, get_args
 
 import typer
 from typer.core import TyperCommand
@@ -30,6 +30,7 @@ from zactor.cli.common import (
     say,
     seconds,
 )
+from zactor.cli.flags import Commands
 from zactor.errors import Failure, Unhandled, UserError
 from zactor.message import encode
 from zactor.replication.messages import Level, Query
@@ -46,8 +47,8 @@ from .locks import holder, observe
 if TYPE_CHECKING:
     from zactor.cli.client import TopologyClient
 
-app = typer.Typer(no_args_is_help=True, add_completion=False, help="Keys: put, get, watch, lock, elect, lease, load.")
-lease_app = typer.Typer(
+app = Commands(no_args_is_help=True, add_completion=False, help="Keys: put, get, watch, lock, elect, lease, load.")
+lease_app = Commands(
     no_args_is_help=True, add_completion=False, help="Leases: keys that are deleted when their lease ends."
 )
 app.add_typer(lease_app, name="lease")
@@ -86,8 +87,28 @@ CommandArgument = Annotated[
 ]
 
 
+class StoreFlags(NamedTuple):
+    """The flags that choose a store."""
+
+    node: StoreOption = None
+    topology: TopologyOption = None
+    folder: DirOption = None
+
+
+class TimedFlags(NamedTuple):
+    """The same with `--timeout`."""
+
+    node: StoreOption = None
+    timeout: TimeoutOption = TIMEOUT
+    topology: TopologyOption = None
+    folder: DirOption = None
+
+
+ONLY, TIMED = StoreFlags(), TimedFlags()
+
+
 class ValueMayBeLeftOut(TyperCommand):
-    """The parser of `elect`. The words behind `NAME --` are all the command; the first of them is not the value."""
+    """The parser of `elect`. The arguments behind `NAME --` are all the command; the first of them is not the value."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Parse the arguments."""
@@ -107,10 +128,7 @@ def get(
     output: Annotated[
         Path | None, typer.Option("-o", metavar="FILE", help="Write the value to this file, unchanged.")
     ] = None,
-    node: StoreOption = None,
-    timeout: TimeoutOption = TIMEOUT,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TimedFlags = TIMED,
     as_json: JsonOption = False,
 ) -> None:
     """Show the value of a key. The exit code is 1 when it is not there.
@@ -134,18 +152,15 @@ def get(
             sys.stdout.buffer.flush()
         return OK
 
-    _run(work, node, timeout, topology, folder)
+    _run(work, flags, flags.timeout)
 
 
 @app.command()
 def put(
     key: KeyArgument,
-    value: Annotated[str, typer.Argument(metavar="VALUE", help="A word, or - for standard input.")],
+    value: Annotated[str, typer.Argument(metavar="VALUE", help="A text, or - for standard input.")],
     lease: Annotated[int, typer.Option("--lease", metavar="LEASE", help="Delete the key when this lease ends.")] = 0,
-    node: StoreOption = None,
-    timeout: TimeoutOption = TIMEOUT,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TimedFlags = TIMED,
 ) -> None:
     """Set the value of a key, and show the revision."""
     if not key:
@@ -158,7 +173,7 @@ def put(
         typer.echo(f"revision {(await kv.put(key.encode(), content, lease=lease)).revision}")
         return OK
 
-    _run(work, node, timeout, topology, folder)
+    _run(work, flags, flags.timeout)
 
 
 @app.command()
@@ -169,10 +184,7 @@ def delete(
     ] = None,
     prefix: PrefixOption = False,
     yes: Annotated[bool, typer.Option("--yes", help="Also when the prefix or an end of the range is empty.")] = False,
-    node: StoreOption = None,
-    timeout: TimeoutOption = TIMEOUT,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TimedFlags = TIMED,
 ) -> None:
     """Delete a key, or a range of them. The exit code is 1 when there was none."""
     where = _range_of(key, end, prefix)
@@ -187,7 +199,7 @@ def delete(
         typer.echo(f"{count} deleted")
         return OK if count else FAILED
 
-    _run(work, node, timeout, topology, folder)
+    _run(work, flags, flags.timeout)
 
 
 @app.command(name="range")
@@ -201,10 +213,7 @@ def range_(
     keys_only: Annotated[bool, typer.Option("--keys-only", help="No values.")] = False,
     count: Annotated[bool, typer.Option("--count", help="Only how many there are.")] = False,
     read: ReadOption = "linearizable",
-    node: StoreOption = None,
-    timeout: TimeoutOption = TIMEOUT,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TimedFlags = TIMED,
     as_json: JsonOption = False,
 ) -> None:
     """Show keys and values, in order. A long range is read in pages, each at the revision of its own moment."""
@@ -222,7 +231,7 @@ def range_(
             shown += 1
         return OK
 
-    _run(work, node, timeout, topology, folder)
+    _run(work, flags, flags.timeout)
 
 
 def _show(item: op.Item, keys_only: bool, as_json: bool) -> None:
@@ -239,10 +248,7 @@ def txn(
     otherwise: Annotated[
         list[str], typer.Option("--else", metavar="STEP", help="The steps if a condition does not hold.")
     ] = [],  # noqa: B006
-    node: StoreOption = None,
-    timeout: TimeoutOption = TIMEOUT,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TimedFlags = TIMED,
 ) -> None:
     """Do all steps in one transaction if all conditions hold. The exit code is 1 when they do not."""
     conditions = tuple(cli_text.parse_condition(each) for each in when)
@@ -255,7 +261,7 @@ def txn(
             typer.echo("\n".join(f"  {line}" for line in cli_text.answer_lines(answer)))
         return OK if done.succeeded else FAILED
 
-    _run(work, node, timeout, topology, folder)
+    _run(work, flags, flags.timeout)
 
 
 @app.command()
@@ -272,9 +278,7 @@ def watch(
         int | None,
         typer.Option("--count", metavar="COUNT", min=1, help="End after so many changes; default: no limit."),
     ] = None,
-    node: StoreOption = None,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: StoreFlags = ONLY,
     as_json: JsonOption = False,
 ) -> None:
     """Show changes as they are made, each once and in order, until Ctrl-C."""
@@ -294,7 +298,7 @@ def watch(
                     return OK
         return OK
 
-    _run(work, node, TIMEOUT, topology, folder)
+    _run(work, flags)
 
 
 # --- locks and elections
@@ -304,9 +308,7 @@ def lock(
     command: CommandArgument = None,
     ttl: TtlOption = TTL,
     wait: WaitOption = None,
-    node: StoreOption = None,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: StoreFlags = ONLY,
 ) -> None:
     """Wait for a lock, and hold it while a command runs.
 
@@ -317,7 +319,7 @@ def lock(
     async def work(kv: KvClient) -> int:
         return await _held(kv, name, b"", seconds(ttl), None if wait is None else seconds(wait), command, "holds")
 
-    _run(work, node, TIMEOUT, topology, folder)
+    _run(work, flags)
 
 
 @app.command(cls=ValueMayBeLeftOut, context_settings={"ignore_unknown_options": True})
@@ -333,9 +335,7 @@ def elect(
     ttl: TtlOption = TTL,
     wait: WaitOption = None,
     follow: Annotated[bool, typer.Option("-f", "--follow", help="Show each leader, until Ctrl-C.")] = False,
-    node: StoreOption = None,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: StoreFlags = ONLY,
     as_json: JsonOption = False,
 ) -> None:
     """Show the leader; or, with a value or a command, wait to become the leader, and lead while a command runs."""
@@ -353,7 +353,7 @@ def elect(
             sys.stdout.flush()
         return OK
 
-    _run(work, node, TIMEOUT, topology, folder)
+    _run(work, flags)
 
 
 def _show_leader(item: op.Item | None, as_json: bool) -> int:
@@ -386,9 +386,7 @@ async def _held(
 @lease_app.command()
 def grant(
     ttl: Annotated[str, typer.Argument(metavar="DURATION", help="How long the lease lasts unless it is kept alive.")],
-    node: StoreOption = None,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: StoreFlags = ONLY,
 ) -> None:
     """Create a lease, and show its number."""
 
@@ -396,13 +394,11 @@ def grant(
         typer.echo(f"lease {await kv.grant(seconds(ttl))}")
         return OK
 
-    _run(work, node, TIMEOUT, topology, folder)
+    _run(work, flags)
 
 
 @lease_app.command()
-def keep(
-    lease: LeaseArgument, node: StoreOption = None, topology: TopologyOption = None, folder: DirOption = None
-) -> None:
+def keep(lease: LeaseArgument, flags: StoreFlags = ONLY) -> None:
     """Keep a lease alive: its time begins again."""
 
     async def work(kv: KvClient) -> int:
@@ -410,30 +406,22 @@ def keep(
         typer.echo(f"lease {kept.lease} lives for {kept.ttl_ns / 1e9:g} s from now")
         return OK
 
-    _run(work, node, TIMEOUT, topology, folder)
+    _run(work, flags)
 
 
 @lease_app.command()
-def revoke(
-    lease: LeaseArgument, node: StoreOption = None, topology: TopologyOption = None, folder: DirOption = None
-) -> None:
+def revoke(lease: LeaseArgument, flags: StoreFlags = ONLY) -> None:
     """End a lease, and delete its keys."""
 
     async def work(kv: KvClient) -> int:
         typer.echo(f"{(await kv.revoke(lease)).count} deleted")
         return OK
 
-    _run(work, node, TIMEOUT, topology, folder)
+    _run(work, flags)
 
 
 @lease_app.command()
-def show(
-    lease: LeaseArgument,
-    node: StoreOption = None,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
-    as_json: JsonOption = False,
-) -> None:
+def show(lease: LeaseArgument, flags: StoreFlags = ONLY, as_json: JsonOption = False) -> None:
     """Show how much time a lease has left, and its keys."""
 
     async def work(kv: KvClient) -> int:
@@ -448,13 +436,11 @@ def show(
                 typer.echo(f"  {key}")
         return OK
 
-    _run(work, node, TIMEOUT, topology, folder)
+    _run(work, flags)
 
 
 @lease_app.command()
-def ls(
-    node: StoreOption = None, topology: TopologyOption = None, folder: DirOption = None, as_json: JsonOption = False
-) -> None:
+def ls(flags: StoreFlags = ONLY, as_json: JsonOption = False) -> None:
     """Show the numbers of all leases."""
 
     async def work(kv: KvClient) -> int:
@@ -470,17 +456,12 @@ def ls(
             more = page.more
         return OK
 
-    _run(work, node, TIMEOUT, topology, folder)
+    _run(work, flags)
 
 
 # --- the whole
 @app.command()
-def status(
-    node: StoreOption = None,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
-    as_json: JsonOption = False,
-) -> None:
+def status(flags: StoreFlags = ONLY, as_json: JsonOption = False) -> None:
     """Show the state of each replica. Replicas with equal revisions and equal digests have the same keys and values.
 
     The exit code is 1 when the store has no leader.
@@ -509,7 +490,7 @@ def status(
             print_table(head, [(*row, *[""] * (len(head) - len(row))) for row in rows])
         return await _check_majority(kv) if found else FAILED
 
-    _run(work, node, TIMEOUT, topology, folder)
+    _run(work, flags)
 
 
 async def _check_majority(kv: KvClient) -> int:
@@ -524,10 +505,7 @@ async def _check_majority(kv: KvClient) -> int:
 @app.command()
 def save(
     file: Annotated[str, typer.Argument(metavar="FILE", help="A file here, or - for standard output.")],
-    node: StoreOption = None,
-    timeout: TimeoutOption = TIMEOUT,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TimedFlags = TIMED,
 ) -> None:
     """Write all keys and values of one revision to a file, without those that have a lease."""
 
@@ -542,7 +520,7 @@ def save(
         typer.echo(f"{len(kept)} keys of revision {revision}; {len(items) - len(kept)} with leases left out")
         return OK
 
-    _run(work, node, timeout, topology, folder)
+    _run(work, flags, flags.timeout)
 
 
 @app.command()
@@ -551,10 +529,7 @@ def restore(
     merge: Annotated[
         bool, typer.Option("--merge", help="Allow a store that has keys. Those in the file replace them.")
     ] = False,
-    node: StoreOption = None,
-    timeout: TimeoutOption = TIMEOUT,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TimedFlags = TIMED,
 ) -> None:
     """Put all keys and values of a file.
 
@@ -576,7 +551,7 @@ def restore(
         typer.echo(f"{len(items)} keys")
         return OK
 
-    _run(work, node, timeout, topology, folder)
+    _run(work, flags, flags.timeout)
 
 
 @app.command(name="load")
@@ -605,10 +580,7 @@ def load_(
     seed: Annotated[int, typer.Option("--seed", metavar="N", help="The seed of the random keys and values.")] = 0,
     read: ReadOption = "linearizable",
     bound: BoundOption = "1s",
-    node: StoreOption = None,
-    timeout: TimeoutOption = TIMEOUT,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TimedFlags = TIMED,
     as_json: JsonOption = False,
 ) -> None:
     """Run many clients at once, and show how fast the store answers. The exit code is 1 when nothing was answered."""
@@ -626,10 +598,10 @@ def load_(
         swaps=swaps,
         level=_level(read),
         bound_s=seconds(bound),
-        give_up_s=seconds(timeout),
+        give_up_s=seconds(flags.timeout),
         seed=seed,
     )
-    _run(lambda kv: drive(kv, asked_for, history, as_json), node, timeout, topology, folder)
+    _run(lambda kv: drive(kv, asked_for, history, as_json), flags, flags.timeout)
 
 
 # --- what the commands share
@@ -645,14 +617,14 @@ def _range_of(key: str, end: str | None, prefix: bool) -> tuple[bytes, bytes | N
     return key.encode(), None if end is None else end.encode()
 
 
-def _run(work: Work, node: str | None, timeout: str, topology: str | None, folder: Path | None) -> None:
+def _run(work: Work, flags: StoreFlags | TimedFlags, timeout: str = TIMEOUT) -> None:
     """Join the topology, call `work` with the store, and exit with its code."""
     from zactor.cli.client import run  # not needed for help
 
     from .connection import STORE
 
     async def joined(client: TopologyClient) -> int:
-        kv = KvClient(client, client.replicas(*STORE, node), seconds(timeout))
+        kv = KvClient(client, client.replicas(*STORE, flags.node), seconds(timeout))
         try:
             return await work(kv)
         except LeaseLost as error:
@@ -661,4 +633,4 @@ def _run(work: Work, node: str | None, timeout: str, topology: str | None, folde
         finally:
             await kv.close()
 
-    run(joined, topology, folder)
+    run(joined, flags.topology, flags.folder)

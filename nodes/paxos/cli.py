@@ -3,24 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 import msgspec
 import typer
 
-from zactor.cli.common import (
-    FAILED,
-    OK,
-    DirOption,
-    JsonOption,
-    TopologyOption,
-    print_json,
-    print_table,
-    say,
-)
+from zactor.cli.common import FAILED, OK, DirOption, JsonOption, TopologyOption, print_json, print_table, say
+from zactor.cli.flags import Commands
 from zactor.errors import Failure
-from zactor.replication.commands import recovery_question, recovery_report
+from zactor.replication.commands import recover_peer, report_troubles, status_rows
 
 from .admin import PaxosAdmin
 from .core import shown
@@ -31,7 +22,7 @@ if TYPE_CHECKING:
 
 KINDS = ("paxos.peer", "paxos.acceptor", "paxos.replica", "paxos.learner")
 
-app = typer.Typer(
+app = Commands(
     no_args_is_help=True,
     add_completion=False,
     help="Paxos: status of the peers, change of the leader and of the acceptors.",
@@ -42,52 +33,50 @@ GroupOption = Annotated[
 ]
 
 
+class PaxosFlags(NamedTuple):
+    """The flags that choose a group."""
+
+    node: GroupOption = None
+    topology: TopologyOption = None
+    folder: DirOption = None
+
+
+ONLY = PaxosFlags()
+
+
 @app.command()
-def status(
-    node: GroupOption = None, topology: TopologyOption = None, folder: DirOption = None, json: JsonOption = False
-) -> None:
+def status(flags: PaxosFlags = ONLY, json: JsonOption = False) -> None:
     """Show each peer: its role, its ballot, and the slot up to which it knows all to be chosen."""
 
     async def work(operator: PaxosAdmin) -> int:
         found = await operator.status()
+        head = ("PEER", "ROLE", "BALLOT", "LEADER", "CHOSEN", "SLOTS", "COMMANDS")
+        no_leader = "no quorum of the acceptors can be reached, or one is about to promise"
         if json:
             for name, peer in found:
-                print_json(
-                    {"node": name, "error": str(peer)} if isinstance(peer, Failure) else {"node": name, **_dict(peer)}
-                )
+                print_json({"node": name} | ({"error": str(peer)} if isinstance(peer, Failure) else _dict(peer)))
         else:
-            print_table(
-                ("PEER", "ROLE", "BALLOT", "LEADER", "CHOSEN", "SLOTS", "COMMANDS"),
-                [_row(name, peer) for name, peer in found],
-            )
-        leaders = [peer for _, peer in found if isinstance(peer, PaxosStatus) and peer.role == "leader"]
-        for name, peer in found:
-            if isinstance(peer, PaxosStatus) and peer.trouble:
-                say(f"{name}: {peer.trouble}")
-        if not leaders:
-            say("nobody leads: no quorum of the acceptors can be reached, or one is about to promise")
-        return OK if leaders else FAILED
+            print_table(head, status_rows(found, len(head), _row))
+        return OK if report_troubles(found, say, no_leader) else FAILED
 
-    _run(work, node, topology, folder)
+    _run(work, flags)
 
 
 @app.command()
-def resign(node: GroupOption = None, topology: TopologyOption = None, folder: DirOption = None) -> None:
+def resign(flags: PaxosFlags = ONLY) -> None:
     """Make the leader hand over to another replica, without an election timeout."""
 
     async def work(operator: PaxosAdmin) -> int:
         await operator.resign()
         return OK
 
-    _run(work, node, topology, folder)
+    _run(work, flags)
 
 
 @app.command()
 def reconfigure(
     acceptors: Annotated[list[str], typer.Argument(metavar="NODE...", help="The nodes, such as kv/0 kv/1 kv/3.")],
-    node: GroupOption = None,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: PaxosFlags = ONLY,
 ) -> None:
     """Make these nodes the acceptors, and no others. When the command ends, the others are no longer needed."""
 
@@ -95,16 +84,14 @@ def reconfigure(
         typer.echo(f"acceptors: {', '.join(await operator.reconfigure(acceptors))}")
         return OK
 
-    _run(work, node, topology, folder)
+    _run(work, flags)
 
 
 @app.command()
 def recover(
     peer: Annotated[str, typer.Argument(metavar="PEER", help="A peer or a replica, such as kv/2.")],
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask.")] = False,
-    node: GroupOption = None,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: PaxosFlags = ONLY,
 ) -> None:
     """Go on with one peer when the disks of a quorum of acceptors are gone for good.
 
@@ -113,37 +100,29 @@ def recover(
     """
 
     async def work(operator: PaxosAdmin) -> int:
-        survivor = operator.member(peer)
-        if not yes and not typer.confirm(recovery_question(peer), err=True):
-            return FAILED
-        typer.echo("\n".join(recovery_report(peer, await operator.stand_alone(survivor))))
-        return OK
+        return OK if await recover_peer(operator, peer, yes=yes) else FAILED
 
-    _run(work, node, topology, folder)
+    _run(work, flags)
 
 
 def _dict(peer: PaxosStatus) -> dict[str, Any]:
     return msgspec.structs.asdict(peer) | {"ballot": shown(peer.ballot)}
 
 
-def _row(name: str, peer: PaxosStatus | Failure) -> tuple[object, ...]:
-    if isinstance(peer, Failure):
-        return (name, "unknown", "-", "-", "-", "-", str(peer))
+def _row(peer: PaxosStatus) -> tuple[object, ...]:
     slots = f"{peer.first_slot}..{peer.last_slot}"
-    return (name, peer.role, shown(peer.ballot), peer.leader or "-", peer.chosen, slots, peer.applied)
+    return (peer.role, shown(peer.ballot), peer.leader or "-", peer.chosen, slots, peer.applied)
 
 
-def _run(
-    work: Callable[[PaxosAdmin], Coroutine[Any, Any, int]], node: str | None, topology: str | None, folder: Path | None
-) -> None:
+def _run(work: Callable[[PaxosAdmin], Coroutine[Any, Any, int]], flags: PaxosFlags) -> None:
     """Join the topology, call `work` with the group, and exit with its code."""
     from zactor.cli.client import run  # not needed for help
 
     async def joined(client: TopologyClient) -> int:
         members = [client.ref(name) for name in client.nodes(*KINDS)]
-        if node is not None or not members:
+        if flags.node is not None or not members:
             mark = f"of kind {' or '.join(KINDS)}"
-            members = client.replicas("group", mark, lambda each: each.kind in KINDS, node)
+            members = client.replicas("group", mark, lambda each: each.kind in KINDS, flags.node)
         return await work(PaxosAdmin(client, members))
 
-    run(joined, topology, folder)
+    run(joined, flags.topology, flags.folder)

@@ -48,13 +48,12 @@ class Quorums(msgspec.Struct, frozen=True, array_like=True):
         return len(set(self.acceptors).intersection(names))
 
 
-def majority(acceptors: Iterable[str]) -> Quorums:
-    """Return quorums of more than half of the acceptors, in both phases."""
-    return flexible(acceptors, 0, 0)
-
-
-def flexible(acceptors: Iterable[str], phase1: int, phase2: int) -> Quorums:
+def flexible(acceptors: Iterable[str], phase1: int = 0, phase2: int = 0) -> Quorums:
     """Return quorums of those sizes; 0 is a majority. Small ones in phase 2 make values cheap, ballots expensive."""
     names = tuple(acceptors)
     most = len(names) // 2 + 1
     return Quorums(names, phase1 or most, phase2 or most)
+
+
+# Names of 0.1.0.
+majority = flexible

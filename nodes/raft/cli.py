@@ -3,24 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 import msgspec
 import typer
 
-from zactor.cli.common import (
-    FAILED,
-    OK,
-    DirOption,
-    JsonOption,
-    TopologyOption,
-    print_json,
-    print_table,
-    say,
-)
+from zactor.cli.common import FAILED, OK, DirOption, JsonOption, TopologyOption, print_json, print_table, say
+from zactor.cli.flags import Commands
 from zactor.errors import Failure
-from zactor.replication.commands import recovery_question, recovery_report
+from zactor.replication.commands import recover_peer, report_troubles, status_rows
 from zactor.replication.identity import node_of
 
 from .admin import RaftAdmin
@@ -35,7 +26,7 @@ FILES = "files.metadata"
 """The kind of metadata servers, which are Raft peers, too. Commands use them if they are named, or if there is no other
 group."""
 
-app = typer.Typer(no_args_is_help=True, add_completion=False, help="Raft: how peers fare, who leads, who takes part.")
+app = Commands(no_args_is_help=True, add_completion=False, help="Raft: how peers fare, who leads, who takes part.")
 
 GroupOption = Annotated[
     str | None, typer.Option("-n", "--node", metavar="NODE", help="The group, by its node; default: the only one.")
@@ -43,34 +34,35 @@ GroupOption = Annotated[
 PeerArgument = Annotated[str, typer.Argument(metavar="PEER", help="A node, such as kv/3.")]
 
 
+class RaftFlags(NamedTuple):
+    """The flags that choose a group."""
+
+    node: GroupOption = None
+    topology: TopologyOption = None
+    folder: DirOption = None
+
+
+ONLY = RaftFlags()
+
+
 @app.command()
-def status(
-    node: GroupOption = None, topology: TopologyOption = None, folder: DirOption = None, json: JsonOption = False
-) -> None:
+def status(flags: RaftFlags = ONLY, json: JsonOption = False) -> None:
     """Show each peer: its role and term, the last index of its log, and the members."""
 
     async def work(operator: RaftAdmin, _client: AsyncClient) -> int:
         found = await operator.status()
         leaders = [peer for _, peer in found if isinstance(peer, RaftStatus) and peer.role == "leader"]
         leader = max(leaders, key=lambda peer: (peer.lineage, peer.term), default=None)
+        head = ("PEER", "ROLE", "TERM", "LEADER", "COMMIT", "LOG", "COMMANDS", "MEMBER")
+        no_leader = "no majority of the peers can be reached, or an election is in progress"
         if json:
             for name, peer in found:
-                print_json(
-                    {"node": name, "error": str(peer)} if isinstance(peer, Failure) else {"node": name, **_dict(peer)}
-                )
+                print_json({"node": name} | ({"error": str(peer)} if isinstance(peer, Failure) else _dict(peer)))
         else:
-            print_table(
-                ("PEER", "ROLE", "TERM", "LEADER", "COMMIT", "LOG", "COMMANDS", "MEMBER"),
-                [_row(name, peer, leader) for name, peer in found],
-            )
-        for name, peer in found:
-            if isinstance(peer, RaftStatus) and peer.trouble:
-                say(f"{name}: {peer.trouble}")
-        if not leaders:
-            say("nobody leads: no majority of the peers can be reached, or an election is in progress")
-        return OK if leaders else FAILED
+            print_table(head, status_rows(found, len(head), lambda peer: _row(peer, leader)))
+        return OK if report_troubles(found, say, no_leader) else FAILED
 
-    _run(work, node, topology, folder)
+    _run(work, flags)
 
 
 def _dict(peer: RaftStatus) -> dict[str, Any]:
@@ -80,14 +72,12 @@ def _dict(peer: RaftStatus) -> dict[str, Any]:
     }
 
 
-def _row(name: str, peer: RaftStatus | Failure, leader: RaftStatus | None) -> tuple[object, ...]:
-    if isinstance(peer, Failure):
-        return (name, "unknown", "-", "-", "-", "-", "-", str(peer))
+def _row(peer: RaftStatus, leader: RaftStatus | None) -> tuple[object, ...]:
     members = (leader or peer).members  # a peer that was removed is not told so
     member = "voter" if members.is_voter(peer.name) else "learner" if peer.name in members.learners else "no"
     log = f"{peer.first_index}..{peer.last_index}"
     follows = peer.nodes.get(peer.leader) or node_of(peer.leader) or "-"
-    return (name, peer.role, peer.term, follows, peer.commit_index, log, peer.applied, member)
+    return (peer.role, peer.term, follows, peer.commit_index, log, peer.applied, member)
 
 
 @app.command()
@@ -95,9 +85,7 @@ def transfer(
     to: Annotated[
         str, typer.Argument(metavar="[PEER]", help="The new leader; default: the most up-to-date peer.")
     ] = "",
-    node: GroupOption = None,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: RaftFlags = ONLY,
 ) -> None:
     """Hand leadership over, without an election timeout. The command ends when that peer leads."""
 
@@ -108,13 +96,11 @@ def transfer(
             typer.echo(f"{await operator.hand_over(to)} is to lead")
         return OK
 
-    _run(work, node, topology, folder)
+    _run(work, flags)
 
 
 @app.command()
-def add(
-    peer: PeerArgument, node: GroupOption = None, topology: TopologyOption = None, folder: DirOption = None
-) -> None:
+def add(peer: PeerArgument, flags: RaftFlags = ONLY) -> None:
     """Add a node: first as a learner, then as a voter when it has caught up."""
 
     async def work(operator: RaftAdmin, client: AsyncClient) -> int:
@@ -123,13 +109,11 @@ def add(
         typer.echo(f"voters: {', '.join(members.voters)}; learners: {', '.join(members.learners) or '-'}")
         return OK
 
-    _run(work, node, topology, folder)
+    _run(work, flags)
 
 
 @app.command()
-def remove(
-    peer: PeerArgument, node: GroupOption = None, topology: TopologyOption = None, folder: DirOption = None
-) -> None:
+def remove(peer: PeerArgument, flags: RaftFlags = ONLY) -> None:
     """Remove a node, unless no majority of the other voters is alive."""
 
     async def work(operator: RaftAdmin, _client: AsyncClient) -> int:
@@ -137,29 +121,23 @@ def remove(
         typer.echo(f"voters: {', '.join(members.voters)}; learners: {', '.join(members.learners) or '-'}")
         return OK
 
-    _run(work, node, topology, folder)
+    _run(work, flags)
 
 
 @app.command()
-def snapshot(
-    peer: PeerArgument, node: GroupOption = None, topology: TopologyOption = None, folder: DirOption = None
-) -> None:
+def snapshot(peer: PeerArgument, flags: RaftFlags = ONLY) -> None:
     """Make a peer write a snapshot now, and shorten its log."""
 
     async def work(operator: RaftAdmin, client: AsyncClient) -> int:
         typer.echo(f"{peer}: a snapshot up to index {await operator.snapshot(client.ref(peer))}")
         return OK
 
-    _run(work, node, topology, folder)
+    _run(work, flags)
 
 
 @app.command()
 def recover(
-    peer: PeerArgument,
-    yes: Annotated[bool, typer.Option("--yes", help="Do not ask.")] = False,
-    node: GroupOption = None,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    peer: PeerArgument, yes: Annotated[bool, typer.Option("--yes", help="Do not ask.")] = False, flags: RaftFlags = ONLY
 ) -> None:
     """Go on with one peer when the disks of a majority are gone for good.
 
@@ -167,29 +145,20 @@ def recover(
     not.
     """
 
-    async def work(operator: RaftAdmin, client: AsyncClient) -> int:
-        survivor = client.ref(peer)
-        if not yes and not typer.confirm(recovery_question(peer), err=True):
-            return FAILED
-        typer.echo("\n".join(recovery_report(peer, await operator.stand_alone(survivor))))
-        return OK
+    async def work(operator: RaftAdmin, _client: AsyncClient) -> int:
+        return OK if await recover_peer(operator, peer, yes=yes) else FAILED
 
-    _run(work, node, topology, folder)
+    _run(work, flags)
 
 
-def _run(
-    work: Callable[[RaftAdmin, AsyncClient], Coroutine[Any, Any, int]],
-    node: str | None,
-    topology: str | None,
-    folder: Path | None,
-) -> None:
+def _run(work: Callable[[RaftAdmin, AsyncClient], Coroutine[Any, Any, int]], flags: RaftFlags) -> None:
     """Join the topology, call `work` with the group, and exit with its code."""
     from zactor.cli.client import run  # not needed for help
 
     async def joined(client: TopologyClient) -> int:
-        is_named = node is not None or not client.nodes(KIND)
+        is_named = flags.node is not None or not client.nodes(KIND)
         kinds = (KIND, FILES) if is_named else (KIND,)
-        peers = client.replicas("group", f"of kind {' or '.join(kinds)}", lambda each: each.kind in kinds, node)
+        peers = client.replicas("group", f"of kind {' or '.join(kinds)}", lambda each: each.kind in kinds, flags.node)
         return await work(RaftAdmin(client, peers), client)
 
-    run(joined, topology, folder)
+    run(joined, flags.topology, flags.folder)

@@ -15,7 +15,7 @@ from nodes.paxos.ballots import ZERO
 from nodes.paxos.decree import Accept, Accepted, Chosen, Preempted, Prepare, Promise, Proposal, WhatAccepted
 from nodes.paxos.learner import Learner
 from nodes.paxos.proposer import AGAIN, Proposer
-from nodes.paxos.quorums import Quorums, majority
+from nodes.paxos.quorums import Quorums, flexible
 from zactor.message import Message
 from zactor.sansio.effects import CancelTimer, Effect, Note, Save, Send, SetTimer
 
@@ -37,7 +37,7 @@ class Council:
     """`mail` is what nobody has taken; `timers` when a proposer tries again, by a clock that stands still."""
 
     def __init__(self, seed: int = 0, quorums: Quorums | None = None) -> None:
-        self.quorums = quorums or majority(ACCEPTORS)
+        self.quorums = quorums or flexible(ACCEPTORS)
         self.rng = Random(seed)
         self.mail: list[Mail] = []
         self.disks: dict[str, Any] = {}

@@ -17,7 +17,7 @@ from nodes.paxos.ballots import ZERO, Ballot
 from nodes.paxos.configs import Config, Configs, decode_quorums
 from nodes.paxos.core import MultiPaxos, PaxosSave, PaxosSettings, Sent
 from nodes.paxos.messages import NO_OP, PValue
-from nodes.paxos.quorums import Quorums, majority
+from nodes.paxos.quorums import Quorums, flexible
 from nodes.paxos.slots import Slots
 from zactor.message import Message
 
@@ -77,7 +77,7 @@ class Group:
         self.now_ns = 0
         acceptors = tuple(f"p{number}" for number in range(count))
         self.names = (*acceptors, *(f"r{number}" for number in range(replicas)))
-        self.quorums = quorums or majority(acceptors)
+        self.quorums = quorums or flexible(acceptors)
         self.peers = {
             name: Peer(name, name, is_acceptor=name in acceptors, is_replica=not replicas or name not in acceptors)
             for name in self.names

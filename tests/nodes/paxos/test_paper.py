@@ -11,7 +11,7 @@ from nodes.paxos.ballots import ZERO, Ballot
 from nodes.paxos.decree import Accept, Accepted, Chosen, Preempted, Prepare, Promise, Proposal, WhatAccepted
 from nodes.paxos.learner import Learner
 from nodes.paxos.proposer import AGAIN, DOUBLINGS_MAX, Proposer
-from nodes.paxos.quorums import majority
+from nodes.paxos.quorums import flexible
 from tests.nodes.paxos.cluster import ACCEPTORS, LEARNER, PATIENCE_NS, PROPOSERS, Council
 from zactor.message import Message
 from zactor.sansio.effects import CancelTimer, Effect, Note, Save, Send, SetTimer
@@ -25,7 +25,7 @@ def acceptor(promised: Ballot = ZERO, accepted: Proposal | None = None) -> Accep
 
 
 def proposer(ballot: Ballot = ZERO) -> Proposer:
-    return Proposer("p0", majority(ACCEPTORS), PATIENCE_NS, Random(0), ballot)
+    return Proposer("p0", flexible(ACCEPTORS), PATIENCE_NS, Random(0), ballot)
 
 
 def sent(effects: list[Effect]) -> list[Message[None]]:
@@ -199,7 +199,7 @@ def test_section_2_2_an_acceptor_may_ignore_any_request_and_a_proposer_tries_aga
 
 # --- 2.3 Learning a chosen value
 def test_section_2_3_a_learner_counts_acceptors_of_one_ballot() -> None:
-    learner = Learner(majority(ACCEPTORS), PROPOSERS)
+    learner = Learner(flexible(ACCEPTORS), PROPOSERS)
     again = Proposal(HIGH, "tea")
 
     assert learner.on_accepted("a0", Accepted(proposal=TEA)) == []
@@ -210,7 +210,7 @@ def test_section_2_3_a_learner_counts_acceptors_of_one_ballot() -> None:
 
 
 def test_section_2_3_news_that_were_overtaken_take_nothing_back() -> None:
-    learner = Learner(majority(ACCEPTORS), PROPOSERS)
+    learner = Learner(flexible(ACCEPTORS), PROPOSERS)
     learner.on_accepted("a0", Accepted(proposal=COFFEE))
     learner.on_accepted("a0", Accepted(proposal=TEA))
 
@@ -257,7 +257,7 @@ def test_section_2_4_two_proposers_can_preempt_each_other_for_ever() -> None:
 def test_section_2_4_whoever_is_preempted_waits_for_a_time_that_is_drawn_and_longer_each_time() -> None:
     spans = []
     for seed in range(200):
-        eager = Proposer("p0", majority(ACCEPTORS), PATIENCE_NS, Random(seed))
+        eager = Proposer("p0", flexible(ACCEPTORS), PATIENCE_NS, Random(seed))
         eager.propose("tea")
         drawn = []
         for _ in range(DOUBLINGS_MAX + 2):

@@ -7,7 +7,7 @@ from itertools import combinations
 import pytest
 
 from nodes.paxos.ballots import ZERO, Ballot
-from nodes.paxos.quorums import Quorums, flexible, majority
+from nodes.paxos.quorums import Quorums, flexible
 from zactor.errors import UserError
 from zactor.message import decoder, encode
 
@@ -31,7 +31,7 @@ def test_a_ballot_is_ordered_by_number_and_then_by_name() -> None:
 
 def test_a_ballot_and_quorums_come_back_from_the_wire() -> None:
     assert decoder(Ballot)(encode(Ballot(3, "p1"))) == Ballot(3, "p1")
-    assert decoder(Quorums)(encode(majority("abc"))) == majority("abc")
+    assert decoder(Quorums)(encode(flexible("abc"))) == flexible("abc")
 
 
 @pytest.mark.parametrize("count", range(1, 8))
@@ -69,7 +69,7 @@ def test_a_quorum_of_nobody_or_of_more_than_all_is_refused(phase1: int, phase2: 
 @pytest.mark.parametrize("acceptors", ["", "aba"])
 def test_there_is_an_acceptor_and_each_is_there_once(acceptors: str) -> None:
     with pytest.raises(UserError, match="expected one at least, and each once"):
-        majority(acceptors)
+        flexible(acceptors)
 
 
 def test_only_acceptors_count_and_each_once() -> None:
@@ -82,11 +82,11 @@ def test_only_acceptors_count_and_each_once() -> None:
 
 
 def test_a_size_that_is_not_said_is_a_majority() -> None:
-    assert flexible("abc", 0, 0) == majority("abc") == flexible("abc", 2, 2)
+    assert flexible("abc", 0, 0) == flexible("abc") == flexible("abc", 2, 2)
     assert flexible("abcde", 0, 4) == flexible("abcde", 3, 4)
 
 
 def test_a_majority_is_more_than_half() -> None:
-    sizes = [(majority(range_).phase1, majority(range_).phase2) for range_ in ("a", "ab", "abc", "abcd", "abcde")]
+    sizes = [(flexible(range_).phase1, flexible(range_).phase2) for range_ in ("a", "ab", "abc", "abcd", "abcde")]
 
     assert sizes == [(1, 1), (2, 2), (2, 2), (3, 3), (3, 3)]

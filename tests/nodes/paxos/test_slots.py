@@ -20,7 +20,7 @@ from nodes.paxos.messages import (
     PValue,
     SlotsAccepted,
 )
-from nodes.paxos.quorums import flexible, majority
+from nodes.paxos.quorums import flexible
 from nodes.paxos.slots import Slots
 from tests.nodes.paxos.group import MS, Group, all_agree, applied, followers, happened, isolate
 
@@ -32,7 +32,7 @@ LATER_NS = 10**9
 def acceptor(accepted: Sequence[PValue] = (), promised: Ballot = LOW, collected: int = 0) -> MultiPaxos:
     """p0, which nobody has told anything for long."""
     slots = Slots(promised, collected=collected, accepted=accepted)
-    return MultiPaxos("p0", "p0", NAMES, Configs([Config(1, majority(NAMES))]), slots, PaxosSettings(), Random(0), 0)
+    return MultiPaxos("p0", "p0", NAMES, Configs([Config(1, flexible(NAMES))]), slots, PaxosSettings(), Random(0), 0)
 
 
 def after_save(paxos: MultiPaxos) -> tuple[list[Sent], list[Sent]]:
@@ -309,11 +309,11 @@ def acceptors(group: Group, name: str) -> tuple[str, ...]:
 
 
 def test_ms_3_the_log_says_who_the_acceptors_are() -> None:
-    group = Group(5, quorums=majority(NAMES))
+    group = Group(5, quorums=flexible(NAMES))
     leader = group.leader()
     group.propose(leader, b"before")
     group.run(100)
-    assert group.do(leader, lambda core: core.reconfigure(majority(["p2", "p3", "p4"]))) == ""
+    assert group.do(leader, lambda core: core.reconfigure(flexible(["p2", "p3", "p4"]))) == ""
     while group.propose(leader, b"meanwhile"):  # as many as are theirs
         pass
     group.run(200)
@@ -328,11 +328,11 @@ def test_ms_3_the_log_says_who_the_acceptors_are() -> None:
 
 
 def test_a_leader_of_the_old_acceptors_knows_nothing_of_what_others_have_chosen() -> None:
-    group = Group(5, quorums=majority(NAMES))
+    group = Group(5, quorums=flexible(NAMES))
     leader = group.leader()
     others = [name for name in NAMES if name != leader][:2]
     group.cuts = {(leader, others[0])}  # it does not hear what follows
-    group.do(leader, lambda core: core.reconfigure(majority(sorted({"p3", "p4", leader}))))
+    group.do(leader, lambda core: core.reconfigure(flexible(sorted({"p3", "p4", leader}))))
     group.run(200)
     group.propose(group.leader(), b"x")
     group.run(200)
@@ -347,11 +347,11 @@ def test_a_leader_of_the_old_acceptors_knows_nothing_of_what_others_have_chosen(
 
 
 def test_one_change_of_acceptors_comes_after_the_other() -> None:
-    group = Group(5, quorums=majority(NAMES))
+    group = Group(5, quorums=flexible(NAMES))
     leader = group.leader()
 
-    assert group.do(leader, lambda core: core.reconfigure(majority(["p2", "p3", "p4"]))) == ""
-    assert "others are about to follow" in group.do(leader, lambda core: core.reconfigure(majority(NAMES)))
+    assert group.do(leader, lambda core: core.reconfigure(flexible(["p2", "p3", "p4"]))) == ""
+    assert "others are about to follow" in group.do(leader, lambda core: core.reconfigure(flexible(NAMES)))
 
 
 # --- quorums

@@ -1,0 +1,51 @@
+"""Requests of an operator that Raft and Paxos have in common. The same code runs in simulations and in commands."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Generic, TypeVar
+
+from zactor.errors import Failure, UserError
+from zactor.message import Message, Ref
+from zactor.values.text import did_you_mean
+
+from .client import Caller, SessionClient
+from .messages import RECOVER_S, Recover, Survived
+
+STATUS_S = 1.0
+CHANGE_S = 5.0
+
+S = TypeVar("S")
+
+
+class GroupAdmin(Generic[S]):
+    """An operator of one group, whose peers report an `S`. A request fails after `give_up_s`, with the last error."""
+
+    status_query: Message[S]
+    recovery: Message[Survived] = Recover()
+
+    def __init__(self, door: Caller, peers: Sequence[Ref[Any]], give_up_s: float = 10.0) -> None:
+        self._caller, self._peers, self._give_up_s = door, tuple(peers), give_up_s
+        self._client = SessionClient(door, self._peers, give_up_s)  # no session is opened
+
+    async def status(self) -> list[tuple[str, S | Failure]]:
+        """Return the status of each peer by the name of its node, or the failure of asking it."""
+        asked = [(peer.name, self._caller.ask(peer, self.status_query, STATUS_S)) for peer in self._peers]
+        found: list[tuple[str, S | Failure]] = []
+        for name, answer in asked:
+            try:
+                found.append((name, await answer))
+            except Failure as error:
+                found.append((name, error))
+        return found
+
+    async def stand_alone(self, survivor: Ref[Any]) -> Survived:
+        """Let a peer go on without the others, which are gone for good. Raises `Refused`."""
+        return await self._caller.ask(survivor, self.recovery, RECOVER_S)
+
+    def member(self, name: str) -> Ref[Any]:
+        """Return the member of that name. Raises `UserError`."""
+        names = [peer.name for peer in self._peers]
+        if name not in names:
+            raise UserError(f"there is no member {name!r}.{did_you_mean(name, names)} There are {', '.join(names)}")
+        return self._peers[names.index(name)]
