@@ -46,7 +46,7 @@ async def connect(
 
     Raises `NotRunning`, and `UserError` when it is not clear which store is meant.
     """
-    from zactor.home.folders import find_running
+    from zactor.home.discovery import find_running
 
     home, _ = find_running(None if topology is None else os.fspath(topology), None, "its name or file")
     async with KvDoor(home) as door:
