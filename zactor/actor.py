@@ -11,7 +11,7 @@ from __future__ import annotations
 import importlib
 import random
 import typing
-from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable
 from typing import Any, ClassVar, ParamSpec, TypeVar, cast, overload
 
 import msgspec
@@ -33,7 +33,7 @@ from zactor.declarations import Zone as Zone
 from zactor.declarations import has_following_link, place_of, read_handler, read_link, read_topic
 from zactor.declarations import link as link
 from zactor.declarations import on as on
-from zactor.message import BUILT_IN, Message, Ref, decoder
+from zactor.message import BUILT_IN, Message, Opaque, Ref, decoder
 from zactor.storage.disk import Disk
 from zactor.supervision import Supervision
 from zactor.table import Table
@@ -46,7 +46,7 @@ A = TypeVar("A")
 M = TypeVar("M", bound=Message[Any])
 P = ParamSpec("P")
 
-COMMON_NAMES = ("count", "every", "observe", "publish")
+COMMON_NAMES = ("count", "every", "forward", "map", "observe", "publish")
 """Methods of `Actor` whose names a kind may use for settings, attributes and handlers of its own."""
 
 if typing.TYPE_CHECKING:
@@ -56,6 +56,21 @@ if typing.TYPE_CHECKING:
 
     class _Every(Any):  # type: ignore[misc]
         def __call__(self, interval: TimeSpan, message: Message[Any]) -> int: ...
+
+    class _Forward(Any):  # type: ignore[misc]
+        def __call__(
+            self,
+            later: Later[Any] | None,
+            target: Ref[Any],
+            message: Opaque,
+            done: Callable[[A, Opaque | None, Exception | None], None],
+            tag: A,
+        ) -> Awaitable[Opaque]: ...
+
+    class _Map(Any):  # type: ignore[misc]
+        def __call__(
+            self, target: Ref[Any], messages: Iterable[Message[Any]], **options: Any
+        ) -> AsyncIterator[Any]: ...
 
     class _Observe(Any):  # type: ignore[misc]
         def __call__(self, name: str, value: float) -> None: ...
@@ -184,6 +199,7 @@ class Actor:
     _description: ClassVar[Any] = None
     _blank: ClassVar[dict[str, Any] | None] = None
     _has_turn_end: ClassVar[bool] = False
+    _is_pooled: ClassVar[bool] = False  # whether a handler has `concurrency` or `batch`
     _durability: ClassVar[Any] = None  # a `zactor.durability.kinds.Durable`
     _cell: Any
 
@@ -221,6 +237,11 @@ class Actor:
             raise TypeError(f"{cls.__name__} handles two messages of one wire name: {sorted(cls._wires)}")
         cls._has_turn_end = cls.on_turn_end is not Actor.on_turn_end
         cls._description = cls._blank = None
+        pooled = [handler.function for handler in handlers.values() if handler.is_pooled]
+        cls._is_pooled = bool(pooled)
+        if durable and pooled:
+            where = f"{place_of(pooled[0])}: {cls.__name__}.{pooled[0].__name__}"
+            raise TypeError(f"{where} has concurrency or batch, but a durable actor handles one message at a time")
         if durable:
             # Found by name, as kinds are: durable actors stand on this class, and other processes never load them.
             importlib.import_module("zactor.durability.kinds").make_durable(cls, chosen)
@@ -352,6 +373,8 @@ class Actor:
         count: _Count | Any
         observe: _Observe | Any
         every: _Every | Any
+        forward: _Forward | Any
+        map: _Map | Any
     else:
 
         def publish(self, topic: Topic[M], message: M) -> None:
@@ -370,6 +393,53 @@ class Actor:
             if cell.durable is not None:
                 return cell.durable.stepping().timers.every(span_ns, message)
             return cell.kernel.waits.every(cell, span_ns, message)
+
+        def forward(self, later, target, message, done, tag) -> Awaitable[Opaque]:
+            """Pass a request on undecoded, as a balancer does, and call `done(tag, answer, error)` with its outcome.
+
+            The request keeps the deadline of `later`, which `done` may answer. Without a `later` it has a day. A
+            handler that it fails is restarted without a pause or a limit.
+
+            Returns:
+                The ask, for `cancel` and `take_back`.
+
+            Raises:
+                TooLarge: The message exceeds 8 MiB with its new envelope.
+                ValueError: The `Opaque` holds no message.
+            """
+            cell = self._cell
+            return cell.kernel.forward(cell, later, target, message, done, tag)
+
+        def map(
+            self,
+            target,
+            messages,
+            *,
+            window: int = 256,
+            ordered: bool = True,
+            retries: int = 2,
+            return_exceptions: bool = False,
+            timeout_s: TimeSpan = 3600.0,
+        ) -> AsyncIterator[Any]:
+            """Ask `target` for each message: `async for answer in self.map(self.pool, tasks)`.
+
+            A balancer never drops such tasks for their age. Leaving the loop cancels those that are left.
+
+            Args:
+                messages: The tasks. They are read lazily, and may be endless. Their error ends the loop.
+                window: The most tasks that were sent and not yet yielded.
+                ordered: With False, the loop yields `(message, answer)` as the answers come.
+                retries: Further attempts after a lost worker, for `idempotent` messages only.
+                return_exceptions: With True, the loop yields a task's `Failure` and goes on. Else it raises it.
+                timeout_s: The time for each task, with its time in a queue.
+
+            Raises:
+                TypeError: The actor is durable.
+            """
+            cell = self._cell
+            if cell.durable is not None:
+                raise TypeError(f"{type(self).__name__} is durable, so it has no self.map; use self.ask in a loop")
+            return cell.kernel.map_tasks(cell, target, messages, window, ordered, retries, return_exceptions, timeout_s)
 
         def count(self, name: str, by: float = 1) -> None:
             """Add to a counter of this node, for `top` and `/metrics`."""
@@ -430,10 +500,16 @@ class Actor:
         timer: int = self._cell.kernel.waits.after(self._cell, to_ns(seconds), message)
         return timer
 
-    def cancel(self, timer: int) -> bool:
-        """Take back a timer that has not fired, or end one of `every`. Returns whether it was in time."""
-        cancelled: bool = self._cell.kernel.waits.cancel_timer(self._cell, timer)
-        return cancelled
+    def cancel(self, timer: int | Awaitable[Any]) -> bool:
+        """Cancel a timer of `after` or `every`, or an ask. Return False if the timer has fired or the ask has ended.
+
+        A cancelled ask leaves the mailbox of its target, or raises `Cancelled` in the handler that has begun it. The
+        ask ends when that work has: with `NotBegun` or `AskCancelled`, or with its answer if that comes first.
+        """
+        cell = self._cell
+        if hasattr(timer, "__await__"):
+            return bool(cell.kernel.withdraw(cell, timer))
+        return bool(cell.kernel.waits.cancel_timer(cell, timer))
 
     def now_ns(self) -> int:
         """Nanoseconds of a clock that never goes back; constant while one input is handled."""
@@ -577,3 +653,8 @@ def assemble(kind: type[Actor], cell: Any, given: dict[str, Any]) -> Actor:
     else:
         cell.durable = kind._durability.shell(cell, actor)  # it calls `__init__` when the state is there
     return actor
+
+
+# Names of 0.1.0.
+Link = ActorLink
+Placed = NodeConfig

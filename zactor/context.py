@@ -28,15 +28,35 @@ UNKNOWN_NS, WAIT_NS_MAX = 10_000_000, 1_000_000_000
 class Later(Generic[A]):
     """An answer that is given in a later turn. Dropped unanswered, it fails its asker with `NeverAnswered`."""
 
-    __slots__ = ("_cell", "mail")
+    __slots__ = ("_cell", "has_parts", "mail")
 
     def __init__(self, cell: Any, mail: Any) -> None:
         self._cell = cell
         self.mail = mail  # the kernel's record of what is answered
+        self.has_parts = False  # whether `forward` has passed on a part of a streamed answer
+
+    @property
+    def id(self) -> int:
+        """The id of the message that this answers, as `on_given_up` gets it."""
+        number: int = self.mail.id
+        return number
+
+    @property
+    def deadline_ns(self) -> int:
+        """The time of `now_ns` at which the asker gives up; 0 for a message that nobody waits for."""
+        ask = self.mail.ask
+        return 0 if ask is None else ask.deadline_ns
+
+    @property
+    def is_patient(self) -> bool:
+        """Whether the message is a task of `map`, which would rather wait than be shed."""
+        ask = self.mail.ask
+        return ask is not None and bool(ask.flags & 1)  # `zactor.kernel.wire.PATIENT`
 
     def reply(self, value: A) -> None:
         """Answer. An asker that has given up by now hears nothing. Raises `ReplyDropped` the second time."""
-        self._take().kernel.answer_later(self._cell, self.mail.ask, value, None)
+        cell = self._cell or self._take()
+        cell.kernel.answer_later(cell, self.mail.ask, value, None)
         self._cell = None
 
     def fail(self, error: Failure) -> None:

@@ -9,18 +9,25 @@ import inspect
 import sys
 import types
 import typing
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Annotated, Any, Literal, TypeAlias, TypeVar, overload
 
 import msgspec
 
 from zactor.context import Later
+from zactor.errors import Failure
 from zactor.message import Message, Ref, bulk_fields, check_sendable, decoder
+from zactor.units import TimeSpan, to_ns
 
 F = TypeVar("F", bound=Callable[..., Any])
 
 SYNC, ASYNC, INTERLEAVED = 0, 1, 2
 WITH_ENVELOPE = 4
+
+COUNT_MAX = 100_000
+"""The highest `concurrency` and `batch`. It is ten times the default size of a mailbox."""
+
+WAIT_NS_MAX = 86_400_000_000_000
 
 
 class Handler(msgspec.Struct):
@@ -33,6 +40,19 @@ class Handler(msgspec.Struct):
     is_bulk: bool
     places: tuple[int | None, ...] | None = None
     """The piece of bulk of each `Bulk` field, by its index, when another version of the class wrote the message."""
+    concurrency: int = 0
+    """Most messages, or batches, that it handles at a time; 0 if the class sets no limit."""
+    batch: int = 0
+    """Most messages in one call; 0 if it takes single messages."""
+    wait_ns: int = 0
+    """How long a batch that is not full waits for more messages."""
+    takes_laters: bool = False
+    """Whether a batch handler gets a `Later` for each message, and returns nothing."""
+
+    @property
+    def is_pooled(self) -> bool:
+        """Whether it has `concurrency` or `batch`."""
+        return bool(self.concurrency or self.batch)
 
 
 class Setting(msgspec.Struct, frozen=True):
@@ -111,15 +131,56 @@ def link(*, overflow: Literal["fail", "drop"] = "fail", own: bool = False, follo
     return _LinkOptions(overflow == "drop", own, follow)
 
 
+class _HandlerOptions(msgspec.Struct, frozen=True):
+    concurrency: Any = None
+    batch: Any = None
+    wait_s: Any = None
+
+
 @overload
 def on(function: F, /) -> F: ...
 @overload
-def on(*, interleave: bool) -> Callable[[F], F]: ...
-def on(function: Any = None, /, *, interleave: bool = False) -> Any:
-    """Mark a handler. It is found by the type of its message; `interleave` lets others overtake its awaits."""
+def on(
+    *,
+    interleave: bool = False,
+    concurrency: int | None = None,
+    batch: int | None = None,
+    wait_s: TimeSpan | None = None,
+) -> Callable[[F], F]: ...
+def on(
+    function: Any = None,
+    /,
+    *,
+    interleave: bool = False,
+    concurrency: int | None = None,
+    batch: int | None = None,
+    wait_s: TimeSpan | None = None,
+) -> Any:
+    """Mark a method of an actor as a handler. zactor finds the handler by the type of its message.
+
+        @on(concurrency=8)
+        async def fetch(self, message: Fetch) -> str: ...
+
+        @on(batch=32)
+        def embed(self, messages: list[Embed]) -> list[Vector | Refused]: ...
+
+    With `concurrency` or `batch`, an exception fails only the handler's own askers, and the actor goes on.
+
+    Args:
+        interleave: The actor handles other messages while this async handler waits.
+        concurrency: The same, with at most so many messages of this handler at a time. With `batch` it counts batches.
+        batch: The handler gets a list of at most so many messages, and returns a list with an answer for each. A
+            `Refused` in that list fails only its asker. A plain `def` may instead take a second parameter `laters`,
+            with a `Later` for each message, and return nothing.
+        wait_s: How long a batch that is not full waits for more messages. By default it does not wait.
+
+    Raises:
+        TypeError: When the class is made, if the options do not fit each other or the method's signature.
+    """
 
     def mark(handler: Any) -> Any:
         handler.__zactor_interleave__ = interleave
+        handler.__zactor_options__ = _HandlerOptions(concurrency, batch, wait_s)
         return handler
 
     return mark if function is None else mark(function)
@@ -134,32 +195,100 @@ def place_of(function: Any) -> str:
 def read_handler(cls: type, function: Any) -> list[Handler]:
     """Return an entry for each message that a function handles. Raises TypeError."""
     where = f"{place_of(function)}: {cls.__name__}.{function.__name__}"
+    concurrency, batch, wait_ns = _limits(where, getattr(function, "__zactor_options__", _HandlerOptions()))
     parameters = list(inspect.signature(function).parameters)[1:]
-    if len(parameters) not in (1, 2) or (len(parameters) == 2 and parameters[1] != "envelope"):
+    if batch and not (parameters and parameters[1:] in ([], ["laters"])):
+        raise TypeError(f"{where} takes {parameters}; a batch handler takes messages and, if it likes, `laters`")
+    if not batch and not (parameters and parameters[1:] in ([], ["envelope"])):
         raise TypeError(f"{where} takes {parameters}; a handler takes a message and, if it likes, `envelope`")
     names = vars(sys.modules[cls.__module__]) | {cls.__name__: cls}
     hints = typing.get_type_hints(function, names)
     exact = typing.get_type_hints(function, names, include_extras=True)  # with the unit of a quantity
-    annotation = hints.get(parameters[0])
-    several = typing.get_origin(annotation) in (typing.Union, types.UnionType)
-    kinds = typing.get_args(annotation) if several else (annotation,)
+    returned = [each.get("return", inspect.Signature.empty) for each in (hints, exact)]
+    mode, takes_laters = _mode(where, function, concurrency), parameters[1:] == ["laters"]
+    if takes_laters and (mode != SYNC or returned[0] is not type(None)):
+        raise TypeError(f"{where} takes `laters`, so it is a plain def that returns None")
+    mode |= WITH_ENVELOPE if parameters[1:] == ["envelope"] else 0
     handlers = []
+    for kind in _message_classes(where, parameters[0], hints.get(parameters[0]), batch):
+        if not takes_laters:
+            (_check_answers if batch else _check_answer)(where, kind, *returned)
+        check_sendable(kind)
+        limits = (concurrency, batch, wait_ns, takes_laters)
+        handlers.append(Handler(function, mode, kind, decoder(kind), bool(bulk_fields(kind)), None, *limits))
+    return handlers
+
+
+def _limits(where: str, options: _HandlerOptions) -> tuple[int, int, int]:
+    """Return the concurrency, the batch size and the nanoseconds of `wait_s`; 0 for each that was not given."""
+    for name, value in (("concurrency", options.concurrency), ("batch", options.batch)):
+        if value is not None and (value.__class__ is not int or not 1 <= value <= COUNT_MAX):
+            raise TypeError(f"{where} has {name}={value!r}; expected a whole number from 1 to {COUNT_MAX:,}")
+    if options.wait_s is None:
+        return options.concurrency or 0, options.batch or 0, 0
+    if options.batch is None:
+        raise TypeError(f"{where} has wait_s, which is the time that a batch waits; add batch=, or remove wait_s")
+    try:
+        wait_ns = -1 if isinstance(options.wait_s, str) else to_ns(options.wait_s)
+    except (TypeError, ValueError, OverflowError):
+        wait_ns = -1
+    if not 0 <= wait_ns <= WAIT_NS_MAX:
+        raise TypeError(f"{where} has wait_s={options.wait_s!r}; expected seconds from 0 to a day, or a timedelta")
+    return options.concurrency or 0, options.batch, wait_ns
+
+
+def _mode(where: str, function: Any, concurrency: int) -> int:
+    if inspect.iscoroutinefunction(function):
+        return INTERLEAVED if function.__zactor_interleave__ or concurrency else ASYNC
+    if concurrency:
+        fix = "write `async def`, and run code that blocks with `await self.in_thread(...)`"
+        raise TypeError(f"{where} has concurrency={concurrency}, but a plain def handles one message at a time; {fix}")
+    if function.__zactor_interleave__:
+        raise TypeError(f"{where} has interleave=True, but only an async handler can be overtaken")
+    return SYNC
+
+
+def _message_classes(where: str, parameter: str, annotation: Any, batch: int) -> tuple[type[Message[Any]], ...]:
+    element = _element(annotation)
+    if batch and element is None:
+        raise TypeError(f"{where} has batch={batch}, so `{parameter}` needs a type like list[Embed], not {annotation}")
+    kinds = _arms(element if batch else annotation)
     for kind in kinds:
         if not (isinstance(kind, type) and issubclass(kind, Message)):
-            raise TypeError(f"{where}: its parameter `{parameters[0]}` needs the type of a Message, not {kind}")
-        given, with_unit = (_answered(each.get("return", inspect.Signature.empty)) for each in (hints, exact))
-        expected = type(None) if kind.answer is None else kind.answer
-        if expected not in (given, with_unit):
-            raise TypeError(f"{where} returns {_name(given)}, but {kind.__name__} is answered by {_name(expected)}")
-        check_sendable(kind)
-        mode = SYNC
-        if inspect.iscoroutinefunction(function):
-            mode = INTERLEAVED if function.__zactor_interleave__ else ASYNC
-        elif function.__zactor_interleave__:
-            raise TypeError(f"{where} has interleave=True, but only an async handler can be overtaken")
-        mode |= WITH_ENVELOPE if len(parameters) == 2 else 0
-        handlers.append(Handler(function, mode, kind, decoder(kind), bool(bulk_fields(kind))))
-    return handlers
+            fix = "" if element is None or batch else "; for a list of messages write @on(batch=32)"
+            raise TypeError(f"{where}: its parameter `{parameter}` needs the type of a Message, not {kind}{fix}")
+    return kinds
+
+
+def _check_answer(where: str, kind: type[Message[Any]], returned: Any, with_unit: Any) -> None:
+    expected, given = type(None) if kind.answer is None else kind.answer, _answered(returned)
+    if expected not in (given, _answered(with_unit)):
+        raise TypeError(f"{where} returns {_name(given)}, but {kind.__name__} is answered by {_name(expected)}")
+
+
+def _check_answers(where: str, kind: type[Message[Any]], returned: Any, with_unit: Any) -> None:
+    """Check the return type of a batch handler: a list of answers and failures, or None where the answer is None."""
+    expected = type(None) if kind.answer is None else kind.answer
+    if returned is expected is type(None):
+        return
+    for element in (_element(returned), _element(with_unit)):
+        arms = [arm for arm in _arms(element) if not (isinstance(arm, type) and issubclass(arm, Failure))]
+        if all(arm in _arms(expected) for arm in arms) and all(arm in arms for arm in _arms(expected)):
+            return
+    wanted = f"list[{_name(expected)}] or list[{_name(expected)} | Refused]"
+    raise TypeError(f"{where} returns {_name(returned)}, but a batch of {kind.__name__} is answered by {wanted}")
+
+
+def _element(annotation: Any) -> Any:
+    """Return the type in the brackets of a list; None for another annotation."""
+    if typing.get_origin(annotation) not in (list, Sequence) or not typing.get_args(annotation):
+        return None
+    return typing.get_args(annotation)[0] or type(None)
+
+
+def _arms(annotation: Any) -> tuple[Any, ...]:
+    is_union = typing.get_origin(annotation) in (typing.Union, types.UnionType)
+    return typing.get_args(annotation) if is_union else (annotation,)
 
 
 def _answered(annotation: Any) -> Any:

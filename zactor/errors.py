@@ -98,6 +98,10 @@ class NotBegun(Failure):
     """The asker has taken the ask back in time: whoever was asked had not begun, and never will."""
 
 
+class AskCancelled(Failure):
+    """The asker has cancelled an ask whose handler had begun. That handler has ended, and may have done a part."""
+
+
 class NeverAnswered(Failure):
     """The handler dropped its `Later` without an answer."""
 
@@ -125,8 +129,23 @@ class OutcomeUnknown(Failure):
     """A change may have been made or not: it was sent, and no answer will come."""
 
 
-OutcomeUnknown.wire = "replication.OutcomeUnknown"  # the name that older processes know
-Failure.by_wire[OutcomeUnknown.wire] = OutcomeUnknown
+class WorkerLost(ConnectionLost):
+    """The worker behind a balancer is gone, and may have begun the request."""
+
+
+class DeadlineExceeded(AskTimeout):
+    """The deadline of a request passed before a worker behind a balancer had a free place."""
+
+
+def _pin(kind: type[Failure], plugin: str) -> None:
+    """Give a failure the wire name that older processes know."""
+    kind.wire = f"{plugin}.{kind.__name__}"
+    Failure.by_wire[kind.wire] = kind
+
+
+_pin(OutcomeUnknown, "replication")
+_pin(WorkerLost, "balancer")
+_pin(DeadlineExceeded, "balancer")
 
 
 class Unhandled(Failure):

@@ -57,16 +57,25 @@ class Restarts:
         rng: random.Random,
         *,
         needs_others: bool = False,
+        resumes: bool = False,
+        is_shielded: bool = False,
     ) -> Decision:
         """Decide what follows from an end with `error` (None: it ended by itself). A restart is counted.
 
         `needs_others`: it did not start, since another actor was away. Then there is no limit.
+        `resumes`: the handler has `concurrency` or `batch`, so only its request fails, unless a directive applies.
+        `is_shielded`: the request came through a balancer or a gateway. A restart then has no pause and no limit.
         """
         if error is None and policy.when != "always":
             return Decision("stop", 0, "it ended by itself")
         for kind, directive in policy.directives:
             if isinstance(error, kind) and directive != "restart":
                 return Decision(directive, 0, f"its policy for {kind.__name__}")
+        if resumes and not any(isinstance(error, kind) for kind, _ in policy.directives):
+            return Decision("resume", 0, "its handler has concurrency or batch")
+        if is_shielded:
+            self.count += 1
+            return Decision("restart", 0, "the request came through a balancer or a gateway")
         if policy.when == "never":
             return Decision("stop", 0, "its policy is never to restart")
         self.times_ns = [at for at in self.times_ns if at > now_ns - policy.limit_window_ns]

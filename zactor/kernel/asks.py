@@ -7,19 +7,19 @@ An answer never queues behind a mailbox; it reaches the asker in its next turn.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from msgspec import Raw
 
-from zactor.actor import Actor
 from zactor.context import Later
-from zactor.errors import ActorFailed, Failure, NeverAnswered, Overloaded, TooLarge, Unhandled
-from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait, chain_of
+from zactor.errors import ActorFailed, ActorStopped, Failure, NeverAnswered, Overloaded, TooLarge, Unhandled
+from zactor.kernel.cell import BatchAsk, Cell, Mail, RemoteAsk, Wait, asking, sender_name
+from zactor.kernel.forwarding import post_answer, post_ask
 from zactor.kernel.layouts import answer_layout
 from zactor.kernel.versions import read_answer
-from zactor.kernel.wire import CHAIN_LENGTH_MAX, Asking, split_answer
-from zactor.message import Message, Opaque, Ref, answer_copier, format_id, is_idempotent
+from zactor.kernel.wire import CHAIN_LENGTH_MAX, SHIELDED, split_answer
+from zactor.message import Message, Opaque, Ref, answer_copier, format_id
 from zactor.values.codec import SCALARS, encoded
 from zactor.values.copying import copied
 
@@ -27,18 +27,14 @@ if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
 
 
-def asking(wait: Wait, now_ns: int) -> Asking:
-    """The fields that only the letter of an ask has: the time left for it, the asks that wait for it, and more."""
-    left_ns, parent, message = wait.deadline_ns - now_ns, wait.parent, wait.message
-    chain = () if parent is None else chain_of(parent)
-    wants_load = message.__class__ is Opaque
-    if wants_load or message.idempotent:  # type: ignore[union-attr]
-        return left_ns, chain, is_idempotent(message), wants_load
-    return left_ns, chain
-
-
 def ask(
-    kernel: Kernel, cell: Cell, target: Ref[Any], message: Message[Any], timeout_ns: int, promised: Wait | None = None
+    kernel: Kernel,
+    cell: Cell,
+    target: Ref[Any],
+    message: Message[Any],
+    timeout_ns: int,
+    promised: Wait | None = None,
+    flags: int = 0,
 ) -> Wait:
     """`Actor.ask`. `promised` is the `Wait` that `ask_soon` has returned for it."""
     current = kernel.current
@@ -48,6 +44,8 @@ def ask(
     depth = 1
     if parent is not None:
         depth = parent.depth + 1
+        if parent.flags:
+            flags |= parent.flags & SHIELDED
         if parent.deadline_ns < deadline_ns:
             deadline_ns = parent.deadline_ns
     kernel.sequence = number = kernel.sequence + 1
@@ -57,6 +55,8 @@ def ask(
         wait = promised
         wait.id, wait.deadline_ns, wait.target, wait.parent, wait.depth = number, deadline_ns, target, parent, depth
         wait.message = message
+    if flags or cell.ask_flags:
+        wait.flags = flags | cell.ask_flags
     kernel.pending[number] = wait
     cell.outstanding += 1
     if deadline_ns < kernel.waits.first_deadline_ns or not kernel.waits.first_deadline_ns:
@@ -64,12 +64,16 @@ def ask(
     root = current.root or number
     peer = target.peer
     if peer is not None and target.cell is None and depth <= CHAIN_LENGTH_MAX:
-        asked = asking(wait, now_ns)
-        letters = peer.tell(message, target.name, cell.name, number, current.id, root, kernel.hlc, asked)
-        if letters == 1:
-            kernel.peers.touch(peer)
-        if letters:
-            return wait
+        if message.__class__ is Opaque:
+            if post_ask(kernel, peer, wait, current, now_ns):
+                return wait
+        else:
+            asked = asking(wait, now_ns)
+            letters = peer.tell(message, target.name, cell.name, number, current.id, root, kernel.hlc, asked)
+            if letters == 1:
+                kernel.peers.touch(peer)
+            if letters:
+                return wait
     mail = Mail(message, number, current.id, root, kernel.hlc, cell, wait)
     to = target.cell
     if (
@@ -136,9 +140,49 @@ def answer(kernel: Kernel, cell: Cell, ask: Wait | RemoteAsk | None, value: Any,
             is_opaque = value.__class__ is Opaque or ask.message.__class__ is Opaque
             value, error = _converted(ask, value) if is_opaque else _copied(cell, ask, value)
         kernel.settle(ask, value, error)
-    else:
-        assert isinstance(ask, RemoteAsk)
+    elif ask.__class__ is RemoteAsk:
         kernel.mailroom.answer(cell, ask, value, error)
+    else:
+        assert isinstance(ask, BatchAsk)
+        _answer_each(
+            kernel, cell, ask.mails, _elements(cell, ask, value) if error is None else [error] * len(ask.mails)
+        )
+
+
+def _elements(cell: Cell, batch: BatchAsk, value: Any) -> Sequence[Any]:
+    """Return the answers that a batch handler has returned. Raises TypeError unless there is one for each message."""
+    count, kind = len(batch.mails), batch.mails[0].message.__class__
+    if value is None and kind.answer in (None, type(None)):
+        return [None] * count
+    if isinstance(value, list | tuple) and len(value) == count:
+        return value
+    found = f"a list of {len(value)}" if isinstance(value, list | tuple) else f"a {type(value).__name__}"
+    expected = f"a list with one answer for each message, here {count}"
+    raise TypeError(f"{_handler_name(cell, kind)} returned {found}; expected {expected}")
+
+
+def _answer_each(kernel: Kernel, cell: Cell, mails: list[Mail], elements: Sequence[Any]) -> None:
+    whole = kernel.current
+    for mail, element in zip(mails, elements, strict=True):
+        kernel.current = mail
+        if not isinstance(element, BaseException):
+            kernel.answer(cell, mail.ask, element, None)
+        elif mail.ask is not None:
+            kernel.answer(cell, mail.ask, None, _as_failure(cell, element))
+        elif not isinstance(element, ActorFailed | ActorStopped):  # those were logged for the whole batch
+            kernel.log("info", cell, "refused", {"error": str(element), "to": sender_name(mail)})
+    kernel.current = whole
+
+
+def _as_failure(cell: Cell, error: BaseException) -> Failure:
+    """Return an error as a `Failure`, so that it has the same type wherever the asker lives."""
+    return error if isinstance(error, Failure) else ActorFailed(f"{cell.name}: {type(error).__name__}: {error}")
+
+
+def _handler_name(cell: Cell, kind: Any) -> str:
+    """Return class and name of the handler for a class of messages; "" if there is none."""
+    handler = cell.handlers.get(kind)
+    return "" if handler is None else f"{cell.kind.__name__}.{handler.function.__name__}"
 
 
 def _copied(cell: Cell, ask: Wait, value: Any) -> tuple[Any, BaseException | None]:
@@ -148,14 +192,19 @@ def _copied(cell: Cell, ask: Wait, value: Any) -> tuple[Any, BaseException | Non
         copy = answer_copier(message.__class__) or (copied if value.__class__.__hash__ is None else None)
         return value if copy is None else copy(value), None
     except Exception as problem:
-        return None, unsendable_answer(cell.name, problem)
+        return None, unsendable_answer(cell.name, problem, cell, message.__class__)
 
 
-def unsendable_answer(sender: str, problem: Exception) -> Failure:
-    """Return the error for an asker whose answer is too large, or has a value that cannot be sent."""
-    return (TooLarge if isinstance(problem, TooLarge) else ActorFailed)(
-        f"{sender}: its answer cannot be sent: {problem}"
-    )
+def unsendable_answer(sender: str, problem: Exception, cell: Cell | None = None, kind: Any = None) -> Failure:
+    """Return the error for an asker whose answer is too large, or has a value that cannot be sent.
+
+    With the actor and the class of the message, its detail names the handler.
+    """
+    handler = "" if cell is None else _handler_name(cell, kind)
+    text = f"{sender}: its answer cannot be sent: {problem}"
+    if isinstance(problem, TooLarge):
+        return TooLarge(text)
+    return ActorFailed(text + (handler and f" (in {handler})"), handler and f"{handler} returned this answer")
 
 
 def _converted(ask: Wait, value: Any) -> tuple[Any, BaseException | None]:
@@ -191,10 +240,10 @@ def answer_later(
     kernel: Kernel, cell: Cell, ask: Wait | RemoteAsk | None, value: Any, error: BaseException | None
 ) -> None:
     """Answer by a `Later`. One that outlived its actor does nothing: its asker was told when the actor ended."""
-    if ask is not None and cell.laters is not None and cell.laters.pop(ask.id, None) is not None:
-        if error is not None and not isinstance(error, Failure):  # the same type, wherever the asker lives
-            error = ActorFailed(f"{cell.name}: {type(error).__name__}: {error}")
-        kernel.answer(cell, ask, value, error)
+    if ask is None or cell.laters is None or cell.laters.pop(ask.id, None) is None:
+        return
+    if not (value.__class__ is Opaque and ask.__class__ is RemoteAsk and post_answer(kernel, cell, ask, value)):
+        kernel.answer(cell, ask, value, None if error is None else _as_failure(cell, error))
 
 
 def dropped(kernel: Kernel, cell: Cell, ask: Wait | RemoteAsk | None) -> None:
@@ -220,25 +269,9 @@ def settle(kernel: Kernel, wait: Wait, value: Any, error: BaseException | None) 
             kernel.arm()
 
 
-def cancel_ask(kernel: Kernel, wait: Wait) -> None:
-    """Cancel the work on an ask whose asker is gone."""
-    if wait.target is not None and not kernel.given_up(wait.target.name, wait.id, ""):
-        kernel.mailroom.cancel_ask(wait)
-
-
-def given_up(kernel: Kernel, name: str, number: int, process: str) -> bool:
-    """Tell the actor that works on an ask that its asker in `process` ("" is this process) no longer waits.
-
-    Returns False if there is no such actor, or none that wants to know.
-    """
-    task = kernel.serving.get(number)
-    cell = kernel.cells.get(name) if task is None else task.cell
-    ask = None
-    if task is not None:
-        ask = task.mail.ask
-    elif cell is not None and cell.laters and cell.kind.on_given_up is not Actor.on_given_up:
-        ask = cell.laters.get(number)
-    if cell is None or ask is None or ask.process != process:
-        return False
-    kernel.direct(cell, "cancel", number)
-    return True
+def fail_ask(kernel: Kernel, ask: Wait | RemoteAsk, error: BaseException) -> None:
+    """Fail an ask in the name of the kernel: the error is no output of an actor."""
+    if isinstance(ask, Wait):
+        kernel.settle(ask, None, error)
+    else:
+        kernel.mailroom.answer(None, ask, None, error)

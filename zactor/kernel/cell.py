@@ -9,16 +9,28 @@ from __future__ import annotations
 
 import random
 from collections import deque
-from collections.abc import Callable, Coroutine, Generator
-from typing import Any, ClassVar, TypeAlias
+from collections.abc import Callable, Coroutine, Generator, Iterator
+from typing import TYPE_CHECKING, Any, ClassVar, TypeAlias
 
 import msgspec
 
 from zactor.actor import Actor, Handler
 from zactor.kernel.metrics import Measures
-from zactor.kernel.wire import Chain
-from zactor.message import Load, Message, Ref
+from zactor.kernel.wire import PATIENT, SHIELDED, Asking, Chain
+from zactor.message import Load, Message, Opaque, Ref, is_idempotent
 from zactor.supervision import Restarts, Supervision
+
+if TYPE_CHECKING:
+    from zactor.kernel.dispatcher import Dispatcher
+
+SENT_FLAGS = PATIENT | SHIELDED
+"""The flags of an ask that travel with it."""
+
+WITHDRAWN = 1 << 8
+"""The flag of an ask that its asker has cancelled: see `cancelling.py`. It does not travel."""
+
+GATEWAY = "@gateway-"
+"""The beginning of the name of a gateway's client. Its tells count as shielded, which have no flags."""
 
 
 class Mail(msgspec.Struct):
@@ -75,6 +87,7 @@ class Wait(msgspec.Struct, eq=False):
     parent: Wait | RemoteAsk | None = None
     depth: int = 1  # the number of asks that wait for each other, this one included
     message: Message[Any] | None = None
+    flags: int = 0
     operation: Any = None
     task: Task | None = None
     others: list[Task] | None = None  # further handlers that wait for the same result
@@ -85,6 +98,7 @@ class Wait(msgspec.Struct, eq=False):
     value: Any = None
     error: BaseException | None = None
     chain: Chain | None = None
+    reader: Any = None  # of a stream
     process: ClassVar[str] = ""  # as for a `RemoteAsk`: the asker lives in this one
 
     def __await__(self) -> Generator[Wait, None, Any]:
@@ -121,11 +135,44 @@ class RemoteAsk(msgspec.Struct, eq=False, gc=False):
     chain: Chain
     wants_load: bool = False
     message: type[Message[Any]] | None = None  # its type, which says how an answer is encoded
+    flags: int = 0
 
     @property
     def depth(self) -> int:
         """The number of asks that wait for each other, this one included."""
         return len(self.chain)
+
+
+class BatchAsk(RemoteAsk, kw_only=True, gc=True):
+    """Stands for all asks of a batch while its handler runs. Its answer is a list, with an element for each message."""
+
+    mails: list[Mail]
+    waiting: dict[int, Wait | RemoteAsk]  # the asks that nobody has given up, by their ids
+    has_tells: bool = False
+
+
+def mails_of(mail: Mail) -> list[Mail]:
+    """Return the messages that a handler works on: that one, or all of its batch."""
+    return mail.ask.mails if isinstance(mail.ask, BatchAsk) else [mail]
+
+
+def is_shielded(mail: Mail) -> bool:
+    """Return whether a message came through a balancer or a gateway, or was asked for one that did."""
+    if mail.ask is not None:
+        return bool(mail.ask.flags & SHIELDED)
+    return isinstance(mail.sender, str) and mail.sender.startswith(GATEWAY)
+
+
+def asking(wait: Wait, now_ns: int) -> Asking:
+    """Return the fields that only the letter of an ask has: its remaining time, its chain and its flags."""
+    left_ns, parent, message = wait.deadline_ns - now_ns, wait.parent, wait.message
+    chain = () if parent is None else parent.chain or chain_of(parent)
+    wants_load = message.__class__ is Opaque
+    if wait.flags:
+        return left_ns, chain, is_idempotent(message), wants_load, wait.flags & SENT_FLAGS, False
+    if wants_load or message.idempotent:  # type: ignore[union-attr]
+        return left_ns, chain, is_idempotent(message), wants_load
+    return left_ns, chain
 
 
 def chain_of(ask: Wait | RemoteAsk | None) -> Chain:
@@ -149,6 +196,7 @@ class Task(msgspec.Struct, eq=False):
     mail: Mail
     busy: bool
     wait: Wait  # the result that it awaits, or awaited last
+    on_end: Callable[[], None] | None = None  # called when it has ended, before its answer is sent
 
 
 class DiskState(msgspec.Struct, eq=False):
@@ -172,12 +220,14 @@ class Cell:
 
     __slots__ = (
         "actor",
+        "ask_flags",
         "busy_ns",
         "bytes",
         "came",
         "capacity",
         "children",
         "disk",
+        "dispatcher",
         "due",
         "durable",
         "generation",
@@ -239,7 +289,9 @@ class Cell:
         # An empty tuple until the first message: `limit` 0 sends the first one by the slow way.
         self.mailbox: Any = ()
         self.limit = 0
-        self.capacity = kind.mailbox_size
+        self.capacity = kind.mailbox_size  # less the messages in the queues of its dispatcher
+        self.dispatcher: Dispatcher | None = None
+        self.ask_flags = 0  # of all its asks
         self.bytes = 0
         self.came = 0  # the count of messages from other processes, ever
         self.recorded = True
@@ -247,7 +299,7 @@ class Cell:
         self.queued = False
         self.held = True  # mail waits: not ready yet, or a handler awaits
         self.is_closed = False  # it stops, and takes no more mail
-        self.tasks: list[Task] | None = None
+        self.tasks: dict[Task, None] | None = None  # in the order in which they began
         self.lane: deque[tuple[str, Any]] | None = None  # start, stop, cancel
         self.inputs: deque[tuple[Wait | None, Any, BaseException | None]] | None = None
         self.due: deque[Mail] | None = None  # timers and notices
@@ -289,12 +341,22 @@ class Cell:
 
     def empty(self) -> None:
         """Drop all queues, tasks and promises of its actor."""
-        self.mailbox = ()
+        self.mailbox, self.dispatcher = (), None
         self.tasks = self.inputs = self.laters = self.lane = self.waiters = self.due = self.soon = self.disk = None
 
     def load(self) -> Load:
         """The load of the actor, for a balancer: waiting mail, handled messages, busy time."""
-        return Load(len(self.mailbox), self.handled, self.busy_ns)
+        return Load(self.waiting_count(), self.handled, self.busy_ns)
+
+    def waiting_count(self) -> int:
+        """Return the number of messages that wait: in the mailbox, and in the queues of handlers."""
+        return len(self.mailbox) if self.dispatcher is None else len(self.mailbox) + self.dispatcher.count
+
+    def waiting_mail(self) -> Iterator[Mail]:
+        """Yield these messages."""
+        if self.dispatcher is not None:
+            yield from self.dispatcher
+        yield from self.mailbox
 
     def busy(self) -> Task | None:
         """The suspended handler that keeps mail waiting."""

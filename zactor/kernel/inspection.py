@@ -87,7 +87,7 @@ def _about(cell: Cell) -> dict[str, Any]:
         "name": cell.name,
         "kind": cell.kind.__name__,
         "state": cell.state,
-        "mailbox": len(cell.mailbox),
+        "mailbox": cell.waiting_count(),
         "handled": cell.handled,
         "busy_ns": cell.busy_ns,
         "restarts": 0 if cell.restarts is None else cell.restarts.count,

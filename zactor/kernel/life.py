@@ -19,7 +19,8 @@ import msgspec
 from zactor.actor import Actor, Down, Up, assemble, describe
 from zactor.errors import ActorFailed, ActorStopped, AskTimeout, ConnectionLost, DiskFailed, Failure, Refused
 from zactor.kernel.awaiting import advice_for
-from zactor.kernel.cell import FAILURES, NOTHING, ON_STOP, Cell, Mail, Task, sender_name
+from zactor.kernel.cell import FAILURES, NOTHING, ON_STOP, Cell, Mail, Task, is_shielded, sender_name
+from zactor.kernel.dispatcher import Dispatcher
 from zactor.kernel.stopping import KILLED, UNFINISHED
 from zactor.kernel.tasks import begin
 from zactor.message import NAME_LENGTH_MAX, Ref
@@ -160,6 +161,8 @@ class Lifecycle:
         if len(name) > NAME_LENGTH_MAX:
             raise ValueError(f"the name {name[:40]}... has {len(name)} characters; at most {NAME_LENGTH_MAX} travel")
         cell = Cell(self._kernel, name, kind, given)
+        if kind._is_pooled:
+            cell.dispatcher = Dispatcher(self._kernel, cell)
         self._kernel.cells[name] = cell
         return cell
 
@@ -189,7 +192,7 @@ class Lifecycle:
             self._kernel.observer(cell.name, "ready", f"restart {cell.generation}" if again else "started")
         if cell.name in self._kernel.watching.watchers:
             self._kernel.watching.notify(cell.name, Up(ref=Ref(cell.name)))
-        if cell.mailbox:
+        if cell.mailbox or (cell.dispatcher is not None and cell.dispatcher.count):
             self._kernel.schedule(cell)
 
     def stop(self, name: str, because: str = "stopped") -> None:
@@ -278,11 +281,11 @@ class Lifecycle:
             self._kernel.waits.threads.pop(cell, None)
         parent, error = cell.parent, ActorStopped(f"{cell.name}: {because}")
         self._abandon(cell, error)
-        left = cell.mailbox
+        left = cell.mailbox if cell.dispatcher is None else list(cell.waiting_mail())
         if cell.bytes:
             self._kernel.free(cell, cell.bytes)
         # Leave no cycle for the garbage collector: actor, cell and ref lose their references to each other.
-        cell.limit, cell.mailbox, cell.held = 0, (), True
+        cell.limit, cell.mailbox, cell.held, cell.dispatcher = 0, (), True, None
         for mail in left:
             self._kernel.dead_letter("stopped", mail, cell.name, error)
         waiters, cell.waiters = cell.waiters, None
@@ -344,6 +347,8 @@ class Lifecycle:
             task.wait.leave(task)
             self._close(cell, task)
             self._kernel.answer(cell, task.mail.ask, None, error)
+        if cell.dispatcher is not None:
+            cell.dispatcher.reset()
 
     def _abandon(self, cell: Cell, error: Failure) -> None:
         """End the handlers and promises of an actor, and drop all that it waits for."""
@@ -358,7 +363,7 @@ class Lifecycle:
                 if wait.operation is not None:
                     self._kernel.world.cancel(wait.id)
                 elif wait.target is not None:
-                    self._kernel.cancel_ask(wait)
+                    self._kernel.cancel_ask(wait, False)
         if cell.timers:
             self._kernel.waits.forget_timers(cell)
         if cell.disk is not None:
@@ -391,7 +396,7 @@ class Lifecycle:
         if isinstance(error, DiskFailed):
             self.end(cell, f"{cell.name}: the disk failed: {error}")
             return
-        self._supervise(cell, error, starting=where == "on_start")
+        self._supervise(cell, mail, error, starting=where == "on_start")
 
     def report(self, cell: Cell, mail: Mail, error: BaseException, where: str) -> ActorFailed:
         """Log an error of a handler, and return the failure for its asker."""
@@ -406,15 +411,18 @@ class Lifecycle:
         )
         return ActorFailed(text, self.told(rendered))
 
-    def _supervise(self, cell: Cell, error: BaseException, *, starting: bool) -> None:
+    def _supervise(self, cell: Cell, mail: Mail, error: BaseException, *, starting: bool) -> None:
         if cell.restarts is None:
             cell.restarts = Restarts()
+        handler = cell.handlers.get(mail.message.__class__)
         decision = cell.restarts.decide(
             cell.policy,
             error,
             self._kernel.now_ns,
             self._kernel.world.random("supervision"),
             needs_others=starting and isinstance(error, AWAY),
+            resumes=handler is not None and handler.is_pooled,
+            is_shielded=cell.policy is Actor.supervision and is_shielded(mail),
         )
         directive = decision.directive
         if directive == "resume" and starting:

@@ -11,23 +11,25 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
-from msgspec import ValidationError
+from msgspec import Raw, ValidationError
 
 from zactor.errors import (
     ActorFailed,
     ActorStopped,
+    AskCancelled,
     AskCycle,
     ConnectionLost,
     Failure,
     Forbidden,
-    NotBegun,
     Overloaded,
     Refused,
     Unhandled,
 )
-from zactor.kernel import describing
-from zactor.kernel.asks import asking, unsendable_answer
-from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait
+from zactor.kernel import capacity, describing
+from zactor.kernel.asks import unsendable_answer
+from zactor.kernel.cancelling import TAKEN_BACK as TAKEN_BACK
+from zactor.kernel.cancelling import take_out
+from zactor.kernel.cell import SENT_FLAGS, Cell, Mail, RemoteAsk, Wait, asking
 from zactor.kernel.lane import OUTBOX_BYTES
 from zactor.kernel.layouts import MARK, answer_layout, layout_of, signed
 from zactor.kernel.link import PeerLink
@@ -44,6 +46,7 @@ from zactor.kernel.wire import (
     Frame,
     IsDurable,
     Letter,
+    Several,
     lane_of,
     split,
     split_answer,
@@ -75,8 +78,8 @@ PROCESS_BYTES = 4 * MAILBOX_BYTES
 """Bytes of messages from other processes in all mailboxes together. Beyond that, frames are accepted, but not
 acknowledged: so each process can send one more window at most. Control is always acknowledged."""
 
-TAKEN_BACK = "taken back"
-"""The reason of a dead letter whose asker took it back. It is counted, and not logged."""
+ACKNOWLEDGES_FROM = 4
+"""The first version of the protocol in which a kernel answers an ask that was withdrawn."""
 
 RENEW_NS = 1_000_000_000
 """The shortest time between two searches of a full outbox for asks that nobody waits for. A search takes some 50 ms."""
@@ -89,11 +92,20 @@ _error = decoder(tuple[str, str, str])
 _chain = decoder(Chain)
 _break = decoder(tuple[int, str])
 _layout = decoder(tuple[str, bytes])
+_withdraws = decoder(bool | None)
+_bodies = decoder(Several[Raw])
 
 
 def _unread(kind: str, letter: Letter) -> Opaque:
     """Return the message of a letter that becomes a dead letter, so that the log has its name."""
     return Opaque(name=kind.partition(MARK)[0], body=letter.body)
+
+
+def _opaque(link: PeerLink, kind: str, name: str, body: Raw, bulk: tuple[bytes, ...], asked: Asked | None) -> Opaque:
+    """Return a message for an actor that passes it on undecoded."""
+    twice, is_stream = (False, False) if asked is None else (asked.is_idempotent, asked.is_stream)
+    layout = link.layouts.get(kind)
+    return Opaque(name=name, body=body, blobs=bulk, is_idempotent=twice, layout=layout, is_stream=is_stream)
 
 
 def _is_told(ask: RemoteAsk) -> bool:
@@ -125,6 +137,7 @@ class Mailroom:
             **kernel.publishing.controls(),
             **kernel.watching.controls(),
             **describing.controls(kernel),
+            **capacity.controls(kernel),
         }
 
     # --- out
@@ -139,6 +152,8 @@ class Mailroom:
             return None
         if wait is not None and mail.message.__class__ is IsDurable and answered_here(kernel, target, wait):
             return None
+        if wait and mail.message.__class__ is capacity.GetCapacity and capacity.answered_locally(kernel, target, wait):
+            return None
         if cell is None:
             return self._post(target, mail, wait)
         if wait is not None and cell.held:
@@ -147,7 +162,7 @@ class Mailroom:
                 kernel.dead_letter("cycle", mail, cell.name, AskCycle(ring))
                 return None
         if len(cell.mailbox) >= cell.capacity or cell.waiters:  # senders that wait for room come first
-            return f"the mailbox of {cell.name} holds {len(cell.mailbox)} messages already"
+            return f"the mailbox of {cell.name} holds {cell.waiting_count()} messages already"
         if getattr(mail.message, "_may_change", False):  # what is no message becomes a dead letter
             self._detach(mail, wait)
         self.push(cell, mail)
@@ -253,7 +268,7 @@ class Mailroom:
                     layout = None if ask.message is None else answer_layout(ask.message)
                 link.answer("$reply", sender, numbers, body, blobs, load, layout)
             except Exception as problem:  # it is too large, or has a value that cannot be encoded
-                error = unsendable_answer(sender, problem)
+                error = unsendable_answer(sender, problem, cell, ask.message)
         if error is not None:
             known = error if isinstance(error, Failure) else ActorFailed(f"{type(error).__name__}: {error}")
             about = (known.wire, readable(str(known))[:10_000], readable(known.detail)[:100_000])
@@ -308,7 +323,9 @@ class Mailroom:
         if waiters is not None and not waiters:
             cell.waiters = None
             cell.limit = cell.capacity
-        if cell.paused and len(cell.mailbox) <= cell.capacity >> 1 and cell.bytes <= MAILBOX_BYTES >> 1:
+        waiting = cell.waiting_count()
+        is_half_empty = waiting <= cell.capacity - len(cell.mailbox)
+        if cell.paused and is_half_empty and cell.bytes <= MAILBOX_BYTES >> 1:
             for process in sorted(cell.paused):
                 link = self._kernel.peers.links.get(process)
                 if link is not None:
@@ -418,16 +435,21 @@ class Mailroom:
         """
         kernel, count, asked = self._kernel, letter.count, letter.ask
         cell = kernel.cells[names[letter.target]]
-        handler = cell.wires.get(names[letter.kind])
+        kind = names[letter.kind]
+        handler = cell.wires.get(kind)
         mailbox, sender = cell.mailbox, names[letter.sender]
-        if handler is None or handler.places is not None:
+        name = kind.partition(MARK)[0] if handler is None else ""  # then the first message came as an `Opaque`
+        if name in cell.wires or (handler is not None and handler.places is not None):
             return False
         if len(mailbox) + count > cell.capacity or cell.bytes + size * count >= MAILBOX_BYTES:
             return False
         if asked is not None and cell.held:
             return False
         try:
-            messages = decoder_of_several(handler.message)(letter.more)
+            if handler is None:
+                messages = [_opaque(link, kind, name, body, (), asked) for body in _bodies(letter.more)]
+            else:
+                messages = decoder_of_several(handler.message)(letter.more)
         except Exception:  # each of them is checked again alone, where its sender can get the error
             return False
         if len(messages) != count:
@@ -438,7 +460,7 @@ class Mailroom:
             number += 1
             if asked is not None:
                 ask = self._asked(link, sender, number, asked)
-                ask.message = handler.message
+                ask.message = None if handler is None else handler.message
             mailbox.append(Mail(message, number, cause, root, stamp, sender, ask, size))
         cell.came += count
         kernel.received += count
@@ -523,8 +545,7 @@ class Mailroom:
                 mail.message = _unread(kind, letter)
                 kernel.dead_letter("unhandled", mail, target, Unhandled(f"{target} handles {known}, not {name}"))
                 return False
-            twice, layout = letter.ask is not None and letter.ask.is_idempotent, link.layouts.get(kind)
-            mail.message = Opaque(name=name, body=letter.body, blobs=bulk, is_idempotent=twice, layout=layout)
+            mail.message = _opaque(link, kind, name, letter.body, bulk, letter.ask)
         if ask is not None and cell.held:
             ring = kernel.cycles.closes(cell, ask)
             if ring is not None:
@@ -533,7 +554,7 @@ class Mailroom:
         if len(cell.mailbox) >= cell.capacity or cell.bytes >= MAILBOX_BYTES:
             self._pause(cell, link)
             if ask is not None and len(cell.mailbox) >= cell.capacity and not _is_told(ask):
-                full = Overloaded(f"the mailbox of {target} holds {len(cell.mailbox)} messages already")
+                full = Overloaded(f"the mailbox of {target} holds {cell.waiting_count()} messages already")
                 kernel.dead_letter("full", mail, target, full)
                 return False
         cell.came += 1
@@ -547,7 +568,10 @@ class Mailroom:
         if not 0 <= left_ns <= LEFT_NS_MAX:
             left_ns = 0 if left_ns < 0 else LEFT_NS_MAX
         deadline_ns = link.heard_ns + left_ns
-        return RemoteAsk(link.process, number, deadline_ns, (*asked.chain, (sender, number)), asked.wants_load)
+        ask = RemoteAsk(link.process, number, deadline_ns, (*asked.chain, (sender, number)), asked.wants_load)
+        if asked.flags:
+            ask.flags = asked.flags & SENT_FLAGS
+        return ask
 
     def _pause(self, cell: Cell, link: PeerLink) -> None:
         """Have a process hold its messages for an actor whose mailbox is full. Tells in progress are still accepted."""
@@ -621,13 +645,26 @@ class Mailroom:
         self._kernel.cycles.broken(*_break(letter.body))
 
     def _on_cancel(self, link: PeerLink, target: str, _sender: str, letter: Letter) -> None:
-        self._kernel.given_up(target, letter.id, link.process)
+        self._kernel.given_up(target, letter.id, link.process, _withdraws(letter.body) is True)
 
-    def cancel_ask(self, wait: Wait) -> None:
-        """Tell the process that works on an ask that the asker no longer waits."""
-        assert wait.target is not None
-        if wait.target.peer is not None:
-            self.post_control(wait.target.peer, "$cancel", wait.target.name, wait.cell.name, None, wait.id)
+    def cancel_ask(self, wait: Wait, withdraws: bool) -> None:
+        """Tell the process that works on an ask that the asker has withdrawn it, or is gone."""
+        kernel, target, asker = self._kernel, wait.target, wait.cell.name
+        if target is None or (link := target.peer) is None:
+            return
+        if not withdraws:
+            self.post_control(link, "$cancel", target.name, asker, None, wait.id)
+            return
+        # The letter follows its ask on the same lane: on control it could arrive first, and find nothing to cancel.
+        lane = link.lanes[lane_of(wait.message)]
+        if not (link.has_said_bye or link.is_over):
+            lane.post("$cancel", target.name, asker, (wait.id, 0, 0, kernel.hlc), True)
+            kernel.peers.touch(link)
+        if lane.frames and wait.id <= lane.asked:  # that lane may be stuck behind the very messages that are cancelled
+            self.post_control(link, "$cancel", target.name, asker, True, wait.id)
+        if link.protocol < ACKNOWLEDGES_FROM and wait.id in kernel.pending:
+            self.post_control(link, "$take_back", target.name, asker, None, wait.id)
+            kernel.settle(wait, None, AskCancelled(f"{format_id(wait.id)} to {target.name} was cancelled"))
 
     def take_back(self, asker: Cell, wait: Wait) -> None:
         """Do an `Actor.take_back`."""
@@ -638,27 +675,14 @@ class Mailroom:
             return
         cell = kernel.cells.get(wait.target.name)
         if cell is not None:
-            self._let_go(cell, wait.id, "")
+            take_out(kernel, cell, wait.id, "")
         elif wait.target.peer is not None:
             self.post_control(wait.target.peer, "$take_back", wait.target.name, asker.name, None, wait.id)
 
     def _on_take_back(self, link: PeerLink, target: str, _sender: str, letter: Letter) -> None:
         cell = self._kernel.cells.get(target)
         if cell is not None:
-            self._let_go(cell, letter.id, link.process)
-
-    def _let_go(self, cell: Cell, number: int, process: str) -> None:
-        """Remove an ask from a mailbox for its asker in `process` ("" is this one), unless its handler has begun."""
-        for place, mail in enumerate(cell.mailbox):
-            if mail.id == number and mail.ask is not None:
-                if mail.ask.process != process:
-                    return
-                del cell.mailbox[place]
-                if mail.size:
-                    self._kernel.free(cell, mail.size)
-                text = f"{format_id(number)} was taken back before {cell.name} began"
-                self._kernel.dead_letter(TAKEN_BACK, mail, cell.name, NotBegun(text))
-                return
+            take_out(self._kernel, cell, letter.id, link.process)
 
     def _on_inspect(self, link: PeerLink, _target: str, _sender: str, letter: Letter) -> None:
         self.answer(None, RemoteAsk(link.process, letter.id, 0, ()), self._kernel.inspect(link.rights), None)

@@ -15,7 +15,7 @@ import msgspec
 from zactor.actor import Actor, describe
 from zactor.errors import TooLarge
 from zactor.kernel.audience import Audience
-from zactor.kernel.cell import Cell, Mail, Published
+from zactor.kernel.cell import GATEWAY, Cell, Mail, Published
 from zactor.kernel.lane import OUTBOX_BYTES, OUTBOX_MESSAGES, Lane
 from zactor.kernel.layouts import layout_of, signed
 from zactor.kernel.link import ENVELOPE_BYTES, PeerLink
@@ -44,7 +44,10 @@ FANS_MAX = 10_000
 """Most keys of a publisher whose subscribers are remembered. Beyond it they are looked up again."""
 
 SUBSCRIPTIONS_MAX = 100
-"""Most subscriptions of one program at one publisher."""
+"""Most subscriptions at one publisher of a client."""
+
+GATEWAY_SUBSCRIPTIONS_MAX = 10_000
+"""The same for a gateway, which has one subscription for each of its own clients."""
 
 REPORT_NS = 250_000_000
 """The time after which losses are logged, and subscribers report how far they are."""
@@ -342,8 +345,10 @@ class Publishing:
         if publisher not in self._kernel.peers.nodes:
             return f"there is no node {publisher}"
         outlet = self._outlets.get(publisher)
-        if outlet and name not in outlet.subscribers and outlet.of_process[link.process] >= SUBSCRIPTIONS_MAX:
-            return f"this program has {SUBSCRIPTIONS_MAX} subscriptions at {publisher} already"
+        is_gateway = link.rights is None and link.process.startswith(GATEWAY)
+        most = GATEWAY_SUBSCRIPTIONS_MAX if is_gateway else SUBSCRIPTIONS_MAX
+        if outlet and name not in outlet.subscribers and outlet.of_process[link.process] >= most:
+            return f"this program has {most} subscriptions at {publisher} already"
         cell = self._kernel.cells.get(publisher)
         topics = [()] if cell is None else list(describe(cell.kind).topics.values())
         names = sorted({kind.__name__ for kinds in topics for kind in kinds})

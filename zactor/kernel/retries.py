@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from zactor.context import Later
-from zactor.errors import ActorFailed, ActorStopped, ConnectionLost
-from zactor.kernel.cell import Cell, Mail, Wait
+from zactor.errors import ActorFailed, ActorStopped, ConnectionLost, NotBegun
+from zactor.kernel.cell import WITHDRAWN, Cell, Mail, Wait
 from zactor.kernel.tasks import resume
 from zactor.message import Message, Ref, detached, is_idempotent
 
@@ -76,6 +76,10 @@ class _Attempts:
         kernel, result = self._kernel, self._result
         if result.awaited and not result.is_awaited:
             return  # its handler was cancelled
+        if result.flags & WITHDRAWN:
+            result.done, result.error = True, NotBegun("the ask was cancelled between two attempts")
+            resume(kernel, result.cell, result)
+            return
         assert result.target is not None
         assert result.message is not None
         attempt = kernel.ask(result.cell, result.target, result.message, result.deadline_ns - kernel.now_ns)

@@ -26,9 +26,10 @@ from zactor.clocks import hlc
 from zactor.clocks.clock import Clock
 from zactor.context import Later
 from zactor.errors import ActorStopped, AskTimeout, Overloaded, Unhandled
-from zactor.kernel import asks, events, retries
-from zactor.kernel.cell import FAILURES, NOTHING, Cell, Mail, RemoteAsk, Task, Wait, sender_name, without_ask
+from zactor.kernel import asks, cancelling, events, forwarding, mapping, retries
+from zactor.kernel.cell import FAILURES, NOTHING, Cell, Mail, Task, Wait, sender_name, without_ask
 from zactor.kernel.cycles import Cycles
+from zactor.kernel.dispatcher import Dispatcher
 from zactor.kernel.following import Following
 from zactor.kernel.inspection import SLOW_NS, SlowHandlers, inspect, inspect_for
 from zactor.kernel.layouts import layout_of
@@ -43,7 +44,7 @@ from zactor.kernel.rights import Rights
 from zactor.kernel.stopping import Stopping
 from zactor.kernel.subscribing import Subscribing
 from zactor.kernel.tap import Tap, digest_of
-from zactor.kernel.tasks import ask_now, begin, call, cancel, go_on, resume, synced
+from zactor.kernel.tasks import ask_now, begin, call, go_on, resume, synced
 from zactor.kernel.versions import read_message
 from zactor.kernel.waits import Waits
 from zactor.kernel.watching import Watching
@@ -85,6 +86,7 @@ class Kernel:
         "dead",
         "disconnected",
         "fatal",
+        "fills",
         "following",
         "fresh",
         "handled",
@@ -175,6 +177,7 @@ class Kernel:
         self.peers = Peers(self, LocalIdentity(run, key, process, incarnation), peer_timeout_ns)
         self.mailroom = Mailroom(self)
         self.slow = SlowHandlers(self)
+        self.fills = Dispatcher.fills  # a replay has each batch as it was taken, and lets none wait
         # The functions that a world calls; with `run` they are `zactor.world.Driven`.
         self.receive = self.peers.receive
         self.writable = self.peers.writable
@@ -202,8 +205,11 @@ class Kernel:
     # --- asks and their answers: `zactor.kernel.asks`
     ask, ask_for, ask_soon, then = asks.ask, asks.ask_for, asks.ask_soon, asks.then
     answer, later, answer_later, dropped = asks.answer, asks.later, asks.answer_later, asks.dropped
-    settle, cancel_ask, given_up = asks.settle, asks.cancel_ask, asks.given_up
-    ask_again = retries.ask_again
+    settle, fail_ask = asks.settle, asks.fail_ask
+    cancel_ask, withdraw = cancelling.cancel_ask, cancelling.withdraw
+    given_up, process_gone = cancelling.given_up, cancelling.process_gone
+    forward = forwarding.forward
+    ask_again, map_tasks = retries.ask_again, mapping.map_tasks
     log = events.log
 
     # --- sending
@@ -316,15 +322,18 @@ class Kernel:
         """Give an actor its inputs, for a limited time. Return the time after that."""
         self.hlc += 1
         self.fresh = True
+        handled = cell.handled
         if cell.lane:
             self._drain_lane(cell)
-        handled = cell.handled
         budget = cell.turn_messages
         if cell.inputs:
             budget = self._take_inputs(cell, budget)
         if cell.due:
             budget = self._take_due(cell, budget)
-        if cell.mailbox and not cell.held and budget:
+        dispatcher = cell.dispatcher
+        if dispatcher is not None:
+            dispatcher.take(budget, self.now_ns + TURN_NS)
+        elif cell.mailbox and not cell.held and budget:
             if len(cell.mailbox) == 1:
                 self._take_one(cell)
             else:
@@ -341,7 +350,8 @@ class Kernel:
         self._last = NOTHING
         if (cell.waiters or cell.paused) and len(cell.mailbox) <= cell.capacity >> 1:
             self.mailroom.resume(cell)
-        if cell.lane or cell.inputs or (not cell.held and (cell.mailbox or cell.due)):
+        has_mail = cell.mailbox if dispatcher is None else dispatcher.has_work()
+        if cell.lane or cell.inputs or ((has_mail or cell.due) and not cell.held):
             self.queue.append(cell)
         else:
             cell.queued = False
@@ -358,7 +368,7 @@ class Kernel:
         try:
             handler = cell.handlers[message.__class__]
             if ask is not None and ask.deadline_ns <= self.now_ns:
-                self._expired(cell, mail)
+                self.expired(cell, mail)
             elif handler.mode == SYNC:
                 result = handler.function(cell.actor, message)
                 if ask is not None and result.__class__ is not Later:
@@ -395,7 +405,7 @@ class Kernel:
                 if ask is None and is_sync:
                     function(actor, message)
                 elif ask is not None and ask.deadline_ns <= self.now_ns:
-                    self._expired(cell, mail)
+                    self.expired(cell, mail)
                 elif is_sync:
                     result = function(actor, message)
                     if result.__class__ is not Later:
@@ -428,7 +438,7 @@ class Kernel:
     def _handler_raised(self, cell: Cell, mail: Mail, error: BaseException) -> None:
         if not isinstance(error, KeyError) or type(mail.message) in cell.handlers:
             self.life.failed(cell, mail, error, "handler")
-        elif not self._convert(cell, mail):
+        elif not self.convert(cell, mail):
             self.unhandled(cell, mail)
         else:
             try:
@@ -436,7 +446,7 @@ class Kernel:
             except FAILURES as problem:
                 self.life.failed(cell, mail, problem, "handler")
 
-    def _convert(self, cell: Cell, mail: Mail) -> bool:
+    def convert(self, cell: Cell, mail: Mail) -> bool:
         """Convert a message to or from an `Opaque`, as its actor needs. Return False if neither is possible."""
         message = mail.message
         try:
@@ -463,7 +473,8 @@ class Kernel:
         name = type(mail.message).__name__
         self.dead_letter("unhandled", mail, cell.name, Unhandled(f"{cell.name} handles {known}, not {name}"))
 
-    def _expired(self, cell: Cell, mail: Mail) -> None:
+    def expired(self, cell: Cell, mail: Mail) -> None:
+        """Make a dead letter of an ask whose deadline passed before its handler began."""
         self.handled -= 1
         self.dead_letter(
             "expired", mail, cell.name, AskTimeout(f"{format_id(mail.id)} expired in {cell.name}'s mailbox")
@@ -505,6 +516,9 @@ class Kernel:
             if self.tap is not None:
                 self.tap.input(cell, "timer", mail)
             self.sequence = mail.id
+            if cell.dispatcher is not None and cell.handlers[mail.message.__class__].is_pooled:
+                cell.dispatcher.give(mail)
+                continue
             self.handled += 1
             cell.handled += 1
             try:
@@ -527,7 +541,7 @@ class Kernel:
             elif what == "cancel" and not argument:  # no message has this id
                 self.life.cut_off(cell)
             elif what == "cancel":
-                cancel(self, cell, argument)
+                cancelling.cancel(self, cell, argument)
             elif what == "start" and cell.actor is not None and cell.state != "stopping":
                 self._start(cell, cell.actor)
 
@@ -582,14 +596,8 @@ class Kernel:
             }
             self.world.log(self.ledger.level(reason, target), target, "dead_letter", fields)
             self.ledger.logged()
-        ask = mail.ask
-        if ask is not None:
-            failure = error or ActorStopped(f"{target}: {reason}")
-            if ask.__class__ is Wait:
-                self.settle(ask, None, failure)
-            else:
-                assert isinstance(ask, RemoteAsk)
-                self.mailroom.answer(None, ask, None, failure)
+        if mail.ask is not None:
+            self.fail_ask(mail.ask, error or ActorStopped(f"{target}: {reason}"))
 
     def output(self, cell: Cell, kind: str, values: Any) -> None:
         """Show the tap a digest of an actor's output: CRC32C of its encoded form."""
@@ -606,7 +614,7 @@ class Kernel:
 
     def books(self) -> dict[str, int]:
         """Return where all messages are: sent + received = handled + dead + queued + outbox + shipped."""
-        queued = sum(len(cell.mailbox) + len(cell.waiters or ()) for cell in self.cells.values())
+        queued = sum(cell.waiting_count() + len(cell.waiters or ()) for cell in self.cells.values())
         return {
             "sent": self.sequence - self._first_sequence - self.unsent,
             "received": self.received,

@@ -9,10 +9,11 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from itertools import islice
 from typing import TYPE_CHECKING
 
 from zactor.actor import Actor
-from zactor.kernel.cell import Cell, Mail, Task
+from zactor.kernel.cell import Cell, Mail, Task, mails_of
 from zactor.units import format_duration
 
 if TYPE_CHECKING:
@@ -70,20 +71,24 @@ class _Backlog:
     def __init__(self, cell: Cell, now_ns: int) -> None:
         self.cell = cell
         self.running = [task for task in cell.tasks or () if _is_for_another(cell, task)]
-        self._mail: dict[int, Mail] = {id(mail): mail for mail in (*cell.mailbox, *(t.mail for t in self.running))}
+        begun = [mail for task in self.running for mail in mails_of(task.mail)]
+        self._mail: dict[int, Mail] = {id(mail): mail for mail in (*cell.waiting_mail(), *begun)}
         self._up_ns = now_ns
 
     def waits(self) -> bool:
         """Return whether some of the messages were not begun."""
-        return bool(self.cell.mailbox) and id(self.cell.mailbox[0]) in self._mail
+        cell = self.cell
+        heads = [*islice(cell.mailbox, 1), *(() if cell.dispatcher is None else cell.dispatcher.heads())]
+        return any(id(mail) in self._mail for mail in heads)
 
     def tasks(self) -> list[Task]:
         """Return the handlers that work on the messages."""
-        return [task for task in self.cell.tasks or () if id(task.mail) in self._mail]
+        return [task for task in self.cell.tasks or () if id(mails_of(task.mail)[0]) in self._mail]
 
     def left(self) -> int:
         """Return the number of the messages that are not done."""
-        return sum(id(mail) in self._mail for mail in self.cell.mailbox) + len(self.tasks())
+        begun = [mail for task in self.tasks() for mail in mails_of(task.mail)]
+        return sum(id(mail) in self._mail for mail in (*self.cell.waiting_mail(), *begun))
 
     def goes_on(self, now_ns: int) -> bool:
         """Return whether there is work left, and an actor to do it."""
@@ -91,7 +96,7 @@ class _Backlog:
         if cell.state == "ready" or (cell.state == "starting" and not cell.generation):
             self._up_ns = now_ns
         is_up = cell.state != "created" and now_ns - self._up_ns < LEAST_NS
-        return is_up and (self.waits() or any(id(task.mail) in self._mail for task in cell.tasks or ()))
+        return is_up and (self.waits() or any(id(mails_of(t.mail)[0]) in self._mail for t in cell.tasks or ()))
 
 
 def _is_for_another(cell: Cell, task: Task) -> bool:
@@ -120,7 +125,7 @@ class _NodeStop:
                 self._close_early(self._backlogs[-1])
                 return True
             self._generation = [child for each in self._generation for child in (each.children or {}).values()]
-            self._backlogs = [_Backlog(each, now_ns) for each in self._generation if each.mailbox or each.tasks]
+            self._backlogs = [_Backlog(each, now_ns) for each in self._generation if each.waiting_count() or each.tasks]
         return False
 
     def _close_early(self, backlog: _Backlog) -> None:

@@ -205,7 +205,7 @@ class Subscribing:
 
     def _report(self, publisher: str, feed: SubscriptionFeed) -> None:
         cell, link = feed.cell, self._kernel.peers.links.get(feed.process)
-        waiting = len(cell.mailbox) + sum(task.mail.sender == publisher for task in cell.tasks or ())
+        waiting = cell.waiting_count() + sum(task.mail.sender == publisher for task in cell.tasks or ())
         done = feed.came - waiting
         if link is not None and done > feed.reported[0]:
             body = done, feed.dropped - feed.reported[1]

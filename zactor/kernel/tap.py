@@ -8,7 +8,7 @@ from typing import Any, Protocol
 
 import crc32c
 
-from zactor.kernel.cell import Cell
+from zactor.kernel.cell import Cell, Mail
 from zactor.message import encode
 from zactor.values.secret import blanked
 from zactor.world import Operation
@@ -31,7 +31,7 @@ class Tap(Protocol):
         """Note that the actor will be fed `count` inputs: results for it, and news of its disk. Return `count`."""
 
     def input(self, cell: Cell, kind: str, *values: Any) -> None:
-        """Note another input of an actor: boot, start, timer, cancel, child, stop.
+        """Note another input of an actor: boot, start, timer, cancel, queued, child, stop.
 
         Five are results of its own actions: full, unsent, timer_cancelled, spawned and chance.
         """
@@ -53,6 +53,9 @@ class Tap(Protocol):
 
     def dropped(self, number: int, target: str, count: int) -> None:
         """Note that `count` messages from another process, from this id on, became dead letters for an actor."""
+
+    def withdrawn(self, cell: Cell, mail: Mail) -> None:
+        """Note that an ask is about to leave the mailbox of an actor, between two of its turns, without being fed."""
 
     def flush(self) -> None:
         """Note the end of a pass."""

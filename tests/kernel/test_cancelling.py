@@ -1,0 +1,228 @@
+"""Cancellation: an ask leaves the mailbox or ends its handler, directly and through a relay."""
+
+from __future__ import annotations
+
+import random
+import sys
+from typing import Any
+
+import pytest
+
+from tests.kernel.pools import PLACES, Double, Limited, Parse, Peek, Pool, Serial, Slow, Worker
+from zactor.actor import Actor, on
+from zactor.message import Ref
+from zactor.sim import virtual
+
+
+@pytest.fixture(params=PLACES)
+def pool(request: Any) -> Pool:
+    return Pool(request.param)
+
+
+@pytest.mark.parametrize("count", [5, 200])
+@pytest.mark.parametrize("kind", [Serial, Limited, Slow])
+def test_a_cancelled_ask_leaves_at_once_and_is_never_begun(pool: Pool, kind: Any, count: int) -> None:
+    pool.start(Limited(n=1), Limited(n=1), Limited(n=1), *([] if kind is Limited else [Serial(n=1)]))
+    asks = pool.start(*[kind(n=n) for n in range(10, 10 + count)])
+    pool.run()
+
+    pool.cancel(*reversed(asks[1:-1]))
+    pool.run()
+
+    assert pool.waiting() == 2
+    assert all(ask.done for ask in asks[1:-1])
+    pool.end()
+    assert [n for n in pool.actor().begun if n > 1] == [10, 9 + count]
+
+
+@pytest.mark.parametrize("kind", [Serial, Limited, Slow])
+def test_a_handler_that_has_begun_is_cancelled(pool: Pool, kind: Any) -> None:
+    asks = pool.start(kind(n=1))
+    pool.run()
+
+    pool.cancel(*asks)
+    pool.run()
+
+    assert (pool.actor().cancelled, pool.actor("relay").asks) == ([1], {})
+    assert pool.outcomes(asks) == ["AskCancelled"]
+    pool.end()
+
+
+def test_a_cancellation_does_not_overtake_its_ask(pool: Pool) -> None:
+    pool.ask(Limited(n=1))
+
+    pool.cancel(*pool.start(Limited(n=2)))
+
+    pool.end()
+    assert pool.actor().begun == [1]
+
+
+def test_a_batch_is_cancelled_when_its_last_caller_has_gone(pool: Pool) -> None:
+    asks = pool.start(Slow(n=1), Slow(n=2))
+    pool.run()
+    pool.cancel(asks[0])
+    assert pool.outcomes(asks)[1] == 2
+
+    asks = pool.start(Slow(n=3), Slow(n=4))
+    pool.run()
+    pool.cancel(*asks)
+
+    assert pool.outcomes(asks) == ["AskCancelled"] * 2
+    pool.end()
+    assert pool.actor().cancelled == [3, 4]
+
+
+@pytest.mark.parametrize("place", ["far", "relayed"])
+def test_a_caller_that_has_gone_cancels_handlers_with_concurrency(place: str) -> None:
+    pool = Pool(place)
+    pool.start(*[Limited(n=n) for n in range(1, 9)], *[Slow(n=n) for n in range(11, 19)])
+    pool.run()
+
+    pool.virtual.kill("caller")
+
+    pool.end()
+    assert pool.actor().begun == sorted(pool.actor().cancelled) == [1, 2, 3, 11, 12, 13, 14]
+
+
+def test_other_asks_of_a_caller_that_has_gone_are_still_handled() -> None:
+    pool = Pool()
+    pool.start(Serial(n=1), Serial(n=2))
+    pool.run()
+
+    pool.virtual.kill("caller")
+
+    pool.end()
+    assert (pool.actor().begun, pool.actor().cancelled) == ([1, 2], [1])
+
+
+class Threaded(Worker):
+    @on(concurrency=1)
+    async def limited(self, message: Limited) -> int:
+        self.begun.append(self.now_ns() // 10**9)
+        return await (self.in_thread(abs, message.n) if message.seconds else self.call(abs, message.n))
+
+
+@pytest.mark.parametrize(("is_thread", "second"), [(True, 3), (False, 1)])
+def test_a_thread_keeps_its_place_until_it_returns_and_a_call_is_cancelled(
+    monkeypatch: pytest.MonkeyPatch, is_thread: bool, second: int
+) -> None:
+    monkeypatch.setattr(virtual, "DISK_NS", 2_000_000_000)  # which is also the time of threads and calls
+    pool = Pool(kind=Threaded)
+    asks = pool.start(Limited(n=1, seconds=is_thread), Limited(n=2, seconds=is_thread))
+    pool.run()
+
+    pool.cancel(asks[0])
+
+    assert pool.outcomes(asks[:1]) == ["AskCancelled"]
+    assert pool.virtual.now_ns // 10**9 == second
+    assert pool.outcomes(asks[1:]) == [2]
+    assert pool.actor().begun == [1, second]
+    pool.end()
+
+
+class Kept(Actor, durable=True):
+    def on_start(self) -> None:
+        self.total = 0
+
+    @on
+    def double(self, message: Double) -> int:
+        self.total += message.n
+        return self.total
+
+
+def test_a_durable_actor_is_exempt() -> None:
+    pool = Pool(kind=Kept)
+    asks = pool.start(Double(n=1), Double(n=2))
+
+    pool.cancel(*asks)
+
+    assert pool.outcomes(asks) == [1, 3]
+
+
+def test_an_older_process_is_not_waited_for() -> None:
+    pool = Pool()
+    asks = pool.start(Serial(n=1))
+    pool.run()
+    link = pool.kernel("caller").peers.links["worker"]
+    link.protocol = 3
+
+    pool.cancel(*asks)
+
+    assert asks[0].id not in pool.kernel("caller").pending
+
+
+def test_the_cancellation_goes_on_to_the_asks_of_a_handler() -> None:
+    class Front(Actor):
+        @on(interleave=True)
+        async def serial(self, message: Serial) -> int:
+            return await self.ask(Ref("behind"), message)
+
+    pool = Pool(kind=Front)
+    behind = pool.kernel("worker").life.spawn(Worker, "behind").cell
+    asks = pool.start(Serial(n=1), Serial(n=2))
+    pool.run()
+
+    pool.cancel(*reversed(asks))
+    pool.run(5.0)
+
+    assert behind.actor.begun == behind.actor.cancelled == [1]
+
+
+def test_an_actor_cancels_what_it_has_asked_itself() -> None:
+    class Own(Worker):
+        @on(interleave=True)
+        async def slow(self, message: Slow) -> int:
+            self.cancel(self.ask(self.ref, Serial(n=1)))
+            return 1
+
+    pool = Pool(kind=Own)
+    pool.outcomes(pool.start(Slow(n=1), Slow(n=2), Peek()))
+    pool.run(5.0)
+
+    assert pool.actor().begun == pool.actor().cancelled
+
+
+@pytest.mark.parametrize("kind", [Serial, Limited])
+def test_the_cost_of_a_cancellation_does_not_grow_with_the_mailbox(kind: Any) -> None:
+    def lines(count: int) -> float:
+        pool, seen = Pool("near"), [0]
+        asks = pool.start(*[kind(n=1) for _ in range(count)])
+        pool.run()
+        random.Random(1).shuffle(asks)
+
+        def trace(*_values: Any) -> Any:
+            seen[0] += 1
+            return trace
+
+        before = sys.gettrace()
+        sys.settrace(trace)
+        try:
+            pool.cancel(*asks)
+            pool.run()
+        finally:
+            sys.settrace(before)
+        return seen[0] / count
+
+    assert lines(1200) < 1.2 * lines(300)
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_each_ask_ends_once_and_all_replays(seed: int) -> None:
+    rng = random.Random(seed)
+    pool, asks = Pool(PLACES[seed % 4]), []
+    kinds = [Limited(n=0), Limited(n=1, seconds=0.1), Serial(n=1, seconds=0.01), Double(n=1), Slow(n=1), Peek()]
+    kinds += [Parse(text="x")] if "relay" in PLACES[seed % 4] else []
+    for _ in range(40):
+        messages = [rng.choice(kinds)] * rng.choice([1, 3, 20])
+        asks += pool.start(*messages, timeout_s=rng.choice([0.3, 5, 50]))
+        if rng.random() < 0.2:
+            pool.caller.tell(pool.target, rng.choice(kinds))
+        if rng.random() < 0.3:  # mail from within the worker's process, among the rest
+            kernel = pool.kernel("worker")
+            kernel.tell(kernel.cells["worker"], kernel.ref("worker"), Peek())
+        pool.cancel(*rng.sample(asks[-60:], min(len(asks), rng.choice([0, 1, 10]))))
+        pool.run(rng.choice([0.00001, 0.001, 0.3]))
+
+    pool.end()
+    assert all(ask.done for ask in asks)
+    assert pool.actor().most <= 3

@@ -1,0 +1,273 @@
+"""`map`: many tasks for one node, with a window, retries and cancellation. Actors and clients share this code.
+
+`TaskWindow` decides which task is sent again and which answer is next. A `TaskTransport` sends for it. Invariant: at
+most one retry that may have killed a worker is in flight, so such a task does not take the others along again.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from functools import partial
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, Self, TypeVar
+
+from zactor.errors import ConnectionLost, Failure, Overloaded, WorkerLost
+from zactor.kernel.cell import Cell, Wait
+from zactor.kernel.retries import PAUSE_NS_MAX, PAUSE_NS_MIN, is_passing
+from zactor.kernel.tasks import resume
+from zactor.kernel.wire import PATIENT
+from zactor.message import Message, Ref, detached, is_idempotent, is_stream
+from zactor.units import TimeSpan, to_ns
+
+if TYPE_CHECKING:
+    from zactor.kernel.scheduler import Kernel
+
+T = TypeVar("T")
+
+UNSENT_MAX = 8
+"""How often a task that never left its process is sent again without counting as a retry. The pauses add up to 1 s."""
+
+Ended = Callable[[Any], None]
+"""A function that gets the outcome of an ask: an object with `value` and `error`."""
+
+
+class MapOptions(NamedTuple):
+    """The arguments of `map`, as `Actor.map` describes them."""
+
+    window: int
+    ordered: bool
+    retries: int
+    return_exceptions: bool
+    timeout_s: TimeSpan
+
+    def checked(self) -> Self:
+        """Return these options. Raises ValueError for a number that makes no sense."""
+        for name, value, least in (("window", self.window, 1), ("retries", self.retries, 0)):
+            if not isinstance(value, int) or value < least:
+                raise ValueError(f"map got {name}={value!r}; expected a whole number from {least} on")
+        if to_ns(self.timeout_s) <= 0:
+            raise ValueError(f"map got timeout_s={self.timeout_s!r}; expected a time above 0")
+        return self
+
+
+class TaskTransport(Protocol):
+    """The access of a `TaskWindow` to its node and to the time."""
+
+    def now_ns(self) -> int:
+        """Return the time."""
+
+    def ask(self, message: Message[Any], timeout_ns: int, ended: Ended) -> Any:
+        """Send a task, and return what `cancel` takes. `ended` is called later."""
+
+    def cancel(self, ask: Any) -> None:
+        """Cancel a task in flight."""
+
+    def after(self, pause_ns: int, function: Callable[[], None]) -> None:
+        """Call a function after a pause."""
+
+    def news(self) -> Awaitable[Any]:
+        """Wait for the next `wake`."""
+
+    def wake(self) -> None:
+        """End the wait of `news`, if there is one."""
+
+
+class MapTask:
+    """One message of a `map`. `ask` is its attempt in flight; `attempts` and `refusals` count failed ones."""
+
+    __slots__ = ("ask", "attempts", "deadline_ns", "error", "is_done", "message", "refusals", "value")
+
+    def __init__(self, message: Message[Any], deadline_ns: int) -> None:
+        self.message, self.deadline_ns = message, deadline_ns
+        self.attempts = self.refusals = 0
+        self.is_done = False
+        self.ask: Any = None
+        self.value: Any = None
+        self.error: BaseException | None = None
+
+    def result(self, options: MapOptions) -> Any:
+        """Return what the loop yields for this task, or raise its error."""
+        if self.error is not None and not (options.return_exceptions and isinstance(self.error, Failure)):
+            raise self.error
+        outcome = self.value if self.error is None else self.error
+        return outcome if options.ordered else (self.message, outcome)
+
+
+class TaskWindow:
+    """The tasks of one `map` that were sent. `done` has those that can be yielded, in the order for that."""
+
+    def __init__(self, transport: TaskTransport, options: MapOptions) -> None:
+        self.transport, self.options = transport, options
+        self.done: deque[MapTask] = deque()
+        self.is_closed = False
+        self._timeout_ns = to_ns(options.timeout_s)
+        self._order: deque[MapTask] = deque()  # if `ordered`: tasks from the first one that is not done on
+        self._in_flight: dict[MapTask, None] = {}
+        self._suspects: deque[MapTask] = deque()  # retries that go one at a time; the first one is in flight
+
+    def add(self, message: Message[Any]) -> None:
+        """Send a task. Raises TypeError for what is no message with one answer."""
+        if not isinstance(message, Message) or is_stream(message):
+            raise TypeError(f"map takes messages that have one answer each, and got a {type(message).__name__}")
+        task = MapTask(detached(message), self.transport.now_ns() + self._timeout_ns)
+        if self.options.ordered:
+            self._order.append(task)
+        self._send(task, self._timeout_ns)
+
+    def close(self) -> None:
+        """Cancel all tasks. The newest go first, so that no worker begins one in the place of another."""
+        self.is_closed = True
+        while self._in_flight:
+            self.transport.cancel(self._in_flight.popitem()[0].ask)
+
+    def _send(self, task: MapTask, timeout_ns: int) -> None:
+        try:
+            task.ask = self.transport.ask(task.message, timeout_ns, partial(self._ended, task))
+        except Exception as error:  # it is too large, or cannot be encoded
+            task.error = error
+            self._finish(task)
+        else:
+            self._in_flight[task] = None
+
+    def _send_again(self, task: MapTask) -> None:
+        if not self.is_closed:
+            self._send(task, max(1, task.deadline_ns - self.transport.now_ns()))
+            if self.done:
+                self.transport.wake()
+
+    def _ended(self, task: MapTask, outcome: Any) -> None:
+        if self.is_closed:
+            return
+        del self._in_flight[task]
+        task.ask, task.value, task.error = None, outcome.value, outcome.error
+        if task.error is None or not self._is_repeated(task):
+            self._finish(task)
+            if self.done:
+                self.transport.wake()
+
+    def _finish(self, task: MapTask) -> None:
+        task.is_done = True
+        if self._suspects and self._suspects[0] is task:
+            self._suspects.popleft()
+            if self._suspects:
+                self.transport.after(0, partial(self._send_again, self._suspects[0]))
+        if not self.options.ordered:
+            self.done.append(task)
+        while self._order and self._order[0].is_done:
+            self.done.append(self._order.popleft())
+
+    def _is_repeated(self, task: MapTask) -> bool:
+        """Plan another attempt of a task that has failed, if there may be one."""
+        error, pause_ns = task.error, min(PAUSE_NS_MIN << min(task.refusals + task.attempts, 8), PAUSE_NS_MAX)
+        if self.transport.now_ns() + pause_ns >= task.deadline_ns:
+            return False
+        is_unsent = isinstance(error, ConnectionLost) and not error.sent and task.refusals < UNSENT_MAX
+        if is_unsent or isinstance(error, Overloaded):  # nobody has begun it
+            task.refusals += 1
+        elif is_passing(error) and is_idempotent(task.message) and task.attempts < self.options.retries:
+            task.attempts += 1
+            # A lost balancer takes the whole window along: one at a time is then kept for the last attempt.
+            is_suspect = isinstance(error, WorkerLost) or task.attempts == self.options.retries
+            if is_suspect and not (self._suspects and self._suspects[0] is task):
+                self._suspects.append(task)
+                if len(self._suspects) > 1:
+                    return True
+        else:
+            return False
+        self.transport.after(pause_ns, partial(self._send_again, task))
+        return True
+
+
+class AsyncMap(Generic[T]):
+    """The answers of a `map`, for `async for`. Leaving the loop cancels the tasks that are left, and so does `close`.
+
+    Keep no reference to it beside the loop, or call `close` yourself.
+    """
+
+    def __init__(self, window: TaskWindow, messages: Iterable[Any] | AsyncIterable[Any]) -> None:
+        self._window = window
+        self._open = 0  # tasks that were sent and not yet yielded
+        self._input: Iterator[Any] | AsyncIterator[Any] | None = (
+            aiter(messages) if isinstance(messages, AsyncIterable) else iter(messages)
+        )
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> T:
+        window = self._window
+        message: Any
+        try:
+            while not window.is_closed and self._input is not None and self._open < window.options.window:
+                if isinstance(self._input, Iterator):
+                    message = next(self._input, self)
+                elif window.done:  # the next message may take long, and an answer is there
+                    break
+                else:
+                    message = await anext(self._input, self)
+                if message is self:
+                    self._input = None
+                else:
+                    window.add(message)
+                    self._open += 1
+            while self._open and not (window.done or window.is_closed):
+                await window.transport.news()
+            if window.is_closed or not self._open:
+                raise StopAsyncIteration
+            self._open -= 1
+            result: T = window.done.popleft().result(window.options)
+        except BaseException:
+            self.close()
+            raise
+        return result
+
+    def close(self) -> None:
+        """Cancel the tasks that are left. The loop then ends."""
+        self._window.close()
+
+    async def aclose(self) -> None:
+        """Do a `close`, for `contextlib.aclosing`."""
+        self.close()
+
+    def __del__(self) -> None:
+        self.close()
+
+
+class _ActorTransport:
+    """Sends the tasks of a handler. Each attempt is an ordinary ask, so a recording has all of them."""
+
+    def __init__(self, kernel: Kernel, cell: Cell, target: Ref[Any]) -> None:
+        self._kernel, self._cell, self._target = kernel, cell, target
+        self._mail, self._generation = kernel.current, cell.generation
+        self._news: Wait | None = None
+
+    def now_ns(self) -> int:
+        return self._kernel.now_ns
+
+    def ask(self, message: Message[Any], timeout_ns: int, ended: Ended) -> Wait:
+        wait = self._kernel.ask(self._cell, self._target, message, timeout_ns, None, PATIENT)
+        wait.notify, wait.mail = ended, self._mail
+        return wait
+
+    def cancel(self, ask: Wait) -> None:
+        if self._cell.actor is not None and self._cell.generation == self._generation:  # else its asks have ended
+            self._kernel.withdraw(self._cell, ask)
+
+    def after(self, pause_ns: int, function: Callable[[], None]) -> None:
+        pause = self._kernel.waits.sleep(self._cell, pause_ns)
+        pause.notify, pause.mail = lambda _pause: function(), self._mail
+
+    def news(self) -> Wait:
+        self._news = Wait(self._cell, 0)
+        return self._news
+
+    def wake(self) -> None:
+        news, self._news = self._news, None
+        if news is not None:
+            news.done = True
+            resume(self._kernel, self._cell, news)
+
+
+def map_tasks(kernel: Kernel, cell: Cell, target: Ref[Any], messages: Iterable[Any], *options: Any) -> AsyncMap[Any]:
+    """Do an `Actor.map`."""
+    return AsyncMap(TaskWindow(_ActorTransport(kernel, cell, target), MapOptions(*options).checked()), messages)
