@@ -72,6 +72,7 @@ class AsyncClient:
     """
 
     def __init__(self, topology: str | os.PathLike[str] | Home | Books | None = None) -> None:
+        self.is_gateway = False  # set before it is entered: then a request that fails its handler ends no node
         self._topology = topology
         self._books: Books | None = None
         self._run = ""
@@ -366,7 +367,7 @@ class AsyncClient:
             subscription._follow([name for name in names if book.rights is None or book.rights.allow("watch", name)])
 
     def _join(self, book: Book) -> None:
-        old, self._joined = self._joined, RunConnection(book, self._hear)
+        old, self._joined = self._joined, RunConnection(book, self._hear, is_gateway=self.is_gateway)
         if old is not None:
             task = asyncio.get_running_loop().create_task(old.close())
             self._retiring.add(task)

@@ -16,9 +16,10 @@ import msgspec
 from zactor.actor import Actor, Down, Up, on
 from zactor.durability.session import NumberedAsk, NumberedAsks
 from zactor.errors import Forbidden
-from zactor.kernel.cell import Cell, Wait
+from zactor.kernel.cell import GATEWAY, Cell, Wait
 from zactor.kernel.numbered import ask_numbered
 from zactor.kernel.rights import Right
+from zactor.kernel.wire import SHIELDED
 from zactor.live.world import Book, LiveWorld
 from zactor.message import CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS, Message, Ref
 
@@ -202,8 +203,8 @@ class SharedAskFuture:
 class RunConnection:
     """A run that the program takes part in. Another run is another kernel: none knows the letters of the other."""
 
-    def __init__(self, book: Book, heard: Callable[[Down | Up], None]) -> None:
-        name = f"@{secrets.token_hex(6)}"
+    def __init__(self, book: Book, heard: Callable[[Down | Up], None], *, is_gateway: bool = False) -> None:
+        name = (GATEWAY if is_gateway else "@") + secrets.token_hex(6)
         self.book, self.durable = book, frozenset(book.durable)
         self.is_over = False
         self._world = LiveWorld(
@@ -221,6 +222,7 @@ class RunConnection:
         self.cell: Cell = self.kernel.life.spawn(_Outside, name).cell
         assert isinstance(self.cell.actor, _Outside)
         self.cell.actor._heard = heard
+        self.cell.ask_flags = SHIELDED if is_gateway else 0
         self._refs: dict[str, Ref[Any]] = {}
         self._world.use_book(book)
 

@@ -33,7 +33,7 @@ from zactor.durability.continuity import UNEXPECTED
 from zactor.errors import ActorFailed, Failure, UserError
 from zactor.kernel import events
 from zactor.kernel.asks import unsendable_answer
-from zactor.kernel.cell import NOTHING, Cell, Mail, RemoteAsk, Wait
+from zactor.kernel.cell import NOTHING, SENT_FLAGS, Cell, Mail, RemoteAsk, Wait, mails_of
 from zactor.kernel.layouts import MARK, Layout, layout_of
 from zactor.kernel.scheduler import Kernel
 from zactor.kernel.tap import digest_of
@@ -173,6 +173,7 @@ class Replay:
             for name in names.split():
                 setattr(part, name, lambda *_values: None)
         kernel.tap = self
+        kernel.fills = lambda *_values: False
         kernel.mailroom.deliver = self._deliver
         kernel.publishing.spread = self._publish
         kernel.mailroom.answer = self._answer
@@ -215,7 +216,7 @@ class Replay:
     def mail(self, *_values: Any) -> None:
         pass
 
-    taken = received = sent = dropped = flush = mail
+    taken = received = sent = dropped = withdrawn = flush = mail
 
     def settled(self, _cell: Cell, count: int) -> int:
         return count
@@ -409,10 +410,10 @@ class Replay:
         elif what == "cancel":
             self._kernel.direct(cell, "cancel", values[0])
         else:
-            assert what == "start", what  # the boot has asked for it
+            assert what in ("start", "queued"), what  # the turn does these by itself
 
     def _mail(self, fed: RecordedInput) -> Mail:
-        ask = None if fed.ask is None else RemoteAsk("recorded", fed.id, *fed.ask)
+        ask = None if fed.ask is None else RemoteAsk("recorded", fed.id, *fed.ask, flags=fed.flags & SENT_FLAGS)
         message = self._message(fed)
         if ask is not None and message.__class__ is not Opaque:
             ask.message = message.__class__
@@ -614,7 +615,7 @@ class Replay:
                 )
                 encoded(body)
             except Exception as problem:  # as in `Mailroom.answer`
-                error = unsendable_answer(cell.name, problem)
+                error = unsendable_answer(cell.name, problem, cell, ask.message)
         if error is None and known.wire != "error":
             self._compare(output, known, body, blobs, value, Any if ask.message is None else ask.message.answer)
             return
@@ -628,7 +629,8 @@ class Replay:
         if error is None:
             raise Differs(output, recorded_text(known), text_of(value))
         failure = error if isinstance(error, Failure) else ActorFailed(f"{type(error).__name__}: {error}")
-        if known.wire != "error" or tuple(known.body) != (failure.wire, str(failure)[:10_000]):
+        texts = (str(failure)[:10_000], str(failure).rpartition(" (in ")[0])  # earlier versions named no handler
+        if known.wire != "error" or known.body[0] != failure.wire or known.body[1] not in texts:
             raise Differs(output, recorded_text(known), f"{failure.wire}: {failure}")
         self._compared += 1
 
@@ -712,8 +714,7 @@ class Replay:
         def watched(handler: Handler) -> Handler:
             @functools.wraps(handler.function)
             def before(actor: Actor, *values: Any) -> Any:
-                number = self._kernel.current.id
-                if self._stop_at in (0, number):
+                if self._stop_at in (0, *(mail.id for mail in mails_of(self._kernel.current))):
                     if self._debugger is None:
                         raise Stopped
                     self._stop_at = self._stop_at or -1

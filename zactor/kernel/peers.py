@@ -495,7 +495,7 @@ class Peers:
         if lost.stays:
             self.renew(link, "peer lost")
         else:
-            self._end_service(process)
+            kernel.process_gone(process)
         kernel.watching.lost(process, because, final=final)
         kernel.world.disconnect(process)
         if again:
@@ -548,17 +548,6 @@ class Peers:
         pending = self._kernel.pending.values()
         return [wait for wait in pending if wait.target is not None and wait.target.peer is link]
 
-    def _end_service(self, process: str) -> None:
-        """End the work for a process whose actors no longer wait for answers or room."""
-        kernel = self._kernel
-        for number, task in kernel.serving.items():
-            kernel.given_up(task.cell.name, number, process)
-        for cell in kernel.cells.values():
-            if cell.paused:
-                cell.paused.discard(process)
-            for number in cell.laters or ():
-                kernel.given_up(cell.name, number, process)
-
     # --- goodbye
     def leave(self) -> None:
         """Say BYE to all processes, after all messages to them were sent. `left` tells when that is done."""
@@ -593,7 +582,7 @@ class Peers:
             for wait in self._asks_of(link):
                 kernel.settle(wait, None, ActorStopped(stops))
             self._let_go(link, stops, is_over=True)  # until the next book: a HELLO would get no answer
-            self._end_service(link.process)
+            kernel.process_gone(link.process)
             kernel.watching.lost(link.process, stops, final=False)
 
     def on_bye(self, link: PeerLink, _target: str, _sender: str, letter: Letter) -> None:

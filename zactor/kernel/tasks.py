@@ -116,8 +116,8 @@ def begin(kernel: Kernel, cell: Cell, coroutine: Any, mail: Mail, busy: bool) ->
         return
     task = Task(cell, coroutine, mail, busy, wait)
     if cell.tasks is None:
-        cell.tasks = []
-    cell.tasks.append(task)
+        cell.tasks = {}
+    cell.tasks[task] = None
     cell.held = cell.held or busy
     ask = mail.ask
     if ask is not None:
@@ -178,38 +178,10 @@ def _returned(kernel: Kernel, cell: Cell, mail: Mail, value: Any) -> None:
 def _ended(kernel: Kernel, cell: Cell, task: Task) -> None:
     """Remove a suspended handler that has ended."""
     assert cell.tasks is not None
-    cell.tasks.remove(task)
+    del cell.tasks[task]
     if task.busy:
         cell.held = cell.is_closed or cell.state != "ready"
     if task.mail.ask is not None:
         kernel.serving.pop(task.mail.ask.id, None)
-
-
-def cancel(kernel: Kernel, cell: Cell, number: int) -> None:
-    """Raise `Cancelled` in the handler that works on a message whose asker no longer waits."""
-    task = kernel.serving.get(number)
-    if task is None:
-        _forget_later(kernel, cell, number)
-        return
-    if task.cell is not cell:
-        return
-    del kernel.serving[number]  # it is cancelled only once
-    if kernel.tap is not None:
-        kernel.tap.input(cell, "cancel", number)
-    wait = task.wait
-    wait.leave(task)
-    if wait.id in kernel.pending and wait.target is not None and not wait.is_awaited:
-        kernel.cancel_ask(wait)
-    go_on(kernel, cell, task, Cancelled())
-
-
-def _forget_later(kernel: Kernel, cell: Cell, number: int) -> None:
-    """Forget a `Later` whose asker no longer waits, and tell its actor."""
-    if cell.laters is None or cell.actor is None or cell.laters.pop(number, None) is None:
-        return
-    if kernel.tap is not None:
-        kernel.tap.input(cell, "cancel", number)
-    try:
-        cell.actor.on_given_up(number)
-    except FAILURES as error:
-        kernel.life.failed(cell, NOTHING, error, "on_given_up")
+    if task.on_end is not None:
+        task.on_end()

@@ -81,7 +81,7 @@ def _other(own: Handler, layout: Layout | None) -> Handler:
         decode = _decoder(own.message, how)
     except LayoutMismatch as problem:
         how, decode = Reading(None, ()), functools.partial(_refuse, str(problem))
-    return Handler(own.function, own.mode, own.message, decode, own.is_bulk, how.blobs)
+    return msgspec.structs.replace(own, decode=decode, places=how.blobs)
 
 
 def _refuse(because: str, _body: Any) -> Any:

@@ -88,7 +88,8 @@ class Waits:
         (span_ns, message), now_ns = self._periods[token], self._kernel.now_ns
         self.order += 1
         heapq.heappush(self.heap, (now_ns + span_ns - (now_ns - due_ns) % span_ns, self.order, token))
-        if last is NOTHING or last.id:  # it gets its id when it is handled
+        is_queued = cell.dispatcher is not None and cell.dispatcher.queued(last.id) is not None
+        if last is NOTHING or (last.id and not is_queued):  # it gets its id when it is handled
             mail = Mail(detached(message), 0, 0, 0, 0, cell)
             self.timers[token] = cell, mail
             self._kernel.push_due(cell, mail)

@@ -343,7 +343,13 @@ static void input(Scan *scan, Reader *reader, uint32_t target)
 static void dropped(Scan *scan, Reader *reader)
 {
     uint64_t first = number(reader), target = name(scan, text(reader)), count = number(reader);
-    Queue *frames = &scan->names[target]->frames;
+    Queue *frames = &scan->names[target]->frames, *box = &scan->names[target]->box;
+    for (size_t at = box->head; !count && at < box->size; at++) /* a count of 0: it was withdrawn from the mailbox */
+        if (box->rows[at] != NOBODY && CAME(box->rows[at])->id == first) {
+            CAME(box->rows[at])->flags |= LOST;
+            memmove(box->rows + at, box->rows + at + 1, (--box->size - at) * sizeof *box->rows);
+            return;
+        }
     for (size_t at = frames->size; at > frames->head && frames->size - at < DROPS_BACK; at--)
         if (CAME(frames->rows[at - 1])->id - first < count)
             CAME(frames->rows[at - 1])->flags |= LOST;

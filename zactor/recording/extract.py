@@ -65,6 +65,7 @@ class RecordedInput(msgspec.Struct, gc=False):
     is_idempotent: bool = False
     mark: str = ""
     """The mark of the layout in which the message was written, if that is known."""
+    flags: int = 0
 
 
 class RecordedOutput(NamedTuple):
@@ -188,7 +189,10 @@ class ActorExtract:
             self.outputs += [(what, digest) for name, what, digest in record[1] if name == self.name]
         elif kind == DROPPED:
             name, count = record[2:] or (self.name, 1)
-            if name == self.name:
+            if name == self.name and not count:  # it was withdrawn between two turns
+                self._deal()
+                self._box = deque(fed for fed in self._box if fed.id != record[1])
+            elif name == self.name:
                 self._dropped.update(range(record[1], record[1] + min(count, FRAME_LETTERS)))
         elif kind == CHECKPOINT and record[1] == self.name:
             self._checkpoint(*record[2:])
@@ -408,25 +412,24 @@ def _lost(number: int) -> RecordedInput:
 def _fed(row: list[Any]) -> RecordedInput:
     number, cause, root, sender, wire, body, *more = row
     ask, blobs = more or (None, ())
-    is_idempotent = False
+    is_idempotent, flags = False, 0
     if ask is not None:
-        is_idempotent = ask[2:] == [True]
+        is_idempotent, flags = ask[2:3] == [True], sum(ask[3:4])
         ask = ask[0], tuple((name, link) for name, link in ask[1])
-    return RecordedInput(
-        number, cause, root, sender and intern(sender), intern(wire), body_of(body), ask, tuple(blobs), is_idempotent
-    )
+    names = sender and intern(sender), intern(wire)
+    return RecordedInput(number, cause, root, *names, body_of(body), ask, tuple(blobs), is_idempotent, flags=flags)
 
 
 def _fed_by(frame: Frame, letter: Letter, heard_ns: int, blobs: tuple[bytes, ...]) -> RecordedInput:
     sender = intern(frame.names[letter.sender])  # a million messages have a few names
-    ask, is_idempotent = None, False
+    ask, is_idempotent, flags = None, False, 0
     if letter.ask is not None:
-        is_idempotent = letter.ask.is_idempotent
+        is_idempotent, flags = letter.ask.is_idempotent, letter.ask.flags
         left_ns = min(max(letter.ask.left_ns, 0), 1 << 62)
         ask = heard_ns + left_ns, (*letter.ask.chain, (sender, letter.id))
     wire, _, mark = frame.names[letter.kind].partition(MARK)
     body, numbers = bytes(letter.body), (letter.id, letter.cause, letter.root)
-    return RecordedInput(*numbers, sender, intern(wire), body, ask, blobs, is_idempotent, intern(mark))
+    return RecordedInput(*numbers, sender, intern(wire), body, ask, blobs, is_idempotent, intern(mark), flags=flags)
 
 
 # Names of 0.1.0.

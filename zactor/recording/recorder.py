@@ -87,11 +87,12 @@ Entry = tuple[Any, ...]
 class Track:
     """Counts the messages in an actor's mailbox that are written down."""
 
-    __slots__ = ("gone", "is_plain", "packs", "seen", "transient")
+    __slots__ = ("gone", "has_gaps", "is_plain", "packs", "seen", "transient")
 
     def __init__(self, cell: Cell) -> None:
         self.seen = 0  # messages at its head that are written down already
         self.gone = 0  # of those that came from other processes, how many it was fed
+        self.has_gaps = False  # a message from another process has left its mailbox from the middle
         self.transient = False  # its state cannot be written down
         # Whether its messages can be written as they are; else `_row` takes them apart.
         self.is_plain = Opaque not in cell.handlers and not any(handler.is_bulk for handler in cell.handlers.values())
@@ -166,7 +167,7 @@ class Recorder:
                 body = track.packs[message.__class__](message)
             row: Any = (mail.id, mail.cause, mail.root, mail.sender.name, message.wire, body)
             if ask is not None:
-                row = (*row, (ask.deadline_ns, ask.chain or chain_of(ask), message.idempotent), ())
+                row = (*row, (ask.deadline_ns, ask.chain or chain_of(ask), message.idempotent, ask.flags), ())
             entry = (MAIL, cell.name, when, 1, (row,))
             if self._pending or self._outputs or not self._keep((entry,)):
                 self._write(entry)
@@ -186,7 +187,7 @@ class Recorder:
         mailbox, seen = cell.mailbox, track.seen
         self._count = count
         came = cell.came - track.gone
-        if came == len(mailbox):
+        if came == len(mailbox) and not track.has_gaps:
             self._remote = True
             rows: Any = None
             if count > seen:
@@ -196,6 +197,7 @@ class Recorder:
             return
         self._remote = came and [mail.size > 0 for mail in islice(mailbox, count)]
         track.seen = max(seen, count)
+        track.has_gaps = track.has_gaps and count < len(mailbox)
         if count <= seen:
             self._write((MAIL, cell.name, when, count, None))
             return
@@ -369,6 +371,18 @@ class Recorder:
         """DROPPED, first id, name, count: messages in a frame that this actor was not fed."""
         self._pending.append((DROPPED, number, target, count))
 
+    def withdrawn(self, cell: Cell, mail: Mail) -> None:
+        """DROPPED, id, name, 0: a message that was written down as mail of this actor has left its mailbox."""
+        if not cell.recorded:
+            return
+        track: Track = cell.track or self._track(cell)
+        if mail.size:
+            track.gone += 1
+            track.has_gaps = True
+        if any(each is mail for each in islice(cell.mailbox, track.seen)):
+            track.seen -= 1
+            self._pending.append((DROPPED, mail.id, cell.name, 0))
+
     def flush(self) -> None:
         """Write what waits at the end of a pass; nobody is within a turn now."""
         if self._pending or self._outputs:
@@ -494,7 +508,7 @@ class Recorder:
             body, blobs = (message.name, message.body), message.blobs
         else:
             body, blobs = split(message)
-        asked = None if ask is None else (ask.deadline_ns, chain_of(ask), is_idempotent(message))
+        asked = None if ask is None else (ask.deadline_ns, chain_of(ask), is_idempotent(message), ask.flags)
         pieces = [keep(blob, self._sink.full) for blob in blobs]
         return mail.id, mail.cause, mail.root, sender_name(mail), message.wire, body, asked, pieces
 
@@ -516,7 +530,7 @@ class Recorder:
 
     def _mailbox(self, cell: Cell) -> list[Any] | None:
         """Rows for all messages of a mailbox, which count as written then. None for too many, or when all is kept."""
-        if self._sink.full or len(cell.mailbox) > CHECKPOINT_MAIL_MAX:
+        if self._sink.full or len(cell.mailbox) > CHECKPOINT_MAIL_MAX or cell.waiting_count() > len(cell.mailbox):
             return None
         if not cell.mailbox:
             if cell.track is not None:
@@ -608,6 +622,8 @@ class Recorder:
         if actor is None or cell.state != "ready" or cell.tasks or cell.laters or cell.outstanding or cell.inputs:
             return
         if len(cell.mailbox) > CHECKPOINT_MAIL_MAX or (disk is not None and (disk.under_way or disk.wanted)):
+            return
+        if cell.waiting_count() > len(cell.mailbox):  # some messages wait in the queues of handlers
             return
         self._wanted.discard(cell)
         track = cell.track or self._track(cell)

@@ -202,11 +202,20 @@ class Scanner:
             actor = self._boxes[entry[1]]
             while len(actor.offered) > entry[2]:
                 actor.box.appendleft(_handled(actor.offered.pop(), 0))
+        elif kind == DROPPED and entry[3:] == [0]:
+            self._withdraw(self._boxes[entry[2]], entry[1])
         elif kind == DROPPED and entry[3:]:
             for row in islice(reversed(self._boxes[entry[2]].frames), DROPS_BACK):
                 row.flags |= LOST * (0 <= row.id - entry[1] < entry[3])
         elif kind == HEAD:
             self._head = self._body(entry)
+
+    def _withdraw(self, actor: _Mailbox, number: int) -> None:
+        for place, row in enumerate(actor.box):
+            if row is not None and row.id == number:
+                row.flags |= LOST
+                del actor.box[place]
+                return
 
     def _frame(self, content: bytes, heard_ns: int, *, came: bool) -> None:
         frame = decode_frame(content)
