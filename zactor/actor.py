@@ -287,7 +287,8 @@ class Actor:
         """Return what somebody should mend before it is too late: a text for each name, such as `quorum_at_risk`.
 
         A live process asks its nodes each second, under the same rules as for `status`.
-        `down` are the actors that it watches and that are down.
+        `down` are the actors that it watches and that are down. While the result has `state_lost` or
+        `state_outdated`, the node is `degraded` instead of `ready`; it still gets its messages.
         """
         return {}
 

@@ -27,6 +27,9 @@ SLOW_NS = 50_000_000
 SLOW_EVERY_NS = 60_000_000_000
 """The time between two log events about the same slow handler."""
 
+WITHOUT_STATE = ("state_lost", "state_outdated")
+"""The early warnings of an actor that lacks its state. It is `degraded` meanwhile, and still gets its messages."""
+
 INSPECTED_MAX = 1000
 """Most actors in an answer of `inspect`, nodes before their children: it has to fit into one message."""
 
@@ -81,12 +84,15 @@ def _about(cell: Cell) -> dict[str, Any]:
         target = busy.wait.target
         waits_for = "itself" if target is None else target.name
     # Other warnings count after some seconds, since a start or a quick restart is no reason for one.
-    warnings = {name: text for name, text in early_warnings(cell).items() if name.startswith("state_")}
-    warnings |= cell.kernel.warnings.get(cell.name, {})
+    warnings = {name: text for name, text in early_warnings(cell).items() if name in WITHOUT_STATE}
+    state = "degraded" if warnings else cell.state
+    warnings |= {
+        name: text for name, text in cell.kernel.warnings.get(cell.name, {}).items() if name not in WITHOUT_STATE
+    }
     return {
         "name": cell.name,
         "kind": cell.kind.__name__,
-        "state": cell.state,
+        "state": state,
         "mailbox": cell.waiting_count(),
         "handled": cell.handled,
         "busy_ns": cell.busy_ns,
@@ -137,8 +143,11 @@ def status(cell: Cell) -> str:
 def early_warnings(cell: Cell) -> dict[str, str]:
     """Return the `early_warnings` of an actor. An error in that method is a warning itself."""
     actor = cell.actor
-    if actor is None or cell.state != "ready" or cell.kind.early_warnings is Actor.early_warnings:
+    if actor is None or cell.state != "ready":
         return {}
+    durable: dict[str, str] = {} if cell.durable is None else cell.durable.continuity.warnings()
+    if cell.kind.early_warnings is Actor.early_warnings:
+        return durable
     actor._cell = _SHUT
     try:
         found = [
@@ -148,7 +157,12 @@ def early_warnings(cell: Cell) -> dict[str, str]:
         found = [("early_warnings_failed", f"{type(problem).__name__}: {problem}")]
     finally:
         actor._cell = cell
-    return {_short(readable(name)): _short(readable(text)) for name, text in found[:STATUS_LINES_MAX]}
+    return {_short(readable(name)): _short(readable(text)) for name, text in found[:STATUS_LINES_MAX]} | durable
+
+
+def degradation(warnings: dict[str, str]) -> str:
+    """Return why an actor with these early warnings is `degraded`, or "" if it is not."""
+    return next((warnings[name] for name in WITHOUT_STATE if name in warnings), "")
 
 
 def _short(text: str) -> str:
