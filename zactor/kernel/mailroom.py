@@ -108,6 +108,11 @@ def _opaque(link: PeerLink, kind: str, name: str, body: Raw, bulk: tuple[bytes, 
     return Opaque(name=name, body=body, blobs=bulk, is_idempotent=twice, layout=layout, is_stream=is_stream)
 
 
+def _follows_own_tell(cell: Cell, sender: str) -> bool:
+    """Return whether a mailbox ends with a tell of this sender. Its next ask left before it could know of the pause."""
+    return bool(cell.mailbox) and cell.mailbox[-1].ask is None and cell.mailbox[-1].sender == sender
+
+
 def _is_told(ask: RemoteAsk) -> bool:
     """Return whether an ask is the `tell` of a durable actor."""
     return len(ask.chain) == 3 and ask.chain[1][0] == TOLD
@@ -552,8 +557,9 @@ class Mailroom:
                 kernel.dead_letter("cycle", mail, target, AskCycle(ring))
                 return False
         if len(cell.mailbox) >= cell.capacity or cell.bytes >= MAILBOX_BYTES:
+            is_late = link.process in (cell.paused or ()) and _follows_own_tell(cell, sender)
             self._pause(cell, link)
-            if ask is not None and len(cell.mailbox) >= cell.capacity and not _is_told(ask):
+            if ask is not None and len(cell.mailbox) >= cell.capacity and not (is_late or _is_told(ask)):
                 full = Overloaded(f"the mailbox of {target} holds {cell.waiting_count()} messages already")
                 kernel.dead_letter("full", mail, target, full)
                 return False
