@@ -6,5 +6,10 @@ from zactor.actor import Actor
 
 from .asgi.actor import AsgiGateway
 from .http.actor import HttpGateway
+from .zeromq.actor import ZeroMQGateway
 
-KINDS: dict[str, type[Actor]] = {"gateway.http": HttpGateway, "gateway.asgi": AsgiGateway}
+KINDS: dict[str, type[Actor]] = {
+    "gateway.http": HttpGateway,
+    "gateway.asgi": AsgiGateway,
+    "gateway.zeromq": ZeroMQGateway,
+}
