@@ -24,7 +24,19 @@ Row: TypeAlias = tuple[int, bytes, bytes]
 
 
 class Table(MutableMapping[K, V]):
-    """A dictionary of which a durable actor writes only the rows that changed: `self.orders = Table()`."""
+    """A dictionary of which a durable actor writes only the rows that changed.
+
+    Use it for each attribute with more than some hundred items. Keys and values may have any type that can be kept; a
+    row has at most 1 MiB, and holds no table. A change inside a value counts, until the handler that took it ends.
+
+    Example:
+        class Shop(Actor, durable=True):
+            orders: Table[str, list[str]]
+
+            @on
+            def add(self, message: Add) -> None:
+                self.orders.setdefault(message.customer, []).append(message.item)
+    """
 
     __slots__ = ("_before", "_last", "_open", "_rows")
 

@@ -1,7 +1,7 @@
 """Sizes and durations as people write them: `2GiB` and `100ms` in files and commands, integers in code.
 
 An actor annotates a setting with `ByteSize` or `Duration` and computes with integers (bytes,
-nanoseconds); who reads a topology finds the `Unit` in the annotation and lets it parse what was written.
+nanoseconds); the reader of a topology finds the `Unit` in the annotation, which parses the written value.
 A size may be a bare number, since bytes are the only thing it could mean; a duration may not, since `5` means
 seconds to one reader and milliseconds to the next.
 """
@@ -141,7 +141,7 @@ def parse_duration(written: object) -> int:
 
 
 def parse_address(written: object) -> str:
-    """An address at which only programs of this machine arrive. Raises `UserError`."""
+    """Return an address that only this machine can reach. Raises `UserError`."""
     text = str(written)
     path = text.removeprefix("ipc://")
     if _LOCAL.fullmatch(text) is None and (path == text or not 0 < len(path.encode()) <= PATH_BYTES_MAX):
@@ -150,8 +150,10 @@ def parse_address(written: object) -> str:
 
 
 class UdpPlace(NamedTuple):
-    """Where datagrams come: at some ports of a host. With an interface the host is a group, and it those who get them
-    there (RFC 4007, 11 has how that is written)."""
+    """The host and the ports at which datagrams arrive.
+
+    With an `interface`, the host is a multicast group that is joined on that interface (RFC 4007, 11 has the notation).
+    """
 
     host: str
     interface: str
@@ -233,7 +235,7 @@ ByteSize: TypeAlias = Annotated[int, Unit(SIZE_FORMS, parse_size, write_size)]
 """A setting in bytes that a topology writes as `2GiB`."""
 
 Duration: TypeAlias = Annotated[int, Unit(DURATION_FORMS, parse_duration, write_duration)]
-"""A setting in nanoseconds that a topology writes as `100ms`."""
+"""A setting in nanoseconds that a topology writes as `100ms`. `after`, `every`, `sleep` and timeouts take it."""
 
 LocalAddress: TypeAlias = Annotated[str, Unit(ADDRESS_FORMS, parse_address, str)]
 """A setting with a ZeroMQ address that cannot be reached from other machines."""

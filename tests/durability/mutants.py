@@ -1,4 +1,4 @@
-"""Mistakes in durable actors, each as a patch, which `configs/durable-trial.yaml` must find.
+"""Mutants of durable actors, each as a patch, which `configs/durable-trial.yaml` must find.
 
 python -m tests.durability.mutants --starts 1
 """
@@ -14,9 +14,9 @@ TRIAL = ROOT / "configs" / "durable-trial.yaml"
 UNITS = ("tests/durability/test_kinds.py", "tests/durability/test_values.py")
 CRASHES = ("tests/durability/test_crashes.py",)
 
-SHELL, INBOX, OUTBOX, COURIER, JOURNALS, BATCHES, SESSION, TIMERS, STORE = (
+SHELL, INBOX, OUTBOX, DELIVERY, JOURNALS, BATCHES, SESSION, TIMERS, STORE = (
     f"zactor/durability/{stem}.py"
-    for stem in ("shell", "inbox", "outbox", "courier", "journals", "batches", "session", "timers", "store")
+    for stem in ("shell", "inbox", "outbox", "delivery", "journals", "batches", "session", "timers", "store")
 )
 
 MUTANTS = (
@@ -24,7 +24,7 @@ MUTANTS = (
     Mutant("a turn without changes need not wait", SHELL, "self._unsynced[-1] += held", "self._release(held)"),
     Mutant(
         "plain actors are told at once",
-        COURIER,
+        DELIVERY,
         "self._shell.hold(self.tell_once, target, message)",
         "self.tell_once(target, message)",
     ),
@@ -32,8 +32,8 @@ MUTANTS = (
     Mutant(
         "what was heard is in memory alone",
         INBOX,
-        "self._entries.put(HEARD + sender, (epoch, number))",
-        "self._entries.values[HEARD + sender] = epoch, number",
+        "self._entries.put(RECEIVED + sender, (epoch, number))",
+        "self._entries.values[RECEIVED + sender] = epoch, number",
     ),
     Mutant(
         "answers are not looked at after a start", INBOX, "            self._count(name, int(number), answer)\n", ""
@@ -77,7 +77,7 @@ MUTANTS = (
     ),
     Mutant(
         "leaving an outbox needs no record",
-        COURIER,
+        DELIVERY,
         "        shell.must_write = True\n        if _is",
         "        if _is",
     ),

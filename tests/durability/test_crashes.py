@@ -79,7 +79,7 @@ def test_a_message_that_kills_its_process_twice_is_set_aside(way: str) -> None:
     three = f"(see(1), Do(code={POISON!r}), see(2))"
     if way == "ask":
         ground.ask(see(1))
-        with pytest.raises(ActorFailed, match="set aside as a:1"):
+        with pytest.raises(ActorFailed, match="parked as a:1"):
             ground.ask(POISON, "asker")
         ground.ask(see(2))
     elif way == "plain":

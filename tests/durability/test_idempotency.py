@@ -169,7 +169,7 @@ def test_a_request_that_finds_an_outbox_full_leaves_its_key_free(monkeypatch: py
 def test_a_request_that_kills_its_process_is_set_aside_once() -> None:
     ground = made()
     for _ in range(2):
-        with pytest.raises(ActorFailed, match="set aside as a:1"):
+        with pytest.raises(ActorFailed, match="parked as a:1"):
             ask(ground, "throw(Death())")
 
     assert (ground.deaths, len(ground.ask(ListAside()))) == (2, 1)

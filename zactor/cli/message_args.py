@@ -1,4 +1,4 @@
-"""Messages from words: `name=world count=3 body=@file`, each value read by its field's declared type."""
+"""Messages from arguments: `name=world count=3 body=@file`, each value read by the declared type of its field."""
 
 from __future__ import annotations
 

@@ -26,11 +26,9 @@ STATE_SIZE_MAX = 64 << 10
 
 def _differs(value: Any, given: Any) -> bool:
     """Return whether the actor has changed a setting. A copy of NaN, or of a class without `==`, is no change."""
-    try:
+    with contextlib.suppress(ValueError):  # arrays compare by item
         if value == given and not is_array(value):
             return False
-    except ValueError:  # arrays compare by item
-        pass
     return not same(value, given)
 
 

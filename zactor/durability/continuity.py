@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec import Raw
 
-from zactor.durability.entries import ADOPTED, ASIDE, HEARD, NUMBER, OUTDATED, OUTGOING
+from zactor.durability.entries import ADOPTED, NUMBER, OUTDATED, OUTGOING, PARKED, RECEIVED
 from zactor.durability.messages import WentBack
 from zactor.message import Opaque, Ref, decoder, encode
 
@@ -53,7 +53,7 @@ class Continuity:
     def adopt(self) -> None:
         """Accept the present state, also towards the peers that have not noticed yet that it went back."""
         values = self._entries.values
-        numbers = {HEARD + sender: last for sender, (_, last) in self._entries.of(HEARD)}
+        numbers = {RECEIVED + sender: last for sender, (_, last) in self._entries.of(RECEIVED)}
         numbers |= {key: number for key, number in values.items() if key.startswith(NUMBER + OUTGOING)}
         self._entries.put(ADOPTED, numbers)
         if OUTDATED in values:
@@ -64,7 +64,7 @@ class Continuity:
     # --- at the receiver
     def acknowledgement(self, sender: str, epoch: str, number: int) -> Opaque:
         """Return the answer to a told message, before that message is handled."""
-        known, last = self._entries.values.get(HEARD + sender, (epoch, 0))
+        known, last = self._entries.values.get(RECEIVED + sender, (epoch, 0))
         if known == epoch and number == last + 1:
             return ACKNOWLEDGED
         return Opaque(name=UNEXPECTED, body=Raw(encode(last if known == epoch else OTHER_EPOCH)))
@@ -72,7 +72,7 @@ class Continuity:
     def went_back(self, sender: str, message: WentBack) -> None:
         """Note that a sender has acknowledgements of messages which this state lacks."""
         because = f"its state lacks messages {message.last + 1} to {message.acknowledged} of {sender}, which it took"
-        self._note("state_outdated" if message.last else "state_lost", because, HEARD + sender, message.last)
+        self._note("state_outdated" if message.last else "state_lost", because, RECEIVED + sender, message.last)
 
     # --- at the sender
     def reused_up_to(self, target: str, number: int, answer: Any, *, is_first: bool) -> int:
@@ -107,7 +107,7 @@ class Continuity:
         """Notify a receiver that has lost messages. A gap is no loss if this actor has parked them, or if the receiver
         was a plain actor.
         """
-        is_sure = last > 0 and NUMBER + ASIDE not in self._entries.values
+        is_sure = last > 0 and NUMBER + PARKED not in self._entries.values
         acknowledged = self.acknowledged.get(target, number - 1 if is_sure else 0)
         if acknowledged > last:
             notice = WentBack(last=last, acknowledged=acknowledged)

@@ -1,4 +1,4 @@
-"""The courier sends what a durable actor tells: to a durable receiver until it has kept it, to any other one once.
+"""`Delivery` sends each told message: to a durable receiver until that has stored it, to any other one once.
 
 The receiver's kernel says which of the two it is. Until then messages wait in the outbox. A message for a plain
 receiver leaves only when its removal from the outbox is synced, so no crash repeats it.
@@ -31,7 +31,7 @@ PLAIN_NS = 1_000_000_000
 """The time for which a receiver counts as plain. New code may make it durable."""
 
 
-class Courier:
+class Delivery:
     """The outboxes of one actor, and what is known of their receivers."""
 
     def __init__(self, shell: DurableShell) -> None:
@@ -40,7 +40,7 @@ class Courier:
         self.durable: dict[str, Ref[Any]] = {}
         self.plain: dict[str, int] = {}  # until when, the earliest first
         self.troubles: dict[str, tuple[int, str]] = {}  # the last pause, and its reason
-        self._waiting: set[str] = set()  # for a pause, or to hear what the receiver is
+        self._waiting: set[str] = set()  # for a pause, or to learn what the receiver is
         self._due = dict.fromkeys(self.outboxes)
 
     def is_full(self, target: str, count: int, size: int) -> bool:
@@ -57,7 +57,7 @@ class Courier:
         self._shell.hold(self._synced, outbox, outbox.add(kept, self._kernel.current))
 
     def tell_once(self, target: str, message: Message[Any]) -> None:
-        """Tell a plain actor. Without room the message is a dead letter, since its handler has ended."""
+        """Tell a plain actor. If its mailbox is full, the message is a dead letter, since its handler has ended."""
         self._kernel.tell(self._shell.cell, Ref(target, drop=True), self._readable(target, message))
 
     def _readable(self, target: str, message: Message[Any]) -> Message[Any]:
@@ -133,8 +133,8 @@ class Courier:
             outbox.remove(number)
             self.troubles.pop(target, None)
             self._due[target] = None
-        elif isinstance(asked.error, Unhandled) and number == outbox.messages[0].number and self._shell.aside.has_room:
-            self._shell.aside.add(outbox.messages[0].kept, self._shell.cell.name, target, str(asked.error))
+        elif isinstance(asked.error, Unhandled) and number == outbox.messages[0].number and self._shell.parked.has_room:
+            self._shell.parked.add(outbox.messages[0].kept, self._shell.cell.name, target, str(asked.error))
             outbox.remove(number)
             self.troubles.pop(target, None)
             self._interrupt(outbox)
@@ -173,3 +173,7 @@ def _is_a_child(name: str) -> bool:
     """Return whether a name is that of a child. Nodes have names like `counter` and `counter/0`."""
     _, slash, rest = name.partition("/")
     return bool(slash) and not rest.isdecimal()
+
+
+# Names of 0.1.0.
+Courier = Delivery

@@ -20,23 +20,23 @@ from zactor.values.shapes import byte_fields
 CLASS = "c"  # the name of the class, and its version
 ATTRIBUTES = "a"
 ROW = "r"  # with table and row: key and value
-CHANCE = "z"  # a seed, and the number of messages that have drawn from it
+RNG = "z"  # a seed, and the number of messages that have drawn from it
 TIMER = "t"  # with its number: when it is due, its span, its message
 LAYOUT = "l"  # with the kind of a message
 SHAPES = LAYOUT + "$shapes"  # of the classes in attributes and rows; zactor 0.1.0 takes it for a layout
-OWN = CLASS + ATTRIBUTES + ROW + CHANCE + TIMER + LAYOUT
+OWN = CLASS + ATTRIBUTES + ROW + RNG + TIMER + LAYOUT
 """The entries of a copy. All others are about the exchange with others, and never go back in time."""
 
 EPOCH = "e"  # drawn at the first start: an actor that lost its state numbers its messages again
 NUMBER = "n"  # with what is counted: the last number
 OUTGOING = "o"  # with number and receiver: a message that was not acknowledged
-HEARD = "h"  # with a sender: its epoch, and the number of its last message
+RECEIVED = "h"  # with a sender: its epoch, and the number of its last message
 PUBLISHED = "p"  # with a publisher: the last message that was taken of it
 SESSION = "s"  # with its id: the lowest number that may come again, and the order of use
 ANSWER = "q"  # with number and session
 IDEMPOTENT = "i"  # with an idempotency key: when it expires, the hashes of message and request, the answer
 FORGOTTEN = "f"  # the highest id of a session that was dropped
-ASIDE = "x"  # with its number: a message that was set aside
+PARKED = "x"  # with its number: a message that was parked
 STRIKES = "k"  # messages during which the process has died: source, number, how often
 OUTDATED = "w"  # a peer knows a later state: the warning, and its text
 ADOPTED = "v"  # the numbers of messages from and to each peer, when an operator last accepted the state
@@ -98,8 +98,8 @@ class Entries:
     def message(self, message: Message[Any]) -> Kept:
         """Encode a message. Raises TypeError and `TooLarge`."""
         if not isinstance(message, Message) or message.__class__ is Opaque or byte_fields(message.__class__):
-            mend = "let a plain actor beside it send the others"
-            raise TypeError(f"a durable actor sends messages without Bulk, not a {type(message).__name__}: {mend}")
+            hint = "let a plain actor beside it send the others"
+            raise TypeError(f"a durable actor sends messages without Bulk, not a {type(message).__name__}: {hint}")
         kind = message.__class__
         kept = self._kept(message.wire, layout_of(kind), packed(message, kind))
         check_readable(kind, kept[1])
@@ -144,3 +144,9 @@ class Entries:
 def name_of(kept: Kept) -> str:
     """Return the name of a message's class."""
     return kept[0].partition(MARK)[0].rpartition(".")[2]
+
+
+# Names of 0.1.0.
+ASIDE = PARKED
+CHANCE = RNG
+HEARD = RECEIVED

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 from crc32c import crc32c
 
-from zactor.durability.entries import ATTRIBUTES, CHANCE, CLASS, LAYOUT, NUMBER, OWN, ROW, TIMER, Entries, Kept
+from zactor.durability.entries import ATTRIBUTES, CLASS, LAYOUT, NUMBER, OWN, RNG, ROW, TIMER, Entries, Kept
 from zactor.durability.messages import PutCopy
 from zactor.durability.opening import rows_by_table
 from zactor.errors import Corrupt
@@ -43,7 +43,7 @@ _TYPES: dict[str, Any] = {
     CLASS: tuple[str, int],
     ATTRIBUTES: bytes,
     ROW: tuple[bytes, bytes],
-    CHANCE: tuple[int, int],
+    RNG: tuple[int, int],
     TIMER: _Timer,
     LAYOUT: bytes,
     NUMBER: int,
@@ -57,7 +57,7 @@ def _entry(key: str, content: msgspec.Raw) -> Any:
 
 
 def write_copy(entries: Entries) -> bytes:
-    """Return a copy of attributes, tables, timers and chance."""
+    """Return a copy of attributes, tables, timers and rng."""
     values = entries.values
     number = FORMAT if entries.shapes() or any(entries.of(TIMER)) else 1
     body = encode(
@@ -82,7 +82,7 @@ def read_copy(content: bytes) -> Entries:
         entries = Entries({key: _entry(key, value) for key, value in values.items()})
     except (*UNDECODABLE, LookupError):
         raise damaged from None
-    if {CLASS, ATTRIBUTES, CHANCE} - values.keys() or not all(key.isdecimal() for key, _ in entries.of(TIMER)):
+    if {CLASS, ATTRIBUTES, RNG} - values.keys() or not all(key.isdecimal() for key, _ in entries.of(TIMER)):
         raise damaged
     return entries
 

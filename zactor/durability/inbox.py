@@ -12,7 +12,7 @@ from typing import Any, Literal
 
 import msgspec
 
-from zactor.durability.entries import ANSWER, FORGOTTEN, HEARD, SESSION, Entries
+from zactor.durability.entries import ANSWER, FORGOTTEN, RECEIVED, SESSION, Entries
 
 SESSIONS_MAX = 4096
 ANSWERS_SIZE_MAX = 32 << 20
@@ -47,13 +47,13 @@ class Inbox:
     # --- messages of durable actors
     def told(self, sender: str, epoch: str, number: int, lowest: int) -> Verdict:
         """Judge a message; "unknown": one before it is missing. The sender has none below `lowest` any more."""
-        known, last = self._entries.values.get(HEARD + sender, (epoch, 0))
+        known, last = self._entries.values.get(RECEIVED + sender, (epoch, 0))
         expected = max(lowest, last + 1 if known == epoch else 0)
         return "new" if number == expected else "done" if number < expected else "unknown"
 
-    def heard(self, sender: str, epoch: str, number: int) -> None:
+    def received(self, sender: str, epoch: str, number: int) -> None:
         """Note that a message was taken."""
-        self._entries.put(HEARD + sender, (epoch, number))
+        self._entries.put(RECEIVED + sender, (epoch, number))
 
     # --- asks
     def asked(self, name: str, number: int, lowest: int, is_first: bool) -> Verdict:

@@ -117,17 +117,17 @@ class Journals:
         self.has_room()
 
     async def wait_for_room(self, problem: DiskFull, before: Awaitable[None] | None = None) -> None:
-        """Say that the disk is full, and let some time pass."""
+        """Report that the disk is full, and let some time pass."""
         if not self.trouble:
             self._store.log.warning("journal_full", because=str(problem))
-        self.trouble = "its disk is full; it goes on when there is room"
+        self.trouble = "its disk is full; it goes on when there is free space"
         if before is not None:
-            with contextlib.suppress(DiskFull):  # there is no room for the file itself
+            with contextlib.suppress(DiskFull):  # there is no free space for the file itself
                 await before
         await self._store.sleep(FULL_S)
 
     def has_room(self) -> None:
-        """Say that the disk is no longer full, if it was."""
+        """Report that the disk is no longer full, if it was."""
         if self.trouble:
             self.trouble = ""
             self._store.log.info("journal_writable")

@@ -30,7 +30,7 @@ REFUSED = {
     name: because
     for names, because in {
         "ask ask_soon then take_back": f"cannot wait for an answer; {BESIDE}",
-        "send": "cannot wait for room; use self.tell, whose messages are kept",
+        "send": "cannot wait for a full mailbox; use self.tell, whose messages are kept",
         "sleep": "cannot wait; use self.after, whose timers are kept",
         "later": "cannot keep an asker waiting; answer at once, or let a plain actor beside it wait",
         "spawn": f"has no children; {BESIDE}",
@@ -78,7 +78,7 @@ class Durable:
         return found
 
 
-class _Door:
+class _Context:
     """The methods that replace those of `Actor` in a durable class."""
 
     _cell: Any
@@ -120,8 +120,8 @@ class _Refusal:
         raise TypeError(f"{kind.__name__} uses self.{self._name}, but a durable actor {REFUSED[self._name]}")
 
 
-_DOOR = {name: value for name, value in vars(_Door).items() if name[0] != "_"}
-_DOOR |= {name: _Refusal(name) for name in REFUSED}
+_CONTEXT = {name: value for name, value in vars(_Context).items() if name[0] != "_"}
+_CONTEXT |= {name: _Refusal(name) for name in REFUSED}
 
 
 def make_durable(kind: type[Actor], options: dict[str, Any]) -> None:
@@ -133,7 +133,7 @@ def make_durable(kind: type[Actor], options: dict[str, Any]) -> None:
             raise TypeError(f"{kind.__name__} has {name}={value!r}; expected a whole number from {least} on")
     _check(kind, version)
     kind._durability = Durable(kind, version, snapshot_bytes)
-    for name, value in _DOOR.items():
+    for name, value in _CONTEXT.items():
         if inspect.getattr_static(kind, name) is vars(Actor)[name]:
             setattr(kind, name, value)
     kind._handlers = {message: _through_shell(handler) for message, handler in kind._handlers.items()} | _BUILT_IN
@@ -166,7 +166,9 @@ def _members(kind: type) -> Iterator[tuple[str, Any]]:
     """Yield what the authors of a class and of its bases have written into them, the bases first."""
     for base in reversed(kind.__mro__):
         if base not in (Actor, object):
-            yield from ((name, value) for name, value in vars(base).items() if value is not _DOOR.get(name, _DOOR))
+            yield from (
+                (name, value) for name, value in vars(base).items() if value is not _CONTEXT.get(name, _CONTEXT)
+            )
 
 
 def _check(kind: type[Actor], version: int) -> None:
@@ -179,8 +181,8 @@ def _check(kind: type[Actor], version: int) -> None:
     if hasattr(members.get("upgrade"), "__zactor_interleave__"):
         raise TypeError(f"{kind.__name__}.upgrade is a handler, but a durable actor {_OWN['tell']}")
     if "upgrade" in members and version == 1:
-        mend = f"count its changes: class {kind.__name__}(Actor, durable=True, version=2)"
-        raise TypeError(f"{kind.__name__}.upgrade would never be called; {mend}")
+        hint = f"count its changes: class {kind.__name__}(Actor, durable=True, version=2)"
+        raise TypeError(f"{kind.__name__}.upgrade would never be called; {hint}")
     for handler in kind._handlers.values():
         _check_message(kind, handler.message)
     functions = [inspect.unwrap(getattr(each, "fget", each)) for each in members.values() if _is_method(each)]
@@ -213,9 +215,9 @@ def _check_message(kind: type, message: Any) -> None:
         raise TypeError(f"{kind.__name__} has Opaque messages, but a durable actor passes nothing on unread; {BESIDE}")
     for each in (message, *arms_of(getattr(message, "answer", None))):
         if isinstance(each, type) and byte_fields(each):
-            mend = "let a plain actor beside it store the bytes, and tell it where they are"
+            hint = "let a plain actor beside it store the bytes, and tell it where they are"
             field = f"{each.__name__}.{byte_fields(each)[0]}"
-            raise TypeError(f"{field} is Bulk, which the durable actor {kind.__name__} cannot keep; {mend}")
+            raise TypeError(f"{field} is Bulk, which the durable actor {kind.__name__} cannot keep; {hint}")
 
 
 def _uses(code: CodeType, own: str) -> Iterator[tuple[str, int | None, bool]]:

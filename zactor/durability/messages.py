@@ -39,11 +39,11 @@ class WentBack(Message[None], wire=f"{BUILT_IN}WentBack"):
 
 
 class ListAside(Message[tuple[ParkedMessage, ...]], wire=f"{BUILT_IN}ListAside", idempotent=True):
-    """Asks for the messages that are set aside."""
+    """Asks for the messages that are parked."""
 
 
 class GiveBack(Message[None], wire=f"{BUILT_IN}GiveBack"):
-    """Has a message that was set aside handled now, or with `drop` removed."""
+    """Has a message that was parked handled now, or with `drop` removed."""
 
     number: int
     drop: bool = False

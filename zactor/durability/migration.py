@@ -1,7 +1,7 @@
-"""The home of a durable actor is the process whose journal has its state. The state follows an actor that moves.
+"""The owner of a durable actor is the process whose journal has its state. The state follows an actor that moves.
 
 Each process lists its actors in the file `nodes`, each with a generation, and the highest generation counts. A process
-that starts an actor of another home copies its entries, syncs them, and only then lists it with the next generation.
+that starts an actor of another owner copies its entries, syncs them, and only then lists it with the next generation.
 No process writes into the folder of another one. The launcher sees to it that an actor runs only once.
 """
 
@@ -28,7 +28,7 @@ ATTEMPTS = 20
 """Attempts to read the journals of a process that may be writing them."""
 
 
-class Homes:
+class Ownership:
     """Brings the states of actors into the journals of this process."""
 
     def __init__(self, store: Actor, journals: Journals) -> None:
@@ -41,24 +41,24 @@ class Homes:
         self._own = _generations(await self._list.recover())
 
     async def claim(self, names: Iterable[str]) -> None:
-        """Become the home of these actors, and drop those that have moved away. Raises `Corrupt`."""
+        """Become the owner of these actors, and drop those that have moved away. Raises `Corrupt`."""
         states, elsewhere = self._journals.states, await self._elsewhere()
         batch: Batch = [(name, None) for name in elsewhere if name in states]
-        for home in sorted({elsewhere[name][1] for name, _ in batch}):
-            await self._do(Sync(DURABLE, (f"{home}/{NODES}",)))  # else a power failure could undo the move
+        for owner in sorted({elsewhere[name][1] for name, _ in batch}):
+            await self._do(Sync(DURABLE, (f"{owner}/{NODES}",)))  # else a power failure could undo the move
         claimed: dict[str, int] = {}
         theirs: dict[str, States] = {"": states}
         for name in names:
-            generation, home = elsewhere.get(name, (self._own.get(name, 0), ""))
-            if home not in theirs:
-                theirs[home] = await self._states_of(home)
-            if generation and NODE not in theirs[home].get(name, ()):
-                raise Corrupt(f"{name} is missing in the journals{home and ' of '}{home}")
-            if home or not generation:
-                batch.append((name, theirs[home][name] if home else {NODE: True}))
+            generation, owner = elsewhere.get(name, (self._own.get(name, 0), ""))
+            if owner not in theirs:
+                theirs[owner] = await self._states_of(owner)
+            if generation and NODE not in theirs[owner].get(name, ()):
+                raise Corrupt(f"{name} is missing in the journals{owner and ' of '}{owner}")
+            if owner or not generation:
+                batch.append((name, theirs[owner][name] if owner else {NODE: True}))
                 claimed[name] = generation + 1
-            if home:
-                self._store.log.info("state_moved", actor=name, before=home)
+            if owner:
+                self._store.log.info("state_moved", actor=name, before=owner)
         if batch:
             await self._journals.write(batch)
         if claimed:
@@ -66,37 +66,37 @@ class Homes:
             self._own |= claimed
 
     async def _elsewhere(self) -> dict[str, tuple[int, str]]:
-        """Return the actors of other homes, with generation and home."""
+        """Return the actors of other owners, with generation and owner."""
         own = self._store._cell.folder.rpartition("/")[2]
         found: dict[str, tuple[int, str]] = {}
-        for home in await self._do(List(DURABLE, "")):
-            if home != own:
-                for name, generation in _generations(await self._records(home, NODES, is_closed=False)).items():
+        for owner in await self._do(List(DURABLE, "")):
+            if owner != own:
+                for name, generation in _generations(await self._records(owner, NODES, is_closed=False)).items():
                     if generation > max(self._own.get(name, 0), found.get(name, (0,))[0]):
-                        found[name] = generation, home
+                        found[name] = generation, owner
         return found
 
-    async def _states_of(self, home: str) -> States:
-        problem = Corrupt(f"the journals of {home} change all the time")
+    async def _states_of(self, owner: str) -> States:
+        problem = Corrupt(f"the journals of {owner} change all the time")
         for _ in range(ATTEMPTS):
             states: States = {}
-            files = journals_in(await self._do(List(DURABLE, home)))
+            files = journals_in(await self._do(List(DURABLE, owner)))
             try:
                 for file in files:
-                    read_parts(states, await self._records(home, file, is_closed=file != files[-1]), f"{home}/{file}")
+                    read_parts(states, await self._records(owner, file, is_closed=file != files[-1]), f"{owner}/{file}")
             except Corrupt as found:
                 problem = found
                 continue
-            if files == journals_in(await self._do(List(DURABLE, home))):
+            if files == journals_in(await self._do(List(DURABLE, owner))):
                 return states
         raise problem
 
-    async def _records(self, home: str, file: str, *, is_closed: bool) -> list[bytes]:
-        content = await self._do(Read(DURABLE, f"{home}/{file}", 0, -1))
+    async def _records(self, owner: str, file: str, *, is_closed: bool) -> list[bytes]:
+        content = await self._do(Read(DURABLE, f"{owner}/{file}", 0, -1))
         try:
             return Journal(self._store.disk, file).records_in(content, is_closed=is_closed)
         except Corrupt as problem:
-            raise Corrupt(f"../{home}/{problem}") from None
+            raise Corrupt(f"../{owner}/{problem}") from None
 
     def _do(self, operation: Operation) -> Any:
         cell = self._store._cell
@@ -111,3 +111,7 @@ def _generations(records: list[bytes]) -> dict[str, int]:
     except UNDECODABLE as problem:
         raise Corrupt(f"{NODES}: a record cannot be read: {problem}") from None
     return found
+
+
+# Names of 0.1.0.
+Homes = Ownership

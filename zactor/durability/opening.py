@@ -30,7 +30,7 @@ def rows_by_table(entries: Entries) -> dict[int, list[Row]]:
 class OpenedState:
     """The attributes (`state`) and `tables` of some entries. Raises ValueError if the classes do not fit them.
 
-    `handlers` are those of the actor, by wire name. `how` is the way to raise the version, for messages.
+    `handlers` are those of the actor, by wire name. `how` says how to raise the version, for error messages.
     """
 
     def __init__(self, entries: Entries, handlers: Mapping[str, Handler], how: str, *, is_upgrade: bool) -> None:
@@ -60,7 +60,7 @@ class OpenedState:
     def _check_timers(self, handlers: Mapping[str, Handler], shapes: Shapes) -> set[type]:
         """Refuse enums that give the message of a timer another meaning, and return all enums of timers.
 
-        A message that cannot be read at all is set aside when its timer is due.
+        A message that cannot be read at all is parked when its timer is due.
         """
         enums: set[type] = set()
         for _, timer in self._entries.of(TIMER):

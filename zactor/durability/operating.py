@@ -21,7 +21,7 @@ class Operating:
 
     def __init__(self, shell: DurableShell) -> None:
         self._shell = shell
-        self.copies: dict[str, list[bytes]] = {}  # their pieces, by the program that gets or brings it
+        self.copies: dict[str, list[bytes]] = {}  # their pieces, by the client that gets or brings it
 
     def serve(self, message: GetCopy | PutCopy | ListAside | GiveBack | AdoptState | WentBack) -> None:
         """Do what a command asks for. The answer waits for the disk, as all answers do."""
@@ -43,7 +43,7 @@ class Operating:
             elif isinstance(message, GiveBack):
                 self._give_back(message)
             else:
-                value = tuple(map(shell.aside.about, shell.aside.numbers))
+                value = tuple(map(shell.parked.about, shell.parked.numbers))
         except Failure as error:
             shell.hold(shell.answer, mail.ask, None, error)
         else:
@@ -75,14 +75,14 @@ class Operating:
 
     def _give_back(self, message: GiveBack) -> None:
         shell, number = self._shell, message.number
-        if number not in shell.aside.numbers:
-            raise Refused(f"no message {shell.cell.name}:{number} is set aside; `zactor lost` lists those that are")
-        about, kept = shell.aside.about(number), shell.aside.kept(number)
+        if number not in shell.parked.numbers:
+            raise Refused(f"no message {shell.cell.name}:{number} is parked; `zactor lost` lists those that are")
+        about, kept = shell.parked.about(number), shell.parked.kept(number)
         if message.drop:
             pass
         elif about.target == shell.cell.name:
             shell.handle_kept(kept, about.sender)
         else:
-            shell.courier.add(about.target, kept, shell.entries.opaque(kept))
-        shell.aside.remove(number, "message_dropped" if message.drop else "message_given_back")
+            shell.delivery.add(about.target, kept, shell.entries.opaque(kept))
+        shell.parked.remove(number, "message_dropped" if message.drop else "message_given_back")
         shell.must_write = True

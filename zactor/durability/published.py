@@ -9,12 +9,10 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from zactor.durability.entries import Changes, Entries
+from zactor.durability.entries import PUBLISHED, Changes, Entries
 from zactor.kernel.cell import Cell, Mail, Published, sender_name
 from zactor.message import SEQUENCE_BITS
 from zactor.topics import key_of, matches
-
-PUBLISHED = "p"  # with a publisher: its run, and the marks
 
 
 class Mark(NamedTuple):

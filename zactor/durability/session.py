@@ -96,7 +96,10 @@ class NumberedAsk:
 
 
 class Session:
-    """Lets a plain actor ask durable ones as a client does: `self.session = Session(self)` in `on_start`."""
+    """Lets a plain actor ask durable actors as a client does: it repeats an ask, which takes effect at most once.
+
+    Write `self.session = Session(self)` in `on_start`, and `await self.session.ask(target, message)` in a handler.
+    """
 
     def __init__(self, actor: Actor) -> None:
         self._actor = actor

@@ -21,16 +21,17 @@ from zactor.actor import WITH_ENVELOPE, Actor, Handler
 from zactor.clocks.hlc import WALL_MASK
 from zactor.context import Later
 from zactor.durability.attributes import Attributes
+from zactor.durability.continuity import ACKNOWLEDGED as ACKNOWLEDGED
 from zactor.durability.continuity import Continuity
-from zactor.durability.delivery import Courier
-from zactor.durability.entries import CHANCE, CLASS, EPOCH, LAYOUT, OWN, SHAPES, STRIKES, Entries, Kept, name_of
+from zactor.durability.delivery import Delivery
+from zactor.durability.entries import CLASS, EPOCH, LAYOUT, OWN, RNG, SHAPES, STRIKES, Entries, Kept, name_of
 from zactor.durability.idempotency import IdempotencyKeyReused, parts_of
 from zactor.durability.idempotent_answers import IdempotentAnswers, message_hash
 from zactor.durability.inbox import Inbox
 from zactor.durability.messages import Due
 from zactor.durability.operating import Operating
 from zactor.durability.outbox import MESSAGES_MAX, SIZE_MAX, is_too_much
-from zactor.durability.parked import ASIDE_MAX, SLATE, STRIKES_MAX, Aside
+from zactor.durability.parked import CRASH_MARKER, PARKED_MAX, STRIKES_MAX, ParkedMessages
 from zactor.durability.published import Publications
 from zactor.durability.store import store_of
 from zactor.durability.timers import ONCE, Timers
@@ -67,12 +68,12 @@ CHECKPOINT_ENTRIES_MAX = 10_000
 FAILURE_LENGTH_MAX = 10_000
 
 FULL_NS = 200_000_000
-"""The time after which a timer comes again whose handler found no room."""
+"""The time after which a timer comes again whose handler found an outbox full."""
 
 HELD: Later[Any] = Later(None, None)
 """Tells the kernel that the answer comes later."""
 
-Deed: TypeAlias = tuple[Mail, Callable[..., None], tuple[Any, ...]]
+Effect: TypeAlias = tuple[Mail, Callable[..., None], tuple[Any, ...]]
 """The message being handled, and a function to call for it, with its arguments."""
 
 Outcome: TypeAlias = tuple[Any, Any, Failure | None]
@@ -80,7 +81,7 @@ Outcome: TypeAlias = tuple[Any, Any, Failure | None]
 
 
 class NoRoom(Overloaded):
-    """An outbox is full, or too much is set aside. The message being handled can come again."""
+    """An outbox is full, or too much is parked. The message being handled can come again."""
 
 
 NoRoom.wire = Overloaded.wire  # processes without durable actors know only that one
@@ -101,11 +102,11 @@ class DurableShell:
         self._noted: tuple[str, ...] = ()
         self._is_stepping = self._has_stepped = False
         self._interruption = ""
-        self._deeds: list[tuple[Callable[..., None], tuple[Any, ...]]] = []  # of this step
+        self._effects: list[tuple[Callable[..., None], tuple[Any, ...]]] = []  # of this step
         self._amounts: dict[str, tuple[int, int]] = {}  # of this step: the count and size of messages by receiver
         self._stream: random.Random | None = None  # of this step
-        self._held: list[Deed] = []  # of this turn
-        self._unsynced: deque[list[Deed]] = deque()  # of each record
+        self._held: list[Effect] = []  # of this turn
+        self._unsynced: deque[list[Effect]] = deque()  # of each record
 
     # --- start and stop
     async def start(self) -> None:
@@ -116,9 +117,9 @@ class DurableShell:
         if CLASS in entries.values:
             self.must_write = self._take_over(self._attributes, entries) or self.must_write
         else:
-            chance = self._kernel.rng(self.cell)
-            entries.put(EPOCH, f"${chance.getrandbits(63):x}")
-            entries.put(CHANCE, (chance.getrandbits(63), 0))
+            rng = self._kernel.rng(self.cell)
+            entries.put(EPOCH, f"${rng.getrandbits(63):x}")
+            entries.put(RNG, (rng.getrandbits(63), 0))
             entries.put(CLASS, (self.cell.kind.__name__, self._about.version))
             self._create(self._attributes, entries)
         self.must_write |= self._attributes.commit()
@@ -132,8 +133,8 @@ class DurableShell:
         self._attributes = Attributes(self._actor, self._given, entries)
         self._inbox = Inbox(entries)
         self._idempotent: IdempotentAnswers | None = None  # most actors never get a key
-        self.timers, self.aside = Timers(self.cell, entries), Aside(self.cell, entries)
-        self.courier, self.continuity = Courier(self), Continuity(self)
+        self.timers, self.parked = Timers(self.cell, entries), ParkedMessages(self.cell, entries)
+        self.delivery, self.continuity = Delivery(self), Continuity(self)
         self._publications = Publications(self.cell, entries)
         self._strikes = {(source, number): count for source, number, count in entries.values.get(STRIKES, ())}
 
@@ -166,7 +167,7 @@ class DurableShell:
         return True
 
     def restore(self, copy: Entries) -> None:
-        """Replace attributes, timers and chance by those of a copy, or else change nothing. Raises `Refused`."""
+        """Replace attributes, timers and random state by those of a copy, or else change nothing. Raises `Refused`."""
         entries, attributes = self.entries, Attributes(self._actor, self._given, copy)
         self._is_stepping = True
         try:
@@ -195,10 +196,10 @@ class DurableShell:
 
     def stop(self, because: str) -> None:
         """Fail the asks that wait for the disk, and count the messages for plain actors that now never leave."""
-        for mail, function, values in (deed for deeds in (*self._unsynced, self._held) for deed in deeds):
+        for mail, function, values in (effect for effects in (*self._unsynced, self._held) for effect in effects):
             if function == self.answer:
                 self.answer(values[0], None, ActorStopped(f"{self.cell.name}: {because}"))
-            elif function in (self.courier.tell_once, self._publish):
+            elif function in (self.delivery.tell_once, self._publish):
                 self._kernel.current = mail
                 self._lose("stopped", *values)
         self._kernel.current = NOTHING
@@ -208,7 +209,7 @@ class DurableShell:
         """Handle a message, unless that was done before."""
         ask = self._kernel.current.ask
         if ask is None:
-            self._heard(handler, message)
+            self._received(handler, message)
             return HELD
         chain: Chain = ask.chain or chain_of(ask)
         how = chain[1][0] if len(chain) == 3 else ""
@@ -222,7 +223,7 @@ class DurableShell:
         self.hold(self.answer, ask, value, error)
         return HELD
 
-    def _heard(self, handler: Handler, message: Message[Any]) -> None:
+    def _received(self, handler: Handler, message: Message[Any]) -> None:
         """Handle a message that a plain actor has told, or one that was published, unless that was taken before."""
         mail = self._kernel.current
         if self._publications.before and self._publications.was_taken(mail):
@@ -236,7 +237,7 @@ class DurableShell:
         """Handle a message of a plain actor. One that kills may come again: by a retry, or kept by its topic."""
         if self._may_try(message.wire, digest_of(message)):
             return self._handle(handler, message, is_asked=is_asked)
-        return None, None, self._set_aside(self.entries.message(message), None)
+        return None, None, self._park(self.entries.message(message), None)
 
     def _asked(
         self, handler: Handler, message: Message[Any], session: str, number: int, lowest: int, is_first: bool
@@ -287,7 +288,7 @@ class DurableShell:
         if self._may_try(source, number):
             value, kept, error = self._handle(handler, message, is_asked=True)
         else:
-            value, kept, error = None, None, self._set_aside(self.entries.message(message), None)
+            value, kept, error = None, None, self._park(self.entries.message(message), None)
         if error is not None:
             kept = error.wire, readable(str(error))[:FAILURE_LENGTH_MAX], readable(error.detail)[-FAILURE_LENGTH_MAX:]
         return value, kept, error
@@ -304,10 +305,10 @@ class DurableShell:
         is_tried = self._may_try(epoch, number)
         error = self._handle(handler, detached(message))[2] if is_tried else None
         if not is_tried or isinstance(error, ActorFailed):
-            error = self._set_aside(self.entries.message(message), error)
+            error = self._park(self.entries.message(message), error)
         if isinstance(error, NoRoom):
             return error
-        self._inbox.heard(sender, epoch, number)
+        self._inbox.received(sender, epoch, number)
         self.must_write = True
         return None
 
@@ -323,14 +324,14 @@ class DurableShell:
             if self._may_try("", number):
                 self.handle_kept(timer.kept, name)
             else:
-                error = self._set_aside(timer.kept, None)
+                error = self._park(timer.kept, None)
         except Failure as failure:
-            self._store.slate[-1] = 0
+            self._store.crash_marker[-1] = 0
             is_unhandled = isinstance(failure, Unhandled)
             if isinstance(failure, NoRoom):
                 error = failure
             elif timer.sort == ONCE or is_unhandled:  # else its next time is the next attempt
-                error = self._set_aside(timer.kept, failure)
+                error = self._park(timer.kept, failure)
         if number in self.timers.tokens and (isinstance(error, NoRoom) or is_unhandled):
             self.timers.end(number)
         if isinstance(error, NoRoom):
@@ -355,27 +356,27 @@ class DurableShell:
             raise error
 
     def _may_try(self, source: str, number: int) -> bool:
-        """Write a message on the slate, unless it has killed the process too often."""
+        """Write a message on the crash marker, unless it has killed the process too often."""
         checksum = crc32c(source.encode())
         strikes = self._strikes.get((checksum, number), 0)
-        if strikes and (strikes < STRIKES_MAX or self.aside.has_room):  # they end if this turn does
+        if strikes and (strikes < STRIKES_MAX or self.parked.has_room):  # they end if this turn does
             del self._strikes[checksum, number]
             self.entries.put(STRIKES, [(*message, count) for message, count in self._strikes.items()])
             self.must_write = True
         if strikes >= STRIKES_MAX:
             return False
-        SLATE.pack_into(self._store.slate, 0, self._name_checksum, checksum, number, strikes + 1)
+        CRASH_MARKER.pack_into(self._store.crash_marker, 0, self._name_checksum, checksum, number, strikes + 1)
         return True
 
-    def _set_aside(self, kept: Kept, error: Failure | None) -> Failure:
-        """Set aside a message that has failed, or without `error` one that kills. Return what its asker hears."""
+    def _park(self, kept: Kept, error: Failure | None) -> Failure:
+        """Park a message that has failed, or without `error` one that kills. Return the error for its asker."""
         name = self.cell.name
         because = "it killed its process twice" if error is None else str(error).removeprefix(f"{name}: ")
-        if not self.aside.has_room:
-            return NoRoom(f"{name} has set {ASIDE_MAX} messages aside already, see `zactor lost`; this one: {because}")
-        known_as = self.aside.add(kept, sender_name(self._kernel.current) or "", name, because)
+        if not self.parked.has_room:
+            return NoRoom(f"{name} has parked {PARKED_MAX} messages already, see `zactor lost`; this one: {because}")
+        known_as = self.parked.add(kept, sender_name(self._kernel.current) or "", name, because)
         self.must_write = True
-        return ActorFailed(f"{name}: {name_of(kept)} is set aside as {known_as}: {because}", because)
+        return ActorFailed(f"{name}: {name_of(kept)} is parked as {known_as}: {because}", because)
 
     def _note(self, event: str) -> None:
         """Count an event, such as a message that came again, and log its first time."""
@@ -409,17 +410,21 @@ class DurableShell:
                     value = self.entries.opaque(kept)
             self.must_write |= self._attributes.commit()
         except FAILURES as error:
-            self._store.slate[-1] = 0
+            self._store.crash_marker[-1] = 0
             self._undo()
             failure = self._failed(error, "handler" if values else "on_turn_end")
             if isinstance(error, TooLarge) and value is not None and asked is not None and kept is None:
                 failure = unsendable_answer(self.cell.name, error)
             return None, None, failure
         except BaseException as error:
-            # After Ctrl-C further turns may run. They must neither keep this half, nor wipe the slate.
-            self._interruption, self._store.slate, self.cell.held = repr(error), bytearray(SLATE.size), True
+            # After Ctrl-C further turns may run. They must neither keep this half, nor wipe the crash marker.
+            self._interruption, self._store.crash_marker, self.cell.held = (
+                repr(error),
+                bytearray(CRASH_MARKER.size),
+                True,
+            )
             raise
-        self._store.slate[-1] = 0
+        self._store.crash_marker[-1] = 0
         self._finish()
         if refusal is not None and asked is None:
             fields = {"error": str(refusal), "to": sender_name(self._kernel.current)}
@@ -429,16 +434,16 @@ class DurableShell:
     def _finish(self) -> None:
         self._is_stepping = False
         if self._stream is not None:
-            seed, count = self.entries.values[CHANCE]
-            self.entries.put(CHANCE, (seed, count + 1))
+            seed, count = self.entries.values[RNG]
+            self.entries.put(RNG, (seed, count + 1))
             self._stream, self.must_write = None, True
         if self.timers.changes:
             self.timers.commit()
             self.must_write = True
-        if self._deeds:
-            for function, values in self._deeds:
+        if self._effects:
+            for function, values in self._effects:
                 function(*values)
-            self._deeds, self._amounts, self.must_write = [], {}, True
+            self._effects, self._amounts, self.must_write = [], {}, True
 
     def _undo(self) -> None:
         self._is_stepping = False
@@ -446,7 +451,7 @@ class DurableShell:
         self._attributes.undo()
 
     def _forget_step(self) -> None:
-        self._deeds, self._amounts, self.timers.changes, self._stream = [], {}, {}, None
+        self._effects, self._amounts, self.timers.changes, self._stream = [], {}, {}, None
         self.timers.forget_declared()
 
     def _failed(self, error: BaseException, where: str) -> Failure:
@@ -458,7 +463,7 @@ class DurableShell:
         kernel.observer(self.cell.name, "ready", "the handler was undone")
         return failure
 
-    # --- the door of the actor
+    # --- the context of the actor
     def stepping(self) -> DurableShell:
         """Return the shell for a call by the actor. Raises RuntimeError outside of a step."""
         if not self._is_stepping:
@@ -469,11 +474,11 @@ class DurableShell:
         """Do an `Actor.tell`."""
         kept = self.entries.message(message)
         count, size = self._amounts.get(target.name, (0, 0))
-        if not self.courier.is_full(target.name, count, size):
+        if not self.delivery.is_full(target.name, count, size):
             self._amounts[target.name] = count + 1, size + len(kept[1])
-            self._deeds.append((self.courier.add, (target.name, kept, detached(message))))
+            self._effects.append((self.delivery.add, (target.name, kept, detached(message))))
         elif target.drop:
-            self._deeds.append((self._lose, ("full", target.name, message)))
+            self._effects.append((self._lose, ("full", target.name, message)))
         elif is_too_much(count, size):  # no `NoRoom`: it would be the same if the message came again
             most = f"{MESSAGES_MAX:,} messages or {SIZE_MAX >> 20} MiB"
             raise Overloaded(f"one handler of {self.cell.name} tells {target.name} more than {most}; tell it in parts")
@@ -486,12 +491,12 @@ class DurableShell:
             raise TypeError(f"{self.cell.kind.__name__} has no topic {topic!r} for {type(message).__name__}")
         check_topic(self.cell.kind, topic.name, message.__class__)
         self.entries.message(message)
-        self._deeds.append((self.hold, (self._publish, topic.name, detached(message))))
+        self._effects.append((self.hold, (self._publish, topic.name, detached(message))))
 
     def rng(self) -> random.Random:
         """Return the random stream of this step, which follows from the state."""
         if self._stream is None:
-            seed, count = self.entries.values[CHANCE]
+            seed, count = self.entries.values[RNG]
             self._stream = random.Random(f"{seed}/{count}")  # noqa: S311
         return self._stream
 
@@ -522,7 +527,7 @@ class DurableShell:
             self._release(held)
         if self._publications.changes:
             self._store.note(self.cell, self._publications.record())
-        self.courier.flush()
+        self.delivery.flush()
 
     @property
     def is_syncing(self) -> bool:
@@ -533,8 +538,8 @@ class DurableShell:
         self.cell.held = self.cell.is_closed
         self._release(self._unsynced.popleft())
 
-    def _release(self, deeds: list[Deed]) -> None:
-        for mail, function, values in deeds:
+    def _release(self, effects: list[Effect]) -> None:
+        for mail, function, values in effects:
             self._kernel.current = mail
             function(*values)
 
@@ -545,7 +550,7 @@ class DurableShell:
     def _publish(self, topic: str, message: Message[Any]) -> None:
         try:
             self._kernel.publishing.publish(self.cell, Topic(topic), message)
-        except TypeError as error:  # its key or its class does not fit a topic; other deeds still have to follow
+        except TypeError as error:  # its key or its class does not fit a topic; other effects still have to follow
             self._kernel.life.report(self.cell, self._kernel.current, error, "publish")
 
     def _lose(self, reason: str, target: str, message: Message[Any]) -> None:
@@ -554,20 +559,20 @@ class DurableShell:
 
     # --- for `ps` and for recordings
     def about(self) -> dict[str, Any]:
-        """Return the number of messages that are set aside, and what holds the actor up."""
+        """Return the number of messages that are parked, and what holds the actor up."""
         troubles = [self._store.trouble] if self._store.trouble else []
         if self.cell.state != "ready":
             return {"set_aside": 0, "troubles": troubles}
-        for target, (_, because) in list(self.courier.troubles.items())[:3]:
-            troubles.append(f"{len(self.courier.outboxes[target].messages)} kept for {target}: {because:.200}")
-        return {"set_aside": len(self.aside.numbers), "troubles": troubles}
+        for target, (_, because) in list(self.delivery.troubles.items())[:3]:
+            troubles.append(f"{len(self.delivery.outboxes[target].messages)} kept for {target}: {because:.200}")
+        return {"set_aside": len(self.parked.numbers), "troubles": troubles}
 
     def checkpoint(self) -> Any:
         """Return all that the shell knows while it waits for nothing."""
         if len(self.entries.values) > CHECKPOINT_ENTRIES_MAX:
             raise ValueError("the state is too large for a checkpoint")
         given = {name: value for name, value in self._given.items() if name != "_cell"}
-        known = list(self.courier.durable), self.courier.plain, self.timers.tokens, self.operating.copies, self._noted
+        known = list(self.delivery.durable), self.delivery.plain, self.timers.tokens, self.operating.copies, self._noted
         newer = self._publications.before, self.continuity.acknowledged
         return given, encode((self.entries.values, self.entries.changes, *known, *newer))
 
@@ -579,8 +584,8 @@ class DurableShell:
         self.continuity.acknowledged = newer[1] if newer[1:] else {}
         self._attributes.reset({})
         self._attributes.load(self.entries)
-        self.entries.changes, self.courier.plain, self.timers.tokens = changes, plain, tokens
-        self.courier.durable = {name: Ref(name) for name in durable}
+        self.entries.changes, self.delivery.plain, self.timers.tokens = changes, plain, tokens
+        self.delivery.durable = {name: Ref(name) for name in durable}
         self.operating.copies = copies
 
 
@@ -590,3 +595,7 @@ def _with_place(error: BaseException) -> str:
     frames = [each for each in traceback.extract_tb(error.__traceback__) if not each.filename.startswith(own)]
     place = f"{frames[-1].filename.rpartition('/')[2]}:{frames[-1].lineno}: " if frames else ""
     return f"{place}{type(error).__name__}: {error}"
+
+
+# Names of 0.1.0.
+Deed = Effect

@@ -14,8 +14,8 @@ from zactor.actor import Actor, assemble
 from zactor.durability.batches import Batch
 from zactor.durability.entries import STRIKES, Changes
 from zactor.durability.journals import Journals
-from zactor.durability.migration import Homes
-from zactor.durability.parked import SLATE, SUSPECTS_MAX
+from zactor.durability.migration import Ownership
+from zactor.durability.parked import CRASH_MARKER, SUSPECTS_MAX
 from zactor.errors import Corrupt, DiskFull
 from zactor.kernel.cell import Cell, Wait
 from zactor.kernel.scheduler import Kernel
@@ -28,12 +28,12 @@ SNAPSHOT_BYTES, SNAPSHOT_BYTES_MIN = 16 << 20, 1 << 10
 
 
 class DurableStore(Actor):
-    """The store of one process. `slate` is for the message whose handler runs; see `parked.py`."""
+    """The store of one process. `crash_marker` is for the message whose handler runs; see `parked.py`."""
 
     def __init__(self) -> None:
-        self.slate: Any = bytearray(SLATE.size)
+        self.crash_marker: Any = bytearray(CRASH_MARKER.size)
         self.journals = Journals(self, SNAPSHOT_BYTES)
-        self._homes = Homes(self, self.journals)
+        self._ownership = Ownership(self, self.journals)
         self._batch: Batch = []
         self._keeping: list[Wait] = []
         self._loading: list[Wait] = []
@@ -65,16 +65,17 @@ class DurableStore(Actor):
             self._batch[-1] = cell.name, {**(self._batch[-1][1] or {}), **changes}
         else:
             self._batch.append((cell.name, changes))
-        if self._idle is not None:
-            cell.kernel.settle(self._idle, None, None)
-            self._idle = None
+        self._wake()
 
     def _wait(self, cell: Cell, waits: list[Wait]) -> Wait:
         waits.append(cell.kernel.waits.wait(cell))
-        if self._idle is not None:
-            cell.kernel.settle(self._idle, None, None)
-            self._idle = None
+        self._wake()
         return waits[-1]
+
+    def _wake(self) -> None:
+        if self._idle is not None:
+            self._cell.kernel.settle(self._idle, None, None)
+            self._idle = None
 
     async def on_start(self) -> None:
         """Work until the process ends. An error ends it: nobody knows then what the disk has."""
@@ -84,8 +85,8 @@ class DurableStore(Actor):
             while True:
                 await self._work(cell.kernel)
         except Exception as error:
-            mend = "; if that stays so, bring back a save with: zactor restore" if isinstance(error, Corrupt) else ""
-            cell.kernel.life.end(cell, f"state/{cell.folder}: {type(error).__name__}: {error}{mend}")
+            hint = "; if that stays so, bring back a save with: zactor restore" if isinstance(error, Corrupt) else ""
+            cell.kernel.life.end(cell, f"state/{cell.folder}: {type(error).__name__}: {error}{hint}")
 
     def on_stop(self) -> None:
         """Write the records that wait: a stop loses no message that was handled."""
@@ -96,20 +97,22 @@ class DurableStore(Actor):
         cell = self._cell
         while True:
             try:
-                self.slate = await cell.kernel.waits.operate(cell, Map(cell.folder, "@slate", SLATE.size), None)
+                self.crash_marker = await cell.kernel.waits.operate(
+                    cell, Map(cell.folder, "@slate", CRASH_MARKER.size), None
+                )
                 break
             except DiskFull as problem:
                 await self.journals.wait_for_room(problem)
         self.journals.has_room()
-        await self._homes.recover()
+        await self._ownership.recover()
         await self.journals.recover()
-        checksum, source, number, strikes = SLATE.unpack_from(self.slate)
+        checksum, source, number, strikes = CRASH_MARKER.unpack_from(self.crash_marker)
         if strikes:
             for name in [name for name in self.journals.states if crc32c(name.encode()) == checksum]:
                 before = self.journals.states[name].get(STRIKES, [])[1 - SUSPECTS_MAX :]
                 await self.journals.write([(name, {STRIKES: [*before, (source, number, strikes)]})])
                 self.log.warning("died_in_handler", actor=name, times=strikes)
-            self.slate[-1] = 0
+            self.crash_marker[-1] = 0
 
     async def _work(self, kernel: Kernel) -> None:
         if not (self._batch or self._loading or self.journals.is_copying):
@@ -122,7 +125,7 @@ class DurableStore(Actor):
         for wait in keeping:
             kernel.settle(wait, None, None)
         if loading:
-            await self._homes.claim(dict.fromkeys(wait.cell.name for wait in loading if wait.id in kernel.pending))
+            await self._ownership.claim(dict.fromkeys(wait.cell.name for wait in loading if wait.id in kernel.pending))
         for wait in loading:
             # Of long `bytes` a ring would record only the checksum.
             kernel.settle(wait, bytearray(encode(self.journals.states.get(wait.cell.name))), None)

@@ -50,7 +50,7 @@ class Timers:
         self._stored: dict[int, tuple[Timer, Any]] = {}  # declared ones that `on_start` has not named yet
         self._declared: dict[int, tuple[Timer, Any]] | None = None  # while `on_start` runs
 
-    # --- the door of the actor
+    # --- the context of the actor
     def after(self, span_ns: int, message: Message[Any], sort: int = ONCE) -> int:
         """Do an `Actor.after`."""
         timer = self._new(span_ns, message, sort)

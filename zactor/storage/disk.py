@@ -45,7 +45,7 @@ class Disk:
     def write(self, file: str, offset: int, data: bytes, *, follows: bool = False) -> Awaitable[None]:
         """Write at `offset` bytes. `follows`: a gap behind the end of the file is `DiskFull`.
 
-        So if there is no room for one of several writes that are in flight, there is none for those after it.
+        So if there is no free space for one of several writes that are in flight, there is none for those after it.
         """
         return self._begin(Write(self._cell.folder, file, offset, data, follows), file)
 

@@ -98,7 +98,7 @@ def origin_of(file: str) -> int:
 
 
 def record(payload: bytes, place: int = 0) -> bytes:
-    """The bytes of one record, for that place. Raises `TooLarge`; an empty payload is a mistake of the caller."""
+    """The bytes of one record, for that place. Raises `TooLarge`; an empty payload is a bug of the caller."""
     assert payload, "a record of nothing could not be told from a hole in the file"
     size, place = len(payload), place & LOW
     if size > RECORD_SIZE_MAX:
@@ -132,7 +132,7 @@ def scan(stretch: bytes, place: int | None = None) -> JournalScan:
 def holds_record(stretch: bytes) -> bool:
     """Whether a valid record begins anywhere in `stretch`, be it at its place or not."""
     view = memoryview(stretch)
-    end = len(stretch.rstrip(b"\0")) + 3  # room that was made ahead of small records is empty, and long
+    end = len(stretch.rstrip(b"\0")) + 3  # space that was made ahead of small records is empty, and long
     return any(_is_record(view, found.start()) for found in _NONZERO_LENGTH.finditer(stretch, 0, end))
 
 
@@ -173,8 +173,8 @@ class Journal:
     """One file of records on an actor's disk. Call `recover` before anything else.
 
     `size` is the bytes of whole records; `torn_size` the bytes that the last recovery cut off; `writer` says who wrote
-    the newest record, if it is known. `ahead`: so many zeros are written behind small records, now and then. What is
-    written over them is synced sooner, since the file is as long as before, and has its blocks.
+    the newest record, if that is known. `ahead` is the number of zero bytes that the journal now and then writes behind
+    small records. A record that replaces zeros is synced sooner, since the file keeps its length and its blocks.
     """
 
     __slots__ = ("_ahead", "_disk", "_origin", "_room", "_unsigned", "file", "size", "torn_size", "writer")
@@ -196,7 +196,7 @@ class Journal:
         return "the version that wrote it" if self.writer is None else f"zactor {self.writer.version}, which wrote it"
 
     async def first(self) -> bytes:
-        """The first record, if it is a short one that is whole; else b"". Nothing is written."""
+        """Return the first record, if it is short and whole; else b"". This writes nothing."""
         records = scan(await self._disk.read(self.file, 0, SHORT_SIZE), self._origin).records
         return self._without_writer(records[0]) if records else b""
 
@@ -314,7 +314,7 @@ class Journal:
         if self.size > self._room:
             zeros = self._ahead if len(added) < self._ahead // 4 else 0
             added, self._room = added + bytes(zeros), self.size + zeros
-        # Whole records behind one that had no room would look like damage, if a crash came before `cut`.
+        # Whole records behind one that found no free space would look like damage, if a crash came before `cut`.
         return self._disk.write(self.file, begin, added, follows=True)
 
     def in_room(self, payload: bytes) -> bytes | None:

@@ -82,8 +82,8 @@ def parse_note(content: bytes, where: object) -> StateNote | None:
     about.setdefault("zactor", "")  # notes did not always say it
     known = about.get("format")
     if isinstance(known, int) and known > STATE_FORMAT:
-        mend = f"use the zactor that wrote it: {about['zactor'] or 'a newer one'}"
-        raise UserError(f"{where}: the state has format {known}, this zactor reads {STATE_FORMAT}; {mend}")
+        hint = f"use the zactor that wrote it: {about['zactor'] or 'a newer one'}"
+        raise UserError(f"{where}: the state has format {known}, this zactor reads {STATE_FORMAT}; {hint}")
     try:
         return msgspec.convert(about, StateNote)
     except msgspec.ValidationError:

@@ -13,7 +13,7 @@ from zactor.values.words import WrongValueError, form_of, typed
 
 
 class SettingProblem(NamedTuple):
-    """A mistake in settings. `path` begins with the setting; `of_key`: its name is wrong, not its value."""
+    """An error in settings. `path` begins with the setting; `of_key`: its name is wrong, not its value."""
 
     path: tuple[str | int, ...]
     message: str
@@ -35,7 +35,7 @@ def typed_settings(kind: type[Actor], raw: dict[str, Any]) -> dict[str, Any]:
 
 
 def convert_settings(kind: type[Actor], raw: dict[str, Any]) -> tuple[dict[str, Any], list[SettingProblem]]:
-    """Convert settings as `typed_settings` does, but return the mistakes."""
+    """Convert settings as `typed_settings` does, but return the errors."""
     about = describe(kind)
     converted: dict[str, Any] = {}
     problems: list[SettingProblem] = []

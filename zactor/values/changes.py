@@ -132,7 +132,7 @@ class Migration:
     """Reads stored values with classes that may have changed.
 
     `shapes` are those that the values were written with; None for a state of zactor 0.1.0, whose values are read as
-    it read them. `how` is the way to raise the version, for messages. After `read`, `is_changed` says that the value
+    it read them. `how` says how to raise the version. After `read`, `is_changed` says that the value
     has to be written again, and `needs_upgrade` that only an upgrade can complete it.
     """
 
@@ -167,12 +167,12 @@ class Migration:
         """Return the fields that are gone, and that the upgrade has never read."""
         return sorted(f"{kind.__name__}.{name}" for (kind, name), field in self._gone.items() if not field.was_read)
 
-    def _refuse(self, what: str, mend: str, reads: str) -> str:
+    def _refuse(self, what: str, hint: str, reads: str) -> str:
         """Raise `ShapeMismatch`, unless an upgrade runs. Return the reason for which its result would be refused."""
         if not self._is_upgrade:
-            raise ShapeMismatch(f"{what}: {f'{mend}; or ' if mend else ''}{self._how} that {reads}")
+            raise ShapeMismatch(f"{what}: {f'{hint}; or ' if hint else ''}{self._how} that {reads}")
         self.needs_upgrade = True
-        return f"{what}: {f'{mend}, or ' if mend else ''}let the upgrade replace it"
+        return f"{what}: {f'{hint}, or ' if hint else ''}let the upgrade replace it"
 
     def _make(self, stored: StoredObject) -> Any:
         old = (self._shapes or {}).get(f"{stored.module}:{stored.name}")
@@ -180,9 +180,9 @@ class Migration:
         try:
             kind: Any = class_for(stored)
         except LookupError as problem:
-            what, _, mend = str(problem).partition(": ")
+            what, _, hint = str(problem).partition(": ")
             names = {"name": next(iter(_names(old, fields["value"])), None)} if old and old.members else {}
-            return StandIn(self._refuse(what, mend, "replaces its values"), fields | names)
+            return StandIn(self._refuse(what, hint, "replaces its values"), fields | names)
         generic: Any = classes.generic_of(kind)
         self.classes.add(generic)
         shape = shape_of(generic)
@@ -211,8 +211,8 @@ class Migration:
         name = next((name for name in names if name not in kind.__members__), None)
         what = f"{kind.__name__}.{name} is stored, and there is no such member any more"
         what = what if name else f"a {kind.__name__} with the value {value!r:.60} is stored, and no member has it"
-        mend = f"keep that name, as in {name} = NEW_NAME" if name else "keep that member"
-        return StandIn(self._refuse(what, mend, "replaces it"), {"name": name, "value": value})
+        hint = f"keep that name, as in {name} = NEW_NAME" if name else "keep that member"
+        return StandIn(self._refuse(what, hint, "replaces it"), {"name": name, "value": value})
 
     def _object(self, stored: StoredObject, kind: Any, old: Shape | None, shape: Shape) -> Any:
         new_names = renamed(kind, stored.fields)
@@ -254,10 +254,10 @@ class Migration:
             self.is_changed = True
             return
         new = [name for name in missing if name not in old.fields and shape.fields[name][1] is None]
-        mend = f'if {new[0]} is its new name, write {new[0]} = field(was="{lost[0]}")' if new else ""
-        mend = mend or f'give the field that has its value field(was="{lost[0]}")'
+        hint = f'if {new[0]} is its new name, write {new[0]} = field(was="{lost[0]}")' if new else ""
+        hint = hint or f'give the field that has its value field(was="{lost[0]}")'
         what = f"{kind.__name__}.{lost[0]} is stored, and the class has no such field any more"
-        self._refuse(what, mend, "can read the old field")
+        self._refuse(what, hint, "can read the old field")
 
     def _check_types(self, value: Any, old_types: dict[str, str], stored_names: set[str]) -> None:
         """Refuse a field whose type has changed, if its stored value does not have the new one."""

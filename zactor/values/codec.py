@@ -14,58 +14,32 @@ from typing import Any
 
 import msgspec
 
-from zactor.values.packing import packed, packer
-from zactor.values.plain import (
-    EXACT,
-    INTEGER,
-    NAME_LENGTH_MAX,
-    PLAIN,
-    SCALARS,
-    TYPED,
-    TYPES,
-    UNDECODABLE,
-    Decode,
-    Pack,
-    Unkeepable,
-    decode_any,
-    encode,
-    encoded,
-    exactly,
-    extension,
-    plain_of,
-    widened,
-)
-from zactor.values.reading import OBJECTS, read, reader_of, value_of
+from zactor.values.packing import packed as packed
+from zactor.values.packing import packer as packer
+from zactor.values.plain import EXACT as EXACT
+from zactor.values.plain import INTEGER as INTEGER
+from zactor.values.plain import NAME_LENGTH_MAX as NAME_LENGTH_MAX
+from zactor.values.plain import PLAIN as PLAIN
+from zactor.values.plain import SCALARS as SCALARS
+from zactor.values.plain import TYPED as TYPED
+from zactor.values.plain import TYPES as TYPES
+from zactor.values.plain import UNDECODABLE as UNDECODABLE
+from zactor.values.plain import Decode as Decode
+from zactor.values.plain import Pack as Pack
+from zactor.values.plain import Unkeepable
+from zactor.values.plain import decode_any as decode_any
+from zactor.values.plain import encode as encode
+from zactor.values.plain import encoded as encoded
+from zactor.values.plain import exactly as exactly
+from zactor.values.plain import extension as extension
+from zactor.values.plain import plain_of as plain_of
+from zactor.values.plain import widened as widened
+from zactor.values.reading import OBJECTS as OBJECTS
+from zactor.values.reading import read as read
+from zactor.values.reading import reader_of
+from zactor.values.reading import value_of as value_of
 from zactor.values.secret import is_secret
 from zactor.values.shapes import is_model, is_struct, names_of
-
-__all__ = [
-    "EXACT",
-    "INTEGER",
-    "NAME_LENGTH_MAX",
-    "OBJECTS",
-    "PLAIN",
-    "SCALARS",
-    "TYPED",
-    "TYPES",
-    "UNDECODABLE",
-    "Decode",
-    "Pack",
-    "check_readable",
-    "decode_any",
-    "decoder",
-    "encode",
-    "encoded",
-    "exactly",
-    "extension",
-    "is_sendable",
-    "packed",
-    "packer",
-    "plain_of",
-    "read",
-    "value_of",
-    "widened",
-]
 
 _SENDABLE = (
     *TYPES.values(), int, float, str, bytes, bytearray, type(None), enum.Enum, PurePath,

@@ -42,8 +42,8 @@ class Ambiguous(ValueError):
 def check_names(kind: type, left: list[str], missing: list[str]) -> None:
     """Raise `Ambiguous` if a value that was sent may have a field under another name."""
     if left and (unknown := [name for name in missing if name not in former_names_of(kind)]):
-        mend = f'say which of them was which: {unknown[0]} = field(was="{left[0]}"), or was="" for a new one'
-        raise Ambiguous(f"{kind.__name__} was sent with {left[0]}, and has {unknown[0]} here: {mend}")
+        hint = f'say which of them was which: {unknown[0]} = field(was="{left[0]}"), or was="" for a new one'
+        raise Ambiguous(f"{kind.__name__} was sent with {left[0]}, and has {unknown[0]} here: {hint}")
 
 
 def validated(kind: Any, plain: Any) -> Any:

@@ -38,6 +38,7 @@ from zactor.values.plain import (
     is_scalar_of_library,
     plain_of,
     refusal,
+    unchanged,
 )
 from zactor.values.reading import DECLARED, LOOSE, OBJECTS, ValueReader, concrete, reader_of
 from zactor.values.secret import Secret
@@ -198,7 +199,7 @@ class _Packers:
 
     # --- types with parts
     def _union(self, kind: Any) -> Pack:
-        arms = [(class_of(resolved(arm)), self._of(arm) or _same) for arm in arms_of(kind)]
+        arms = [(class_of(resolved(arm)), self._of(arm) or unchanged) for arm in arms_of(kind)]
         by_class = {dict if is_typed_dict(own) else own: pack for own, pack in arms}
         if Any in by_class:
             return by_class[Any]
@@ -209,7 +210,7 @@ class _Packers:
 
         def pack_one(value: Any) -> Any:
             pack = by_class.get(value.__class__) or next(
-                (pack for own, pack in classes if isinstance(value, own)), _same
+                (pack for own, pack in classes if isinstance(value, own)), unchanged
             )
             return pack(value)
 
@@ -219,7 +220,7 @@ class _Packers:
         own, usual = class_of(kind), concrete(kind)
         packs = [self._of(each) for each in (pair_types(kind) if usual is dict else item_types(kind, 1))]
         is_fixed = usual is tuple and len(item_types(kind, 0)) > 0
-        first, last = (packs[0] or _same, packs[-1] or _same) if packs else (_same, _same)
+        first, last = (packs[0] or unchanged, packs[-1] or unchanged) if packs else (unchanged, unchanged)
         is_plain = not any(packs)
 
         def pack_all(value: Any) -> Any:
@@ -237,7 +238,7 @@ class _Packers:
             if usual is dict:
                 return self._pairs(kind, value, [(first(key), last(item)) for key, item in value.items()])
             if is_fixed and len(value) == len(packs):
-                return [(pack or _same)(item) for pack, item in zip(packs, value, strict=True)]
+                return [(pack or unchanged)(item) for pack, item in zip(packs, value, strict=True)]
             return value if is_fixed else [first(item) for item in value]
 
         return pack_all
@@ -335,10 +336,6 @@ def _number(value: Any) -> Any:
     return plain_of(value)
 
 
-def _same(value: Any) -> Any:
-    return value
-
-
 # --- for processes of zactor 0.1.0
 _OBJECT = re.compile(rb"(?:[\xd4-\xd8]|\xc7.|\xc8..|\xc9....)[%c%c]" % OBJECTS, re.DOTALL)
 """The bytes with which one of these extensions begins."""
@@ -361,6 +358,6 @@ def _older(code: int, content: memoryview) -> Any:
         return Ext(code, bytes(content))
     try:
         with without_imports():
-            return msgspec.Raw(encoded(exactly(stored.loads(bytes(content), _same))))
+            return msgspec.Raw(encoded(exactly(stored.loads(bytes(content), unchanged))))
     except (ValueError, TypeError):
-        return msgspec.Raw(encoded(exactly(stored.loads(bytes(content), _same, for_people=True))))
+        return msgspec.Raw(encoded(exactly(stored.loads(bytes(content), unchanged, for_people=True))))

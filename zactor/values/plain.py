@@ -69,8 +69,13 @@ class Unkeepable(TypeError):
 def refusal(value: Any, verb: str) -> str:
     """Return the sentence that refuses a value, with what to write instead."""
     base = base_of(value.__class__)
-    mend = "use plain values, containers, enums, dataclasses, structs or pydantic models"
-    return f"a {type(value).__name__} cannot be {verb}: {f'make a plain {base.__name__} of it' if base else mend}"
+    hint = "use plain values, containers, enums, dataclasses, structs or pydantic models"
+    return f"a {type(value).__name__} cannot be {verb}: {f'make a plain {base.__name__} of it' if base else hint}"
+
+
+def unchanged(value: Any) -> Any:
+    """Return the value. It stands where a conversion is expected and none is needed."""
+    return value
 
 
 def is_scalar_of_library(value: Any) -> bool:

@@ -22,7 +22,7 @@ from msgspec import Raw, ValidationError
 from zactor.values import arrays, classes, models, stored
 from zactor.values.classes import base_of, class_named, field_names, is_shipped, with_subclasses, without_imports
 from zactor.values.comparing import fits
-from zactor.values.plain import Decode, decode_any, extension, simple_of
+from zactor.values.plain import Decode, decode_any, extension, simple_of, unchanged
 from zactor.values.secret import is_secret
 from zactor.values.shapes import (
     Ref,
@@ -122,7 +122,7 @@ def reader_of(kind: Any) -> ValueReader:
 
 
 class ValueReader:
-    """Reads values of one type. `decode` is the quick way, and `by_parts` the one that takes every extension."""
+    """Reads values of one type. `decode` is the fast path, and `by_parts` the one that takes every extension."""
 
     def __init__(self, kind: Any) -> None:
         self._kind = kind
@@ -165,11 +165,11 @@ class ValueReader:
             return extension(code, content, self._extension)
         if code == DECLARED:
             return self.of_stored(bytes(content))
-        return stored.loads(bytes(content), _same, make=self._object_or_fields)
+        return stored.loads(bytes(content), unchanged, make=self._object_or_fields)
 
     def of_stored(self, content: bytes) -> Any:
         """Decode a value in the form of `stored.py`. Raises ValueError."""
-        return stored.loads(content, _same, make=self._object)
+        return stored.loads(content, unchanged, make=self._object)
 
     def _object(self, each: stored.StoredObject) -> Any:
         kind = stored.class_for(each, self.find)
@@ -270,7 +270,3 @@ def read(decode: Decode, kind: Any, body: bytes | Raw) -> Any:
 def _may_be(one: str, other: str) -> bool:
     """Return whether two names of modules may mean one file."""
     return "__main__" in (one, other) or one.rpartition(".")[2] == other.rpartition(".")[2]
-
-
-def _same(value: Any) -> Any:
-    return value

@@ -27,7 +27,17 @@ from msgspec.msgpack import Ext
 from zactor.values import arrays, classes, models
 from zactor.values.classes import attributes_in, base_of, class_named, field_names, fields_in
 from zactor.values.comparing import same
-from zactor.values.plain import PLAIN, TOO_DEEP, decode_any, encoded, exactly, is_scalar_of_library, plain_of, refusal
+from zactor.values.plain import (
+    PLAIN,
+    TOO_DEEP,
+    decode_any,
+    encoded,
+    exactly,
+    is_scalar_of_library,
+    plain_of,
+    refusal,
+    unchanged,
+)
 from zactor.values.plain import Unkeepable as Unkeepable
 from zactor.values.renames import former_names_of
 from zactor.values.secret import BLANK, Secret, holds_secret, is_secret, parts_in, unwrapped, wrapped
@@ -168,9 +178,9 @@ class ValueWriter:
             try:
                 classes.made(kind, fields)
             except Exception as problem:
-                mend = "let it accept the values that it has set, or use a dataclass"
+                hint = "let it accept the values that it has set, or use a dataclass"
                 raise Unkeepable(
-                    f"{kind.__name__}.__post_init__ would refuse it when read ({problem}): {mend}"
+                    f"{kind.__name__}.__post_init__ would refuse it when read ({problem}): {hint}"
                 ) from None
         more = self._attributes(value)
         packed = *self._name(kind), self._fields(kind, fields)
@@ -238,8 +248,8 @@ class ValueWriter:
         name = kind.__module__, kind.__qualname__
         if kind not in self.classes:
             if self._find(*name) is not kind:
-                mend = "define the class at the top of its file, under that name"
-                raise Unkeepable(f"{kind.__qualname__} would not be found again: {mend}")
+                hint = "define the class at the top of its file, under that name"
+                raise Unkeepable(f"{kind.__qualname__} would not be found again: {hint}")
             self.classes.add(kind)
         return name
 
@@ -276,7 +286,7 @@ def _shown(model: Any, fields: dict[str, Any], packed: Any) -> dict[str, Any]:
     except Exception:  # serializers are people's code
         return {}
     is_bare = model.__pydantic_root_model__ or not isinstance(dump, dict)
-    seen, has_secret = loads(encoded(packed), lambda plain: plain, for_people=True), holds_secret(model)
+    seen, has_secret = loads(encoded(packed), unchanged, for_people=True), holds_secret(model)
     shown: dict[Any, Any] = {}
     texts = []
     for key, item in ({"root": dump} if is_bare else dump).items():

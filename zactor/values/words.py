@@ -1,4 +1,4 @@
-"""Conversion of values to and from the text that people write: words of a command line, YAML, and JSON.
+"""Conversion of values to and from the text that people write: command-line arguments, YAML, and JSON.
 
 A text is first read as a plain value: text, numbers, lists and mappings, as YAML and JSON have them. The declared type
 alone decides its meaning. So a plain value is converted as strictly as a message is decoded: `5` is no string and `"5"`
@@ -98,7 +98,7 @@ def _from_outside(kind: Any, plain: Any) -> Any:
 
 
 def for_topology(value: Any, annotation: Any = None) -> Any:
-    """Return a setting that a program gives, in JSON's types, so that `typed` makes the same value of it.
+    """Return a setting that Python code gives, in JSON's types, so that `typed` makes the same value of it.
 
     That is its plain form, or else its stored form: a model is then not validated a second time.
     """
@@ -139,7 +139,7 @@ def _of_a_program(digits: Any, annotation: Any) -> Any:
     try:
         value = reader_of(annotation).of_stored(bytes.fromhex(digits))
     except (ValueError, TypeError) as problem:
-        raise WrongValueError((), f"the value that the program gave cannot be read: {problem}") from None
+        raise WrongValueError((), f"the value that the Python code gave cannot be read: {problem}") from None
     if not fits(annotation, value):
         raise WrongValueError((), f"expected {type_name(annotation)}, found a {type(value).__name__}")
     return value
@@ -292,11 +292,11 @@ def floats(value: Any) -> Any:
     return {key: floats(item) for key, item in value.items()} if isinstance(value, dict) else value
 
 
-# --- from words of a command line
+# --- from command-line arguments
 def read(text: str, annotation: Any) -> Any:
-    """Return the plain value of a word for a type. Most types are written as they are, all others as JSON.
+    """Return the plain value of an argument for a type. Most types are written as they are, all others as JSON.
 
-    Raises `WrongValueError` for a word that is neither.
+    Raises `WrongValueError` for an argument that is neither.
     """
     arms = [arm for arm in arms_of(annotation) if arm is not type(None)]
     if len(arms) < len(arms_of(annotation)) and text == "null":
@@ -449,7 +449,7 @@ def plain_or(text: Callable[[Any], str]) -> Callable[[Any], Any]:
 
 
 encode = lenient(msgspec.json.encode)
-"""Encode structs and plain values for another program of zactor."""
+"""Encode structs and plain values for another process of zactor."""
 
 _encode = lenient(msgspec.json.Encoder(enc_hook=plain_or(str)).encode)
 

@@ -104,7 +104,7 @@ def restore(
     except Corrupt as problem:
         raise UserError(f"{source}: {problem}") from None
     if not yes and not sys.stdin.isatty():
-        raise UserError(f"this replaces the state of {node}; say --yes if that is meant")
+        raise UserError(f"this replaces the state of {node}; add --yes if that is meant")
     if not yes and not typer.confirm(f"Replace the state of {node}?", err=True):
         raise typer.Exit(FAILED)
 
