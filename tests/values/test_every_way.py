@@ -256,7 +256,7 @@ def test_the_manual_says_whether_a_type_travels_and_is_kept(row: Row, tmp_path: 
             keep(of_row(row, KEEPER))
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", sorted({*range(SEEDS), 588}))  # 588 replays a SecretBytes in a subclass
 def test_a_value_of_random_classes_comes_back_on_every_way(seed: int, tmp_path: Path) -> None:
     made = generated(seed, KEEPER)
     value, kind = made.make(), made.Put

@@ -101,6 +101,8 @@ def _text(annotation: Any) -> str:
 
 def are_current(shapes: Shapes) -> bool:
     """Return whether all these classes are there, under these names and with these shapes."""
+    if not shapes:
+        return True
     with contextlib.suppress(Exception):  # a module does not import: that matters only if a value still needs it
         kinds = [class_named(*name.split(":")) for name in shapes]
         return shapes_of(kind for kind in kinds if kind is not None) == shapes

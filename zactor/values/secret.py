@@ -93,9 +93,10 @@ def marked(secret: Secret) -> str:
 
 
 class _Blanked(str):
-    """The text of a secret of pydantic in a replay. It remembers the size that the secret had."""
+    """The text of a secret of pydantic in a replay. It remembers the size that the secret had, and if it was a text."""
 
     secret: Secret
+    is_text = True
 
 
 def wrapped(text: str) -> Secret:
@@ -103,12 +104,12 @@ def wrapped(text: str) -> Secret:
     return text.secret if isinstance(text, _Blanked) else Secret(text)
 
 
-def unwrapped(secret: Secret) -> str:
+def unwrapped(secret: Secret, *, is_text: bool = True) -> str:
     """Return the text that `wrapped` was given; in a replay `***`."""
     text = secret.reveal()
     if secret._marked[-2] == "*":
         text = _Blanked(text)
-        text.secret = secret
+        text.secret, text.is_text = secret, is_text
     return text
 
 

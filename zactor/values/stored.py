@@ -242,7 +242,9 @@ class ValueWriter:
 
     def _secret(self, content: Any) -> tuple[bool, Secret]:
         """Return whether the content of a secret is text, and the `Secret` that holds it."""
-        return (True, wrapped(content)) if isinstance(content, str) else (False, wrapped(self.dumps(content).hex()))
+        if isinstance(content, str):  # in a replay, bytes are a blanked text, too
+            return getattr(content, "is_text", True), wrapped(content)
+        return False, wrapped(self.dumps(content).hex())
 
     def _name(self, kind: type) -> tuple[str, str]:
         name = kind.__module__, kind.__qualname__
@@ -482,7 +484,7 @@ def _has_usual_fields(kind: Any, fields: Any) -> bool:
 def _without_fields(kind: Any, content: Any) -> Any:
     """Return a secret of pydantic, or a value of a subclass of a standard type."""
     if is_secret(kind) and _is_secret(content):
-        text = unwrapped(content[1])
+        text = unwrapped(content[1], is_text=content[0])
         return classes.with_attributes(
             object.__new__(kind), {"_secret_value": text if content[0] or text == BLANK else loads(bytes.fromhex(text))}
         )
