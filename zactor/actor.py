@@ -11,7 +11,7 @@ from __future__ import annotations
 import importlib
 import random
 import typing
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable
 from typing import Any, ClassVar, ParamSpec, TypeVar, cast, overload
 
 import msgspec
@@ -33,7 +33,7 @@ from zactor.declarations import Zone as Zone
 from zactor.declarations import has_following_link, place_of, read_handler, read_link, read_topic
 from zactor.declarations import link as link
 from zactor.declarations import on as on
-from zactor.message import BUILT_IN, Message, Opaque, Ref, decoder
+from zactor.message import BUILT_IN, Message, Opaque, Ref, Stream, decoder, is_stream
 from zactor.storage.disk import Disk
 from zactor.supervision import Supervision
 from zactor.table import Table
@@ -46,10 +46,13 @@ A = TypeVar("A")
 M = TypeVar("M", bound=Message[Any])
 P = ParamSpec("P")
 
-COMMON_NAMES = ("count", "every", "forward", "map", "observe", "publish")
+COMMON_NAMES = ("count", "every", "forward", "iterate", "map", "observe", "publish", "stream")
 """Methods of `Actor` whose names a kind may use for settings, attributes and handlers of its own."""
 
 if typing.TYPE_CHECKING:
+    from zactor.kernel.stream_iterate import LibraryItems
+    from zactor.kernel.stream_reader import ActorStream
+
     # A checker compares calls with these signatures. As they derive from Any, it accepts every other use of the name.
     class _Count(Any):  # type: ignore[misc]
         def __call__(self, name: str, by: float = 1) -> None: ...
@@ -71,6 +74,22 @@ if typing.TYPE_CHECKING:
         def __call__(
             self, target: Ref[Any], messages: Iterable[Message[Any]], **options: Any
         ) -> AsyncIterator[Any]: ...
+
+    class _Iterate(Any):  # type: ignore[misc]
+        @overload
+        def __call__(
+            self,
+            function: Callable[P, Iterable[A] | AsyncIterable[A] | Awaitable[AsyncIterable[A]]],
+            /,
+            *values: P.args,
+            **named: P.kwargs,
+        ) -> LibraryItems[A]: ...
+        @overload
+        def __call__(self, items: Iterable[A] | AsyncIterable[A], /) -> LibraryItems[A]: ...
+        def __call__(self, source: Any, /, *values: Any, **named: Any) -> LibraryItems[Any]: ...
+
+    class _Stream(Any):  # type: ignore[misc]
+        def __call__(self, target: Ref[Any], message: Stream[A], timeout_s: TimeSpan = 60.0) -> ActorStream[A]: ...
 
     class _Observe(Any):  # type: ignore[misc]
         def __call__(self, name: str, value: float) -> None: ...
@@ -242,6 +261,9 @@ class Actor:
         if durable and pooled:
             where = f"{place_of(pooled[0])}: {cls.__name__}.{pooled[0].__name__}"
             raise TypeError(f"{where} has concurrency or batch, but a durable actor handles one message at a time")
+        for handler in (each for each in handlers.values() if durable and is_stream(each.message)):
+            where = f"{place_of(handler.function)}: {cls.__name__}.{handler.function.__name__}"
+            raise TypeError(f"{where} yields, but a durable actor gives one answer; stream from a plain actor")
         if durable:
             # Found by name, as kinds are: durable actors stand on this class, and other processes never load them.
             importlib.import_module("zactor.durability.kinds").make_durable(cls, chosen)
@@ -375,6 +397,8 @@ class Actor:
         observe: _Observe | Any
         every: _Every | Any
         forward: _Forward | Any
+        stream: _Stream | Any
+        iterate: _Iterate | Any
         map: _Map | Any
     else:
 
@@ -441,6 +465,33 @@ class Actor:
             if cell.durable is not None:
                 raise TypeError(f"{type(self).__name__} is durable, so it has no self.map; use self.ask in a loop")
             return cell.kernel.map_tasks(cell, target, messages, window, ordered, retries, return_exceptions, timeout_s)
+
+        def stream(self, target: Ref[Any], message: Stream[A], timeout_s: TimeSpan = 60.0) -> ActorStream[A]:
+            """Ask an actor for a stream, and return its items. They come once and in order, then the end or a failure.
+
+                async with self.stream(self.model, Generate(prompt="Hi")) as tokens:
+                    async for token in tokens:
+                        yield token.upper()
+
+            Leaving the block or the loop cancels the handler that yields.
+
+            Args:
+                timeout_s: The longest time in which no item comes and none is read. It does not limit the stream.
+
+            Raises:
+                TypeError: The message is no `Stream`, or this actor is durable.
+                Failure: As for `ask`; in the loop, after the items that came before.
+            """
+            return self._cell.kernel.streams.read(self._cell, target, message, to_ns(timeout_s))
+
+        def iterate(self, source: Any, /, *values: Any, **named: Any) -> LibraryItems[Any]:
+            """Run a library's generator, and return its items: `async for row in self.iterate(rows_of, query)`.
+
+            `source` is a function that gets the arguments, or an iterable. A generator that blocks runs in a thread,
+            and an async one as with `call`. Each item is recorded. The generator is closed when the loop is left, or
+            when the stream of this handler ends. Its errors are raised in the loop.
+            """
+            return self._cell.kernel.streams.iterate(self._cell, source, values, named)
 
         def count(self, name: str, by: float = 1) -> None:
             """Add to a counter of this node, for `top` and `/metrics`."""

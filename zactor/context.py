@@ -28,12 +28,11 @@ UNKNOWN_NS, WAIT_NS_MAX = 10_000_000, 1_000_000_000
 class Later(Generic[A]):
     """An answer that is given in a later turn. Dropped unanswered, it fails its asker with `NeverAnswered`."""
 
-    __slots__ = ("_cell", "has_parts", "mail")
+    __slots__ = ("_cell", "mail", "relay")
 
     def __init__(self, cell: Any, mail: Any) -> None:
         self._cell = cell
         self.mail = mail  # the kernel's record of what is answered
-        self.has_parts = False  # whether `forward` has passed on a part of a streamed answer
 
     @property
     def id(self) -> int:
@@ -52,6 +51,12 @@ class Later(Generic[A]):
         """Whether the message is a task of `map`, which would rather wait than be shed."""
         ask = self.mail.ask
         return ask is not None and bool(ask.flags & 1)  # `zactor.kernel.wire.PATIENT`
+
+    @property
+    def has_parts(self) -> bool:
+        """Whether `forward` has passed on items of a stream. Then no other actor may be asked for that stream."""
+        relay = getattr(self, "relay", None)  # only a stream has one
+        return relay is not None and bool(relay.reading())
 
     def reply(self, value: A) -> None:
         """Answer. An asker that has given up by now hears nothing. Raises `ReplyDropped` the second time."""

@@ -5,18 +5,19 @@
 
 from __future__ import annotations
 
+import functools
 import inspect
 import sys
 import types
 import typing
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable, Sequence
 from typing import Annotated, Any, Literal, TypeAlias, TypeVar, overload
 
 import msgspec
 
 from zactor.context import Later
 from zactor.errors import Failure
-from zactor.message import Message, Ref, bulk_fields, check_sendable, decoder
+from zactor.message import Message, Ref, bulk_fields, check_sendable, decoder, is_stream, item_type
 from zactor.units import TimeSpan, to_ns
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -211,11 +212,14 @@ def read_handler(cls: type, function: Any) -> list[Handler]:
     mode |= WITH_ENVELOPE if parameters[1:] == ["envelope"] else 0
     handlers = []
     for kind in _message_classes(where, parameters[0], hints.get(parameters[0]), batch):
-        if not takes_laters:
+        if is_stream(kind) or inspect.isasyncgenfunction(function):
+            _check_stream(where, function, kind, batch, returned)
+        elif not takes_laters:
             (_check_answers if batch else _check_answer)(where, kind, *returned)
         check_sendable(kind)
         limits = (concurrency, batch, wait_ns, takes_laters)
-        handlers.append(Handler(function, mode, kind, decoder(kind), bool(bulk_fields(kind)), None, *limits))
+        called = _writing(function) if is_stream(kind) else function
+        handlers.append(Handler(called, mode, kind, decoder(kind), bool(bulk_fields(kind)), None, *limits))
     return handlers
 
 
@@ -238,7 +242,7 @@ def _limits(where: str, options: _HandlerOptions) -> tuple[int, int, int]:
 
 
 def _mode(where: str, function: Any, concurrency: int) -> int:
-    if inspect.iscoroutinefunction(function):
+    if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
         return INTERLEAVED if function.__zactor_interleave__ or concurrency else ASYNC
     if concurrency:
         fix = "write `async def`, and run code that blocks with `await self.in_thread(...)`"
@@ -258,6 +262,35 @@ def _message_classes(where: str, parameter: str, annotation: Any, batch: int) ->
             fix = "" if element is None or batch else "; for a list of messages write @on(batch=32)"
             raise TypeError(f"{where}: its parameter `{parameter}` needs the type of a Message, not {kind}{fix}")
     return kinds
+
+
+def _check_stream(where: str, function: Any, kind: type[Message[Any]], batch: int, returned: list[Any]) -> None:
+    """Check a handler that yields, or whose message is a `Stream`."""
+    name = kind.__name__
+    if not is_stream(kind):
+        raise TypeError(f"{where} yields, but {name} has one answer; write class {name}(Stream[{_name(kind.answer)}])")
+    if batch:
+        raise TypeError(f"{where} has batch={batch}, but a batch handler cannot stream; write @on(concurrency=8)")
+    if not inspect.isasyncgenfunction(function):
+        fix = "write `async def` with `yield`, and run a generator that blocks with `self.iterate`"
+        raise TypeError(f"{where} handles the Stream {name}; {fix}")
+    if _mode(where, function, function.__zactor_options__.concurrency) != INTERLEAVED:
+        fix = "write @on(interleave=True) or @on(concurrency=8)"
+        raise TypeError(f"{where} yields, so one slow reader would hold up all messages of its actor; {fix}")
+    expected = type(None) if item_type(kind) is None else item_type(kind)
+    iterators = [each for each in returned if typing.get_origin(each) in (AsyncIterator, AsyncGenerator, AsyncIterable)]
+    if expected not in [(*typing.get_args(each), Any)[0] or type(None) for each in iterators]:
+        raise TypeError(f"{where} returns {_name(returned[0])}, but {name} needs AsyncIterator[{_name(expected)}]")
+
+
+def _writing(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Return a handler whose coroutine sends the items that `function` yields."""
+
+    @functools.wraps(function)
+    def write(actor: Any, *values: Any) -> Any:
+        return actor._cell.kernel.streams.write(actor._cell, function(actor, *values))
+
+    return write
 
 
 def _check_answer(where: str, kind: type[Message[Any]], returned: Any, with_unit: Any) -> None:

@@ -168,8 +168,8 @@ def asking(wait: Wait, now_ns: int) -> Asking:
     left_ns, parent, message = wait.deadline_ns - now_ns, wait.parent, wait.message
     chain = () if parent is None else parent.chain or chain_of(parent)
     wants_load = message.__class__ is Opaque
-    if wait.flags:
-        return left_ns, chain, is_idempotent(message), wants_load, wait.flags & SENT_FLAGS, False
+    if wait.flags or wait.reader is not None:
+        return left_ns, chain, is_idempotent(message), wants_load, wait.flags & SENT_FLAGS, wait.reader is not None
     if wants_load or message.idempotent:  # type: ignore[union-attr]
         return left_ns, chain, is_idempotent(message), wants_load
     return left_ns, chain

@@ -33,6 +33,10 @@ def forward(
     tag: Any,
 ) -> Wait:
     """Do an `Actor.forward`."""
+    if message.is_stream and later is not None:
+        relayed = kernel.streams.relay(cell, later, target, message)
+        relayed.notify = partial(_ended, done, tag)
+        return relayed
     mail = without_ask(kernel.current) if later is None else later.mail
     parent, link, now_ns = mail.ask, target.peer, kernel.world.now_ns()
     deadline_ns, depth, flags = now_ns + DAY_NS, 1, SHIELDED
@@ -66,7 +70,7 @@ def post_ask(kernel: Kernel, link: PeerLink, wait: Wait, cause: Mail, now_ns: in
     batch = lane.batch
     count = batch.count
     assert isinstance(message, Opaque)
-    if count >= lane.room or message.blobs or target is None or wait.depth > CHAIN_LENGTH_MAX:
+    if count >= lane.room or message.blobs or message.is_stream or target is None or wait.depth > CHAIN_LENGTH_MAX:
         return False
     kind = message.name if message.layout is None else message.name + message.layout.mark
     if kind not in lane.kinds:

@@ -35,11 +35,13 @@ from zactor.kernel.layouts import MARK, answer_layout, layout_of, signed
 from zactor.kernel.link import PeerLink
 from zactor.kernel.numbered import answered_here, unless_durable
 from zactor.kernel.rights import Rights
-from zactor.kernel.versions import arranged, decoder_of_several, find_handler, layouts_of, read_answer
+from zactor.kernel.versions import arranged, decoder_of_several, find_handler, layouts_of, other_sort, read_answer
 from zactor.kernel.wire import (
     AND,
     CHAIN_LENGTH_MAX,
+    CREDIT,
     FRAME_LETTERS,
+    PART,
     TOLD,
     Asked,
     Chain,
@@ -136,6 +138,7 @@ class Mailroom:
             "$durable": self._on_durable,
             "$layout": self._on_layout,
             "$layouts": self._on_layouts,
+            CREDIT: kernel.streams.on_credit,
             "$beat": kernel.peers.on_beat,
             "$bye": kernel.peers.on_bye,
             "$subscribed": kernel.subscribing.on_subscribed,
@@ -159,6 +162,8 @@ class Mailroom:
             return None
         if wait and mail.message.__class__ is capacity.GetCapacity and capacity.answered_locally(kernel, target, wait):
             return None
+        if getattr(mail.message, "_is_stream", False) and not self._admits_stream(target, mail, wait):
+            return None
         if cell is None:
             return self._post(target, mail, wait)
         if wait is not None and cell.held:
@@ -172,6 +177,13 @@ class Mailroom:
             self._detach(mail, wait)
         self.push(cell, mail)
         return None
+
+    def _admits_stream(self, target: Ref[Any], mail: Mail, wait: Wait | None) -> bool:
+        try:
+            return self._kernel.streams.admits(target, mail, wait)
+        except TypeError as problem:
+            self._note_unsent(mail, wait, problem)
+            raise
 
     def _detach(self, mail: Mail, wait: Wait | None) -> None:
         """Give a mail its own copy of a message that can change."""
@@ -278,7 +290,7 @@ class Mailroom:
             known = error if isinstance(error, Failure) else ActorFailed(f"{type(error).__name__}: {error}")
             about = (known.wire, readable(str(known))[:10_000], readable(known.detail)[:100_000])
             link.answer("$error", sender, numbers, about)
-        if link.is_client and any(lane.size > OUTBOX_BYTES for lane in link.lanes):
+        if link.is_client and any(lane.size - lane.streamed > OUTBOX_BYTES for lane in link.lanes):
             kernel.peers.lose(link, f"{link.process} does not read its answers")
         else:
             kernel.peers.touch(link)
@@ -488,6 +500,9 @@ class Mailroom:
         if kind[:6] == "$reply":
             self._on_reply(link, kind, letter, bulk)
             return
+        if kind[:5] == PART:
+            self._kernel.streams.on_part(link, kind, letter, bulk)
+            return
         control = self._controls.get(kind)
         if control is None:
             self._kernel.peers.stranger(link.name, "unknown control", kind)
@@ -526,9 +541,11 @@ class Mailroom:
             return False
         handler = cell.wires.get(kind) or find_handler(cell, kind, link.layouts.get(kind))
         if handler is not None:
-            if ask is not None:
-                ask.message = handler.message
             try:
+                if ask is not None:
+                    ask.message = handler.message
+                    if letter.ask.is_stream is not handler.message._is_stream:  # type: ignore[union-attr]
+                        raise TypeError(other_sort(handler.message))
                 try:
                     message = handler.decode(letter.body)
                 except ValidationError:

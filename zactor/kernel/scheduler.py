@@ -42,6 +42,7 @@ from zactor.kernel.peers import Peers
 from zactor.kernel.publishing import Publishing
 from zactor.kernel.rights import Rights
 from zactor.kernel.stopping import Stopping
+from zactor.kernel.streams import Streams
 from zactor.kernel.subscribing import Subscribing
 from zactor.kernel.tap import Tap, digest_of
 from zactor.kernel.tasks import ask_now, begin, call, go_on, resume, synced
@@ -113,6 +114,7 @@ class Kernel:
         "shipped",
         "slow",
         "stopping",
+        "streams",
         "subscribing",
         "tap",
         "turning",
@@ -173,6 +175,7 @@ class Kernel:
         self.following = Following(self)
         self.waits = Waits(self)
         self.cycles = Cycles(self)
+        self.streams = Streams(self)
         self.watching = Watching(self)
         self.peers = Peers(self, LocalIdentity(run, key, process, incarnation), peer_timeout_ns)
         self.mailroom = Mailroom(self)
@@ -455,7 +458,12 @@ class Kernel:
                 raw = Raw(encoded(body))
                 is_idempotent, layout = message.idempotent, layout_of(message.__class__)
                 mail.message = Opaque(
-                    name=message.wire, body=raw, blobs=blobs, is_idempotent=is_idempotent, layout=layout
+                    name=message.wire,
+                    body=raw,
+                    blobs=blobs,
+                    is_idempotent=is_idempotent,
+                    layout=layout,
+                    is_stream=message._is_stream,
                 )
             elif message.__class__ is Opaque and message.name in cell.wires:
                 mail.message = read_message(cell, message)
