@@ -11,7 +11,6 @@ same layout decodes as always. One with another layout maps the fields by their 
 
 from __future__ import annotations
 
-import dataclasses
 import functools
 import types
 import typing
@@ -23,8 +22,9 @@ import msgspec
 from msgspec.msgpack import Ext
 
 from zactor.message import UNSIGNED, Message
+from zactor.values.classes import defaults_of
 from zactor.values.codec import Pack, encode, packer
-from zactor.values.shapes import Bulk, Ref, fields_of, is_struct
+from zactor.values.shapes import Bulk, Ref, fields_of, is_struct, names_of
 
 LAYOUT_BYTES_MAX = 16 << 10
 """A longer layout is not sent: its message is understood by those who have the same version."""
@@ -309,19 +309,8 @@ def _needed(kind: Any) -> set[str]:
 @functools.lru_cache(maxsize=4096)
 def _defaults(kind: Any) -> dict[str, Callable[[], Any]]:
     """A function that makes the default, for each field that has one, by its name on the wire."""
-    if dataclasses.is_dataclass(kind):
-        fields: Any = [(field.name, field.default, field.default_factory) for field in dataclasses.fields(kind)]
-        missing: Any = dataclasses.MISSING
-    else:
-        fields = [(field.encode_name, field.default, field.default_factory) for field in msgspec.structs.fields(kind)]
-        missing = msgspec.NODEFAULT
-    found: dict[str, Callable[[], Any]] = {}
-    for name, default, factory in fields:
-        if default is not missing:
-            found[name] = functools.partial(lambda value: value, default)
-        elif factory is not missing:
-            found[name] = factory
-    return found
+    defaults = defaults_of(kind)
+    return {name: functools.partial(defaults[own], {}) for own, name in names_of(kind) if own in defaults}
 
 
 # Names of 0.1.0.
