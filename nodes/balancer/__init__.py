@@ -1,4 +1,7 @@
-"""A load balancer: one queue, and workers that are any actors. Begin with `core`, and `policies/late_binding`."""
+"""A load balancer whose workers are any actors. `Broker` is its actor; the other names are for your own policy.
+
+README.md is the manual, and DESIGN.md says how the balancer is built.
+"""
 
 from __future__ import annotations
 
@@ -8,10 +11,10 @@ from .actor import Broker
 from .demo_worker import DemoWorker
 from .load import LoadGenerator
 from .policies.policy import Policy
-from .workers import Request, Workers
+from .workers import PoolWorker, Request, Workers
 from .workload import BalancerWorkload
 
-__all__ = ["Policy", "Request", "Workers"]
+__all__ = ["Broker", "Policy", "PoolWorker", "Request", "Workers"]
 
 KINDS: dict[str, type[Actor]] = {
     "balancer.broker": Broker,
@@ -22,6 +25,9 @@ KINDS: dict[str, type[Actor]] = {
 
 COMMANDS = {"balancer": "nodes.balancer.cli:app"}
 INVARIANTS = {
+    "balancer.at_rest": "nodes.balancer.invariants:pool_is_at_rest",
+    "balancer.handlers_end": "nodes.balancer.invariants:HandlersEndWithCallers",
+    "balancer.places_kept": "nodes.balancer.invariants:PlacesAreKept",
     "balancer.orders_begin_once": "nodes.balancer.invariants:OrdersBeginOnce",
     "balancer.requests_add_up": "nodes.balancer.invariants:RequestsAddUp",
 }

@@ -1,9 +1,9 @@
 """The load balancer as a pure state machine, without clock, socket or randomness: it is told events, and returns
 decisions.
 
-`admit`, `answered`, `failed`, `given_back`, `join` and `gone` are the events. Then `ready` returns the requests to
-send, those that end without an answer, and those that workers should give back. **A request that was admitted ends
-exactly once**: by an answer, or by one error.
+`admit`, `answered`, `failed`, `given_back`, `withdraw`, `join` and `gone` are the events. Then `ready` returns the
+requests to send, those that end without an answer, and those that workers should give back. **A request that was
+admitted ends exactly once**: by an answer, by one error, or because its client withdraws it.
 
 A request is sent again when no worker can have begun it, and otherwise only if it is idempotent; never to a worker that
 has failed at it. An idempotent request is also given to a second worker when the first one hangs: then the first answer
@@ -18,12 +18,13 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
-from zactor.errors import Failure, Overloaded
+from zactor.errors import ActorStopped, Failure, Overloaded
+from zactor.message import Load
 
-from .messages import DeadlineExceeded, NoService, WorkerLost
+from .messages import DeadlineExceeded, NoService
 from .policies.policy import PUSHED, Policy
 from .queue import RequestQueue
-from .workers import Request, Worker, Workers
+from .workers import FAST_NS, LAST_SHARE, PoolWorker, Request, Workers, bucket
 
 if TYPE_CHECKING:
     from random import Random
@@ -35,7 +36,8 @@ ERRORS_MAX = 5
 would else attract all of them."""
 
 EJECTED_NS, EJECTED_NS_MAX = SECOND_NS, 30 * SECOND_NS
-"""How long an ejected worker gets no requests: at first, and at most. The time doubles with each ejection."""
+"""How long an ejected worker gets no requests: at first, and at most. The time doubles with each ejection, and halves
+with each second in which the worker answers."""
 
 RETRY_SHARE, RETRIES_MAX = 0.2, 100.0
 """Share of all requests that may be retried after errors, and how many retries can be saved up for bad times.
@@ -50,6 +52,11 @@ SPARE_SHARE, SPARE_NS_MAX = 0.02, SECOND_NS
 
 Those others may not hang at all: where latencies vary widely, most of the work is in a few long requests, and it would
 be too much to do all of those twice."""
+
+TASKS_MAX = 100_000
+"""The number of tasks of `map` that may wait, unless the queue may be longer: 390 loops with the usual window."""
+
+NEVER_NS = 1 << 63
 
 TICK_NS = 20_000_000
 """Time between two checks of deadlines and of workers that may hang."""
@@ -73,33 +80,51 @@ class WorkerEvent(NamedTuple):
     because: str
 
 
+class Places(NamedTuple):
+    """The places of a parallel worker: their `total`, its `batch` size or 0, whether it `waits` for a full batch."""
+
+    total: int
+    batch: int = 0
+    waits: bool = False
+
+
 class BalancerReady(msgspec.Struct):
-    """Decisions: requests to send to their `worker`, requests that end with an error, and those to ask back."""
+    """Decisions: requests to send to their `worker`, requests that end with an error, and those to ask back.
+
+    A request that is asked back and has ended is cancelled at its worker, even if that has begun it.
+    """
 
     sent: list[Request]
     ended: list[tuple[Request, Failure]]
-    wanted_back: list[tuple[Request, Worker]]
+    wanted_back: list[tuple[Request, PoolWorker]]
     noted: list[WorkerEvent]
 
 
 class Balancer:
-    """The queue of one service, and the workers that take requests from it."""
+    """The queue of one service, and the workers that take requests from it.
+
+    `tasks` is the queue of requests from `map`. `hopeless`: the reason why no worker can come back, or "".
+    """
 
     def __init__(self, policy: Policy, settings: BalancerSettings, rng: Random, now_ns: int) -> None:
         self.workers = Workers()
         self.queue = RequestQueue(settings.count_max, settings.size_max, settings.target_ns, settings.interval_ns)
         self.queue.look(now_ns)
+        self.tasks = RequestQueue(max(TASKS_MAX, settings.count_max), settings.size_max, NEVER_NS, NEVER_NS)
+        self.hopeless = ""
         self._policy = policy
         self._rng = rng
         self._retries = RETRIES_MAX
-        self._again: deque[Request] = deque()  # retries: they go first, to other workers
+        self._again: dict[int, Request] = {}  # retries: they go first, to other workers
         self._hanging: deque[Request] = deque()  # at workers that hang: idle workers may do them, too
         self._spare_ns = SPARE_NS_MAX
         self._ended: list[tuple[Request, Failure]] = []
-        self._wanted_back: list[tuple[Request, Worker]] = []
+        self._wanted_back: list[tuple[Request, PoolWorker]] = []
         self._noted: list[WorkerEvent] = []
         self._held = 0  # requests, by all workers
-        self._leaving: list[Worker] = []  # gone workers, of whose requests some are not reported as `failed` yet
+        self._had_tasks = False  # whether workers may hold tasks
+        self._due_ns = NEVER_NS  # no waiting request has an earlier deadline
+        self._leaving: list[PoolWorker] = []  # gone workers, of whose requests some are not reported as `failed` yet
         self._ticked_ns = self._counted_ns = now_ns
         self._expiry_ns = settings.expiry_ns
         self._attended_ns = now_ns  # when there was last a worker
@@ -109,16 +134,40 @@ class Balancer:
         """Whether requests need a `key`."""
         return self._policy.has_keys
 
+    @property
+    def waiting(self) -> int:
+        """The number of requests in the queues."""
+        return self.queue.count + self.tasks.count
+
     # --- workers
-    def join(self, name: str, weight: float = 1.0, wants: int = 0, host: Any = None) -> Worker:
-        """Add a worker, also one that is back. `wants`: how many requests it takes at a time; 0: it does not say."""
-        worker = self.workers.all[name] = Worker(name, weight, wants or self._policy.credit, host)
-        worker.says_credit = bool(wants)
+    def join(
+        self, name: str, weight: float = 1.0, wants: int = 0, host: Any = None, places: Places | None = None
+    ) -> PoolWorker:
+        """Add a worker, also one that is back.
+
+        `wants`: how many requests a serial worker takes at a time; 0: it does not say. `places`: the worker is
+        parallel. A worker that is back with the same `host` still holds the requests that it has not answered.
+        """
+        wants = places.total if places else wants
+        worker = next((each for each in self._leaving if host is not None and each.host is host), None)
+        if worker is None:
+            worker = PoolWorker(name, weight, wants or self._policy.credit, host)
+        else:
+            self._leaving.remove(worker)
+            worker.credit, worker.is_stalled = wants or self._policy.credit, False
+        worker.says_credit, worker.is_parallel = bool(wants), places is not None
+        _, worker.batch, worker.waits_for_batch = places or Places(0)
+        self.workers.all[name] = worker
         self._policy.on_joined(worker)
         self._health_changed(worker)
         return worker
 
-    def gone(self, name: str) -> list[tuple[Request, Worker]]:
+    def held_by(self, name: str) -> int:
+        """Return how many requests a worker holds, also one that is gone."""
+        workers = (self.workers.all.get(name), *self._leaving)
+        return sum([len(each.held) for each in workers if each is not None and each.name == name])
+
+    def gone(self, name: str) -> list[tuple[Request, PoolWorker]]:
         """Remove a worker that has ended. Return the requests that it held: report each as `failed`."""
         worker = self.workers.all.pop(name, None)
         if worker is None:
@@ -128,7 +177,7 @@ class Balancer:
         self._leaving = [each for each in (*self._leaving, worker) if each.held]
         return [(request, worker) for request, _ in worker.held.values()]
 
-    def wants_more(self, worker: Worker) -> None:
+    def wants_more(self, worker: PoolWorker) -> None:
         """Let a worker hold one more request at a time."""
         worker.credit += 1
         self.workers.look(worker)
@@ -139,7 +188,7 @@ class Balancer:
         worker.is_draining = is_draining
         self._health_changed(worker)
 
-    def _health_changed(self, worker: Worker) -> None:
+    def _health_changed(self, worker: PoolWorker) -> None:
         worker.since = worker.answered
         self.workers.health_changed()
         self.workers.look(worker)
@@ -147,73 +196,141 @@ class Balancer:
     # --- requests
     def admit(self, request: Request, now_ns: int) -> None:
         """Queue a client's request. Raises `Overloaded` or `DeadlineExceeded` if it was not admitted."""
-        if _is_late(request, now_ns):
+        deadline_ns = request.deadline_ns
+        if 0 < deadline_ns <= now_ns:
             raise DeadlineExceeded("its time was up when it came")
-        self.queue.add(request)
-        self._retries = min(RETRIES_MAX, self._retries + RETRY_SHARE)
+        if 0 < deadline_ns < self._due_ns:
+            self._due_ns = deadline_ns
+        queue = self.tasks if request.is_task else self.queue
+        if queue.count < queue.count_max:
+            queue.add(request)
+        else:  # a burst is no overload while parallel workers have places for it
+            queue.add(request, sum([worker.free for worker in self.workers if worker.is_parallel]))
+        if self._retries < RETRIES_MAX:
+            self._retries += RETRY_SHARE
 
-    def answered(self, request: Request, worker: Worker, now_ns: int) -> bool:
+    def answered(self, request: Request, worker: PoolWorker, now_ns: int, load: Load | None = None) -> bool:
         """Note a worker's answer. Return whether to pass it on: not if another answer came first, or nobody waits."""
-        sent_ns = self._take(request, worker)
-        self._policy.on_reply(worker, request, now_ns, now_ns - sent_ns)
-        worker.observe(sent_ns, now_ns)
-        worker.errors_in_a_row = 0
-        self._has_said_something(worker)
-        is_first, request.has_ended = not request.has_ended, True
-        return is_first
+        if worker.answered_ns == now_ns and worker.answered & 7 and self._is_sampled(worker):
+            # The answer came together with the one before, so it took no time. This is `_take` and `observe` inlined.
+            worker.latencies[bucket(now_ns - worker.held.pop(request.number)[1])] += 1
+            request.holders -= 1
+            self._held -= 1
+            worker.answered += 1
+            worker.execution_ns *= 1 - LAST_SHARE
+            if worker.place < 0:
+                self.workers.look(worker)
+        else:
+            if load is not None:
+                worker.report(load)
+            sent_ns = self._take(request, worker)
+            self._policy.on_reply(worker, request, now_ns, now_ns - sent_ns)
+            worker.observe(sent_ns, now_ns)
+            worker.errors_in_a_row = 0
+            self._has_responded(worker)
+        if request.has_ended:
+            return False
+        request.has_ended = True
+        if request.holders:
+            self._want_back_all(request)
+        return True
 
-    def failed(self, request: Request, worker: Worker, now_ns: int, error: Failure, *, is_begun: bool) -> None:
+    def _is_sampled(self, worker: PoolWorker) -> bool:
+        """Return whether only each eighth of the answers that come together is measured."""
+        return (
+            worker.execution_ns < FAST_NS and worker.answered > 64 and not worker.is_parallel and self._policy.has_runs
+        )
+
+    def failed(self, request: Request, worker: PoolWorker, now_ns: int, error: Failure, *, is_begun: bool) -> None:
         """Note that a worker has failed at a request, or is gone. `is_begun`: it may have done a part of it."""
         self._take(request, worker)
         self._policy.on_error(worker, request, now_ns)
         worker.errors += 1
-        worker.errors_in_a_row += 1
-        if worker.errors_in_a_row >= ERRORS_MAX:
+        if not worker.batch or worker.failed_ns != now_ns:  # a batch that fails is one failure
+            worker.errors_in_a_row += 1
+        worker.failed_ns = now_ns
+        if worker.errors_in_a_row >= ERRORS_MAX and self.workers.all.get(worker.name) is worker:
             self._eject(worker, now_ns)
-        self._has_said_something(worker)
+        self._has_responded(worker)
         request.tried += (worker.name,)
-        if request.has_ended or request.holders or request in self._again:
+        if is_begun or request.error is None:  # a later error must not hide that it may have been done
+            request.error = error
+        if request.has_ended or request.holders:
             return
-        may_repeat = not is_begun or (request.is_idempotent and self._retries >= 1)
+        may_repeat = not is_begun or (request.is_idempotent and not request.is_task and self._retries >= 1)
         if not may_repeat or self._has_nobody_left(request):
-            self._end(request, error)
+            self._end(request, request.error)
             return
         self._retries -= is_begun
-        self._again.append(request)
+        self._again[request.number] = request
+        self._watch_deadline(request)
 
-    def given_back(self, request: Request, worker: Worker, now_ns: int) -> None:
+    def given_back(self, request: Request, worker: PoolWorker, now_ns: int) -> None:
         """Take back a request that a worker never began, or that it dropped because nobody waits for it."""
         self._take(request, worker)
         self._policy.on_error(worker, request, now_ns)
         if worker.held:
             self.workers.look(worker)
         else:
-            self._has_said_something(worker)  # no request is left at which it could hang
-        if not (request.has_ended or request.holders or request in self._again):
-            self.queue.put_back(request)
+            self._has_responded(worker)  # no request is left at which it could hang
+        if not (request.has_ended or request.holders):
+            self.put_back(request)
+
+    def put_back(self, request: Request) -> None:
+        """Queue a request before all others, whatever the limits are: it was admitted before, here or elsewhere."""
+        self._queue_of(request).put_back(request)
+        self._watch_deadline(request)
+
+    def take_waiting(self, is_meant: Callable[[Request], bool]) -> list[Request]:
+        """Remove and return requests that wait, the oldest first, for the queue of another service."""
+        taken = [request for request in (*self.queue, *self.tasks) if is_meant(request)]
+        for request in taken:
+            self._queue_of(request).take(request)
+        return taken
 
     def under_way(self) -> Iterator[Request]:
         """Yield requests that wait or are at workers, some perhaps twice."""
-        yield from self.queue
-        yield from self._again
+        yield from self._all_waiting()
         for worker in (*self.workers.all.values(), *self._leaving):
             yield from [request for request, _ in worker.held.values()]
 
-    def cancel(self, is_meant: Callable[[Request], bool]) -> int:
-        """End requests that no client waits for any more, and ask workers to give them back.
+    def withdraw(self, request: Request) -> bool:
+        """End a request that its client no longer waits for, and cancel it at its workers.
 
-        Return how many had not ended.
+        Return False if it had ended. The cost does not depend on how many requests there are.
         """
-        cancelled = 0
-        for request in self.under_way():
-            if not request.has_ended and is_meant(request):
-                request.has_ended = True
-                cancelled += 1
-        for worker in self.workers.all.values():
-            self._wanted_back += [(request, worker) for request, _ in worker.held.values() if request.has_ended]
-        return cancelled
+        if request.has_ended:
+            return False
+        request.has_ended = True
+        if request.holders:
+            self._want_back_all(request)
+        elif self._again.pop(request.number, None) is None:
+            self._queue_of(request).take(request)
+        return True
 
-    def _take(self, request: Request, worker: Worker) -> int:
+    def cancel(self, is_meant: Callable[[Request], bool]) -> int:
+        """Search for requests, and withdraw them. Return how many had not ended."""
+        return sum([self.withdraw(request) for request in list(self.under_way()) if is_meant(request)])
+
+    def _queue_of(self, request: Request) -> RequestQueue:
+        return self.tasks if request.is_task else self.queue
+
+    def _all_waiting(self) -> list[Request]:
+        return [*self.queue, *self.tasks, *self._again.values()]
+
+    def _watch_deadline(self, request: Request) -> None:
+        if 0 < request.deadline_ns < self._due_ns:
+            self._due_ns = request.deadline_ns
+
+    def _want_back_all(self, request: Request) -> None:
+        """Ask each worker that holds a request to give it back."""
+        last = request.worker
+        assert last is not None, "a worker holds it"
+        is_only = request.holders == 1 and request.number in last.held
+        workers = (last,) if is_only else (*self.workers.all.values(), *self._leaving)
+        self._wanted_back += [(request, worker) for worker in workers if request.number in worker.held]
+
+    def _take(self, request: Request, worker: PoolWorker) -> int:
         """Remove a request from a worker. Return when the worker got it."""
         _, sent_ns = worker.held.pop(request.number)
         request.holders -= 1
@@ -221,11 +338,11 @@ class Balancer:
         worker.is_giving_back = False
         return sent_ns
 
-    def _has_said_something(self, worker: Worker) -> None:
+    def _has_responded(self, worker: PoolWorker) -> None:
         if worker.is_stalled:
             worker.is_stalled = False
             self._health_changed(worker)
-            self._noted.append(WorkerEvent("worker_well", worker.name, "it has said something"))
+            self._noted.append(WorkerEvent("worker_well", worker.name, "it has answered"))
         self.workers.look(worker)
 
     def _has_nobody_left(self, request: Request) -> bool:
@@ -233,11 +350,11 @@ class Balancer:
         return bool(self.workers.all) and all(name in request.tried for name in self.workers.all)
 
     def _end(self, request: Request, error: Failure) -> None:
-        request.has_ended = True
+        self.withdraw(request)
         self._ended.append((request, error))
 
     # --- health
-    def _eject(self, worker: Worker, now_ns: int) -> None:
+    def _eject(self, worker: PoolWorker, now_ns: int) -> None:
         """Eject a worker: it gets no requests for a while. Not if most were ejected then: the cause is elsewhere."""
         if worker.ejected_until_ns or 2 * (self.workers.well_count - 1) < len(self.workers.all):
             return
@@ -250,16 +367,18 @@ class Balancer:
         self._health_changed(worker)
 
     def _tick(self, now_ns: int) -> None:
-        """Find workers whose ejection is over, workers that hang, and requests past their deadline."""
+        """Find workers whose ejection is over, workers that hang, and requests that have waited for too long."""
         passed_ns, self._ticked_ns = now_ns - self._ticked_ns, now_ns
         if now_ns - self._counted_ns >= SECOND_NS:
             for worker in self.workers.all.values():
                 worker.count(now_ns - self._counted_ns)
+                if worker.ejections and worker.rate and not worker.errors_in_a_row:
+                    worker.ejections -= 1
             self._counted_ns = now_ns
         idle = sum(not worker.held for worker in self.workers.all.values())
         self._spare_ns = min(SPARE_NS_MAX, self._spare_ns + int(SPARE_SHARE * passed_ns * idle))
         for worker in list(self.workers.all.values()):
-            if worker.ejected_until_ns and worker.ejected_until_ns <= now_ns:
+            if worker.ejected_until_ns and (worker.ejected_until_ns <= now_ns or not self.workers.well_count):
                 worker.ejected_until_ns = 0
                 self._health_changed(worker)
                 self._noted.append(WorkerEvent("worker_well", worker.name, "it may try again"))
@@ -267,44 +386,59 @@ class Balancer:
             usual_ns = max(STALLED_NS, STALLED * worker.execution_ns)
             if begun_ns and not worker.is_stalled and worker.is_measured and now_ns - begun_ns > usual_ns:
                 self._stall(worker)
+        self._hanging = deque([request for request in self._hanging if not request.has_ended])
+        self._expire(now_ns)
+        if self._had_tasks:
+            self._had_tasks = any(
+                each.is_task for worker in self.workers.all.values() for each, _ in worker.held.values()
+            )
+            self.queue.look(now_ns, is_served=False)
+        elif self.workers.well_count and self.queue.is_overloaded(now_ns):  # all places may be taken for long
+            for request in self.queue.too_old(now_ns):
+                self._shed(request)
+
+    def _expire(self, now_ns: int) -> None:
+        """End waiting requests whose deadline has passed, and those for which no worker has come in time."""
         if self.workers.all or not self._expiry_ns:
             self._attended_ns = now_ns
-        for request in (*self.queue, *self._again):
-            if request.has_ended:
-                continue
+        if now_ns < self._due_ns and now_ns - self._attended_ns <= self._expiry_ns:
+            return
+        self._due_ns = NEVER_NS
+        for request in self._all_waiting():
             if _is_late(request, now_ns):
                 self._end(request, DeadlineExceeded("no worker had time for it"))
             elif now_ns - max(request.arrived_ns, self._attended_ns) > self._expiry_ns:
                 self._end(request, NoService(f"no worker has offered it for {self._expiry_ns / SECOND_NS:g} s"))
-        self.queue.sweep()
-        self._hanging = deque([request for request in self._hanging if not request.has_ended])
+            else:
+                self._watch_deadline(request)
 
-    def _stall(self, worker: Worker) -> None:
-        """Mark a worker as hanging: it gets no requests, and others may do the idempotent ones that it holds."""
+    def _stall(self, worker: PoolWorker) -> None:
+        """Mark a worker as hanging: others may do the idempotent requests that it holds, and those it has not begun."""
+        requests = [request for request, _ in worker.held.values()]
+        if requests[0].is_stream:  # a stream lasts as long as its reader likes, and its timeout measures progress
+            return
         worker.is_stalled = True
         self._health_changed(worker)
         self._noted.append(
             WorkerEvent("worker_stalled", worker.name, f"it takes {STALLED} times as long as usual, or more")
         )
-        for place, (request, _) in enumerate(worker.held.values()):
+        for place, request in enumerate(requests):
             if place:
                 self._wanted_back.append((request, worker))
-            if request.is_idempotent and request.holders == 1 and not request.has_ended:
+            if request.is_idempotent and request.holders == 1 and not (request.has_ended or request.is_stream):
                 self._hanging.append(request)
 
     @property
     def is_busy(self) -> bool:
         """Whether time alone may change something, so that `ready` must be called now and then."""
-        return bool(
-            self._held or self.queue.count or self._again or any(each.rate for each in self.workers.all.values())
-        )
+        return bool(self._held or self.waiting or self._again or any(each.rate for each in self.workers.all.values()))
 
     @property
     def is_deserted(self) -> bool:
         """Whether there are neither workers nor requests."""
         return not (self.workers.all or self.is_busy)
 
-    def why(self, worker: Worker, now_ns: int) -> str:
+    def why(self, worker: PoolWorker, now_ns: int) -> str:
         """Explain why a request was just sent to that worker."""
         return self._policy.why(worker, now_ns)
 
@@ -313,38 +447,54 @@ class Balancer:
         """Decide which requests to send, to end and to ask back now."""
         if now_ns - self._ticked_ns >= TICK_NS:
             self._tick(now_ns)
+        if self.hopeless:
+            for request in self._all_waiting():
+                self._end(request, request.error or ActorStopped(f"no worker can come back: {self.hopeless}"))
         sent: list[Request] = []
         if self._again:
             self._send_again(sent, now_ns)
         workers, queue = self.workers, self.queue
-        while len(workers) and (request := queue.first()) is not None:
-            if request.has_ended or self._is_too_late(request, now_ns):
-                queue.take(request)
-                continue
-            workers.waiting = queue.count
-            worker = self._policy.pick(workers, request, now_ns, self._rng)
-            if worker is None:
-                break
-            queue.take(request)
-            self._send(request, worker, now_ns)
-            sent.append(request)
-        if self._hanging and self._spare_ns > 0 and not queue.count:
-            self._share(sent, now_ns)
-        queue.look(now_ns, is_served=workers.well_count > 0)
-        if not queue.count and self._policy.credit < PUSHED:
-            self._want_back(now_ns)
+        if queue.count:
+            self._send_waiting(queue, sent, now_ns)
+        if self.tasks.count and not queue.count:
+            self._had_tasks = True
+            self._send_waiting(self.tasks, sent, now_ns)
+        # While tasks take places, other requests wait without any overload.
+        queue.look(now_ns, is_served=workers.well_count > 0 and not self._had_tasks)
+        if not self.waiting:
+            if self._hanging and self._spare_ns > 0:
+                self._share(sent, now_ns)
+            if self._held and self._policy.credit < PUSHED and not workers.has_parallel:
+                self._want_back(now_ns)
         ready = BalancerReady(sent, self._ended, self._wanted_back, self._noted)
         self._ended, self._wanted_back, self._noted = [], [], []
         return ready
 
-    def _is_too_late(self, request: Request, now_ns: int) -> bool:
-        if _is_late(request, now_ns):
-            self._end(request, DeadlineExceeded("no worker had time for it"))
-        elif self.queue.has_waited_too_long(request, now_ns):
-            self._end(request, Overloaded("there is more to do than can be done, and it has waited for long"))
-        return request.has_ended
+    def _send_waiting(self, queue: RequestQueue, sent: list[Request], now_ns: int) -> None:
+        """Send the requests of a queue, as long as the policy picks a worker."""
+        workers, policy = self.workers, self._policy
+        while len(workers) and (request := queue.first()) is not None:
+            if _is_late(request, now_ns):
+                self._end(request, DeadlineExceeded("no worker had time for it"))
+                continue
+            if queue.has_waited_too_long(request, now_ns):
+                self._shed(request)
+                continue
+            workers.waiting = queue.count
+            worker = policy.pick(workers, request, now_ns, self._rng)
+            if worker is None:
+                return
+            more = policy.run_length(worker, workers) - 1 if queue.count > 1 and policy.has_runs else 0
+            queue.take(request)
+            self._send(request, worker, now_ns)
+            sent.append(request)
+            if more > 0:
+                sent += self._send_run(queue.take_run(request.priority, min(more, worker.free), now_ns), worker, now_ns)
 
-    def _send(self, request: Request, worker: Worker, now_ns: int) -> None:
+    def _shed(self, request: Request) -> None:
+        self._end(request, request.error or Overloaded("all workers are busy, and the request has waited for long"))
+
+    def _send(self, request: Request, worker: PoolWorker, now_ns: int) -> None:
         worker.held[request.number] = request, now_ns
         request.holders += 1
         self._held += 1
@@ -352,20 +502,28 @@ class Balancer:
         self._policy.on_sent(worker, request, now_ns)
         self.workers.look(worker)
 
+    def _send_run(self, run: list[Request], worker: PoolWorker, now_ns: int) -> list[Request]:
+        """Send further requests to the worker that was just picked, without the policy."""
+        held = worker.held
+        for request in run:
+            held[request.number] = request, now_ns
+            request.holders = 1
+            request.worker = worker
+        self._held += len(run)
+        self.workers.look(worker)
+        return run
+
     def _send_again(self, sent: list[Request], now_ns: int) -> None:
-        """Retry requests at which a worker has failed, each at one that has room and has not failed at it."""
-        for _ in range(len(self._again)):
-            request = self._again.popleft()
+        """Retry requests at which a worker has failed, each at one that has a free place and has not failed at it."""
+        for request in list(self._again.values()):
             fresh = [worker for worker in self.workers if worker.name not in request.tried]
-            if request.has_ended:
-                continue
             if fresh:
+                del self._again[request.number]
                 self._send(request, min(fresh, key=lambda each: each.expected_ns(now_ns)), now_ns)
                 sent.append(request)
-            elif not self._has_nobody_left(request):
-                self._again.append(request)
-            elif not request.holders:
-                self._end(request, WorkerLost(f"all workers have failed at it: {', '.join(request.tried)}"))
+            elif self._has_nobody_left(request):
+                assert request.error is not None, "a worker has failed at it"
+                self._end(request, request.error)
 
     def _share(self, sent: list[Request], now_ns: int) -> None:
         """Send requests at which others hang to idle workers, too, as long as there is spare time."""
@@ -390,7 +548,7 @@ class Balancer:
             return
         full = [each for each in self.workers.well(self._rng) if len(each.held) > 1 and not each.is_giving_back]
         if full:
-            worker = min(full, key=Worker.begun_ns)
+            worker = min(full, key=PoolWorker.begun_ns)
             sooner_ns = min([idle.execution_ns for idle in self.workers if not idle.held])
             if sooner_ns >= worker.expected_ns(now_ns) - worker.execution_ns:
                 return  # it is done soonest where it is

@@ -16,13 +16,13 @@ from collections.abc import Sequence
 from itertools import count
 from typing import TYPE_CHECKING, NamedTuple
 
-from zactor.errors import ActorFailed, AskTimeout, Failure, Overloaded, TooLarge
+from zactor.errors import ActorFailed, ActorStopped, AskTimeout, Failure, Overloaded, TooLarge
 from zactor.message import MESSAGE_SIZE_MAX, Message, Opaque
 
 from .core import Balancer
 from .dialects import BARE, ERROR, ClientDialect, Frames, Said, WorkerDialect, envelope_size, learn
 from .messages import NoService, WorkerLost, lost
-from .workers import Request, Worker
+from .workers import PoolWorker, Request
 
 if TYPE_CHECKING:
     from .actor import Broker
@@ -40,7 +40,7 @@ doubled."""
 MMI = "mmi."
 """The prefix of services that the balancer offers itself (8/MMI)."""
 
-OWN_ERRORS = (AskTimeout, NoService, Overloaded, TooLarge, WorkerLost)
+OWN_ERRORS = (ActorStopped, AskTimeout, NoService, Overloaded, TooLarge, WorkerLost)
 """The balancer's own refusals. A client of Majordomo would take one for its answer; without it, it asks again."""
 
 Address = tuple[bytes, ...]
@@ -60,7 +60,7 @@ class Asker(NamedTuple):
 
 
 class ExternalWorker:
-    """A worker that is connected to the gate. `worker`: None after a goodbye, from either side.
+    """A worker that is connected to the gateway. `worker`: None after a goodbye, from either side.
 
     `free`: addresses at which it takes requests, one at each; a REQ socket has a new envelope each time.
     """
@@ -73,19 +73,19 @@ class ExternalWorker:
         self.free: deque[Address] = deque()
         self.missed = 0
         self.service: Balancer | None = None
-        self.worker: Worker | None = None
+        self.worker: PoolWorker | None = None
 
 
 class BalancerGateway:
-    """The gate of one balancer. `strangers`: messages not understood; `untold`: errors that no client was told."""
+    """The gateway of one balancer. `strangers`: messages not understood; `untold`: errors that no client was told."""
 
     def __init__(self, broker: Broker) -> None:
         self._broker = broker
         self.strangers = self.untold = 0
-        self._clients: set[bytes] = set()  # connections that have sent requests
+        self._clients: dict[bytes, set[int]] = {}  # the numbers of the requests that have not ended, by connection
         self._plain: dict[bytes, ExternalWorker] = {}  # plain workers by connection: each has its own
         self._hired: dict[bytes, dict[Address, ExternalWorker]] = {}  # Majordomo's workers, by connection
-        self._tags: dict[bytes, tuple[ExternalWorker, Request, Worker]] = {}
+        self._tags: dict[bytes, tuple[ExternalWorker, Request, PoolWorker]] = {}
         self._parts: dict[bytes, list[bytes]] = {}  # parts of answers, by tag, for clients that take answers only whole
         self._numbers = count(1)
         self._tag_start = b"job-%08x-" % zlib.crc32(broker.listen.encode())
@@ -121,9 +121,8 @@ class BalancerGateway:
             gone.append(self._plain.pop(name))
         for hired in gone:
             self._left(hired, "its connection has ended")
-        if name in self._clients:
-            self._clients.remove(name)
-            self._broker.give_up(lambda request: isinstance(request.asker, Asker) and request.asker.address[0] == name)
+        for number in sorted(self._clients.pop(name, ())):
+            self._broker.on_given_up(number)
 
     def _stranger(self, name: bytes, frames: Frames) -> None:
         self.strangers += 1
@@ -137,7 +136,6 @@ class BalancerGateway:
         if asked is None:
             self._stranger(address[0], said)
             return
-        self._clients.add(address[0])
         broker = self._broker
         service, body = asked[0] or broker.plain, asked[1]
         asker = Asker(address, dialect, service)
@@ -149,6 +147,7 @@ class BalancerGateway:
         else:
             request = Request(next(self._numbers), now_ns, 0, size, asker=asker, message=body)
             request.is_patient = not dialect.has_errors
+            self._clients.setdefault(address[0], set()).add(request.number)
             broker.admit(service, request)
 
     def _manage(self, service: str, body: Frames) -> bytes:
@@ -156,13 +155,19 @@ class BalancerGateway:
             return b"501"
         return b"200" if self._broker.offers(body[0].decode(errors="replace")) else b"404"
 
+    def ended(self, request: Request) -> None:
+        """Forget a client's request that gets its answer or error now."""
+        numbers = self._clients.get(request.asker.address[0])
+        if numbers is not None:
+            numbers.discard(request.number)
+
     def reply(self, asker: Asker, answer: Opaque | Frames) -> None:
         """Answer a client."""
         body = [bytes(answer.body), *answer.blobs] if isinstance(answer, Opaque) else answer
         self._said.append([*asker.address, *asker.dialect.answer(asker.service, body)])
 
     def fail(self, asker: Asker, error: Failure) -> None:
-        """Tell a client why there is no answer. One of Majordomo hears only what a worker has answered or raised."""
+        """Tell a client why there is no answer. One of Majordomo gets only what a worker has answered or raised."""
         if asker.dialect.has_errors or not isinstance(error, OWN_ERRORS):
             self.reply(asker, [ERROR, error.wire.encode(), str(error).encode()])
             return
@@ -229,7 +234,7 @@ class BalancerGateway:
         if hired.dialect.heartbeat:
             self._keep_beating()
 
-    def ask(self, service: Balancer, request: Request, worker: Worker) -> None:  # noqa: ARG002
+    def ask(self, request: Request, worker: PoolWorker) -> None:
         """Send a request to a worker."""
         tag = b"%b%x" % (self._tag_own, next(self._numbers))
         hired: ExternalWorker = worker.host
@@ -251,7 +256,8 @@ class BalancerGateway:
             failed = ActorFailed(f"{worker.name}: {text}")
             hired.service.failed(request, worker, self._broker.now_ns(), failed, is_begun=True)
             return
-        self._broker.has_answered(hired.service, request, worker, body if before is None else [*before, *body])
+        if hired.service.answered(request, worker, self._broker.now_ns()):
+            self._broker.reply(request, body if before is None else [*before, *body])
 
     def _on_part(self, hired: ExternalWorker, tag: bytes, body: Frames) -> None:
         found = self._tags.get(tag)

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Mapping
 
 from zactor.actor import Actor
 
 from .actor import Broker
 from .core import Balancer
-from .demo_worker import DemoWorker
+from .demo_worker import BATCH, CONCURRENCY, HOLD_STEP_S, DemoWorker, Hold, Lookup, Score
+from .linked import LinkedWorker, name_of
 from .workers import Request
+
+OUTLIVED_S = 10
+"""The time after which a cancellation or the loss of a caller must have reached a worker, whatever is slow."""
 
 
 class OrdersBeginOnce:
@@ -45,12 +50,83 @@ class RequestsAddUp:
         """Name a balancer whose requests do not add up."""
         for name, actor in actors.items():
             if isinstance(actor, Broker):
-                here = sum(len({id(request) for request in _under_way(each)}) for each in actor.services.values())
+                here = sum(len({id(request) for request in _under_way(each)}) for each in actor.queues)
                 ended = actor.answered + actor.refused + actor.given_up
-                if actor.asked != ended + here:
+                if actor.asked != ended + here or here != len(actor.requests):
                     return f"{name} was asked for {actor.asked}, of which {ended} have ended and {here} are here"
         return None
 
 
 def _under_way(service: Balancer) -> Iterator[Request]:
     return (request for request in service.under_way() if not request.has_ended)
+
+
+class PlacesAreKept:
+    """No worker holds more requests of a handler than it has places, and one that drains or is removed gets no more."""
+
+    is_local = True
+
+    def __init__(self) -> None:
+        self._closed: dict[LinkedWorker, set[int]] = {}  # the requests that draining workers held at the last check
+
+    def __call__(self, actors: Mapping[str, Actor]) -> str | None:
+        """Name a worker that holds too much."""
+        for actor in actors.values():
+            if not isinstance(actor, Broker):
+                continue
+            names = {ref.name for ref in actor.workers}
+            for service in actor.queues:
+                for name, worker in service.workers.all.items():
+                    if isinstance(worker.host, LinkedWorker) and name not in names:
+                        return f"{name} can get requests, and the link no longer has it"
+            for name, linked in actor.linked.all.items():
+                if problem := self._too_many(actor, linked) or self._drained(linked):
+                    return f"{name} {problem}"
+        return None
+
+    def _too_many(self, broker: Broker, linked: LinkedWorker) -> str | None:
+        """Count the asks that are in flight, whatever the cores believe."""
+        if len(linked.asks) <= CONCURRENCY:
+            return None
+        held = Counter(name_of(broker.requests[number]) for number in linked.asks if number in broker.requests)
+        lookups, scores = held[Lookup.wire] + held[Hold.wire], held[Score.wire]
+        if lookups > (broker.concurrency or CONCURRENCY) or scores > (broker.concurrency or 2 * BATCH):
+            return f"holds {lookups} lookups and {scores} scores"
+        return None
+
+    def _drained(self, linked: LinkedWorker) -> str | None:
+        before = self._closed.pop(linked, None)
+        if not linked.is_draining:
+            return None
+        self._closed[linked] = held = set(linked.asks)
+        return None if before is None or held <= before else "got a request while it was draining"
+
+
+class HandlersEndWithCallers:
+    """No handler outlives its caller. Callers cancel each `Hold` within a second, and lost ones are soon noticed."""
+
+    is_local = True
+
+    def __call__(self, actors: Mapping[str, Actor]) -> str | None:
+        """Name a worker whose handler has run for too long."""
+        for name, actor in actors.items():
+            if isinstance(actor, DemoWorker) and max(actor.holds.values(), default=0) * HOLD_STEP_S > OUTLIVED_S:
+                return f"a handler of {name} has run for {OUTLIVED_S} s, and its caller has long cancelled it"
+        return None
+
+
+def pool_is_at_rest(actors: Mapping[str, Actor]) -> str | None:
+    """Without clients and faults no request is left anywhere, and each worker that runs can get requests."""
+    for name, actor in actors.items():
+        if isinstance(actor, DemoWorker) and actor.holds:
+            return f"a handler of {name} runs"
+        if not isinstance(actor, Broker):
+            continue
+        if actor.requests or any(next(service.under_way(), None) for service in actor.queues):
+            return f"{name} still has requests"
+        expected = {ref.name for ref in actor.workers} & actors.keys()
+        for service in actor.linked.queues.values():
+            well = {each.name for each in service.workers.all.values() if each.is_well}
+            if well != expected:
+                return f"{name} uses {sorted(well)}, and the workers that run are {sorted(expected)}"
+    return None

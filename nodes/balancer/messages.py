@@ -4,21 +4,15 @@ from __future__ import annotations
 
 import msgspec
 
-from zactor.errors import AskTimeout, ConnectionLost, Refused
+from zactor.errors import DeadlineExceeded as DeadlineExceeded
+from zactor.errors import Refused
+from zactor.errors import WorkerLost as WorkerLost
 from zactor.message import Message
-
-
-class WorkerLost(ConnectionLost):
-    """The worker that had the request is gone, and may have begun it. For its client this is a lost connection."""
 
 
 def lost(worker: str, because: object) -> WorkerLost:
     """Make the error of a request that a worker may have begun."""
     return WorkerLost(f"{worker} is gone, and may have begun it: {because}")
-
-
-class DeadlineExceeded(AskTimeout):
-    """The client's deadline passed before a worker had room."""
 
 
 class NoService(Refused):

@@ -2,12 +2,12 @@
 
 A queue that was not empty for `interval` is an overload, not a burst. Then requests that have waited for longer than
 `target` are dropped, so that others can still be served in time (Nichols and Jacobson, "Controlling Queue Delay", 2012;
-for requests Maurer, "Fail at Scale", 2015).
+for requests Maurer, "Fail at Scale", 2015). Any request can be removed at constant cost.
 """
 
 from __future__ import annotations
 
-from collections import deque
+from collections import OrderedDict
 from collections.abc import Iterator
 
 from zactor.errors import Overloaded
@@ -20,70 +20,94 @@ class RequestQueue:
 
     def __init__(self, count_max: int, size_max: int, target_ns: int, interval_ns: int) -> None:
         self.count = self.size = 0
-        self._count_max = count_max
+        self.count_max = count_max
         self._size_max = size_max
         self._target_ns = target_ns
         self._interval_ns = interval_ns
-        self._levels: dict[int, deque[Request]] = {}  # by priority, the highest first
+        self._levels: dict[int, OrderedDict[int, Request]] = {}  # by priority, the highest first
         self._empty_ns = 0  # when the queue was last empty
 
-    def add(self, request: Request) -> None:
-        """Add a request. Raises `Overloaded` when the queue is full."""
-        if self.count >= self._count_max or self.size + request.size > self._size_max:
+    def add(self, request: Request, spare: int = 0) -> None:
+        """Add a request. Raises `Overloaded` when the queue is full; `spare` requests will not have to wait."""
+        size = self.size + request.size
+        if self.count >= self.count_max + spare or size > self._size_max:
             raise Overloaded(f"{self.count} requests of {self.size} bytes wait already")
-        self._level(request).append(request)
-        self._counted(request, 1)
+        (self._levels.get(request.priority) or self._level(request))[request.number] = request
+        self.count += 1
+        self.size = size
 
     def put_back(self, request: Request) -> None:
         """Put back a request that was taken. It has waited longest, so it is the first, even in a full queue."""
-        self._level(request).appendleft(request)
-        self._counted(request, 1)
+        level = self._level(request)
+        level[request.number] = request
+        level.move_to_end(request.number, last=False)
+        self.count += 1
+        self.size += request.size
 
-    def _level(self, request: Request) -> deque[Request]:
+    def _level(self, request: Request) -> OrderedDict[int, Request]:
         level = self._levels.get(request.priority)
         if level is None:
-            level = self._levels[request.priority] = deque()
+            level = self._levels[request.priority] = OrderedDict()
             self._levels = dict(sorted(self._levels.items(), reverse=True))
         return level
 
-    def _counted(self, request: Request, count: int) -> None:
-        self.count += count
-        self.size += count * request.size
-
     def take(self, request: Request) -> None:
-        """Remove a request, which must be the first of its priority."""
-        self._levels[request.priority].popleft()
-        self._counted(request, -1)
+        """Remove a request, if it is in the queue."""
+        if self._level(request).pop(request.number, None) is not None:
+            self.count -= 1
+            self.size -= request.size
+
+    def take_run(self, priority: int, count: int, now_ns: int) -> list[Request]:
+        """Remove and return at most `count` first requests of a priority, up to the first one past its deadline."""
+        level, run, size = self._levels[priority], [], 0
+        for _ in range(min(count, len(level))):
+            number, request = level.popitem(last=False)
+            if 0 < request.deadline_ns <= now_ns:
+                level[number] = request
+                level.move_to_end(number, last=False)
+                break
+            run.append(request)
+            size += request.size
+        self.count -= len(run)
+        self.size -= size
+        return run
 
     def first(self) -> Request | None:
         """Return the next request, or None if the queue is empty."""
         for level in self._levels.values():
-            if level:
-                return level[0]
+            for request in level.values():
+                return request
         return None
+
+    def is_overloaded(self, now_ns: int) -> bool:
+        """Return whether the queue has not been empty for too long."""
+        return now_ns - self._empty_ns > self._interval_ns
 
     def has_waited_too_long(self, request: Request, now_ns: int) -> bool:
         """Return whether to drop a request instead of sending it."""
-        is_old = now_ns - request.arrived_ns > self._target_ns and now_ns - self._empty_ns > self._interval_ns
-        return is_old and not request.is_patient
+        return not request.is_patient and now_ns - request.arrived_ns > self._target_ns and self.is_overloaded(now_ns)
+
+    def too_old(self, now_ns: int) -> list[Request]:
+        """Return the requests that an overload drops. The search ends at the first younger one of each priority."""
+        found = []
+        for level in self._levels.values():
+            for request in level.values():
+                if now_ns - request.arrived_ns <= self._target_ns:
+                    break
+                if not request.is_patient:
+                    found.append(request)
+        return found
 
     def look(self, now_ns: int, *, is_served: bool = True) -> None:
         """Note whether requests still wait after all that could be sent were sent.
 
-        `is_served`: there are workers; without them a queue is no overload.
+        `is_served`: workers work on this queue. If they do not, a queue is no overload.
         """
         if not self.count or not is_served:
             self._empty_ns = now_ns
 
     def __iter__(self) -> Iterator[Request]:
-        return (request for level in self._levels.values() for request in level)
-
-    def sweep(self) -> None:
-        """Remove requests that have ended."""
-        for priority, level in self._levels.items():
-            self._levels[priority] = deque([request for request in level if not request.has_ended])
-        self.count = sum(map(len, self._levels.values()))
-        self.size = sum([request.size for request in self])
+        return (request for level in self._levels.values() for request in level.values())
 
 
 # Names of 0.1.0.

@@ -1,7 +1,8 @@
 """The balancer's record of its workers: the requests that they hold, and how long they take.
 
-Pure. A worker does one request after the other. So the time between two of its answers is how long the second request
-took, if the worker had it by then; the worker need not report it.
+Pure. A serial worker does one request after the other. So the time between two of its answers is how long the second
+request took, if the worker had it by then; the worker need not report it. A parallel worker does several at a time, and
+each takes the time from its sending to its answer.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from zactor.errors import Failure
 from zactor.message import Load
 from zactor.units import format_duration
 
@@ -25,6 +27,10 @@ SLOWEST = 5
 
 LAST_SHARE = 0.02
 """The weight of the last sample in the estimate, once there are many."""
+
+FAST_NS = 500_000
+"""A serial worker that takes less time for a request is fast: to choose it and to measure it for each request would
+cost the balancer more than all the rest."""
 
 SCANNED_MAX = 32
 """The number of workers that are compared for one request. Of more, a random sample is compared, whose best one is
@@ -64,9 +70,10 @@ def state_text(state: str) -> str:
 class Request(msgspec.Struct, eq=False):
     """A client's request. `deadline_ns`: when the client gives up; 0: never. `key`: 64 bits of a hash.
 
-    `is_patient`: its client understands no errors, so it is never dropped for waiting too long. `tried`: workers that
-    have failed at it. `worker`: the one that got it last; `holders`: how many workers have it now. `asker` and
-    `message` belong to the actor.
+    `is_patient`: it is never dropped for waiting too long. `is_task`: it comes from `map`, so it is patient, goes after
+    all other requests, and its client retries it. `tried`: workers that have failed at it, the last one with `error`.
+    `worker`: the one that got it last; `holders`: how many workers have it now. `asker`, `message` and `service`
+    belong to the actor.
     """
 
     number: int
@@ -78,25 +85,33 @@ class Request(msgspec.Struct, eq=False):
     is_idempotent: bool = False
     is_patient: bool = False
     tried: tuple[str, ...] = ()
-    worker: Worker | None = None
+    worker: PoolWorker | None = None
     holders: int = 0
     has_ended: bool = False
     asker: Any = None
     message: Any = None
+    is_task: bool = False
+    is_stream: bool = False
+    error: Failure | None = None
+    service: Any = None
 
 
-class Worker:
+class PoolWorker:
     """One worker. `held`: requests that it has not answered, the oldest first, each with the time when it was sent.
 
     `credit`: how many it may hold; with `says_credit` the worker chose that itself. `latencies`: a histogram of its
     answers, by `bucket`; `rate`: how many there were in the last second. Two values come from its own reports:
     `busy_ns` is the time that a message costs it, and `others` counts messages of other senders that wait there. `cost`
     belongs to the policy, `host` to the actor.
+
+    `is_parallel`: it works on all that it holds at once, or in batches of `batch`; with `waits_for_batch` it delays a
+    batch that is not full.
     """
 
     __slots__ = (
         "answered",
         "answered_ns",
+        "batch",
         "busy_ns",
         "cost",
         "credit",
@@ -105,10 +120,12 @@ class Worker:
         "errors",
         "errors_in_a_row",
         "execution_ns",
+        "failed_ns",
         "held",
         "host",
         "is_draining",
         "is_giving_back",
+        "is_parallel",
         "is_stalled",
         "latencies",
         "load",
@@ -119,6 +136,7 @@ class Worker:
         "rated",
         "says_credit",
         "since",
+        "waits_for_batch",
         "weight",
     )
 
@@ -126,7 +144,8 @@ class Worker:
         self.name = name
         self.weight = weight
         self.credit = credit
-        self.says_credit = False
+        self.says_credit = self.is_parallel = self.waits_for_batch = False
+        self.batch = 0
         self.host = host
         self.latencies = [0] * BUCKETS
         self.load: Load | None = None
@@ -134,7 +153,7 @@ class Worker:
         self.others = self.rated = 0
         self.held: dict[int, tuple[Request, int]] = {}
         self.execution_ns = 0.0
-        self.answered = self.answered_ns = self.errors = 0
+        self.answered = self.answered_ns = self.errors = self.failed_ns = 0
         self.since = 0
         """The value of `answered` when the worker joined, last."""
         self.errors_in_a_row = self.ejections = self.ejected_until_ns = 0
@@ -149,13 +168,22 @@ class Worker:
 
     @property
     def is_well(self) -> bool:
-        """Whether the worker is sent any requests at all."""
-        return not (self.ejected_until_ns or self.is_draining or self.is_stalled)
+        """Whether the worker is sent any requests at all. One long request does not hold up a parallel worker."""
+        return not (self.ejected_until_ns or self.is_draining or (self.is_stalled and not self.is_parallel))
+
+    @property
+    def free(self) -> int:
+        """The number of further requests that it may hold.
+
+        A new serial worker gets one, and one more for each answer, as in TCP's slow start.
+        """
+        limit = self.credit if self.is_parallel else min(self.credit, 1 + self.answered - self.since)
+        return limit - len(self.held)
 
     @property
     def has_room(self) -> bool:
-        """Whether the worker may hold more. A new worker begins slowly: one more for each answer, as in TCP."""
-        return len(self.held) < min(self.credit, 1 + self.answered - self.since)
+        """Whether the worker may hold one more request."""
+        return self.free > 0
 
     def begun_ns(self) -> int:
         """Return when the worker began its current request, as far as one can tell; 0 when it has none."""
@@ -176,7 +204,7 @@ class Worker:
     def observe(self, sent_ns: int, now_ns: int) -> None:
         """Update the estimate of how long the worker takes, from an answer."""
         self.latencies[bucket(now_ns - sent_ns)] += 1
-        sample: float = now_ns - max(sent_ns, self.answered_ns)
+        sample: float = now_ns - (sent_ns if self.is_parallel else max(sent_ns, self.answered_ns))
         self.answered += 1
         self.answered_ns = now_ns
         if self.answered > MEASURED:
@@ -201,24 +229,26 @@ class Workers:
     """All workers by name. Iterate over it for those that may be picked now: it keeps a list of them, in any order."""
 
     def __init__(self) -> None:
-        self.all: dict[str, Worker] = {}
+        self.all: dict[str, PoolWorker] = {}
         self.waiting = 0
         """The number of requests to be sent, the current one included."""
-        self._open: list[Worker] = []
-        self._well: list[Worker] = []
+        self.has_parallel = False
+        """Whether a worker that is well is parallel."""
+        self._open: list[PoolWorker] = []
+        self._well: list[PoolWorker] = []
 
-    def __iter__(self) -> Iterator[Worker]:
+    def __iter__(self) -> Iterator[PoolWorker]:
         return iter(self._open)
 
     def __len__(self) -> int:
         return len(self._open)
 
-    def __getitem__(self, place: int) -> Worker:
+    def __getitem__(self, place: int) -> PoolWorker:
         return self._open[place]
 
-    def look(self, worker: Worker) -> None:
+    def look(self, worker: PoolWorker) -> None:
         """Update the list of workers that may be picked, after a worker has changed."""
-        is_open = worker.has_room and worker.is_well and self.all.get(worker.name) is worker
+        is_open = worker.free > 0 and worker.is_well and self.all.get(worker.name) is worker
         if is_open == (worker.place >= 0):
             return
         if is_open:
@@ -231,19 +261,24 @@ class Workers:
             last.place = worker.place
         worker.place = -1
 
-    def some(self, rng: Random) -> Sequence[Worker]:
+    def some(self, rng: Random) -> Sequence[PoolWorker]:
         """Workers that may be picked; of many, a random sample."""
         return self._open if len(self._open) <= SCANNED_MAX else rng.sample(self._open, SCANNED_MAX)
 
     def health_changed(self) -> None:
         """Update the list of workers that are well."""
         self._well = [each for each in self.all.values() if each.is_well]
+        self.has_parallel = any(each.is_parallel for each in self._well)
 
-    def well(self, rng: Random) -> Sequence[Worker]:
-        """Workers that are well, with or without room; of many, a random sample."""
+    def well(self, rng: Random) -> Sequence[PoolWorker]:
+        """Workers that are well, with or without a free place; of many, a random sample."""
         return self._well if len(self._well) <= SCANNED_MAX else rng.sample(self._well, SCANNED_MAX)
 
     @property
     def well_count(self) -> int:
         """The number of workers that are well."""
         return len(self._well)
+
+
+# Names of 0.1.0.
+Worker = PoolWorker

@@ -1,37 +1,100 @@
-"""Users of a balancer for simulations: half of their requests may be done twice, the others must not."""
+"""Users of a balancer for simulations: single requests, bursts for batches, and requests that they cancel."""
 
 from __future__ import annotations
 
-from zactor.errors import Failure, Overloaded
+from collections.abc import Awaitable
+from typing import Any
+
+from zactor.errors import Failure, Overloaded, Refused
 from zactor.judges.workload import Workload
 from zactor.message import Ref
 
-from .demo_worker import Job, Order
+from .demo_worker import BATCH, Hold, Job, Lookup, Order, Score
 from .messages import DeadlineExceeded, NoService
 
 CERTAIN = (Overloaded, DeadlineExceeded, NoService)
 """Failures that prove that no worker has done the request."""
 
+HOLD_S = 3_600.0
+"""The timeout of a request that is cancelled. It outlasts each run, so that only the cancellation ends the request."""
+
 
 class BalancerWorkload(Workload):
-    """One user, who makes a request up to `rest_ms` after the last one ended."""
+    """One user, who makes a request up to `rest_ms` after the last one ended.
+
+    With `parallel` the user also makes requests for concurrent and batch handlers, and cancels some.
+    """
 
     target: Ref[Job | Order]
     rest_ms: int = 20
+    parallel: bool = False
+
+    _count = 0
 
     async def run(self) -> None:
-        """Make one request after the other, jobs and orders at random."""
-        count = 0
+        """Make one request after the other, of random classes."""
+        steps = (self._job, self._order, self._lookups, self._scores, self._hold, self._tasks)
         while True:
-            count += 1
-            number = count << 16 | self.number
-            is_job = self.rng.random() < 0.5
-            operation = self.invoke("job" if is_job else "order", number)
-            try:
-                message = Job(number=number) if is_job else Order(number=number)
-                self.answered(operation, await self.ask(self.target, message, self.rng.choice((0.2, 5.0))))
-            except CERTAIN as error:
-                self.failed(operation, error)
-            except Failure as error:
-                self.unknown(operation, error)
+            await self.rng.choice(steps if self.parallel else steps[:2])()
             await self.sleep(self.rng.randrange(self.rest_ms) / 1000)
+
+    def _next(self) -> int:
+        self._count += 1
+        return self._count << 16 | self.number
+
+    def _begin(self, message: Job | Order | Lookup | Score) -> tuple[int, Awaitable[Any]]:
+        operation = self.invoke(type(message).__name__.lower(), message.number)
+        return operation, self.ask(self.target, message, self.rng.choice((0.2, 5.0)))
+
+    async def _end(self, operation: int, ask: Awaitable[Any], expected: int | None = None) -> None:
+        """Record the outcome of a request. The answer or refusal has to be for the number `expected`."""
+        try:
+            answer = await ask
+        except CERTAIN as error:
+            self.failed(operation, error)
+            return
+        except Refused as refusal:
+            answer = int(str(refusal))
+        except Failure as error:
+            self.unknown(operation, error)
+            return
+        if expected is not None and answer != expected:
+            self.bad_answer(f"the answer to {expected} was {answer}")
+        self.answered(operation, answer)
+
+    async def _job(self) -> None:
+        await self._end(*self._begin(Job(number=self._next())))
+
+    async def _order(self) -> None:
+        await self._end(*self._begin(Order(number=self._next())))
+
+    async def _burst(self, messages: list[Lookup] | list[Score]) -> None:
+        for message, begun in [(message, self._begin(message)) for message in messages]:
+            await self._end(*begun, message.number)
+
+    async def _lookups(self) -> None:
+        await self._burst([Lookup(number=self._next()) for _ in range(self.rng.randint(1, 3))])
+
+    async def _scores(self) -> None:
+        count = self.rng.randint(1, BATCH + 1)
+        await self._burst([Score(number=self._next() * self.rng.choice((1, 1, -1))) for _ in range(count)])
+
+    async def _hold(self) -> None:
+        """Cancel a request wherever it is by then: in flight, in a queue, or in its handler."""
+        ask = self.ask(self.target, Hold(number=self._next()), HOLD_S)
+        self.then(ask, lambda _answer, _error: None)
+        await self.sleep(self.rng.choice((0.0, 0.01, 0.1, 0.6)) * self.rng.random())
+        self.cancel(ask)
+
+    async def _tasks(self) -> None:
+        """Run a short `map`, whose tasks wait and are never shed."""
+        tasks = [Lookup(number=self._next()) for _ in range(3)]
+        operation = self.invoke("map", tasks[0].number)
+        try:
+            answers = [answer async for answer in self.map(self.target, tasks, window=2, timeout_s=5.0)]
+        except Failure as error:
+            self.unknown(operation, error)
+            return
+        if answers != [task.number for task in tasks]:
+            self.bad_answer(f"the answers to {tasks} were {answers}")
+        self.answered(operation)

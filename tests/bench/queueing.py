@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 
 from nodes.balancer.core import Balancer, BalancerSettings
 from nodes.balancer.policies import BY_NAME
-from nodes.balancer.workers import Request, Worker
+from nodes.balancer.workers import PoolWorker, Request
 from zactor.errors import ActorFailed
 from zactor.message import Load
 
@@ -76,7 +76,7 @@ class _Server:
     def __init__(self, name: str, factor: float) -> None:
         self.name = name
         self.factor = factor  # how much longer it takes
-        self.worker = Worker(name, 1.0, 1)
+        self.worker = PoolWorker(name, 1.0, 1)
         self.queue: deque[Request] = deque()
         self.is_busy = False
         self.stops: Iterator[int] = iter(())
@@ -162,7 +162,7 @@ class Trial:
             self._at(self._now_ns + self._cell.hop_ns, self._give_back, worker.host, request)
         self._lost += len(ready.ended)
 
-    def _answered(self, request: Request, worker: Worker, waiting: int, is_right: bool) -> None:
+    def _answered(self, request: Request, worker: PoolWorker, waiting: int, is_right: bool) -> None:
         worker.report(Load(waiting, 0, 0))
         if not is_right:
             self._balancer.failed(request, worker, self._now_ns, ActorFailed("it fails"), is_begun=True)
@@ -170,7 +170,7 @@ class Trial:
             self._took_ns.append(self._now_ns - request.arrived_ns)
         self._act()
 
-    def _returned(self, request: Request, worker: Worker) -> None:
+    def _returned(self, request: Request, worker: PoolWorker) -> None:
         self._balancer.given_back(request, worker, self._now_ns)
         self._act()
 

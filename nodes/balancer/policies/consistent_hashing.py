@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from hashlib import blake2b
 from typing import TYPE_CHECKING
 
-from ..workers import Request, Worker, Workers
+from ..workers import PoolWorker, Request, Workers
 from .policy import Policy
 
 if TYPE_CHECKING:
@@ -33,26 +33,26 @@ def hash_of(key: bytes) -> int:
 
 
 class _Bounded(Policy):
-    """Looks from the place of a key onwards for a worker that has room."""
+    """Searches from the place of a key onwards for a worker that has a free place."""
 
     has_keys = True
 
     def __init__(self) -> None:
         self._held = 0  # requests, by all workers
 
-    def on_sent(self, worker: Worker, request: Request, now_ns: int) -> None:
+    def on_sent(self, worker: PoolWorker, request: Request, now_ns: int) -> None:
         """Count the request."""
         self._held += 1
 
-    def on_reply(self, worker: Worker, request: Request, now_ns: int, took_ns: int) -> None:
+    def on_reply(self, worker: PoolWorker, request: Request, now_ns: int, took_ns: int) -> None:
         """Count the request no more."""
         self._held -= 1
 
-    def on_error(self, worker: Worker, request: Request, now_ns: int) -> None:
+    def on_error(self, worker: PoolWorker, request: Request, now_ns: int) -> None:
         """Count the request no more."""
         self._held -= 1
 
-    def _has_room(self, worker: Worker, workers: Workers) -> bool:
+    def _has_room(self, worker: PoolWorker, workers: Workers) -> bool:
         return worker.place >= 0 and len(worker.held) < BOUND * (self._held + 1) / len(workers)
 
 
@@ -61,9 +61,9 @@ class Ring(_Bounded):
 
     def __init__(self) -> None:
         super().__init__()
-        self._points: list[tuple[int, str, Worker]] = []
+        self._points: list[tuple[int, str, PoolWorker]] = []
 
-    def on_joined(self, worker: Worker) -> None:
+    def on_joined(self, worker: PoolWorker) -> None:
         """Add the worker's points. It takes over the keys before them."""
         for number in range(POINTS):
             insort(
@@ -72,12 +72,12 @@ class Ring(_Bounded):
                 key=lambda each: each[:2],
             )
 
-    def on_gone(self, worker: Worker) -> None:
+    def on_gone(self, worker: PoolWorker) -> None:
         """Remove the worker's points. The workers of the next points take over its keys."""
         self._points = [each for each in self._points if each[2] is not worker]
 
-    def pick(self, workers: Workers, request: Request, now_ns: int, rng: Random) -> Worker | None:
-        """Pick the first worker behind the key that has room."""
+    def pick(self, workers: Workers, request: Request, now_ns: int, rng: Random) -> PoolWorker | None:
+        """Pick the first worker behind the key that has a free place."""
         points = self._points
         place = bisect(points, request.key, key=lambda each: each[0])
         for step in range(len(points)):
@@ -92,21 +92,21 @@ class Maglev(_Bounded):
 
     def __init__(self) -> None:
         super().__init__()
-        self._workers: dict[str, Worker] = {}
-        self._table: list[Worker] = []
+        self._workers: dict[str, PoolWorker] = {}
+        self._table: list[PoolWorker] = []
 
-    def on_joined(self, worker: Worker) -> None:
+    def on_joined(self, worker: PoolWorker) -> None:
         """Fill the table again: every other worker gives up a little."""
         self._workers[worker.name] = worker
         self._table = []
 
-    def on_gone(self, worker: Worker) -> None:
+    def on_gone(self, worker: PoolWorker) -> None:
         """Fill the table again: every other worker takes over a little."""
         del self._workers[worker.name]
         self._table = []
 
-    def pick(self, workers: Workers, request: Request, now_ns: int, rng: Random) -> Worker | None:
-        """Pick the worker in the key's place, or in the next places, that has room."""
+    def pick(self, workers: Workers, request: Request, now_ns: int, rng: Random) -> PoolWorker | None:
+        """Pick the worker in the key's place, or in the next places, that has a free place."""
         table = self._table = self._table or _filled([self._workers[name] for name in sorted(self._workers)])
         place = request.key % TABLE_SIZE
         for step in range(TABLE_SIZE):
@@ -116,8 +116,8 @@ class Maglev(_Bounded):
         return workers[0]
 
 
-def _filled(workers: list[Worker]) -> list[Worker]:
-    table: list[Worker | None] = [None] * TABLE_SIZE
+def _filled(workers: list[PoolWorker]) -> list[PoolWorker]:
+    table: list[PoolWorker | None] = [None] * TABLE_SIZE
     orders = [_order(worker) for worker in workers]
     left = TABLE_SIZE
     while True:
@@ -129,7 +129,7 @@ def _filled(workers: list[Worker]) -> list[Worker]:
                 return [each for each in table if each is not None]
 
 
-def _order(worker: Worker) -> Iterator[int]:
+def _order(worker: PoolWorker) -> Iterator[int]:
     offset, skip = (
         hash_of(worker.name.encode()) % TABLE_SIZE,
         hash_of(f"{worker.name}#".encode()) % (TABLE_SIZE - 1) + 1,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from ..workers import Request, Worker, Workers
+from ..workers import PoolWorker, Request, Workers
 from .policy import Policy
 
 if TYPE_CHECKING:
@@ -14,6 +14,6 @@ if TYPE_CHECKING:
 class LeastRequest(Policy):
     """Compares requests in proportion to the weights. Of equal workers a random one is picked."""
 
-    def pick(self, workers: Workers, request: Request, now_ns: int, rng: Random) -> Worker | None:
+    def pick(self, workers: Workers, request: Request, now_ns: int, rng: Random) -> PoolWorker | None:
         """Pick the worker with the fewest requests."""
         return min(workers.some(rng), key=lambda each: ((len(each.held) + 1) / each.weight, rng.random()))

@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING
 
-from ..workers import Request, Worker, Workers
+from ..workers import PoolWorker, Request, Workers
 from .policy import Policy
 from .power_of_two import two_of
 
@@ -26,11 +26,11 @@ UNKNOWN = 1e18
 class PeakEwma(Policy):
     """Compares latency times requests held."""
 
-    def on_joined(self, worker: Worker) -> None:
+    def on_joined(self, worker: PoolWorker) -> None:
         """Begin with the pair of a latency and the time when it was noted."""
         worker.cost = (0.0, 0)
 
-    def on_reply(self, worker: Worker, request: Request, now_ns: int, took_ns: int) -> None:
+    def on_reply(self, worker: PoolWorker, request: Request, now_ns: int, took_ns: int) -> None:
         """Raise the latency at once, or lower it slowly."""
         latency, since_ns = worker.cost
         found: float = took_ns
@@ -39,13 +39,13 @@ class PeakEwma(Policy):
             found = latency * share + found * (1 - share)
         worker.cost = (found, now_ns)
 
-    def pick(self, workers: Workers, request: Request, now_ns: int, rng: Random) -> Worker | None:
+    def pick(self, workers: Workers, request: Request, now_ns: int, rng: Random) -> PoolWorker | None:
         """Pick the cheaper one of two random workers."""
         first, second = two_of(workers, rng)
         return first if _cost(first, now_ns) <= _cost(second, now_ns) else second
 
 
-def _cost(worker: Worker, now_ns: int) -> float:
+def _cost(worker: PoolWorker, now_ns: int) -> float:
     latency, since_ns = worker.cost
     if not latency:
         return UNKNOWN if worker.held else 0.0

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from ..workers import Request, Worker, Workers
+from ..workers import PoolWorker, Request, Workers
 
 if TYPE_CHECKING:
     from random import Random
@@ -24,26 +24,34 @@ class Policy:
     has_keys = False
     """Whether the policy uses `request.key`, which takes time to find."""
 
-    def pick(self, workers: Workers, request: Request, now_ns: int, rng: Random) -> Worker | None:
+    has_runs = False
+    """Whether one `pick` may stand for several requests; see `run_length`. Then `on_sent` sees only the first of them,
+    and `on_reply` only some answers of fast workers."""
+
+    def pick(self, workers: Workers, request: Request, now_ns: int, rng: Random) -> PoolWorker | None:
         """Pick the worker for a request."""
         raise NotImplementedError
 
-    def on_joined(self, worker: Worker) -> None:
+    def run_length(self, worker: PoolWorker, workers: Workers) -> int:
+        """Return how many waiting requests go to the worker that was just picked, if the policy `has_runs`."""
+        return 1
+
+    def on_joined(self, worker: PoolWorker) -> None:
         """Note that a worker was added."""
 
-    def on_sent(self, worker: Worker, request: Request, now_ns: int) -> None:
+    def on_sent(self, worker: PoolWorker, request: Request, now_ns: int) -> None:
         """Note that a worker was sent a request."""
 
-    def on_reply(self, worker: Worker, request: Request, now_ns: int, took_ns: int) -> None:
+    def on_reply(self, worker: PoolWorker, request: Request, now_ns: int, took_ns: int) -> None:
         """Note that a worker has answered a request, `took_ns` after it was sent."""
 
-    def on_error(self, worker: Worker, request: Request, now_ns: int) -> None:
+    def on_error(self, worker: PoolWorker, request: Request, now_ns: int) -> None:
         """Note that a worker has failed at a request. Its time says nothing about how fast the worker is."""
 
-    def on_gone(self, worker: Worker) -> None:
+    def on_gone(self, worker: PoolWorker) -> None:
         """Note that a worker was removed."""
 
-    def why(self, worker: Worker, now_ns: int) -> str:
+    def why(self, worker: PoolWorker, now_ns: int) -> str:
         """Explain for the log why that worker was just picked."""
         return f"it holds {len(worker.held)}"
 

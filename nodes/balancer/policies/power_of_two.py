@@ -8,14 +8,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from ..workers import Request, Worker, Workers
+from ..workers import PoolWorker, Request, Workers
 from .policy import Policy
 
 if TYPE_CHECKING:
     from random import Random
 
 
-def two_of(workers: Workers, rng: Random) -> tuple[Worker, Worker]:
+def two_of(workers: Workers, rng: Random) -> tuple[PoolWorker, PoolWorker]:
     """Draw two different workers, if there are two."""
     count = len(workers)
     first = rng.randrange(count)
@@ -26,7 +26,7 @@ def two_of(workers: Workers, rng: Random) -> tuple[Worker, Worker]:
 class PowerOfTwo(Policy):
     """Compares requests held."""
 
-    def pick(self, workers: Workers, request: Request, now_ns: int, rng: Random) -> Worker | None:
+    def pick(self, workers: Workers, request: Request, now_ns: int, rng: Random) -> PoolWorker | None:
         """Pick the one of two random workers that holds fewer requests."""
         first, second = two_of(workers, rng)
         return first if len(first.held) <= len(second.held) else second

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from ..workers import Request, Worker, Workers
+from ..workers import PoolWorker, Request, Workers
 from .policy import Policy
 
 if TYPE_CHECKING:
@@ -14,6 +14,6 @@ if TYPE_CHECKING:
 class Random(Policy):
     """Picks all workers equally often."""
 
-    def pick(self, workers: Workers, request: Request, now_ns: int, rng: random.Random) -> Worker | None:
+    def pick(self, workers: Workers, request: Request, now_ns: int, rng: random.Random) -> PoolWorker | None:
         """Pick a random worker."""
         return workers[rng.randrange(len(workers))]

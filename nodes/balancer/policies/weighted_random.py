@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from ..workers import Request, Worker, Workers
+from ..workers import PoolWorker, Request, Workers
 from .policy import Policy
 
 if TYPE_CHECKING:
@@ -17,11 +17,11 @@ class WeightedRandom(Policy):
     def __init__(self) -> None:
         self._heaviest = 0.0
 
-    def on_joined(self, worker: Worker) -> None:
+    def on_joined(self, worker: PoolWorker) -> None:
         """Note the largest weight."""
         self._heaviest = max(self._heaviest, worker.weight)
 
-    def pick(self, workers: Workers, request: Request, now_ns: int, rng: Random) -> Worker | None:
+    def pick(self, workers: Workers, request: Request, now_ns: int, rng: Random) -> PoolWorker | None:
         """Pick a random worker, a heavier one more often."""
         while True:
             worker = workers[rng.randrange(len(workers))]

@@ -10,7 +10,7 @@ from nodes.balancer.core import EJECTED_NS, ERRORS_MAX, SECOND_NS, TICK_NS, Bala
 from nodes.balancer.messages import DeadlineExceeded, WorkerLost
 from nodes.balancer.policies import BY_NAME
 from nodes.balancer.policies.late_binding import LateBinding
-from nodes.balancer.workers import Request, Worker
+from nodes.balancer.workers import PoolWorker, Request
 from zactor.errors import ActorFailed, Failure, Overloaded
 from zactor.message import Load
 
@@ -31,9 +31,9 @@ class World:
         for number in range(workers):
             self.balancer.join(f"w{number}")
         self.numbers = 0
-        self.gone: list[Worker] = []
+        self.gone: list[PoolWorker] = []
         self.sent: list[Request] = []
-        self.wanted_back: list[tuple[Request, Worker]] = []
+        self.wanted_back: list[tuple[Request, PoolWorker]] = []
         self.ends: dict[int, list[str]] = {}
 
     def admit(self, deadline_ms: int = 0, *, is_idempotent: bool = False, priority: int = 0, key: int = 0) -> Request:
@@ -56,22 +56,22 @@ class World:
             self.ends[request.number].append(type(error).__name__)
 
     @property
-    def under_way(self) -> list[tuple[Request, Worker]]:
+    def under_way(self) -> list[tuple[Request, PoolWorker]]:
         """What workers have, and what those had who are gone and whose end is not yet known to be one for it."""
         workers = (*self.balancer.workers.all.values(), *self.gone)
         return [(request, worker) for worker in workers for request, _ in worker.held.values()]
 
-    def answer(self, request: Request, worker: Worker | None = None) -> None:
+    def answer(self, request: Request, worker: PoolWorker | None = None) -> None:
         if self.balancer.answered(request, worker or self.worker(request), self.now_ns):
             self.ends[request.number].append("answered")
 
     def fail(
-        self, request: Request, error: Failure | None = None, *, worker: Worker | None = None, is_begun: bool = True
+        self, request: Request, error: Failure | None = None, *, worker: PoolWorker | None = None, is_begun: bool = True
     ) -> None:
         error = error or ActorFailed("fire")
         self.balancer.failed(request, worker or self.worker(request), self.now_ns, error, is_begun=is_begun)
 
-    def worker(self, request: Request) -> Worker:
+    def worker(self, request: Request) -> PoolWorker:
         assert request.worker is not None
         return request.worker
 
@@ -341,7 +341,7 @@ def test_a_slow_worker_gets_nothing_that_a_fast_one_would_do_sooner() -> None:
 
 
 def test_credit_follows_the_round_trip() -> None:
-    policy, worker = LateBinding(), Worker("w0", 1.0, 2)
+    policy, worker = LateBinding(), PoolWorker("w0", 1.0, 2)
     policy.on_joined(worker)
     request, now_ns = Request(1, 0), 0
     done_ns = [0]  # when each request will be, was, done
@@ -415,3 +415,54 @@ def test_whatever_happens_each_request_ends_once(policy: str, seed: int) -> None
     ends = {number: found for number, found in world.ends.items() if number not in cancelled}
     assert {number: found for number, found in ends.items() if len(found) != 1} == {}
     assert sum(found == ["answered"] for found in ends.values()) > 100
+
+
+def test_a_withdrawn_request_frees_its_place_in_the_queue_at_once():
+    world = World(workers=0, settings=BalancerSettings(count_max=3))
+    requests = [world.admit() for _ in range(3)]
+
+    assert [world.balancer.withdraw(requests[1]) for _ in range(2)] == [True, False]
+
+    fourth = world.admit()
+    assert list(world.balancer.queue) == [requests[0], requests[2], fourth]
+
+
+def test_a_fast_worker_gets_a_run_of_requests_for_one_choice(monkeypatch):
+    world, picks = World(workers=2), []
+    pick = LateBinding.pick
+    monkeypatch.setattr(LateBinding, "pick", lambda *given: picks.append(1) or pick(*given))
+    for _ in range(60):
+        picks.clear()
+        requests = [world.admit() for _ in range(64)]
+        while not all(each.has_ended for each in requests):
+            world.act()
+            world.now_ns += 100_000
+            for request, worker in world.under_way:
+                world.answer(request, worker)
+
+    workers = world.balancer.workers.all.values()
+    assert len(picks) <= 8
+    assert sum(sum(each.latencies) for each in workers) == sum(each.answered for each in workers) == 60 * 64
+    assert min(each.answered for each in workers) > 1_000
+
+
+def test_a_subclass_of_the_default_policy_picks_for_each_request():
+    class Mine(LateBinding):
+        pass
+
+    policy = Mine()
+    policy.on_joined(PoolWorker("w0", 1.0, 2))
+
+    assert not policy.has_runs
+
+
+def test_the_worker_that_loses_a_race_is_asked_to_cancel(world):
+    world.warm()
+    request = world.admit(is_idempotent=True)
+    world.act()
+    hangs = world.worker(request)
+    world.act(1000)
+    world.answer(request)
+    world.act()
+
+    assert world.wanted_back == [(request, hangs)]
