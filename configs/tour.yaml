@@ -2,6 +2,7 @@
 # The editor draws a number from Paxos, stores the article as a file, enters it in an index on Raft, tells a durable
 # actor, and logs the time by PTP or NTP. Run the lines under `try`; then: zactor sim configs/tour.yaml --seeds 1..10
 name: tour
+vars: {http_port: 8750, zeromq_port: 5750}
 nodes:
   # The load balancer and its workers
   newspaper: {kind: balancer.broker, links: {workers: editor}, restart: &often {backoff: 50ms..500ms, limit: 20 in 60s}}
@@ -32,6 +33,18 @@ nodes:
   ntp-server: {kind: ntp.server, restart: *often}
   ntp-client: {kind: ntp.client, links: {servers: ntp-server}, settings: {steers: true}, restart: *often}
 
+  # Gateways: the newspaper and the tally for curl, and for plain ZeroMQ (python configs/tour_zeromq.py)
+  http:
+    kind: gateway.http
+    links: &served {nodes: [newspaper, tally]}
+    settings: {listen: "127.0.0.1:${http_port}", expose: &exposed ["newspaper.*", tally.Count]}
+    restart: *often
+  zeromq:
+    kind: gateway.zeromq
+    links: *served
+    settings: {listen: "tcp://127.0.0.1:${zeromq_port}", expose: *exposed}
+    restart: *often
+
 processes:  # all other nodes have a process each
   by-ptp: {nodes: [editor/0, slave]}
   by-ntp: {nodes: [editor/1, ntp-client]}
@@ -55,5 +68,7 @@ try:
   - zactor kill kv/0 tally
   - zactor ask newspaper Read section=news
   - zactor ask tally Count section=news
+  - >-
+    curl -s localhost:${http_port}/v1/newspaper/Read --json '{"section": "news"}'
   - zactor logs -n kv --event became_leader
   - zactor time status

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shutil
+import socket
 
 import pytest
 
@@ -27,6 +28,7 @@ SHOWN = {
     "kill": r"kv/0: killed\ntally: killed",
     "ask newspaper Read": r"^Hello\n",
     "ask tally": r"^1\n",
+    "curl": r'^"Hello"$',
     "logs": r"(?s)kv/0 .*became_leader.*\n.*became_leader",
     "time status": r"(?s)slave .*ntp-client .*master .*ntp-server",
 }
@@ -36,8 +38,12 @@ SHOWN = {
 @pytest.fixture
 def place():
     place = Place()
-    for name in ("tour.yaml", "tour.py"):
+    for name in ("tour.yaml", "tour.py", "tour_zeromq.py"):
         shutil.copy(TOUR.with_name(name), place.folder)
+    with socket.create_server(("127.0.0.1", 0)) as one, socket.create_server(("127.0.0.1", 0)) as other:
+        ports = {"8750": one.getsockname()[1], "5750": other.getsockname()[1]}  # several tours may run at once
+    for file in (place.folder / "tour.yaml", place.folder / "tour_zeromq.py"):
+        file.write_text(re.sub("8750|5750", lambda found: str(ports[found[0]]), file.read_text()))
     yield place
     place.close()
 
@@ -56,9 +62,10 @@ def test_the_lines_of_the_tour_visit_each_system_and_find_a_new_leader(place, tr
         if words == "time status":  # the slave needs a second, which the lines before take when people type them
             eventually(lambda: place.command("zactor time status").code == 0)
         done = place.shell(forking(line))
-        assert line.startswith(f"zactor {words}")
+        assert line.removeprefix("zactor ").startswith(words)
         assert done.code == 0, (line, done.err)
         assert re.search(shown, done.out), (line, done.out)
+    assert place.shell("python tour_zeromq.py").out == "Hello\n"
     (book,) = place.folder.glob(".zactor/tour/**/book.json")
     assert set(re.findall(rb"(ipc|tcp)://", book.read_bytes())) == {transport.encode()}
 
