@@ -11,11 +11,13 @@ import pytest
 
 from tests.docs.pages import DOCS, ROOT, examples
 from tests.docs.test_sessions import steps
+from tests.hosts.serving import curl, streams_are_whole, write_project
 from tests.hosts.test_people import PLANTED, PROJECT
 from tests.kubernetes.applied import Applied
 from tests.kubernetes.cluster import CGROUPS, Cluster, missing, started, until
 from tests.kubernetes.images import FOREIGN, LATER, THIS, Builder
 from tests.kubernetes.load import S3_SECRET
+from tests.kubernetes.test_pods import TALLIES, TALLY
 from zactor.version import VERSION
 
 pytestmark = [pytest.mark.live, pytest.mark.extra, pytest.mark.skipif(bool(missing()), reason=missing())]
@@ -226,6 +228,47 @@ def test_a_quorum_with_a_pod_down_is_not_changed_and_objects_that_are_gone_are_n
     assert (same.returncode, other.returncode) == (0, 2), same.stderr
     assert "delete configmap/raft-kv-code" in same.stderr
     assert "raft-kv-kv-0 is not ready" in other.stderr
+
+
+def test_more_and_fewer_workers_break_no_stream_and_replace_no_other_pod(cluster: Cluster) -> None:
+    folder = cluster.folder / "configs/serving-test"
+    folder.mkdir()
+    with Applied(cluster, "serving") as serving:
+        name = f"serving-api-gateway.{serving.space}.svc"
+        write_project(folder, f"DNS:{name}")
+        serving.export = serving.export.replace("configs/", "configs/serving-test/")
+        serving.apply()
+        staying = {row["node"]: row["process_restarts"] for row in serving.ready() if row["node"] != "worker/1"}
+        token = serving.zactor("key new app --token").strip()
+        assert "401" in cluster.sh(f"{curl(folder, name, 'wrong')} --retry 9 --retry-connrefused").stdout
+
+        with streams_are_whole(cluster.enter, folder, curl(folder, name, token)) as goes_on:
+            for count in (4, 1):
+                serving.apply(f"--set n={count}")
+                until(lambda: len(serving.ready()) == 2 + count == len(serving.pods()) - 1)  # noqa: B023
+                goes_on()
+
+        assert {row["node"]: row["process_restarts"] for row in serving.ready()} == staying
+    shutil.rmtree(folder)
+
+
+def test_a_lost_volume_is_noticed_and_the_node_starts_only_when_that_is_accepted(cluster: Cluster) -> None:
+    (cluster.folder / "configs/tally.py").write_text(TALLY)
+    (cluster.folder / "configs/tallies.yaml").write_text(TALLIES.replace("name: t", "name: tallies"))
+    with Applied(cluster, "tallies") as tallies:
+        tallies.apply()
+        tallies.ready()
+        assert [tallies.zactor("ask tally Add") for _ in range(2)] == ["1\n", "2\n"]
+
+        cluster.sh(f"kubectl delete -f {tallies.space} --cascade=foreground")
+        tallies.kubectl("delete pvc state-tallies-tally-0")
+        tallies.apply()
+
+        until(lambda: re.search("the state of tally is missing.*--adopt-state tally", tallies.story()), every_s=3)
+        tallies.apply("--adopt-state tally")
+        tallies.ready()
+        assert tallies.zactor("ask tally Add") == "1\n"
+    (cluster.folder / "configs/tally.py").unlink()
 
 
 def test_replicas_spread_over_computers_without_zones(cluster: Cluster) -> None:
