@@ -119,7 +119,7 @@ def _say(line: str) -> None:
         pass  # its disk is full: what matters is in the launcher's log, too
 
 
-def _banner(topology: Topology, pids: dict[str, int | None], started_s: float) -> None:
+def _banner(topology: Topology, pids: dict[str, int | None], degraded: dict[str, str], started_s: float) -> None:
     rows = [(i.name, i.kind, p.name) for p in topology.processes for i in p.instances]
     wide = max(len(name) for name, _, _ in rows)
     wide_kind = max(len(kind) for _, kind, _ in rows)
@@ -130,7 +130,10 @@ def _banner(topology: Topology, pids: dict[str, int | None], started_s: float) -
         _say(f"  {name.ljust(wide)}  {kind.ljust(wide_kind)}  {where}")
     count = sum(bool(pids.get(process)) for _, _, process in rows)
     away = f"; {len(rows) - count} away" if count < len(rows) else ""
-    _say(f"ready: {count} {'node' if count == 1 else 'nodes'} in {time.monotonic() - started_s:.2f} s{away}")
+    count, others = count - len(degraded), (f"; {len(degraded)} degraded" if degraded else "") + away
+    _say(f"ready: {count} {'node' if count == 1 else 'nodes'} in {time.monotonic() - started_s:.2f} s{others}")
+    for name, because in degraded.items():
+        _say(f"{name} is degraded: {because}")
     if topology.try_:
         _say("try:")
         for command in topology.try_:
@@ -210,7 +213,7 @@ async def _serve(
     code = OK
     try:
         if await launcher.start(startup_s):
-            _banner(topology, launcher.run.pids(), started_s)
+            _banner(topology, launcher.run.pids(), await launcher.run.degraded(), started_s)
             if left is not None and left.changes:
                 await _apply(launcher, left.changes, wanted, startup_s, consent)
             notify("READY=1")

@@ -164,7 +164,8 @@ class Pod:
             return ": ".join(["its process has ended", *reasons[-1:]])
         states = {report.node: report.state for report in kept.reports.values()}
         late = [each.name for each in self._process.instances if states.get(each.name) != "ready"]
-        return f"waiting for {', '.join(late)}" if late else ""
+        degraded = [f"{each.node} is degraded: {each.degraded}" for each in kept.reports.values() if each.degraded]
+        return f"waiting for {', '.join(late)}" if late else "; ".join(degraded)
 
     def _show(self) -> None:
         """Copy new lines of the logs to standard output, for `kubectl logs`; and say why the pod is not ready."""

@@ -142,6 +142,7 @@ class Launcher:
             run.note(text)
         run.is_moving_state = True
         await custodian.carry_out(launch.state, launch.first)
+        await custodian.name_founders(launch.founders)
         run.is_moving_state = False
         if launch.first is not wanted:
             run.use(launch.first)
@@ -151,6 +152,7 @@ class Launcher:
             await run.resume(Book(0, run.id, {}, {}, key=secrets.token_hex(16)), startup_s)
         else:
             await run.start(startup_s)
+        await run.adopt(launch.state)
         if launch.resizes:
             outcome = await run.finish_launch(wanted, launch.resizes, forced, startup_s)
             texts = [f"{name}: {because}" for name, because in outcome.failed.items()]

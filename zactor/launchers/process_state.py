@@ -74,6 +74,8 @@ class NodeState(msgspec.Struct):
     error: str = ""
     """The last error of its actor; if that had none, the last failure of its process."""
     is_own_error: bool = False
+    degraded: str = ""
+    """Why it lacks its state, while it is ready."""
     cut_short: str = ""
     """How its last stop was cut short, if it was."""
 

@@ -437,8 +437,12 @@ class Processes:
     def _on_life(self, member: LaunchedProcess, report: ProcessReport) -> None:
         before = member.nodes[report.node].state
         member.nodes[report.node].keeps = report.keeps
-        if before == report.state == "ready":
-            return  # it now has a state folder
+        was_degraded, member.nodes[report.node].degraded = member.nodes[report.node].degraded, report.degraded
+        if before == report.state == "ready":  # it now has a state folder, or its health has changed
+            if bool(report.degraded) != bool(was_degraded):
+                state = "degraded" if report.degraded else "ready"
+                self._tell("node", report.node, state, report.degraded or "it has its state again")
+            return
         member.life(report.node, report.state, report.because)
         if report.state == "stopped":
             member.progress_s = asyncio.get_running_loop().time()

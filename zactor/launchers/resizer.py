@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from typing import Any
 
 from zactor.actor import Actor
+from zactor.durability.messages import AdoptState
 from zactor.errors import Refused, Unhandled, UserError
 from zactor.home.folders import command_name
 from zactor.kernel.cell import Wait
@@ -104,6 +105,13 @@ class Resizer:
             yield verdict.text
             await asyncio.sleep(ROUND_S)
 
+    async def adopt(self, names: Collection[str]) -> None:
+        """Have durable nodes accept the states that they have."""
+        waits = await asyncio.gather(*(self._sent(name, AdoptState()) for name in names))
+        for name, wait in zip(names, waits, strict=True):
+            if wait.error is not None and not isinstance(wait.error, Unhandled):  # an older process notices nothing
+                self._note(f"{name}: {wait.error}; if it is degraded, call: {command_name()} state adopt {name}")
+
     def _is_forced(self, node: str, going: Collection[str], verdict: ResizeVerdict) -> bool:
         if not all(name in self._forced for name in going):
             return False
@@ -135,12 +143,7 @@ class Resizer:
     async def _ask(self, name: str, because: str, message: Message[ResizeVerdict]) -> ResizeVerdict:
         if because:
             return ResizeVerdict("pass", because)
-        kernel = self._joined().kernel
-        answered = asyncio.Event()
-        wait: Wait = kernel.ask(kernel.cells[self._name], Ref(name), message, ANSWER_NS)
-        if not wait.done:
-            wait.notify = lambda _wait: answered.set()
-            await answered.wait()
+        wait = await self._sent(name, message)
         answer: Any = wait.value
         if wait.error is None:
             return answer if isinstance(answer, ResizeVerdict) else ResizeVerdict("no", f"it answers {answer!r}")
@@ -148,6 +151,16 @@ class Resizer:
             hint = f"if its code is older than its file, call: {command_name()} restart {name}"
             return ResizeVerdict("no", f"it has no handler for {type(message).__name__}; {hint}")
         return ResizeVerdict("no" if isinstance(wait.error, Refused) else "pass", str(wait.error))
+
+    async def _sent(self, name: str, message: Message[Any]) -> Wait:
+        """Ask one actor, and return the ask when it has ended."""
+        kernel = self._joined().kernel
+        answered = asyncio.Event()
+        wait: Wait = kernel.ask(kernel.cells[self._name], Ref(name), message, ANSWER_NS)
+        if not wait.done:
+            wait.notify = lambda _wait: answered.set()
+            await answered.wait()
+        return wait
 
     def _joined(self) -> LiveWorld:
         book = self._book()

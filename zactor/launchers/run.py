@@ -29,8 +29,10 @@ from zactor.launchers.processes import StartFailed as StartFailed
 from zactor.launchers.processes import Tell as Tell
 from zactor.launchers.processes import file_stem as file_stem
 from zactor.launchers.remote import shipping
+from zactor.launchers.resizer import Resizer
 from zactor.launchers.state.custodian import StateCustodian
 from zactor.launchers.state.memory import NO_CONSENT, Consent, StatePlace
+from zactor.launchers.state.plan import StatePlan
 from zactor.live.book import Book
 from zactor.live.faults import ProcessFault
 from zactor.live.process import Assignment, ProcessReport
@@ -38,6 +40,8 @@ from zactor.live.stamps import Expected
 from zactor.supervision import Restarts
 from zactor.topology.model import Instance, Process, Topology
 from zactor.topology.resizes import Resize
+
+REPAIR_S = 3.0
 
 REMOVED = "removed from the topology"
 CHANGED = "changed in the topology"
@@ -208,6 +212,28 @@ class Run(Processes):
         async with self._one_at_a_time(timeout_s), changing:
             return await changing.carry_out(await changing.prepare(resizes))
 
+    async def degraded(self) -> dict[str, str]:
+        """Return the nodes that lack their state, each with the reason. They get `REPAIR_S` to repair themselves."""
+
+        def found() -> dict[str, str]:
+            return {name: node.degraded for name, node in self.nodes.items() if node.state == "ready" and node.degraded}
+
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(REPAIR_S):
+                await self._until(lambda: not found())
+        return found()
+
+    async def adopt(self, plan: StatePlan) -> None:
+        """Notify the durable nodes that run with an older or an empty state on purpose."""
+        nodes = self.nodes
+        meant = [nodes[name] for name in (*plan.adopts, *plan.discards) if name in nodes]
+        if names := [node.instance.name for node in meant if node.instance.durable and node.state == "ready"]:
+            resizer = Resizer(lambda: self.book, lambda _node: {}, self.note, 0, ())
+            try:
+                await resizer.adopt(names)
+            finally:
+                await resizer.close()
+
     def note(self, text: str) -> None:
         """Say what happens to the state of nodes."""
         self.say("state", LAUNCHER, "noted", text)
@@ -239,6 +265,7 @@ class Run(Processes):
             self.custodian.use(wanted, released)
         coming = dict.fromkeys(each.node for each in step.changes if each.sign in "+~")
         started = await self._start([name for name in coming if name not in stopped.failed], deadline_s)
+        await self.adopt(step.state)
         if self.custodian is not None:
             self.custodian.flush()
         return stopped.and_then(started)

@@ -9,7 +9,7 @@ import os
 from collections.abc import Collection
 from pathlib import Path
 
-from zactor.kernel.inspection import early_warnings
+from zactor.kernel.inspection import degradation, early_warnings
 from zactor.kernel.scheduler import Kernel
 
 LOOK_S = 1.0
@@ -27,6 +27,11 @@ class HealthCheck:
     def __init__(self, kernel: Kernel, state: Path) -> None:
         self._kernel, self._state = kernel, state
         self._looks: dict[tuple[str, str], int] = {}
+
+    def degradation(self, node: str) -> str:
+        """Return why a node is `degraded` now, or ""."""
+        cell = self._kernel.cells.get(node)
+        return "" if cell is None else degradation(early_warnings(cell))
 
     def look(self, nodes: Collection[str], keeping: Collection[str]) -> None:
         """Check once. The disk concerns the nodes that are `keeping` files."""

@@ -115,8 +115,9 @@ class ProcessReport(msgspec.Struct, frozen=True, omit_defaults=True):
     """A line to the launcher: `bound` with the endpoint, `life` of a node, `failed`, `faults` are set, or a step of an
     `image`.
 
-    `keeps`: the node has a state folder. If that changes when it is already ready, it reports `ready` again. The state
-    of a snapshot is `held`, `taken` or `ended` after those steps, or else `lost`.
+    `keeps`: the node has a state folder. `degraded`: why it lacks its state, although it runs. If either changes when
+    the node is ready already, it reports `ready` again. The state of a snapshot is `held`, `taken` or `ended` after
+    those steps, or else `lost`.
     """
 
     event: str
@@ -129,6 +130,7 @@ class ProcessReport(msgspec.Struct, frozen=True, omit_defaults=True):
     dead_letters: dict[str, int] = {}
     """For `losses`: the dead letters so far by reason. `lost` has what may be lost with each other process."""
     lost: dict[str, int] = {}
+    degraded: str = ""
     stamped: Stamped | None = None  # for `stamp`
 
     def line(self) -> bytes:
@@ -158,6 +160,7 @@ class NodeProcess:
         self.because = "the topology goes down"  # the reason to give when it is told to stop
         self._instances: dict[str, Instance] = {}  # stopped ones included
         self._keeping: set[str] = set()  # those with a state folder
+        self._degraded: dict[str, str] = {}  # as last reported for each node that is ready
         self._loop = asyncio.get_running_loop()
         self._layouts: dict[str, Layout] = {}  # of their messages
         self._image = 0  # the number of the last one in which it took part
@@ -185,6 +188,7 @@ class NodeProcess:
         assert self.world.disk is not None, "a process has one"
         self._stamps.forget = self.world.disk.forget
         self.world.listeners = assignment.listeners
+        self._health = HealthCheck(self.world.kernel, state)
         self.world.kernel.observer = self._observe
         if assignment.image:
             self.use_image(ImageStep("join", assignment.image))
@@ -195,13 +199,15 @@ class NodeProcess:
         self._record()
         self._losses = ProcessReport("losses")
         self.world.kernel.ledger.is_on, self.world.kernel.ledger.logged = True, self._report_losses
-        self._health = HealthCheck(self.world.kernel, Path(assignment.state))
         self._looking = self._loop.call_later(LOOK_S, self._look)
 
     def _look(self) -> None:
         self._looking = self._loop.call_later(LOOK_S, self._look)
         self.world.kernel.ledger.flush()
         self._health.look(self._instances, self._keeping)
+        for node, reported in list(self._degraded.items()):
+            if self._health.degradation(node) != reported:
+                self._observe(node, "ready", "")
         if because := self._stamps.look():
             self.world.kernel.life.end(None, because)
         self._report_crash()
@@ -312,7 +318,7 @@ class NodeProcess:
         self._keeping.add(node)
         cell = self.world.kernel.cells.get(node)
         if cell is not None and cell.state == "ready":
-            self._report(ProcessReport("life", node=node, state="ready", keeps=True))
+            self._observe(node, "ready", "")
 
     def _observe(self, node: str, state: str, because: str) -> None:
         if state == "failed":
@@ -320,7 +326,11 @@ class NodeProcess:
             self._ended.set()
         if node not in self._instances:
             return
-        report = ProcessReport("life", node=node, state=state, because=because, keeps=node in self._keeping)
+        degraded = self._degraded[node] = self._health.degradation(node)
+        if state != "ready":
+            del self._degraded[node]
+        keeps = node in self._keeping
+        report = ProcessReport("life", node=node, state=state, because=because, keeps=keeps, degraded=degraded)
         if state == "stopped":
             self._stamps.release(node)
             self._running.discard(node)

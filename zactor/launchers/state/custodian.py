@@ -25,6 +25,7 @@ from zactor.home.folders import Home, command_name, file_of
 from zactor.launchers.backup.transfer import files_at
 from zactor.launchers.changes import listing
 from zactor.launchers.state.files import StateJob, StateJobResult, StateSurvey, note_for
+from zactor.launchers.state.founders import founders_of
 from zactor.launchers.state.memory import (
     MEMORY,
     Consent,
@@ -57,11 +58,15 @@ class StateUnreadable(UserError):
 
 
 class Launch(NamedTuple):
-    """The plan for a topology that is down. `first` starts: the wanted one, with the actors that have to be let go."""
+    """The plan for a topology that is down. `first` starts: the wanted one, with the actors that have to be let go.
+
+    `founders`: for each new group that lacks a host, the peers that begin it.
+    """
 
     first: Topology
     resizes: dict[str, Resize]
     state: StatePlan
+    founders: list[dict[str, Record]]
 
 
 class StateCustodian:
@@ -97,7 +102,11 @@ class StateCustodian:
             plan.notes += _former_names(self._home, wanted)
         if guests:
             plan.notes.append(f"{listing(guests)}: not in the file; started once more, until {listing(asked)} lets go")
-        return Launch(first, {node: resize for node, resize in found.items() if any(resize)}, plan)
+        forgotten = _last_run(self._home) if away and self._is_new else None  # its nodes may have had states
+        founders = list(founders_of(first, {*records, *(forgotten.nodes if forgotten else ())}, away)) if away else []
+        for group in founders:
+            plan.notes.append(f"{listing(list(group))}: their group is new; they begin it if they are a majority")
+        return Launch(first, {node: resize for node, resize in found.items() if any(resize)}, plan, founders)
 
     async def plan(self, wanted: Topology, wish: Wish, away: Mapping[str, str]) -> StatePlan:
         """Plan a change of a running topology. Raises `UserError`."""
@@ -174,6 +183,17 @@ class StateCustodian:
             if not (record := self.memory.records[name]).is_durable:
                 await asyncio.to_thread(self._do, record.place, StateJob("mark", (name,), setback=setback))
         if plan.adopts or plan.relocations:
+            self._commit()
+
+    async def name_founders(self, groups: Iterable[Mapping[str, Record]]) -> None:
+        """Let these peers begin their groups, and remember them before they start. Raises `UserError`."""
+        for founders in groups:
+            setback = Setback("new", time.time_ns(), tuple(sorted(founders)))
+            for name, record in founders.items():
+                job = StateJob("found", (name,), note_for(name, record.kind, self._home.cluster()), setback=setback)
+                with contextlib.suppress(UserError):  # the group then waits for all its peers, and says so
+                    await asyncio.to_thread(self._do, record.place, job)
+                    self.memory.records[name] = record
             self._commit()
 
     async def _discard(self, plan: StatePlan, starting: Collection[str]) -> None:

@@ -23,7 +23,7 @@ from zactor.home.folders import AgentHome, Home
 from zactor.live import homefiles
 from zactor.live.cow_snapshot import IMAGES, PIECE_SIZE
 from zactor.live.stamps import STAMP, entries_of, has_content, read_stamp
-from zactor.live.statenote import leave_setback, read_note
+from zactor.live.statenote import leave_setback, prepare_folder, read_note
 from zactor.message import encode
 from zactor.storage.atomic import make_folders, sync, sync_all, write_whole
 from zactor.storage.setbacks import Setback
@@ -90,7 +90,7 @@ def states_in(state: Path) -> StateSurvey:
 class StateJob(msgspec.Struct, frozen=True, omit_defaults=True):
     """An operation on the states of the nodes `names` in one place: a method of `StateFiles`, with its arguments."""
 
-    do: Literal["survey", "erase", "discard", "leave", "rename", "rename_durable", "mark", "export", "receive"]
+    do: Literal["survey", "erase", "discard", "leave", "rename", "rename_durable", "mark", "found", "export", "receive"]
     names: tuple[str, ...] = ()
     note: StateNote | None = None
     renames: dict[str, str] = {}
@@ -133,6 +133,8 @@ class StateFiles:
                 return StateJobResult(written=self.rename_durable(job.renames, job.names))
             case StateJob(do="mark", setback=Setback() as setback):
                 self.mark(job.names, setback)
+            case StateJob(do="found", note=StateNote() as note, setback=Setback() as setback):
+                self.found(note, setback)
             case StateJob(do="receive", note=StateNote() as note) if files is not None:
                 return StateJobResult(written=self.receive(note, files))
             case _:
@@ -189,6 +191,14 @@ class StateFiles:
         """Leave a setback for these nodes."""
         for name in names:
             leave_setback(self._state / name, setback)
+
+    def found(self, note: StateNote, setback: Setback) -> None:
+        """Make the folder of a founder, with the setback that says so. A folder that is there stays as it is."""
+        self._home.make()
+        self._home.cluster(note.cluster)
+        if not has_content(self._state / note.node):
+            prepare_folder(self._state / note.node, note.node, note.kind, note.cluster)
+            leave_setback(self._state / note.node, setback)
 
     def export(self, job: StateJob) -> Files:
         """Yield the files of a node's state, or one file with the states of durable nodes."""

@@ -1,0 +1,47 @@
+"""The launcher lets a group of Raft or Paxos begin while some of its hosts are away, if no peer ever had a state.
+
+Peers cannot know that: an empty folder looks the same after a loss. So they wait for all others, unless the launcher
+names the *founders*, which are the peers that it can reach (`zactor.replication.founders`).
+
+Invariant: the memory has a record of each founder before any of them starts, and a group with a record gets no
+founders. So the launcher vouches for a group at most once. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+from zactor.launchers.state.memory import Record, place_of
+from zactor.topology.model import Topology
+from zactor.topology.resizes import placed
+
+
+def founders_of(topology: Topology, remembered: Collection[str], away: Collection[str]) -> Iterator[dict[str, Record]]:
+    """Yield the founders of each new group that lacks a peer, with the records of their states.
+
+    `remembered` are the actors that ever had a state, and `away` the keys of the places that do not answer.
+    """
+    stems = {name.partition("/")[0] for name in remembered}
+    there = placed(topology)
+    for nodes in _groups(topology):
+        if any(not stems.isdisjoint((name, topology.nodes[name].was)) for name in nodes):
+            continue
+        peers = {
+            name: Record(place_of(process, topology), name, instance.kind)
+            for name, (process, instance) in there.items()
+            if instance.node in nodes
+        }
+        founders = {name: record for name, record in peers.items() if record.place.key not in away}
+        if 0 < len(founders) < len(peers):
+            yield founders
+
+
+def _groups(topology: Topology) -> list[set[str]]:
+    """Return the nodes of each group: they are asked about their peers, repair each other, and are linked."""
+    groups = {name: {name} for name, node in topology.nodes.items() if node.asked and node.repairs}
+    for _, instance in placed(topology).values():
+        if instance.node in groups:
+            linked = {target.partition("/")[0] for targets in instance.links.values() for target in targets}
+            joined = groups[instance.node].union(*(groups[name] for name in linked if name in groups))
+            groups |= dict.fromkeys(joined, joined)
+    return [nodes for name, nodes in groups.items() if name == min(nodes)]
