@@ -69,3 +69,43 @@ def test_a_volume_that_is_lost_or_older_is_noticed_also_after_all_pods_were_down
     said, logs = run_pods(tmp_path, TALLIES, VOLUMES, {"code/tally.py": TALLY})
 
     assert said == ["1", "2", "is missing", "not ready", "1 of 2 pods answer", "is an older copy", "kept", "2"], logs
+
+
+SLOW = """
+import os
+from zactor import Actor, Message, on
+class Work(Message[str]): ...
+class Worker(Actor):
+    @on(concurrency=2)
+    async def work(self, message: Work) -> str:
+        print("has begun")
+        while not os.path.exists(os.environ["HOME"] + "/../enough"):
+            await self.sleep(0.1)
+        return self.ref.name
+"""
+
+POOL = """
+name: t
+nodes:
+  pool: {kind: balancer.broker, links: {workers: worker}}
+  worker: {kind: ./slow.py:Worker, replicas: 2, stop_timeout: 3m}
+"""
+
+FEWER = """
+pod pool-0 10; pod worker-0 11; pod worker-1 12; launcher; ready 1
+zactor key new app -o app.key >&2; cp code/slow.py .
+for n in 1 2 3 4; do zactor ask pool Work -t app.key --timeout 3m >>answers & asks="${asks:-} $!"; done
+until [ $(grep -c 'has begun' worker-1.log) = 2 ]; do sleep 0.3; done
+
+kill $(cat worker-1.pid); delete launcher; sed -i 's/replicas: 2/replicas: 1/' $file; launcher
+logged launcher 'pods answer'; sleep 6; touch enough
+wait $asks $(cat worker-1.pid); sort answers; ready 1
+zactor ask pool Work; cat pool-0/t/incarnation worker-0/t/incarnation
+"""
+
+
+@pytest.mark.extra
+def test_a_worker_that_goes_finishes_its_requests_while_a_new_launcher_takes_over(tmp_path: Path) -> None:
+    said, logs = run_pods(tmp_path, POOL, FEWER, {"code/slow.py": SLOW})
+
+    assert said == ["pods answer", *["worker/0"] * 2, *["worker/1"] * 2, "worker/0", "11"], logs
