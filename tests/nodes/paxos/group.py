@@ -6,8 +6,6 @@ whatever a quorum of phase 2 has accepted in one ballot is chosen, whether anybo
 
 from __future__ import annotations
 
-import heapq
-from collections.abc import Callable
 from random import Random
 from typing import Any
 
@@ -19,9 +17,12 @@ from nodes.paxos.core import MultiPaxos, PaxosSave, PaxosSettings, Sent
 from nodes.paxos.messages import NO_OP, PValue
 from nodes.paxos.quorums import Quorums, flexible
 from nodes.paxos.slots import Slots
+from tests.replication.cores import MS as MS
+from tests.replication.cores import CoreGroup
+from tests.replication.cores import followers as followers
+from tests.replication.cores import isolate as isolate
 from zactor.message import Message
 
-MS = 1_000_000
 DEFAULTS = PaxosSettings()
 
 
@@ -58,8 +59,8 @@ class Peer(msgspec.Struct, eq=False):
     saves: list[tuple[PaxosSave, list[Sent]]] = msgspec.field(default_factory=list)
 
 
-class Group:
-    """Peers in virtual time. `sync_ns`: how long a save takes; `delay_ns` gives how long a message does, or None.
+class Group(CoreGroup):
+    """Cores of Paxos in virtual time.
 
     `replicas`: so many have a state machine and are no acceptors, and `count` are nothing else; 0: all are both.
     """
@@ -72,9 +73,7 @@ class Group:
         quorums: Quorums | None = None,
         replicas: int = 0,
     ) -> None:
-        self.rng = Random(seed)
-        self.settings = settings
-        self.now_ns = 0
+        super().__init__(seed, settings)
         acceptors = tuple(f"p{number}" for number in range(count))
         self.names = (*acceptors, *(f"r{number}" for number in range(replicas)))
         self.quorums = quorums or flexible(acceptors)
@@ -82,18 +81,12 @@ class Group:
             name: Peer(name, name, is_acceptor=name in acceptors, is_replica=not replicas or name not in acceptors)
             for name in self.names
         }
-        self.sync_ns: Callable[[], int] = lambda: 100_000
-        self.delay_ns: Callable[[str, str], int | None] = lambda _source, _target: 50_000
         self.doubling = 0.0
-        self.cuts: set[tuple[str, str]] = set()
-        self.sent: list[tuple[str, str, Message[None]]] = []
         self.chosen: dict[int, bytes] = {}
         self.accepted: dict[tuple[int, Ballot], tuple[bytes, set[str]]] = {}  # who ever had it on the disk
         self.notes: list[tuple[str, str, dict[str, Any]]] = []
         self.installed = self.forgotten = 0
         self.configs = {1: self.quorums}
-        self.events = 0
-        self._queue: list[tuple[int, int, Callable[[], None]]] = []
         for name in self.names:
             self.start(name)
 
@@ -122,41 +115,13 @@ class Group:
         self._wake(peer)
         return peer.core
 
-    def kill(self, name: str) -> None:
-        """What was not synced is lost, but for a part from the oldest on."""
-        peer = self.peers[name]
-        kept = self.rng.randrange(len(peer.saves) + 1)
-        for save, _ in peer.saves[:kept]:
-            self._take(peer, save)
-        peer.core, peer.saves = None, []
-        peer.life += 1
-
     def forget(self, name: str) -> None:
         """A peer that is down loses its disk: it is another one from now on."""
         peer = self.peers[name]
         peer.disk, peer.identity = Disk(), f"{name}~{peer.life}"
         self.forgotten += 1
 
-    def core(self, name: str) -> MultiPaxos:
-        core = self.peers[name].core
-        assert core is not None, f"{name} is down"
-        return core
-
     # --- time
-    def run(self, milliseconds: float) -> None:
-        end_ns = self.now_ns + int(milliseconds * MS)
-        while self._queue and self._queue[0][0] <= end_ns:
-            self.now_ns, _, work = heapq.heappop(self._queue)
-            work()
-        self.now_ns = end_ns
-
-    def run_until(self, condition: Callable[[], Any], milliseconds: float = 5_000) -> None:
-        end_ns = self.now_ns + int(milliseconds * MS)
-        while not condition():
-            assert self._queue, "nothing happens any more"
-            assert self._queue[0][0] <= end_ns, "it did not come to that"
-            self.now_ns, _, work = heapq.heappop(self._queue)
-            work()
 
     def leader(self) -> str:
         """Who leads in the highest ballot, and knows all that was chosen before."""
@@ -171,11 +136,6 @@ class Group:
         highest = max((core.slots.promised for core in up), default=ZERO)
         return next((core.me for core in leaders if core.slots.promised == highest), "")
 
-    def do(self, name: str, what: Callable[[MultiPaxos], Any]) -> Any:
-        answer = what(self.core(name))
-        self._settle(self.peers[name])
-        return answer
-
     def propose(self, name: str, value: bytes) -> int | None:
         slot: int | None = self.do(name, lambda core: core.propose(value))
         return slot
@@ -185,9 +145,6 @@ class Group:
         self._deliver(source, target, message)
 
     # --- the host of a core
-    def _at(self, delay_ns: int, work: Callable[[], None]) -> None:
-        self.events += 1
-        heapq.heappush(self._queue, (self.now_ns + delay_ns, self.events, work))
 
     def _wake(self, peer: Peer) -> None:
         life = peer.life
@@ -226,33 +183,12 @@ class Group:
             peer.answered[token] = slot
         peer.refused += ready.refused_reads
 
-    def _syncer(self, peer: Peer) -> Callable[[], None]:
-        life = peer.life
-
-        def synced() -> None:
-            if peer.life != life or peer.core is None:
-                return
-            save, after = peer.saves.pop(0)
-            self._take(peer, save)
-            peer.core.persisted(save.number)
-            for target, message in after:
-                self._send(peer.name, target, message)
-            self._settle(peer)
-
-        return synced
-
     def _send(self, source: str, target: str, message: Message[None]) -> None:
         self.sent.append((source, target, message))
         for _ in range(2 if self.rng.random() < self.doubling else 1):
             delay_ns = self.delay_ns(source, target)
             if delay_ns is not None:
                 self._at(delay_ns, lambda: self._deliver(source, target, message))
-
-    def _deliver(self, source: str, target: str, message: Message[None]) -> None:
-        peer = self.peers[target]
-        if peer.core is not None and (source, target) not in self.cuts:
-            peer.core.step(source, message, self.now_ns)
-            self._settle(peer)
 
     # --- snapshots: as the state after some slot, which is the values themselves
     def collect(self, name: str) -> None:
@@ -330,14 +266,6 @@ class Group:
 
 
 # --- what tests do with a group
-def isolate(group: Group, *names: str) -> None:
-    """Cut those off from all others, but not from each other."""
-    group.cuts = {(one, other) for one in group.peers for other in group.peers if (one in names) != (other in names)}
-
-
-def followers(group: Group, leader: str) -> list[str]:
-    """All but that one."""
-    return [name for name in group.peers if name != leader]
 
 
 def applied(group: Group, name: str) -> list[bytes]:

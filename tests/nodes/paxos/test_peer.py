@@ -1,4 +1,4 @@
-"""Paxos peers as actors: what clients are told holds through duels, crashes, full disks and lost ones."""
+"""What only Paxos peers do as actors: snapshots, and changes of members. See also `tests.replication.test_peers`."""
 
 from __future__ import annotations
 
@@ -10,13 +10,10 @@ from nodes.paxos.actor import AcceptorAlone, Replica
 from nodes.paxos.messages import Reconfigure, Resign, TakeSnapshotNow
 from tests.nodes.paxos.peers import Peers
 from tests.nodes.raft.ledger import Ledger
-from tests.nodes.raft.peers import Do, Open, Unknown
-from zactor.errors import AskTimeout, Failure, Refused
-from zactor.message import decoder
-from zactor.replication.messages import NoSpace, NotLeader, Query, Submit, Unavailable
+from tests.nodes.raft.peers import Open, Unknown
+from zactor.errors import Refused
+from zactor.replication.messages import NotLeader, Submit, Unavailable
 from zactor.testing.stage import Simulated
-
-_items = decoder(tuple[bytes, ...])
 
 
 @pytest.fixture(autouse=True)
@@ -45,103 +42,6 @@ def lose_disk(stage: Simulated, name: str) -> None:
     machine = stage.sim.machines[name]
     for key in [key for key in machine.files if key[0] == name]:
         del machine.files[key]
-
-
-# --- what clients see
-def test_a_change_is_answered_when_it_is_chosen_and_seen_by_all_reads_after_it(peers: Peers) -> None:
-    for number in range(1, 6):
-        assert peers.do(b"x") == b"%d" % number
-        assert len(peers.look()) == number
-    assert peers.until_equal() == [b"x"] * 5
-
-
-def test_a_change_is_made_once_though_its_answer_is_lost_and_it_is_sent_again(peers: Peers) -> None:
-    session = peers.stage.ask("user", Open())
-    leader = peers.leader()
-    change = Submit(session=session, sequence=1, acknowledged_below=1, bodies=(b"x",))
-    assert peers.stage.ask(leader, change) == (b"1",)
-    assert isinstance(peers.stage, Simulated)
-    peers.stage.kill(leader)
-    assert peers.stage.ask(peers.leader(), change) == (b"1",)
-    assert peers.until_equal() == [b"x"]
-
-
-@pytest.mark.parametrize("fault", ["kill", "power", "pause", "partition"])
-def test_another_leads_when_the_leader_is_gone_and_nothing_is_lost(stage: Simulated, peers: Peers, fault: str) -> None:
-    peers.do(b"before")
-    old = peers.leader()
-    if fault == "partition":
-        stage.partition(old)
-    else:
-        stage.do(fault, old, for_s=None)
-    assert peers.do(b"after") == b"2"
-    stage.heal()
-    assert peers.until_equal() == [b"before", b"after"]
-
-
-def test_a_leader_that_was_cut_off_answers_no_linearizable_question(stage: Simulated, peers: Peers) -> None:
-    peers.do(b"before")
-    old = peers.leader()
-    others = [name for name in peers.names if name != old]
-    stage.do("partition", old, others=(*others, "user"))
-    question = stage.start_ask(old, Query(body=b""), 3.0)
-    peers.do(b"after")
-    with pytest.raises((NotLeader, Unavailable, AskTimeout)):
-        question.result()
-    assert _items(stage.ask(old, Query(body=b"", level="eventual"))) == (b"before",)
-
-
-def test_a_follower_answers_at_every_level(stage: Simulated, peers: Peers) -> None:
-    peers.do(b"x")
-    follower = other_than(peers, peers.leader())
-    for level in ("linearizable", "bounded"):
-        assert _items(stage.ask(follower, Query(body=b"", level=level))) == (b"x",)
-    at_least = peers.peer(peers.leader()).applied
-    assert _items(stage.ask(follower, Query(body=b"", level="session", at_least=at_least))) == (b"x",)
-
-
-# --- no quorum, no room
-def test_without_a_quorum_a_client_is_told_in_time(stage: Simulated, peers: Peers) -> None:
-    peers.do(b"x")
-    for name in [name for name in peers.names if name != peers.leader()]:
-        stage.kill(name, stay=True)
-    with pytest.raises((Unknown, Unavailable, NotLeader)):
-        peers.do(b"y")
-    assert peers.look("eventual") == (b"x",)
-
-
-@pytest.mark.parametrize("has_room", [False, True])
-def test_full_disks_refuse_changes_and_answer_questions_until_there_is_room(
-    stage: Simulated, peers: Peers, has_room: bool
-) -> None:
-    """`has_room`: the disk of who leads."""
-    peers.do(b"x")
-    full = [name for name in peers.names if not has_room or name != peers.leader()]
-    for name in full:
-        stage.do("full_disk", name, for_s=None)
-    under_way = peers.begin(b"y" * 300_000)
-    stage.until(lambda: all(stage.logged("log_full", name) for name in full))
-    with pytest.raises(Unknown, match=f"{full[-2]} and {full[-1]}: .* make room"):
-        under_way.result()
-    with pytest.raises(NoSpace, match="make room"):
-        peers.do(b"z")
-    assert peers.look() == (b"x",)
-    assert [len(stage.logged("log_full", name)) for name in full] == [1] * len(full)
-    stage.heal()
-    stage.run(2.0)
-    assert peers.do(b"z") == b"3"
-    peers.until_equal()
-
-
-def test_a_leader_whose_disk_is_full_lets_one_lead_that_has_room(stage: Simulated, peers: Peers) -> None:
-    peers.do(b"x")
-    old = peers.leader()
-    stage.do("full_disk", old, for_s=None)
-    peers.do(b"y" * 300_000)
-    stage.until(lambda: peers.leader() != old, within=5.0)
-    assert peers.do(b"z") == b"3"
-    stage.heal()
-    peers.until_equal()
 
 
 def test_a_leader_that_resigns_is_followed_before_an_election_timeout(stage: Simulated, peers: Peers) -> None:
@@ -245,32 +145,6 @@ def test_a_quorum_of_phase_2_may_be_small_if_that_of_phase_1_is_large(stage: Sim
         if name != leader:
             stage.start(name)
     assert peers.until_equal() == [b"x", b"y"]
-
-
-# --- all of it at once
-@pytest.mark.parametrize("seed", range(1, 13))
-@pytest.mark.share(4)
-def test_whatever_goes_wrong_what_was_answered_is_there_once(seed: int) -> None:
-    with Simulated(seed) as stage:
-        peers = Peers(stage, snapshot_bytes=3000, keep_bytes=300)
-        stage.trouble(20.0)
-        asked = []
-        for number in range(60):
-            asked.append((number, stage.start_ask("user", Do(body=b"%d" % number), 60.0)))
-            stage.run(0.3)
-        stage.heal()
-        stage.run(3.0)
-        answered = []
-        for number, answer in asked:
-            try:
-                answer.result()
-            except Failure:
-                continue
-            answered.append(b"%d" % number)
-        peers.do(b"last")
-        items = [item for item in peers.until_equal() if not item.startswith(b"end")]
-        assert len(set(items)) == len(items)
-        assert set(answered) <= set(items)
 
 
 # --- roles as nodes of their own

@@ -5,10 +5,8 @@ After every step the properties of Figure 3 are checked over all that ever happe
 
 from __future__ import annotations
 
-import heapq
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from random import Random
-from typing import Any
 
 import msgspec
 
@@ -17,9 +15,12 @@ from nodes.raft.log import RaftLog
 from nodes.raft.members import Members
 from nodes.raft.messages import EntryType, LogEntry, SnapshotTaken
 from nodes.raft.recovery import LogRecovery, RaftRecord
+from tests.replication.cores import MS as MS
+from tests.replication.cores import CoreGroup
+from tests.replication.cores import followers as followers
+from tests.replication.cores import isolate as isolate
 from zactor.message import Message
 
-MS = 1_000_000
 DEFAULTS = RaftSettings()
 
 
@@ -91,27 +92,19 @@ class Peer(msgspec.Struct, eq=False):
     saves: list[tuple[RaftSave, list[Sent]]] = msgspec.field(default_factory=list)
 
 
-class Group:
-    """Peers in virtual time. `sync_ns`: how long a save takes; `delay_ns` gives how long a message does, or None."""
+class Group(CoreGroup):
+    """Cores of Raft in virtual time."""
 
     def __init__(
         self, count: int = 3, seed: int = 0, settings: RaftSettings = DEFAULTS, voters: Sequence[str] = ()
     ) -> None:
-        self.rng = Random(seed)
-        self.settings = settings
-        self.now_ns = 0
+        super().__init__(seed, settings)
         names = [f"p{number}" for number in range(count)]
         members = Members(tuple(voters) or tuple(names))
         self.peers = {name: Peer(name, Disk(members)) for name in names}
-        self.sync_ns: Callable[[], int] = lambda: 100_000
-        self.delay_ns: Callable[[str, str], int | None] = lambda _source, _target: 50_000
-        self.cuts: set[tuple[str, str]] = set()
-        self.sent: list[tuple[str, str, Message[None]]] = []
         self.leaders: dict[int, str] = {}
         self.committed: list[LogEntry] = []
         self.committed_in: list[int] = []  # of each, the term in which it was known to be
-        self.events = 0
-        self._queue: list[tuple[int, int, Callable[[], None]]] = []
         for name in names:
             self.start(name)
 
@@ -129,15 +122,6 @@ class Group:
         self._wake(peer)
         return peer.core
 
-    def kill(self, name: str) -> None:
-        """What was not synced is lost, but for a part from the oldest on."""
-        peer = self.peers[name]
-        kept = self.rng.randrange(len(peer.saves) + 1)
-        for save, _ in peer.saves[:kept]:
-            peer.disk.take(save)
-        peer.core, peer.saves = None, []
-        peer.life += 1
-
     def damage(self, name: str) -> bool:
         """A peer that is down loses entries in the middle of its journal. Returns whether there were any."""
         lost = self.peers[name].disk.damage(self.rng)
@@ -150,26 +134,7 @@ class Group:
         """The peers whose logs lack what they acknowledged once."""
         return [name for name, peer in self.peers.items() if peer.disk.hard_state.owed_term]
 
-    def core(self, name: str) -> Raft:
-        core = self.peers[name].core
-        assert core is not None, f"{name} is down"
-        return core
-
     # --- time
-    def run(self, milliseconds: float) -> None:
-        end_ns = self.now_ns + int(milliseconds * MS)
-        while self._queue and self._queue[0][0] <= end_ns:
-            self.now_ns, _, work = heapq.heappop(self._queue)
-            work()
-        self.now_ns = end_ns
-
-    def run_until(self, condition: Callable[[], Any], milliseconds: float = 5_000) -> None:
-        end_ns = self.now_ns + int(milliseconds * MS)
-        while not condition():
-            assert self._queue, "nothing happens any more"
-            assert self._queue[0][0] <= end_ns, "it did not come to that"
-            self.now_ns, _, work = heapq.heappop(self._queue)
-            work()
 
     def leader(self) -> str:
         """The leader of the latest term, which a majority follows."""
@@ -194,15 +159,7 @@ class Group:
         self._settle(self.peers[name])
         return could
 
-    def do(self, name: str, what: Callable[[Raft], Any]) -> Any:
-        answer = what(self.core(name))
-        self._settle(self.peers[name])
-        return answer
-
     # --- the host of a core
-    def _at(self, delay_ns: int, work: Callable[[], None]) -> None:
-        self.events += 1
-        heapq.heappush(self._queue, (self.now_ns + delay_ns, self.events, work))
 
     def _wake(self, peer: Peer) -> None:
         life = peer.life
@@ -240,21 +197,6 @@ class Group:
         peer.refused += ready.refused_reads
         self._check(peer)
 
-    def _syncer(self, peer: Peer) -> Callable[[], None]:
-        life = peer.life
-
-        def synced() -> None:
-            if peer.life != life or peer.core is None:
-                return
-            save, after = peer.saves.pop(0)
-            peer.disk.take(save)
-            peer.core.persisted(save.number)
-            for target, message in after:
-                self._send(peer.name, target, message)
-            self._settle(peer)
-
-        return synced
-
     def _send(self, source: str, target: str, message: Message[None]) -> None:
         self.sent.append((source, target, message))
         if (source, target) in self.cuts:
@@ -265,12 +207,6 @@ class Group:
                 self._at(delay_ns, lambda: self._deliver(source, target, message))
 
     doubling = 0.0
-
-    def _deliver(self, source: str, target: str, message: Message[None]) -> None:
-        peer = self.peers[target]
-        if peer.core is not None and (source, target) not in self.cuts:
-            peer.core.step(source, message, self.now_ns)
-            self._settle(peer)
 
     # --- snapshots: as the state after some entry, which is the entries themselves
     def compact(self, name: str) -> None:
@@ -377,14 +313,6 @@ def entry(term: int, body: bytes = b"x") -> LogEntry:
 
 
 # --- what tests do with a group
-def isolate(group: Group, *names: str) -> None:
-    """Cut those off from all others, but not from each other."""
-    group.cuts = {(one, other) for one in group.peers for other in group.peers if (one in names) != (other in names)}
-
-
-def followers(group: Group, leader: str) -> list[str]:
-    """All but that one."""
-    return [name for name in group.peers if name != leader]
 
 
 def applied_by(group: Group, name: str) -> list[bytes]:
