@@ -123,7 +123,7 @@ async def _kept(lease: HeldLease) -> None:
 
 async def _while_held(command: Sequence[str], token: int, keeping: asyncio.Task[None], told: _Told) -> int:
     def waits_for(pids: list[int]) -> None:
-        started = f"the programs that {command[0]} has started: {', '.join(map(str, pids))}"
+        started = f"the subprocesses that {command[0]} has started: {', '.join(map(str, pids))}"
         print(f"zactor: the lock is held until the end of {started}", file=sys.stderr)
 
     program = LockedCommand(command, {**os.environ, "ZACTOR_LOCK_TOKEN": str(token)})

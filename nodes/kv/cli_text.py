@@ -93,7 +93,7 @@ def _split(written: str) -> list[str]:
     try:
         return shlex.split(written)
     except ValueError as error:
-        raise UserError(f"{written!r} cannot be split into words: {error}") from None
+        raise UserError(f"{written!r} cannot be split into arguments: {error}") from None
 
 
 def answer_lines(answer: Any) -> list[str]:

@@ -1,6 +1,6 @@
 """A client of the store, for actors and for programs. It finds the leader, and each change is made exactly once.
 
-It sends through a door (`zactor.replication.client`): an actor's `self`, or an `AsyncClient`. Changes and reads are
+It sends through a caller (`zactor.replication.client`): an actor's `self`, or an `AsyncClient`. Changes and reads are
 sent as soon as they are called, so many can be in flight before the first is awaited; all of them must be awaited.
 Locks and elections are in `locks`.
 
@@ -169,7 +169,7 @@ class KvClient:
         level: Level = "linearizable",
         bound_s: TimeSpan = 0.0,
     ) -> Awaitable[Any]:
-        """Send any question of `operations`. `take` converts its answer."""
+        """Send any query of `operations`. `take` converts its answer."""
         if question.__class__ is not op.Get or not 0 < len(question.key) <= op.KEY_SIZE_MAX:
             check_limits(question)
         at_least = self.revision if level == "session" else 0

@@ -96,8 +96,8 @@ def read_with_head(lines: Iterable[bytes], name: str) -> tuple[FirstLine, list[E
 
 def _checked(head: FirstLine, name: str) -> FirstLine:
     if head.zactor_kv != FORMAT:
-        mend = f"use the zactor that wrote it{head.zactor and f': {head.zactor}'}"
-        raise UserError(f"{name}:1: it has format {head.zactor_kv}; this version reads {FORMAT}; {mend}")
+        hint = f"use the zactor that wrote it{head.zactor and f': {head.zactor}'}"
+        raise UserError(f"{name}:1: it has format {head.zactor_kv}; this version reads {FORMAT}; {hint}")
     if not 0 <= head.revision <= FLOOR_MAX:
         raise UserError(f"{name}:1: revision: expected 0 to {FLOOR_MAX}, found {head.revision}")
     return head

@@ -27,7 +27,7 @@ changes often is weighed once: weighing was a third of what a put cost."""
 
 def weight(item: object) -> int:
     """Return what one item adds to a digest, which is a sum. It is a squared checksum, so that two items that are
-    swapped do not cancel each other out. It finds mistakes and damage, but no forgery.
+    swapped do not cancel each other out. It finds errors and damage, but no forgery.
     """
     checksum: int = crc32c(encode(item))
     return checksum * checksum

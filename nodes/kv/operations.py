@@ -1,6 +1,6 @@
 """Requests of clients to the store, and their answers: the bodies of `Submit`, `Query` and `Watch`.
 
-A body is one operation, question or watch; so is an answer. All are tagged arrays. New fields are added at the end,
+A body is one operation, query or watch; so is an answer. All are tagged arrays. New fields are added at the end,
 with a default. A *revision* is the index of a log entry: it grows, and has gaps. Each answer has the revision of the
 state that it comes from, which is the token of the read level `session`.
 
@@ -72,7 +72,7 @@ class NoLease(Refused):
 
 
 class TooMuch(Refused):
-    """A limit of an operation, question, lease or watch is exceeded. The text says which one, and what to do."""
+    """A limit of an operation, query, lease or watch is exceeded. The text says which one, and what to do."""
 
 
 class Conflicting(Refused):
@@ -207,7 +207,7 @@ Step: TypeAlias = Put | Delete | Get | Range | Oldest | Newest
 class Transaction(msgspec.Struct, frozen=True, array_like=True, tag="txn"):
     """Do `success` if all conditions hold, else `failure`, atomically and in one revision. Answer: `Done`.
 
-    Conditions, questions and previous values see the state before the transaction. Raises `Conflicting`, and the
+    Conditions, queries and previous values see the state before the transaction. Raises `Conflicting`, and the
     refusals of its steps; then nothing was changed.
     """
 
@@ -237,7 +237,7 @@ class Revoke(msgspec.Struct, frozen=True, array_like=True, tag="revoke"):
 Operation: TypeAlias = Put | CompareAndSet | Delete | Transaction | Grant | KeepAlive | Revoke
 
 
-# --- questions, besides those that are steps
+# --- queries, besides those that are steps
 class Count(msgspec.Struct, frozen=True, array_like=True, tag="count"):
     """Count the keys of a range. Answer: `Counted`."""
 

@@ -1,4 +1,4 @@
-"""Questions to the store, and the conditions of transactions. Everything here reads, and changes nothing."""
+"""Queries to the store, and the conditions of transactions. Everything here reads, and changes nothing."""
 
 from __future__ import annotations
 

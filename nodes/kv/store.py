@@ -85,7 +85,7 @@ class Store:
         """Do nothing: no key belongs to a session. A key that should be deleted with its client has a lease."""
 
     def query(self, body: bytes) -> bytes:
-        """Answer a question of `operations`. Raises `Refused`."""
+        """Answer a query of `operations`. Raises `Refused`."""
         try:
             question = op.decode_question(body)
         except UNDECODABLE as error:
@@ -279,7 +279,7 @@ class Store:
         self._remove(keys)
         return op.Deleted(self.revision, len(keys))
 
-    # --- questions
+    # --- queries
     def _get(self, question: op.Get) -> op.Found:
         return op.Found(self.revision, self.items.by_key.get(question.key))
 
@@ -304,7 +304,7 @@ class Store:
         behind = [lease for lease in self.leases.by_id if lease > question.after]
         return op.Leases(self.revision, tuple(behind[: question.limit]), len(behind) > question.limit)
 
-    def _get_status(self, question: op.GetStatus) -> op.Status:  # noqa: ARG002 - as all questions
+    def _get_status(self, question: op.GetStatus) -> op.Status:  # noqa: ARG002 - as all queries
         return op.Status(
             self.revision,
             self.backlog.compacted,

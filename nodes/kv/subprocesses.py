@@ -1,4 +1,4 @@
-"""A command under a lock, with all programs that it starts, directly or through others.
+"""A command under a lock, with all subprocesses that it starts, directly or through others.
 
 They stay in the process group of this process, since another group could not read from the terminal. This process
 adopts those whose parents end (prctl(2), PR_SET_CHILD_SUBREAPER), so all of them remain its descendants, whatever they
@@ -22,13 +22,13 @@ from zactor.live.orphans import Pidfd, end_all, is_marked
 
 LOOK_S = 0.02
 LOOK_S_MAX = 0.25
-"""The first and the longest time between two checks whether all programs have ended."""
+"""The first and the longest time between two checks whether all subprocesses have ended."""
 
 TELL_S = 1.0
-"""Seconds after the end of the command at which the user is told which programs still hold the lock."""
+"""Seconds after the end of the command at which the user is told which subprocesses still hold the lock."""
 
 HOLDER = "ZACTOR_LOCK_HOLDER"
-"""The environment variable that marks the programs under a lock; a random part follows in its name.
+"""The environment variable that marks the subprocesses under a lock; a random part follows in its name.
 
 So each lock has a variable of its own, also where a command under one lock takes another one."""
 
@@ -56,7 +56,7 @@ class LockedCommand:
         return code if code >= 0 else 128 - code
 
     def terminate(self) -> None:
-        """Send SIGTERM to all programs of the command."""
+        """Send SIGTERM to all subprocesses of the command."""
         self._tell(signal.SIGTERM)
         for pid in self._others():
             with suppress(OSError), closing(Pidfd(pid)) as process:
@@ -64,7 +64,7 @@ class LockedCommand:
                     process.kill(signal.SIGTERM)
 
     def kill(self) -> None:
-        """Kill all programs of the command, and those that they start meanwhile."""
+        """Kill all subprocesses of the command, and those that they start meanwhile."""
         self._tell(signal.SIGKILL)
         end_all(self._belongs)
 
@@ -73,7 +73,7 @@ class LockedCommand:
             os.kill(self._process.pid, number)  # `Popen.send_signal` would reap it, and then `_ended` finds no child
 
     def all_ended(self, waits_for: Callable[[list[int]], None]) -> None:
-        """Wait until all programs have ended. `waits_for` is called once with those that outlive the command."""
+        """Wait until all subprocesses have ended. `waits_for` is called once with those that outlive the command."""
         self._ended()
         pause_s, tell_s = LOOK_S, time.monotonic() + TELL_S
         while others := self._others():
@@ -123,7 +123,7 @@ def _parent(pid: int) -> int:
 
 
 def _reap(pid: int) -> bool:
-    """Remove an adopted program that has ended. Return whether it was one."""
+    """Remove an adopted subprocess that has ended. Return whether it was one."""
     with suppress(ChildProcessError):
         return os.waitpid(pid, os.WNOHANG)[0] == pid
     return False

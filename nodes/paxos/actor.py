@@ -73,7 +73,7 @@ class Replica(PaxosPeer):
 
 
 class LearnerReplica(Replica):
-    """A learner and replica: it hosts `machine` and answers questions, and never leads."""
+    """A learner and replica: it hosts `machine` and answers queries, and never leads."""
 
     is_proposer: ClassVar[bool] = False
 

@@ -1,6 +1,6 @@
 """Changes of acceptors: the log itself says which acceptors choose the value of each slot (Made Simple, 3).
 
-A value that names acceptors stands in a slot like any other, and applies from `ALPHA` slots later on. Up to there the
+A value that names acceptors is in a slot like any other, and applies from `ALPHA` slots later on. Up to there the
 leader goes on with the old acceptors. Then it does phase 1 again with the new ones, for all slots that follow. So each
 slot has its acceptors, and each leader works with one set of them: it never proposes beyond their last slot.
 

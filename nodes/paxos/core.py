@@ -3,7 +3,7 @@ randomness.
 
 Read it beside "Paxos Made Simple", 3. A peer has all roles: its `Slots` are the acceptor and the learner, a `Scout` is
 one attempt at phase 1 for all slots, and a `PaxosLeadership` does phase 2 from then on. The events are `step` (a
-message), `tick` (time has passed), `propose` (a value), `read_barrier` (a question that needs all chosen values) and
+message), `tick` (time has passed), `propose` (a value), `read_barrier` (a query that needs all chosen values) and
 `persisted` (a save is durable). After a turn, `ready` returns the actions, to be done in this order: send `send_now`;
 make `save` durable as one write in one stream, then call `persisted` and send `send_after`; apply `chosen`; answer
 `reads`.
@@ -192,7 +192,7 @@ class MultiPaxos:
     def wait_for_leader(self) -> None:
         """Set the election timeout at random, so that proposers seldom duel (Made Simple, 2.4).
 
-        Peers that lose the same leader run in turn, a heartbeat apart. If there was no leader, only chance decides.
+        Peers that lose the same leader run in turn, a heartbeat apart. If there was no leader, only randomness decides.
         """
         timeout_ns, heartbeat_ns = self.settings.election_timeout_ns, self.settings.heartbeat_ns
         if self.leader and self.scout is None:

@@ -20,7 +20,7 @@ class EmptyMachine:
         """Do nothing: it has no sessions."""
 
     def query(self, body: bytes) -> bytes:  # noqa: ARG002
-        """Refuse the question: raises `Refused`."""
+        """Refuse the query: raises `Refused`."""
         raise Refused("an acceptor has no state; ask a replica")
 
     def events(self) -> list[Any]:

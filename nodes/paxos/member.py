@@ -78,7 +78,7 @@ Said: TypeAlias = (
 
 
 class PaxosMember(member.Member[MultiPaxos]):
-    """One member of a group. The kinds say which roles it has, and which questions of clients it answers."""
+    """One member of a group. The kinds say which roles it has, and which queries of clients it answers."""
 
     is_acceptor: ClassVar[bool] = True
     is_replica: ClassVar[bool] = True
@@ -222,7 +222,7 @@ class PaxosMember(member.Member[MultiPaxos]):
     ) -> None:
         """Handle a message of a peer in some ballot."""
         if message.lineage != self._lineage:
-            self.meet_stranger(message.lineage, envelope.sender)
+            self.meet_other_lineage(message.lineage, envelope.sender)
             return
         if self._core is None or envelope.sender is None or self._snapshots.is_installing:
             return
@@ -245,7 +245,7 @@ class PaxosMember(member.Member[MultiPaxos]):
         self.rpc(values, envelope)
 
     def send_to(self, target: str, message: Message[None]) -> None:
-        """Send a message to a peer, or drop it if there is no room."""
+        """Send a message to a peer, or drop it if its mailbox is full."""
         if isinstance(message, AcceptSlots) and sum(map(len, message.values)) >= BULK_SIZE:
             message = BulkSlots(
                 ballot=message.ballot,
@@ -305,12 +305,12 @@ class PaxosMember(member.Member[MultiPaxos]):
 
     # --- the leader
     def let_another_lead(self) -> None:
-        """Hand over to another leader, if one can lead: this one has no room on its disk."""
+        """Hand over to another leader, if one can lead: this one has no free space on its disk."""
         if self.core.quorums.has_phase1(self._acceptors_without(self.without_room)):
             self.core.resign(helps=False)
 
     def index_question(self) -> ReadIndex:
-        """Return the question to a leader for the slot up to which all is chosen."""
+        """Return the query to a leader for the slot up to which all is chosen."""
         return ReadIndex()
 
     @on

@@ -151,7 +151,7 @@ class SnapshotChunk(Message[int]):
 
 
 class ReadIndex(Message[int]):
-    """Asks for a slot up to which all was surely chosen at some moment after this question. Raises `NotLeader`."""
+    """Asks for a slot up to which all was surely chosen at some moment after this query. Raises `NotLeader`."""
 
     lineage: Lineage = ()
 

@@ -217,7 +217,7 @@ class RaftPeer(ServingMember[Raft]):
     ) -> None:
         """Handle a message of a peer in its term."""
         if message.lineage != self._lineage:
-            self.meet_stranger(message.lineage, envelope.sender)
+            self.meet_other_lineage(message.lineage, envelope.sender)
             return
         if self._core is None or envelope.sender is None or self._snapshots.is_installing:
             return
@@ -247,7 +247,7 @@ class RaftPeer(ServingMember[Raft]):
         return self._identities.get(node, node)
 
     def send_to(self, target: str, message: Message[None]) -> None:
-        """Send a message to a peer, or drop it if there is no room."""
+        """Send a message to a peer, or drop it if its mailbox is full."""
         ref = self._refs.get(target) or self._refs.get(self.node_of(target))
         if ref is None:
             return  # no node of this topology: as if it were down
@@ -344,12 +344,12 @@ class RaftPeer(ServingMember[Raft]):
 
     # --- the leader
     def let_another_lead(self) -> None:
-        """Hand over to another leader, if one can lead: this one has no room on its disk."""
+        """Hand over to another leader, if one can lead: this one has no free space on its disk."""
         if self.can_commit_without(self.without_room):
             self.core.transfer(self.best_voter(self.nodes))
 
     def index_question(self) -> ReadIndex:
-        """Return the question to a leader for the index up to which the log is committed."""
+        """Return the query to a leader for the index up to which the log is committed."""
         return ReadIndex()
 
     @on
@@ -426,7 +426,7 @@ class RaftPeer(ServingMember[Raft]):
         return self.node_of(to)
 
     def best_voter(self, nodes: set[str]) -> str:
-        """Return the other voter with the longest log, of these nodes that have room on their disks; else ""."""
+        """Return the other voter with the longest log, of these nodes that have free space on their disks; else ""."""
         raft, nodes = self.core, nodes.difference(self.without_room)
         assert raft.leadership is not None, "it leads"
         known = raft.leadership.progress

@@ -1,7 +1,7 @@
 """Raft as a pure state machine: it is told events and returns actions, without clock, disk, network or randomness.
 
 Read it beside Figure 2 of the paper. The events are `step` (a message), `tick` (time has passed), `propose` (a
-command), `read_barrier` (a question for the commit index) and `persisted` (a save is durable). After a turn, `ready`
+command), `read_barrier` (a query for the commit index) and `persisted` (a save is durable). After a turn, `ready`
 returns the actions, to be done in this order: send `send_now`; make `save` durable as one write in one stream, then
 call `persisted` and send `send_after`; apply `committed`; answer `reads`.
 

@@ -87,7 +87,7 @@ class RaftLeadership:
         elif isinstance(message, HeartbeatReply):
             progress.round = max(progress.round, message.round)
             if message.has_lost and progress.match_index == self._raft.log.last_index:
-                progress.lost()  # nothing is on its way that it could refuse
+                progress.lost()  # nothing is in flight that it could refuse
             self._remind(source, progress)
             self._confirm()
         elif isinstance(message, SnapshotTaken):

@@ -33,7 +33,7 @@ class Progress(msgspec.Struct, eq=False):
     match_index: int
     next_index: int
     state: ProgressState = ProgressState.PROBE
-    is_waiting: bool = False  # a probe is on its way
+    is_waiting: bool = False  # a probe is in flight
     snapshot_index: int = 0
     commit_index: int = 0  # the last that it was told
     heard_ns: int = 0  # when it last answered in this term

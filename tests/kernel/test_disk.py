@@ -306,7 +306,7 @@ def test_a_full_disk_is_a_refusal_and_damages_nothing() -> None:
     virtual, kernel, writer, outside = one()
     virtual.disk.capacity_bytes = 100
 
-    with pytest.raises(DiskFull, match="no room for 200 bytes"):
+    with pytest.raises(DiskFull, match="no free space for 200 bytes"):
         virtual.result(outside.ask(outside.to("writer"), Durable(data=bytes(200))))
 
     assert kernel.cells["writer"].actor is writer

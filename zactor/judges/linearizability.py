@@ -6,7 +6,7 @@ takes effect between its invocation and its answer. It holds for a system when i
 (their theorem 1; Horn and Kroening 2015), so each key is searched on its own.
 
 *Sequentially consistent* (Lamport 1979): there is one order that the model allows, in which each client's
-operations stand in the order in which it made them. It may hold for every key and not for all together.
+operations are in the order in which it made them. It may hold for every key and not for all together.
 
 *Bounded staleness*: a read may return a state that is older than its call by at most the bound; writes are
 linearizable. This is linearizability with the call of each read moved back by the bound (Golab, Li and Shah 2011,

@@ -84,14 +84,17 @@ class Register(Keyed):
     initial: Any = None
 
     def step(self, state: Any, call: Call) -> tuple[bool, Any]:
+        """Return whether the call can have its answer while the register has `state`, and the value after it."""
         if call.function == "read":
             return call.answered(state), state
         return True, call.arguments[0]
 
     def states(self, call: Call) -> tuple[Any, ...] | None:
+        """Return the value that the register has after this call."""
         return (call.result if call.function == "read" else call.arguments[-1],)
 
     def shown(self, items: Sequence[SearchItem], ordered: bool) -> CallFacts:  # noqa: ARG002 - in any order
+        """Return what the reads show of the writes, so that the search has fewer orders to try."""
         writes = {item.id: item.call.arguments[0] for item in items if item.call.function == "write"}
         values = [item.call.result for item in items if item.call.function == "read"]
         return shown_of_writes(writes, values, _optional(items))
@@ -155,6 +158,7 @@ class Counter(Keyed):
     initial: Any = 0
 
     def step(self, state: Any, call: Call) -> tuple[bool, Any]:
+        """Return whether the call can have its answer while the sum is `state`, and the sum after it."""
         if call.function == "read":
             return call.answered(state), state
         after = state + call.arguments[0]

@@ -26,7 +26,11 @@ class Work(Message[None]):
 
 
 class Workload(Actor):
-    """One client. `clients` run beside each other, each under a number of its own, from 0 on."""
+    """A client of `zactor sim` and `zactor chaos`, which records its operations for the judges.
+
+    A subclass has links to the nodes that it uses, and implements `run`. It calls `invoke` before each request, and
+    then `answered`, `failed` or `unknown`. A trial runs `clients` of them at once, each with its `number` from 0 on.
+    """
 
     number: int = 0
 
@@ -42,7 +46,7 @@ class Workload(Actor):
     _operations = 0
 
     def on_start(self) -> None:
-        """Begin."""
+        """Start `run`. A subclass with an `on_start` of its own calls this one, too."""
         self.tell(self.ref, Work())
 
     @on(interleave=True)

@@ -1,4 +1,4 @@
-"""Batches of changes that a peer has proposed, and the questions that wait for them.
+"""Batches of changes that a peer has proposed, and the queries that wait for them.
 
 Pure: it knows entries by their index and a mark, such as the term of Raft or the ballot of Paxos, and calls nobody. A
 batch is one entry in the log, and each change in it adds one to the machine's count of commands.

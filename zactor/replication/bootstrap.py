@@ -243,18 +243,18 @@ class Founding(Generic[A, R]):
         actor.log.warning("log_given_up", kept_in=aside, commands=actor.applied, because=because)
         actor.forget_log()
         self._known, self._joined, self._is_older, self.doubt = new, here, False, None
-        await self._with_room(lambda: set_aside(actor.disk, old, replace(new, aside=aside)))
-        await self._with_room(lambda: finish_setting_aside(actor.disk))
+        await self._when_writable(lambda: set_aside(actor.disk, old, replace(new, aside=aside)))
+        await self._when_writable(lambda: finish_setting_aside(actor.disk))
         await clear_setback(actor)
         self._is_writing = False
         actor.after(0.0, Seek())
 
-    async def _with_room(self, write: Callable[[], Awaitable[None]]) -> None:
+    async def _when_writable(self, write: Callable[[], Awaitable[None]]) -> None:
         while True:
             try:
                 return await write()
             except DiskFull as error:
-                self._actor.log.error("log_full", because=str(error), rule="a peer begins when there is room")
+                self._actor.log.error("log_full", because=str(error), rule="a peer begins when there is free space")
                 await self._actor.sleep(ASK_S)
 
     async def recover(self, stand_alone: Callable[[], Awaitable[None]]) -> None:
@@ -299,7 +299,7 @@ class Founding(Generic[A, R]):
             try:
                 await (self._join_group(heard) if has_formed(heard) else self._form_group(heard))
             except DiskFull as error:
-                actor.log.error("log_full", because=str(error), rule="a peer begins when there is room")
+                actor.log.error("log_full", because=str(error), rule="a peer begins when there is free space")
             if not actor.has_group:
                 await actor.sleep(SEEK_S)
 

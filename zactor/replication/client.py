@@ -1,6 +1,6 @@
 """A client of a replicated state machine: its changes happen exactly once, however often they are sent.
 
-It talks through a door, which is whatever has an `ask` that is in flight as soon as it is called, a clock and a
+It talks through a caller, which is whatever has an `ask` that is in flight as soon as it is called, a clock and a
 pause: an actor's `self`, or a client of a running topology. So it needs no event loop of its own, and many changes are
 in flight when many are asked for before the first is awaited. Those that are asked for at once travel as one: on them
 lies the cost of one message and of one record in the log.
@@ -60,7 +60,7 @@ RETRIED = (ConnectionLost, AskTimeout, ActorFailed, ActorStopped, Overloaded, No
 
 
 class Caller(Protocol):
-    """The way by which a client sends requests: an `Actor` is one, and an `AsyncClient`."""
+    """The sender of a client's requests: an `Actor` is one, and an `AsyncClient`."""
 
     def ask(self, target: Ref[Any], message: Message[A], timeout_s: float = 5.0) -> Awaitable[A]:
         """Send at once; the answer or the failure is at the await."""
@@ -76,7 +76,7 @@ class Caller(Protocol):
 
 
 def is_there(answer: Awaitable[Any]) -> bool:
-    """Return whether the answer of a door has come, so that awaiting it takes no time."""
+    """Return whether the answer of a caller has come, so that awaiting it takes no time."""
     done = cast("Any", answer).done  # of a `Wait` it says so, of a future it is asked
     return bool(done() if callable(done) else done)
 
@@ -190,7 +190,7 @@ class SessionClient:
     def query(
         self, body: bytes, level: Level = "linearizable", *, at_least: int = 0, bound_s: TimeSpan = 0.0
     ) -> Awaitable[bytes]:
-        """Ask a question. It is in progress when this returns. See `Query` for the levels."""
+        """Ask a query. It is in progress when this returns. See `Query` for the levels."""
         message = Query(body=body, level=level, at_least=at_least, bound_ns=int(to_seconds(bound_s) * 1e9))
         return _Question(self, message)
 
@@ -476,7 +476,7 @@ class _Change:
 
 
 class _Question:
-    """A question in progress."""
+    """A query in progress."""
 
     def __init__(self, client: SessionClient, message: Query) -> None:
         self._client = client

@@ -1,4 +1,4 @@
-"""What is wrong with a member or its settings, in words for an operator. Nothing here changes anything."""
+"""What is wrong with a member or its settings, as texts for an operator. Nothing here changes anything."""
 
 from __future__ import annotations
 

@@ -3,7 +3,7 @@
 A snapshot is durable before anything refers to it, and no file is removed before its replacement is durable. A journal
 begins with all entries behind the snapshot of the same number.
 
-What stands in the records, and how they are read, is up to who orders the log: see `LogFiles`. It is used so: recover,
+What is in the records, and how they are read, is up to who orders the log: see `LogFiles`. It is used so: recover,
 and begin if the folder was empty; then append what is to be saved, which a commit makes durable. A snapshot of one's
 own is `prepare`, `switch`, `write_snapshot`; another's is `take_chunk` ..., `check_taken`, `adopt`, `switch`. One of
 both at a time. From before a `switch` is called until it has ended no save is in progress and none is made.

@@ -51,7 +51,7 @@ TICK_NS = MS_NS
 """The shortest time between two ticks."""
 
 READS_NS = 500 * MS_NS
-"""The time between two checks for questions and watches that have waited too long."""
+"""The time between two checks for queries and watches that have waited too long."""
 
 
 class Tick(Message[None]):
@@ -207,7 +207,7 @@ class Member(Actor, Generic[C]):
 
     # --- the others
     def send_to(self, target: str, message: Message[None]) -> None:
-        """Send a message to another member, or drop it if there is no room."""
+        """Send a message to another member, or drop it if its mailbox is full."""
         raise NotImplementedError
 
     @on
@@ -268,7 +268,7 @@ class Member(Actor, Generic[C]):
         """Return a message for a peer with the lineage of this member."""
         return replace(message, lineage=self.lineage) if self._floor else message  # type: ignore[type-var]
 
-    def meet_stranger(self, lineage: Lineage, sender: Ref[Any] | None) -> None:
+    def meet_other_lineage(self, lineage: Lineage, sender: Ref[Any] | None) -> None:
         """Handle a message of another lineage, which is ignored: the peer with the earlier one has to learn it."""
         if self._lineage is None:
             return
@@ -280,13 +280,13 @@ class Member(Actor, Generic[C]):
     def check_lineage(self, lineage: Lineage, sender: Ref[Any] | None) -> None:
         """Raise `NotLeader` for a request of a peer of another lineage."""
         if lineage != self._lineage:
-            self.meet_stranger(lineage, sender)
+            self.meet_other_lineage(lineage, sender)
             raise NotLeader(f"{self.ref.name} is not in the same group", "")
 
     @on
     def superseded(self, message: Superseded) -> None:
         """Check whether the group was replaced, as a peer says."""
-        self.meet_stranger(message.lineage, None)
+        self.meet_other_lineage(message.lineage, None)
 
     def may_help(self, candidate: str) -> bool:
         """Return whether this member may give a vote or a promise to that node."""
@@ -434,15 +434,15 @@ class Member(Actor, Generic[C]):
         for other in self._refs.values():
             self.tell(other, Full())
         if is_still_full and self._core is not None and self._core.leadership is not None:
-            self.let_another_lead()  # not sooner: by now one knows who else has no room
+            self.let_another_lead()  # not sooner: by now one knows who else has no free space
 
     def let_another_lead(self) -> None:
-        """Hand over to another leader, if one can lead: this one has no room on its disk."""
+        """Hand over to another leader, if one can lead: this one has no free space on its disk."""
         raise NotImplementedError
 
     @on
     def full(self, message: Full, envelope: Envelope) -> None:  # noqa: ARG002
-        """Note that another member has no room on its disk."""
+        """Note that another member has no free space on its disk."""
         if envelope.sender is not None:
             self._full[envelope.sender.name] = self.now_ns() + FULL_NS
 
@@ -458,17 +458,17 @@ class Member(Actor, Generic[C]):
 
     @property
     def no_space(self) -> NoSpace | None:
-        """Return the reason why nothing can be changed, if so many disks are full that no quorum has room."""
+        """Return the reason why nothing can be changed, if so many disks are full that no quorum has free space."""
         full = self.without_room
         if not full or self.can_commit_without(full):
             return None
         return NoSpace(
-            f"there is no room on the disk of {' and '.join(sorted(full))}: nothing can be changed; make room"
+            f"there is no free space on the disk of {' and '.join(sorted(full))}: nothing can be changed; free some"
         )
 
     @on
     def retry(self, message: Retry) -> None:  # noqa: ARG002
-        """Check whether there is room on the disk again."""
+        """Check whether there is free space again."""
         self._saving.retry()
 
     # --- the end of a turn
@@ -581,13 +581,13 @@ class Member(Actor, Generic[C]):
     def on_events(self, events: list[Any]) -> None:
         """Handle events of the machine, answers to watches included, after it has applied entries."""
 
-    # --- questions and leases
+    # --- queries and leases
     def read_barrier(self, token: int) -> bool:
         """Find the index up to which the log is surely committed now. Return False if nobody leads."""
         return self._core is not None and self._core.read_barrier(token)
 
     def ask_leader(self) -> tuple[Ref[Any], Message[int], float]:
-        """Return the target, message and timeout of a question for the committed index. Raises `NotLeader`."""
+        """Return the target, message and timeout of a query for the committed index. Raises `NotLeader`."""
         if self._core is None or not self._core.leader:
             raise self.not_leader()
         return (
@@ -597,7 +597,7 @@ class Member(Actor, Generic[C]):
         )
 
     def index_question(self) -> Message[int]:
-        """Return the question to a leader for the committed index."""
+        """Return the query to a leader for the committed index."""
         raise NotImplementedError
 
     @on(interleave=True)
@@ -665,7 +665,7 @@ class ServingMember(Member[C]):
 
     @on
     def query(self, message: Query) -> Later[bytes]:
-        """Answer a question, at one of four levels. Raises `NotLeader`, `Unavailable`, and refusals of the machine."""
+        """Answer a query, at one of four levels. Raises `NotLeader`, `Unavailable`, and refusals of the machine."""
         return self._service.reads.query(message)
 
     @on

@@ -20,7 +20,7 @@ CHANGES_MAX = 64
 """Most changes in one submit."""
 
 BODY_SIZE_MAX = 4 << 20
-"""Largest change or question, in bytes."""
+"""Largest change or query, in bytes."""
 
 Number = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 Session = Annotated[int, msgspec.Meta(ge=1, le=(1 << 63) - 1)]
@@ -98,7 +98,7 @@ class Recover(Message[Survived]):
 
 
 class NoSpace(Refused):
-    """The disk of the leader is full: nothing was changed, and questions are still answered."""
+    """The disk of the leader is full: nothing was changed, and queries are still answered."""
 
 
 class NotLeader(Refused):
@@ -110,7 +110,7 @@ class Deposed(NotLeader):
 
 
 class Query(Message[bytes]):
-    """A question to the state machine. A linearizable answer has the state of some moment between question and answer.
+    """A query to the state machine. A linearizable answer has the state of some moment between query and answer.
 
     `at_least`: for the level `session`, the index of the log up to which the state must have come. Raises what the
     machine refuses with; `NotLeader` where this level cannot be had; `Unavailable` when it cannot be had in time.

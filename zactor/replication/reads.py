@@ -1,9 +1,9 @@
-"""Questions to a peer, at four levels, and watches. Some are answered at once, others wait.
+"""Queries to a peer, at four levels, and watches. Some are answered at once, others wait.
 
 *Linearizable* (Raft thesis 6.4): the leader asks it once for
-all questions of a turn whether it still leads; they are answered when enough others have said so and all that was
+all queries of a turn whether it still leads; they are answered when enough others have said so and all that was
 committed before is applied. A follower asks the leader for the index up to which that is. *Bounded*: a follower answers
-without asking for as long after it asked the last time as the question allows. *Session*: answered when all is applied
+without asking for as long after it asked the last time as the query allows. *Session*: answered when all is applied
 that this client has seen. *Eventual*: answered as it is.
 """
 
@@ -24,10 +24,10 @@ if TYPE_CHECKING:
     from .member import Member
 
 WAITING_MAX = 10_000
-"""Most questions and watches that wait at one peer."""
+"""Most queries and watches that wait at one peer."""
 
 WAIT_NS = 5 * 10**9
-"""The longest wait of a question. Its client may have given up before."""
+"""The longest wait of a query. Its client may have given up before."""
 
 NEVER_NS = 1 << 63
 """A time by which every wait is over."""
@@ -41,7 +41,7 @@ class FetchIndex(Message[None]):
 
 
 class _Waiting:
-    """Questions that wait, for a limited time, until a number is reached."""
+    """Queries that wait, for a limited time, until a number is reached."""
 
     def __init__(self) -> None:
         self._heap: list[tuple[int, int, int, Query | Watch, Later[bytes]]] = []
@@ -51,12 +51,12 @@ class _Waiting:
         return len(self._heap)
 
     def add(self, number: int, until_ns: int, message: Query | Watch, later: Later[bytes]) -> None:
-        """Add a question that waits for a number until a deadline."""
+        """Add a query that waits for a number until a deadline."""
         self._order += 1
         heapq.heappush(self._heap, (number, self._order, until_ns, message, later))
 
     def take(self, number: int) -> list[tuple[Query | Watch, Later[bytes]]]:
-        """Remove and return the questions whose number is reached."""
+        """Remove and return the queries whose number is reached."""
         taken = []
         while self._heap and self._heap[0][0] <= number:
             _, _, _, message, later = heapq.heappop(self._heap)
@@ -64,7 +64,7 @@ class _Waiting:
         return taken
 
     def expire(self, now_ns: int, watches_ns: int) -> list[Later[bytes]]:
-        """Remove and return the questions whose time is over by `now_ns`, and the watches by `watches_ns`."""
+        """Remove and return the queries whose time is over by `now_ns`, and the watches by `watches_ns`."""
         ends = [watches_ns if isinstance(each[3], Watch) else now_ns for each in self._heap]
         late = [each[4] for each, end_ns in zip(self._heap, ends, strict=True) if each[2] <= end_ns]
         if late:
@@ -74,7 +74,7 @@ class _Waiting:
 
 
 class Reads:
-    """The questions to one peer."""
+    """The queries to one peer."""
 
     def __init__(self, actor: Member[Any], machine: StateMachine) -> None:
         self._actor = actor
@@ -103,7 +103,7 @@ class Reads:
         elif message.level in ("session", "eventual") or (message.level == "bounded" and self._is_fresh(message)):
             self._answer(message, later)
         elif self._is_crowded:
-            later.fail(Overloaded(f"{WAITING_MAX} questions wait here already"))
+            later.fail(Overloaded(f"{WAITING_MAX} queries wait here already"))
         elif self._actor.is_serving:
             self._turn.append((message, later))
         else:
@@ -140,7 +140,7 @@ class Reads:
 
     # --- at the leader
     def ask(self) -> None:
-        """At the end of a turn, ask the core once for all questions."""
+        """At the end of a turn, ask the core once for all queries."""
         if not self._turn:
             return
         asked, self._turn = self._turn, []
@@ -160,7 +160,7 @@ class Reads:
                     self._answer(message, later)
 
     def refuse(self, tokens: Iterable[int]) -> None:
-        """Fail questions, since this peer no longer leads."""
+        """Fail queries, since this peer no longer leads."""
         for token in tokens:
             self._fail(self._rounds.pop(token))
 
@@ -177,7 +177,7 @@ class Reads:
             self._actor.after(0.0, FetchIndex())
 
     async def fetch(self) -> None:
-        """Ask the leader once for all questions that wait now. Later ones are the next round."""
+        """Ask the leader once for all queries that wait now. Later ones are the next round."""
         actor = self._actor
         asked_ns = actor.now_ns()
         asked, self._fetched = self._fetched, []
@@ -202,7 +202,7 @@ class Reads:
 
     # --- what waits
     def on_applied(self) -> None:
-        """Answer the questions that waited for the entries just applied."""
+        """Answer the queries that waited for the entries just applied."""
         waited = self._for_index.take(self._actor.applied_index) + self._for_commands.take(self._actor.applied)
         for message, later in waited:
             if isinstance(message, Query):
@@ -211,7 +211,7 @@ class Reads:
                 self._watch(message, self._actor.now_ns() + message.wait_ns, later)
 
     def beat(self) -> None:
-        """End the waits that took too long: a question fails, a watch gets an empty answer.
+        """End the waits that took too long: a query fails, a watch gets an empty answer.
 
         A peer that hears no leader learns nothing new. So its watchers are sent on to another one at once.
         """
@@ -219,7 +219,7 @@ class Reads:
         self.expire(now_ns, now_ns if self._actor.hears_leader else NEVER_NS)
 
     def expire(self, now_ns: int, watches_ns: int) -> None:
-        """End the questions whose time is over by `now_ns`, and the watches whose time is over by `watches_ns`."""
+        """End the queries whose time is over by `now_ns`, and the watches whose time is over by `watches_ns`."""
         for later in self._for_index.expire(now_ns, watches_ns) + self._for_commands.expire(now_ns, watches_ns):
             later.fail(Unavailable("this peer does not hear of what was asked for; ask another"))
         for token in [token for token, (until_ns, _) in self._watches.items() if until_ns <= watches_ns]:

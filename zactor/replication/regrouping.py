@@ -108,7 +108,7 @@ class Regrouping(Generic[A]):
         self._down_ns[node] = self._actor.now_ns()
 
     def alive(self, timeouts: int = 1) -> set[str]:
-        """At the leader: return the nodes that have answered within so many election timeouts, and have room.
+        """At the leader: return the nodes that have answered within so many election timeouts, and have free space.
 
         With more than one timeout, a node counts that this leader has only just begun to ask.
         """

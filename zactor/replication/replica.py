@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from .member import Member
 
 BATCH_SIZE = 1 << 20
-"""Bytes of changes after which a batch takes no more. A batch is applied at once, and delays questions."""
+"""Bytes of changes after which a batch takes no more. A batch is applied at once, and delays queries."""
 
 WAITING_SIZE_MAX = 64 << 20
 """Most bytes of changes that wait for the log. Beyond it, clients are told to retry."""

@@ -45,7 +45,7 @@ class Route:
         self._is_named = False
         self.current = self._targets[0]
         self.first_attempt_s = self.attempt_s(0)
-        """How long a first attempt may take. Known beforehand: each change and question has one."""
+        """How long a first attempt may take. Known beforehand: each change and query has one."""
 
     def follow(self, targets: Sequence[Ref[Any]]) -> None:
         """Use these replicas from now on. The current one stays if it is among them."""

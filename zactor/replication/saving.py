@@ -1,7 +1,7 @@
 """Saves in progress to the disk, and the messages that wait for them, so that nothing is promised before it is durable.
 
 Each save is one record and one commit; commits that are asked for while one is in progress become the next. A save that
-finds no room is kept with all after it, in order, until there is room.
+finds no free space is kept with all after it, in order, until there is free space.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ Sent: TypeAlias = tuple[str, Message[None]]
 """A message with its target."""
 
 FULL_S = 0.2
-"""Seconds between two checks of a full disk for room."""
+"""Seconds between two checks of a full disk for free space."""
 
 FULL_NS = 3 * int(FULL_S * 1e9)
 """The time for which a peer's report of a full disk is valid."""
 
 
 class Retry(Message[None]):
-    """A timer message: there may be room on the disk again."""
+    """A timer message: there may be free space on the disk again."""
 
 
 class Full(Message[None]):
@@ -60,7 +60,7 @@ class Saving:
         self._write_id = 0
         self._writes: deque[tuple[int, int, _Save]] = deque()  # with the journal's size before
         self._after: deque[tuple[int, Sent]] = deque()  # what is sent when that save is durable
-        self._refused: list[_Save] = []  # what had no room
+        self._refused: list[_Save] = []  # what had no free space
         self.is_held = self.is_full = False
 
     @property
@@ -106,7 +106,7 @@ class Saving:
         """
         is_still_full, self.is_full = self.is_full, True
         if not is_still_full:
-            self._actor.log.error("log_full", because=str(error), rule="who has room leads, and saves what is changed")
+            self._actor.log.error("log_full", because=str(error), rule="a peer with free space leads")
         self._refused = [save for _, _, save in self._writes]
         self._storage.cut(self._writes[0][1])
         self._writes.clear()
@@ -114,7 +114,7 @@ class Saving:
         return is_still_full
 
     def retry(self) -> None:
-        """Retry the saves that had no room."""
+        """Retry the saves that had no free space."""
         refused, self._refused = self._refused, []
         for number, write in refused:
             self.save(number, write)
@@ -127,7 +127,7 @@ class Saving:
             while self._writes:
                 await self._actor.disk.synced()
             if self._refused:
-                raise DiskFull("there was no room for what was saved before")
+                raise DiskFull("there was no free space for what was saved before")
             yield
         finally:
             self.is_held = False

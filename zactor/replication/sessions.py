@@ -2,7 +2,7 @@
 
 `Sessions` wraps a state machine. In the log stand records: a session opens, is over, makes the changes of its submit
 number n; or the host makes a change of its own. The answers of a session are part of the state until it says that it
-has them, so that what stands in the log twice is made once, and what is sent again after a restart gets the answers of
+has them, so that what is in the log twice is made once, and what is sent again after a restart gets the answers of
 the first time (Raft thesis 6.3). The host asks `check` first, so that in the usual case it is not even logged twice.
 
 Pure: the state is that which the log says. What is in progress is known to `check` alone, and is no part of the state.
@@ -34,7 +34,7 @@ ANSWER_SIZE = 16
 """Bytes of an answer in a part besides its content, about."""
 
 
-# --- what stands in the log
+# --- what is in the log
 class Opened(msgspec.Struct, frozen=True, array_like=True, tag=0):
     """A session begins; its id is the index of this record. Answer: the id."""
 
@@ -103,7 +103,7 @@ def encode_skip(count: int = SKIPPED) -> bytes:
     return encode(Skipped(count, is_rewind=True))
 
 
-# --- what stands in a snapshot
+# --- what is in a snapshot
 class SessionPart(msgspec.Struct, frozen=True, array_like=True, tag=0):
     """A session, or more answers of one."""
 

@@ -143,7 +143,7 @@ class Snapshots(Generic[H]):
         self._log = log
         self._is_taking = False
         self._due = 0  # bytes of journals
-        self._storing = 0  # chunks that are on their way to the disk
+        self._storing = 0  # chunks that are in flight to the disk
         self._sending: dict[str, None] = {}
         self.is_installing = False
 
@@ -178,7 +178,7 @@ class Snapshots(Generic[H]):
     async def take_now(self) -> int:
         """Take a snapshot on request. Return its index. Raises `Refused`, `DiskFull`."""
         if not self._actor.has_group or self._is_busy:
-            raise Refused("a snapshot is being taken or sent here already, or there is no group, or no room")
+            raise Refused("a snapshot is being taken or sent here already, or there is no group, or the disk is full")
         self._is_taking = True
         return await self._write()
 

@@ -49,7 +49,7 @@ class StateMachine(Protocol):
         ...
 
     def query(self, body: bytes) -> bytes:
-        """Answer a question from the state as it is. Changes nothing. Raises `Refused`."""
+        """Answer a query from the state as it is. Changes nothing. Raises `Refused`."""
         ...
 
     def events(self) -> list[Any]:

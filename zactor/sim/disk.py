@@ -72,7 +72,7 @@ class MemoryDisk:
         more = size - len(file)
         # Count the free bytes only where they matter, since every file has to be looked at for that.
         if more > self.capacity_bytes or (self.capacity_bytes < UNBOUNDED and more > max(0, self.free_bytes())):
-            raise DiskFull(f"no room for {more} bytes")
+            raise DiskFull(f"no free space for {more} bytes")
 
     def _append(self, operation: Append) -> int:
         file = self._file(operation)
@@ -84,7 +84,7 @@ class MemoryDisk:
     def _write(self, operation: Write) -> None:
         file = self._file(operation)
         if operation.follows and operation.offset > len(file):
-            raise DiskFull("no room for what was written before")
+            raise DiskFull("no free space for what was written before")
         if not operation.data:
             return  # as with real files, an empty write does not extend the file
         end = operation.offset + len(operation.data)

@@ -221,7 +221,7 @@ class SimLauncher:
         return self._sim.machines[member.process.name].free_bytes() <= 0
 
     def _wait_for_room(self, member: SimulatedProcess) -> None:
-        """Restart a process when its disk has room, as the real launcher does."""
+        """Restart a process when its disk has free space, as the real launcher does."""
         if self._is_full(member):
             self._sim.push(self._sim.now_ns + ROOM_NS, self._wait_for_room, member)
         else:

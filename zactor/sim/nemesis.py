@@ -281,9 +281,9 @@ class Nemesis:
     def _set(self, target: object, name: str, value: object) -> None:
         setattr(target, name, value)
 
-    # --- faults of the ways between processes
+    # --- faults of the paths between processes
     def _shake(self, fault: Fault, pairs: list[tuple[str, str]]) -> list[tuple[str, str]]:
-        """Apply a fault to the ways between these pairs. Return the pairs where something was done."""
+        """Apply a fault to the paths between these pairs. Return the pairs where something was done."""
         network = self._sim.network
         if fault.do == "cut":
             pairs = [pair for pair in pairs if network.cut(*pair)]

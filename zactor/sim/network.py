@@ -1,13 +1,13 @@
-"""The simulated network: connections as ZeroMQ has them, over ways that can be slow, closed or unreliable.
+"""The simulated network: connections as ZeroMQ has them, over paths that can be slow, closed or unreliable.
 
-A **way** leads from one process to another and has a latency. A **connection** is opened by one process to one
+A **path** leads from one process to another and has a latency. A **connection** is opened by one process to one
 incarnation of another and carries frames on three lanes. Frames arrive whole and, on each lane, in order, until the
 connection ends. Frames in flight are lost when a process dies or the connection is cut. The process that received
 frames by the connection is told of its end. The process that opened it is not: it goes on with a new connection of the
 same name, and only after `disconnect` with one of another token. Frames that are sent into a partition wait, as in the
 buffers of TCP, until ZeroMQ's heartbeats end the connection.
 
-Adversarial ways lose, duplicate and reorder frames, as ZeroMQ never does; the kernel must detect that by the frames'
+Adversarial paths lose, duplicate and reorder frames, as ZeroMQ never does; the kernel must detect that by the frames'
 numbers. When a way that has lost frames is repaired, its connection ends. Else nobody would notice the loss of the very
 last frame.
 """
@@ -31,7 +31,7 @@ END_NOTICE_NS = 1_000_000
 
 
 class NetworkPath:
-    """The way from one process to another. A `plain` way has none of the faults that are set here."""
+    """The path from one process to another. A `plain` path has none of the faults that are set here."""
 
     __slots__ = (
         "base_ns",
@@ -63,7 +63,7 @@ class NetworkPath:
         self.refused: tuple[bytes, ...] = ()  # names of messages that do not pass
 
     def judge(self) -> None:
-        """Update `plain`: whether the way has no fault."""
+        """Update `plain`: whether the path has no fault."""
         faults = (self.shut, self.extra_ns, self.loses, self.doubles, self.reorders, self.refused, self.held)
         self.plain = not any(faults)
 
@@ -97,7 +97,7 @@ class SimConnection:
 
 
 class Network:
-    """All ways and connections of one simulation. `acted` counts the effects of its faults."""
+    """All paths and connections of one simulation. `acted` counts the effects of its faults."""
 
     def __init__(self, sim: Simulation, base_ns: int, jitter_ns: int, acted: Counter[str]) -> None:
         self._sim = sim
@@ -110,7 +110,7 @@ class Network:
         self._tokens = 0
 
     def way(self, source: str, target: str) -> NetworkPath:
-        """Return the way between two processes."""
+        """Return the path between two processes."""
         way = self._ways.get((source, target))
         if way is None:
             way = self._ways[source, target] = NetworkPath(self._base_ns, self._jitter_ns)
@@ -231,7 +231,7 @@ class Network:
             self._sim.push(self._sim.now_ns, direction.target.lost_source, direction.sources[lane])
 
     def shut(self, source: str, target: str) -> None:
-        """Close the way from one process to another, until `open` was called as often."""
+        """Close the path from one process to another, until `open` was called as often."""
         way = self.way(source, target)
         way.shut += 1
         way.judge()
@@ -322,7 +322,7 @@ class Network:
 
 
 def _kinds_in(frame: bytes) -> set[bytes]:
-    """Return the names of the messages in a frame. A frame that cannot be decoded is a mistake of zactor itself."""
+    """Return the names of the messages in a frame. A frame that cannot be decoded is a bug of zactor itself."""
     decoded = decode_frame(frame)
     return {decoded.names[letter.kind].partition(MARK)[0].encode() for letter in decoded.letters}
 

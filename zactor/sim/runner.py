@@ -172,7 +172,7 @@ def trial_of(topology: Topology) -> Trial:
 
 
 def check(topology: Topology) -> None:
-    """Raise `UserError` for mistakes that would make every seed useless: unknown judges, models and links."""
+    """Raise `UserError` for errors that would make every seed useless: unknown judges, models and links."""
     trial = trial_of(topology)
     kind = workload_kind(topology)
     links_of(kind, topology)

@@ -92,7 +92,7 @@ class ClientHistory:
             self.history.unknown(call)
 
     def _failed(self, node: str, fields: Mapping[str, Any]) -> None:
-        """Handle an error of a handler. An exception that is no failure of `zactor.errors` is a mistake in the code."""
+        """Handle an error of a handler. An exception that is no failure of `zactor.errors` is a bug in the code."""
         kind = fields["error"].partition(": ")[2].partition(":")[0]
         if node[:1] == "@" or kind in MISTAKES:
             handling = f" {fields['message']}" if fields["where"] == "handler" else ""

@@ -70,7 +70,7 @@ def draw_faults(
     more_ns: int = 0,
     clocks: Clocks | None = None,
 ) -> tuple[Fault, ...]:
-    """Draw a schedule for `span_ns`: some of these kinds of faults, on these nodes and the ways between all.
+    """Draw a schedule for `span_ns`: some of these kinds of faults, on these nodes and the paths between all.
 
     For `more_ns` behind it faults are rare. With too many, no operation succeeds; with too few, nothing is tested.
     """

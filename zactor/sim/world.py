@@ -381,7 +381,7 @@ class ProcessWorld:
             self._start_next(operation)
 
     def write_synced(self, write: Write) -> bool:
-        """Take the short way of `QuickDisk` now and then, if the disk is fast and no fault waits for a sync."""
+        """Take the fast path of `QuickDisk` now and then, if the disk is fast and no fault waits for a sync."""
         machine = self._machine
         is_well = self.up and self.strike is None and not machine.failing_syncs and machine.slowness == 1
         if not is_well or self.sim.knobs.sync_ns > QUICK_SYNC_NS or machine.chance.bits(1):

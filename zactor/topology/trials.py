@@ -18,7 +18,7 @@ PLACES = ("host", "zone")
 
 
 class FaultType(msgspec.Struct, frozen=True):
-    """A kind of fault: whether it hits nodes or the ways between them, and its required and optional keys."""
+    """A kind of fault: whether it hits nodes or the paths between them, and its required and optional keys."""
 
     aim: Aim
     needs: tuple[str, ...] = ()

@@ -194,7 +194,7 @@ class LessonLearner(Actor):
         self._shell.do(self._learner.on_accepted(_sender(envelope), message))
 
     @on
-    def what_chosen(self, message: WhatChosen) -> str | None:  # noqa: ARG002 - the question has no fields
+    def what_chosen(self, message: WhatChosen) -> str | None:  # noqa: ARG002 - the query has no fields
         """Answer with the chosen value, as far as it is known."""
         return None if self._learner.chosen is None else self._learner.chosen.value
 

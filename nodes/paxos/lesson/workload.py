@@ -17,7 +17,7 @@ PATIENCE_S = 30.0
 class LessonWorkload(Workload):
     """One user, who proposes a drink and then asks which one is chosen, up to `rest_ms` apart.
 
-    After about `looks` questions the user proposes the drink again: the chosen value must not change.
+    After about `looks` queries the user proposes the drink again: the chosen value must not change.
     """
 
     proposers: Refs[Propose]

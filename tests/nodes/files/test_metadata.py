@@ -363,7 +363,7 @@ def test_a_full_disk_of_the_metadata_server_refuses_changes_and_answers_question
     waits = outside.ask(outside.to("metadata"), waiting, timeout_s=60.0)  # it fills the room that the journal has left
     town.run(0.5)
     town.sequence += 1
-    with pytest.raises(Failure, match="no room on the disk of metadata: nothing can be changed; make room"):
+    with pytest.raises(Failure, match="no free space on the disk of metadata: nothing can be changed"):
         town.change(op.MakeFolder("/b"))
 
     assert town.query(op.GetStat("/a")).size == 1_000
