@@ -1,9 +1,9 @@
-"""Mistakes that only the faults of operators show, each as a patch, and the hunt for them.
+"""Mutants that only the faults of operators find, each as a patch, and the hunt for them.
 
 python -m tests.nodes.kv.operator_mutants            # all of them, in the trials of Raft and Paxos
 python -m tests.nodes.kv.operator_mutants restore    # those with this in their names
 
-A name begins with the fault that is needed. `seed` shows the mistake in the trial of its algorithm.
+A name begins with the fault that is needed. `seed` finds the mutant in the trial of its algorithm.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import sys
 from tests.nodes.files.mutants import Mutant
 from tests.support.mutation import ROOT, Ground, main
 
-FOUNDING, REGROUPING, SESSIONS = (f"zactor/replication/{stem}.py" for stem in ("founding", "regrouping", "sessions"))
+BOOTSTRAP, REGROUPING, SESSIONS = (f"zactor/replication/{stem}.py" for stem in ("bootstrap", "regrouping", "sessions"))
 
 SHARED = (
     Mutant(
@@ -30,13 +30,13 @@ SHARED = (
     ),
     Mutant(
         "recover: the group keeps its identity",
-        FOUNDING,
+        BOOTSTRAP,
         "await self.remember(lineage=lineage, followed=",
         "await self.remember(followed=",
     ),
     Mutant(
         "restore: revisions jump by a fixed number",
-        FOUNDING,
+        BOOTSTRAP,
         "next_lineage(known.lineage, setback.wall_ns)",
         "next_lineage(known.lineage, 0)",
     ),
@@ -73,7 +73,7 @@ PAXOS = (
     ),
     Mutant(
         "old_folder: an older copy that has caught up stays out of elections",
-        FOUNDING,
+        BOOTSTRAP,
         "(has_caught_up or not doubt.because)",
         "not doubt.because",
     ),
@@ -90,15 +90,24 @@ MUTANTS = {
 
 TRIALS = {name: ROOT / "configs" / f"{name}-operators-trial.yaml" for name in MUTANTS}
 
-STORIES = ("tests/replication/test_operators.py", "tests/nodes/kv/test_rewinds.py")
+STORIES = tuple(
+    f"tests/{stem}.py" for stem in ("replication/test_operators", "replication/test_founders", "nodes/kv/test_rewinds")
+)
 """They cause the same faults as a trial does, one by one."""
+
+ACTORS = ("tests/replication", "tests/nodes/kv/test_client.py", "tests/nodes/kv/test_store.py")
+"""With `test_peer.py`, the unit tests that run more than a pure core and its files."""
+
+
+def units_of(name: str, mutant: Mutant) -> tuple[str, ...]:
+    """Return the unit tests that can run the patched line. Those that draw faults at random are trials."""
+    own = f"tests/nodes/{name}" + ("" if mutant.file.endswith("core.py") else "/test_peer.py")
+    left_out = (*STORIES, *(f"tests/nodes/{name}/test_{stem}.py" for stem in ("at_random", "explorer", "trials")))
+    return own, *ACTORS, *(f"--ignore={path}" for path in left_out), "-k=not whatever_goes_wrong", "-m=not live"
+
 
 if __name__ == "__main__":
     for name, mutants in MUTANTS.items():
-        units = (
-            f"tests/nodes/{name}",
-            "tests/replication",
-            *(f"--ignore={path}" for path in (*STORIES, f"tests/nodes/{name}/test_trials.py")),
-            "-m=not live",
-        )
-        main(sys.argv[1:], Ground(TRIALS[name], mutants, units, STORIES))
+        for units in dict.fromkeys(units_of(name, each) for each in mutants):
+            alike = [each for each in mutants if units_of(name, each) == units]
+            main(sys.argv[1:], Ground(TRIALS[name], alike, units, STORIES))
