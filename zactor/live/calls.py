@@ -1,21 +1,26 @@
-"""Runs what actors give to `self.call` and `self.in_thread`. Whatever that code raises is a result for its actor."""
+"""Runs what actors give to `self.call`, `self.in_thread` and `self.iterate`. An error of that code is a result."""
 
 from __future__ import annotations
 
 import asyncio
 import inspect
+import threading
 import weakref
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextvars import Context
+from contextvars import Context, copy_context
 from functools import partial
 from typing import Any, TypeAlias
 
 from zactor.errors import ZactorError
-from zactor.world import Call, InThread, Threads, as_result
+from zactor.world import Call, Given, InThread, Iterate, Threads, as_result
 
 Outcome: TypeAlias = tuple[Any, BaseException | None]
 """A value, or an error. No error passes through a future, which has its own ways with StopIteration and SystemExit."""
+
+Complete: TypeAlias = Callable[[int, Any, BaseException | None], None]
+
+_CLOSED = "the generator of self.iterate was closed"
 
 
 class CallCancelled(ZactorError):
@@ -25,23 +30,42 @@ class CallCancelled(ZactorError):
 class LibraryCalls:
     """The coroutines and threads of one world. `complete(token, value, error)` gets their results."""
 
-    def __init__(self, complete: Callable[[int, Any, BaseException | None], None]) -> None:
+    def __init__(self, complete: Complete) -> None:
         self._complete = complete
         self._loop = asyncio.get_running_loop()
         self._futures: dict[int, asyncio.Future[Outcome]] = {}
         self._pools: weakref.WeakKeyDictionary[Threads, ThreadPoolExecutor] = weakref.WeakKeyDictionary()
         # Not the loop's own pool: actors that fill it would keep libraries from looking up the names of hosts.
         self._shared: ThreadPoolExecutor | None = None
+        self._iterations: dict[asyncio.Task[None], LiveIteration] = {}  # those that are not closed
+        self._is_closed = False
 
     def begin(self, token: int, operation: Call | InThread, context: Context) -> None:
         """Start a call in a context."""
         future: asyncio.Future[Outcome]
+        if isinstance(operation, Iterate):
+            self._iterate(token, operation, context)
+            return
         if isinstance(operation, Call):
             future = self._loop.create_task(_awaited(operation), context=context)
         else:
             future = self._loop.run_in_executor(self._pool(operation.threads), context.run, _run, operation)
         self._futures[token] = future
         future.add_done_callback(partial(self._done, token))
+
+    def _iterate(self, token: int, operation: Iterate, context: Context) -> None:
+        iteration = operation.iteration
+        if self._is_closed or self._loop.is_closed():  # Python frees an iterator of an actor that has ended
+            return
+        if iteration.state is None:
+            pool = None if iteration.threads is None else self._pool(iteration.threads)
+            iteration.state = LiveIteration(operation, pool, self._complete, context)
+            self._iterations[iteration.state.task] = iteration.state
+            iteration.state.task.add_done_callback(self._iterations.pop)
+        if operation.is_last:
+            iteration.state.close(token)
+        else:
+            iteration.state.step(token)
 
     def cancel(self, token: int) -> None:
         """Give up a call. A function that a thread has begun runs on."""
@@ -51,6 +75,9 @@ class LibraryCalls:
 
     def close(self) -> None:
         """Give up all calls, and let the threads end."""
+        self._is_closed = True
+        for iteration in self._iterations.values():
+            iteration.close(0)
         for token in list(self._futures):
             self.cancel(token)
         for pool in (*self._pools.values(), self._shared):
@@ -71,6 +98,153 @@ class LibraryCalls:
             return
         value, error = (None, CallCancelled("the coroutine was cancelled")) if future.cancelled() else future.result()
         self._complete(token, value, error)
+
+
+class LiveIteration:
+    """One generator of `self.iterate`. `pool` has the actor's own threads; without it, the generator gets one thread.
+
+    The generator stays in one task, and a blocking one in that thread. Libraries depend on that: a cancel scope of
+    anyio belongs to its task, and a cursor of sqlite3 to its thread.
+    """
+
+    def __init__(self, first: Iterate, pool: ThreadPoolExecutor | None, complete: Complete, context: Context) -> None:
+        self._function, self._values, self._keywords = first.function, first.values, first.keywords
+        self._pool, self._own_pool, self._complete = pool, pool is None, complete
+        self._loop = asyncio.get_running_loop()
+        self._lock = threading.Lock()  # in a pool of several threads, `close` waits for the step that runs
+        self._source: Any = None
+        self._iterator: Any = None
+        self._context = Context()
+        self._has_thread = False  # whether a thread has worked for it
+        self._token = 0  # of the step that is wanted
+        self._wanted = asyncio.Event()
+        self._closers: list[int] = []  # tokens
+        self._is_closing = False
+        self._error: BaseException | None = RuntimeError(_CLOSED)  # of the last step
+        self._close_error: BaseException | None = None
+        self.task = self._loop.create_task(self._run(), context=context)
+        self.task.add_done_callback(self._report)
+
+    def step(self, token: int) -> None:
+        """Take the next item. The operation completes with a list of it, or with an empty one at the end."""
+        if self._is_closing:
+            self._loop.call_soon(self._complete, token, None, RuntimeError(_CLOSED))
+        else:
+            self._token = token
+            self._wanted.set()
+
+    def close(self, token: int) -> None:
+        """Close the generator; the operation completes when that is done. A blocking step runs to its end first."""
+        self._closers.append(token)
+        if self.task.done():
+            self._loop.call_soon(self._report)
+        elif not self._is_closing:
+            self._is_closing = True
+            self.task.cancel()
+
+    def _report(self, _task: object = None) -> None:
+        token, self._token = self._token, 0
+        if token:
+            self._complete(token, None if self._error else [], self._error)
+        closers, self._closers = self._closers, []
+        for token in closers:
+            self._complete(token, None, self._close_error)
+
+    async def _run(self) -> None:
+        error: BaseException | None = None
+        try:
+            await self._open()
+            while True:
+                await self._wanted.wait()
+                self._wanted.clear()
+                items = await self._next()
+                if not items or self._is_closing:
+                    break
+                token, self._token = self._token, 0
+                self._complete(token, items, None)
+        except GeneratorExit:
+            raise
+        except BaseException as problem:
+            error = as_result(problem)
+        if self._is_closing:
+            self.task.uncancel()
+        else:
+            self._is_closing, self._error = True, error
+        try:
+            await self._close()
+        except (Exception, SystemExit) as problem:
+            self._close_error = as_result(problem)
+        finally:
+            if self._own_pool and self._pool is not None:
+                self._pool.shutdown(wait=False)
+        self._error = self._error or self._close_error
+
+    async def _open(self) -> None:
+        function = self._function
+        if function.__class__ is Given or inspect.isasyncgenfunction(function) or inspect.iscoroutinefunction(function):
+            self._call()
+        else:
+            await self._in_thread(self._call)
+        if inspect.isawaitable(self._source) and not hasattr(self._source, "__aiter__"):
+            self._source = await self._source
+        if hasattr(self._source, "__aiter__"):
+            self._iterator = aiter(self._source)
+
+    def _call(self) -> None:
+        self._source = self._function(*self._values, **self._keywords)
+
+    async def _next(self) -> list[Any]:
+        if not hasattr(self._iterator, "__anext__"):
+            items: list[Any] = await self._in_thread(self._next_blocking)
+            return items
+        try:
+            return [await anext(self._iterator)]
+        except StopAsyncIteration:
+            return []
+
+    def _next_blocking(self) -> list[Any]:
+        if self._iterator is None:
+            self._iterator = iter(self._source)
+        try:
+            return [next(self._iterator)]
+        except StopIteration:
+            return []
+
+    async def _close(self) -> None:
+        if self._has_thread and not hasattr(self._iterator, "__anext__"):
+            await self._in_thread(self._close_blocking)
+        for each in self._parts():
+            close = getattr(each, "aclose", None) or getattr(each, "close", None)
+            if close is not None and inspect.isawaitable(closed := close()):
+                await closed
+
+    def _close_blocking(self) -> None:
+        if not hasattr(self._source, "__aiter__"):
+            for each in self._parts():
+                getattr(each, "close", bool)()
+
+    def _parts(self) -> list[Any]:
+        """Let go of the iterator, and of the object that the function has returned. Return them."""
+        is_given = self._function.__class__ is Given and not inspect.isawaitable(self._function())
+        parts = [self._iterator] if is_given or self._iterator is self._source else [self._iterator, self._source]
+        self._iterator = self._source = None
+        return parts
+
+    async def _in_thread(self, function: Callable[[], Any]) -> Any:
+        def run() -> tuple[Any, BaseException | None]:
+            with self._lock:
+                try:
+                    return self._context.run(function), None
+                except BaseException as error:  # a future has its own ways with StopIteration and SystemExit
+                    return None, as_result(error)
+
+        if not self._has_thread:
+            self._has_thread, self._context = True, copy_context()
+            self._pool = self._pool or ThreadPoolExecutor(1, thread_name_prefix="iterate")
+        value, error = await self._loop.run_in_executor(self._pool, run)
+        if error is not None:
+            raise error
+        return value
 
 
 async def _awaited(call: Call) -> Outcome:

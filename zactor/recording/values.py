@@ -27,7 +27,7 @@ from zactor.recording.objects import find_class as find_class
 from zactor.values import classes, codec, models, stored
 from zactor.values.shapes import is_model, is_struct, names_of
 from zactor.values.times import has_text
-from zactor.world import Append, Call, InThread
+from zactor.world import Append, Call, InThread, Iterate
 
 PIECE_BYTES = 64 << 10
 """In a ring, longer pieces of bulk and of disk reads are kept as their length and checksum."""
@@ -78,7 +78,7 @@ class LostValue(msgspec.Struct, frozen=True):
     because: str
 
 
-FUNCTIONS = (Call, InThread)
+FUNCTIONS = (Call, InThread, Iterate)
 """Operations that have any values, not only bytes and names."""
 
 

@@ -1,0 +1,97 @@
+"""`Actor.iterate`: the items of a library's generator, each of them the result of an operation of the world.
+
+So each item is recorded, and a replay runs no generator. The world closes the generator when the actor lets go of the
+iterator, and when the streaming handler that made it ends.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterable, Iterable
+from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
+
+from zactor.errors import Cancelled
+from zactor.kernel.cell import Cell, Wait
+from zactor.world import Given, Iterate, Iteration
+
+if TYPE_CHECKING:
+    from zactor.kernel.scheduler import Kernel
+
+A = TypeVar("A")
+
+
+class IterationHandle:
+    """The kernel's side of one generator in the world. Raises TypeError for a source that cannot give items."""
+
+    def __init__(self, cell: Cell, source: Any, values: tuple[Any, ...], named: dict[str, Any]) -> None:
+        if isinstance(source, Iterable | AsyncIterable) and not callable(source) and not (values or named):
+            source = Given(source)
+        elif not callable(source):
+            hint = "write self.iterate(function, arguments)"
+            raise TypeError(f"self.iterate takes a function or an iterable, and got a {type(source).__name__}: {hint}")
+        self._kernel: Kernel = cell.kernel
+        self._cell = cell
+        iteration = Iteration(self._kernel.waits.threads_of(cell))
+        self._first: Iterate | None = Iterate(source, values, named, iteration)
+        self._next, self._last = Iterate(source, (), {}, iteration), Iterate(source, (), {}, iteration, is_last=True)
+        self.has_ended = False
+
+    def step(self) -> Wait:
+        """Begin to take the next item. The result is a list with the item, or an empty one at the end."""
+        operation, self._first = self._first or self._next, None
+        return self._kernel.waits.operate(self._cell, operation, None)
+
+    async def finish(self) -> None:
+        """Close the generator, and wait until that is done. Raises what its `finally` raises."""
+        if not self.has_ended and self._first is None:
+            self.has_ended = True
+            await self._kernel.waits.operate(self._cell, self._last, None)
+
+    def abandon(self) -> None:
+        """Close the generator without waiting. No actor notices that, so it is not recorded."""
+        if not self.has_ended and self._first is None:
+            self._kernel.world.begin(0, self._last)
+
+
+class LibraryItems(Generic[A]):
+    """The items of `Actor.iterate`, for `async for`. With `async with`, the end of the block closes the generator."""
+
+    def __init__(self, handle: IterationHandle) -> None:
+        self._handle = handle
+        self._is_running = False
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> A:
+        handle = self._handle
+        if handle.has_ended:
+            raise StopAsyncIteration
+        if self._is_running:
+            raise RuntimeError("another handler waits for the next item of this self.iterate")
+        self._is_running = True
+        try:
+            items: list[A] = await handle.step()
+        except (Cancelled, GeneratorExit):
+            handle.abandon()
+            raise
+        except BaseException:
+            handle.has_ended = True
+            raise
+        finally:
+            self._is_running = False
+        if not items:
+            handle.has_ended = True
+            raise StopAsyncIteration
+        return items[0]
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_error: object) -> None:
+        if kind is GeneratorExit:  # the actor ends, and waits for nothing
+            self._handle.abandon()
+        else:
+            await self._handle.finish()
+
+    def __del__(self) -> None:
+        self._handle.abandon()
