@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Sequence
-from typing import Any, NamedTuple, TypeVar
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from typing import Any, NamedTuple, TypeVar, cast
 
 import msgspec
 
@@ -75,23 +75,32 @@ class NodeAsker:
         kinds = [kind async for _, kind in self._kinds()]
         return {name: message for kind in reversed(kinds) for name, message in kind.messages.items()}
 
-    async def ask(self, name: str, fields: Sequence[str], body: str | None) -> ShownAnswer:
-        """Ask the node, and return its answer."""
+    async def answers(
+        self, name: str, fields: Sequence[str], body: str | None
+    ) -> AsyncGenerator[list[ShownAnswer], None]:
+        """Ask the node. Yield its answer, or the items of a stream as they come."""
         found, message = await self._message(name, fields, body)
         try:
-            answer = await self._client.ask(self._node, message, self._timeout_s)
+            if not found.message.is_stream:
+                yield [await self._shown(found, await self._client.ask(self._node, message, self._timeout_s))]
+                return
+            async with self._client.stream(self._node, cast("Opaque", message), self._timeout_s) as stream:
+                while items := await stream.several():
+                    yield [await self._shown(found, item) for item in items]
         except Refused as refusal:  # a class that this process does not know is named before the text
             wire, _, text = str(refusal).partition(": ")
             raise (Refused(text, refusal.detail) if wire in found.kind.refusals else refusal) from None
         except (AskTimeout, OutcomeUnknown) as failure:
             raise type(failure)(str(failure).replace(Opaque.wire, found.message.wire, 1)) from None
+
+    async def _shown(self, found: FoundMessage, answer: Any) -> ShownAnswer:
         if not isinstance(answer, Opaque):
             return shown(answer, is_exact=self._is_exact)
         if found.message.has_plain_answer and not answer.blobs:
             return shown(msgspec.msgpack.decode(answer.body), is_exact=self._is_exact)
         result = Encoded(bytes(answer.body), answer.blobs, answer.layout)
-        show = Show(node="", message=name, result=result, is_exact=self._is_exact)
-        return await self._answer(found.instances, show, may_fail=False)
+        query = Show(node="", message=found.message.name, result=result, is_exact=self._is_exact)
+        return await self._answer(found.instances, query, may_fail=False)
 
     async def send(self, name: str, fields: Sequence[str], body: str | None) -> None:
         """Tell the node something, and wait until its process has it."""
@@ -102,13 +111,20 @@ class NodeAsker:
 
     async def _message(self, name: str, fields: Sequence[str], body: str | None) -> tuple[FoundMessage, Message[Any]]:
         found = await self._find(name)
+        if self._is_send and found.message.is_stream:
+            raise UserError(f"{name} is a stream, so somebody must read it: use `zactor ask` in place of `send`")
         words = words_for(found.message, fields, body)
         if (kind := self._classes.get(found.instances[0].kind)) is not None:
             return found, built(describe(kind).messages[name], words)
         made = await self._answer(found.instances, Write(node="", message=name, words=words))
-        wire, is_idempotent = found.message.wire, found.message.is_idempotent
-        raw = msgspec.Raw(made.body)
-        return found, Opaque(name=wire, body=raw, blobs=made.blobs, is_idempotent=is_idempotent, layout=made.layout)
+        return found, Opaque(
+            name=found.message.wire,
+            body=msgspec.Raw(made.body),
+            blobs=made.blobs,
+            is_idempotent=found.message.is_idempotent,
+            layout=made.layout,
+            is_stream=found.message.is_stream,
+        )
 
     async def _find(self, name: str) -> FoundMessage:
         seen: list[KindDescription] = []

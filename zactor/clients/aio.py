@@ -17,22 +17,24 @@ import weakref
 from collections import deque
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, Self, TypeVar, overload
 
 from zactor.actor import Down, Up
 from zactor.clients.connection import AskFuture, RunConnection, SessionAskFuture, SharedAskFuture
+from zactor.clients.streams import AsyncStream
 from zactor.clients.subscriptions import AsyncSubscription
 from zactor.durability.idempotency import IdempotencyKey
 from zactor.durability.session import NumberedAsks, calls_with_key
 from zactor.errors import ActorStopped, ConnectionLost, Failure, Forbidden, UserError
 from zactor.home.address_books import BOOK, BookFile, Books
-from zactor.home.folders import FILE_SUFFIXES, KEY_SUFFIX, Home, NotRunning, find_running
+from zactor.home.discovery import find_running
+from zactor.home.folders import FILE_SUFFIXES, KEY_SUFFIX, Home, NotRunning
 from zactor.kernel.cell import Wait
 from zactor.kernel.retries import check_repeatable, is_passing, pauses_ns
 from zactor.kernel.rights import Right
 from zactor.kernel.wire import Inspect, Layouts, Taken
 from zactor.live.world import Book
-from zactor.message import BUILT_IN, Message, Ref
+from zactor.message import BUILT_IN, Message, Opaque, Ref, Stream
 from zactor.plugins.registry import did_you_mean
 from zactor.units import TimeSpan, to_ns, to_seconds
 
@@ -123,6 +125,8 @@ class AsyncClient:
                 watch._end()
         for subscription in self._subscriptions:
             subscription.close()
+        for inflow in list(self._joined.kernel.streams.inflows.values()):
+            inflow.close(ActorStopped("the client was closed before the stream ended"))
         for answer in list(self._unsettled):
             if not answer.done():
                 answer.fail(ActorStopped("the client was closed before the answer came"))
@@ -187,6 +191,25 @@ class AsyncClient:
                 if self._closed:
                     raise
             attempt = self.ask(target, message, (deadline_ns - self.now_ns()) / 1e9)
+
+    @overload
+    def stream(self, node: str | Ref[Any], message: Stream[A], timeout_s: TimeSpan = 60.0) -> AsyncStream[A]: ...
+    @overload
+    def stream(self, node: str | Ref[Any], message: Opaque, timeout_s: TimeSpan = 60.0) -> AsyncStream[Opaque]: ...
+    def stream(self, node: str | Ref[Any], message: Any, timeout_s: TimeSpan = 60.0) -> AsyncStream[Any]:
+        """Ask a node for a stream, and return its items. They come once and in order, then the end or one failure.
+
+            async with client.stream("model", Generate(prompt="Hi")) as tokens:
+                async for token in tokens:
+                    print(token)
+
+        Leaving the block cancels the handler. `timeout_s` limits the time in which no item comes and none is read; it
+        does not limit the whole stream. Raises TypeError for a message that is no `Stream`, and else what `ask`
+        raises: in the loop, after the items that came before.
+        """
+        joined, target = self._aim(node, message, "ask")
+        assert self._loop is not None, "it is entered"
+        return AsyncStream(joined.kernel.streams.open(joined.cell, target, message, to_ns(timeout_s)), self._loop)
 
     def ask_soon(
         self, make: Callable[[], tuple[Ref[Any], Message[A]] | None], timeout_s: TimeSpan = 5.0

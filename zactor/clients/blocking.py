@@ -26,11 +26,12 @@ from zactor.clients.aio import AsyncWatch as AsyncWatch
 from zactor.clients.aio import ClientClosed as ClientClosed
 from zactor.clients.aio import check_usable
 from zactor.clients.connection import CLOSE_S
+from zactor.clients.streams import AsyncStream, BlockingStream
 from zactor.clients.subscriptions import AsyncSubscription as AsyncSubscription
 from zactor.durability.idempotency import IdempotencyKey
 from zactor.home.folders import Home
 from zactor.live.world import Book
-from zactor.message import Message, Ref
+from zactor.message import Message, Ref, Stream
 from zactor.units import TimeSpan, to_seconds
 
 A = TypeVar("A")
@@ -114,6 +115,21 @@ class Client:
             return await self._client.ask(node, message, timeout_s, retry=retry, idempotency_key=idempotency_key)
 
         return self._wait(ask)
+
+    def stream(self, node: str | Ref[Any], message: Stream[A], timeout_s: TimeSpan = 60.0) -> BlockingStream[A]:
+        """Ask a node for a stream, and return its items. They come once and in order, then the end or one failure.
+
+            with client.stream("model", Generate(prompt="Hi")) as tokens:
+                for token in tokens:
+                    print(token)
+
+        Leaving the block or the loop cancels the handler. Arguments and errors are those of `AsyncClient.stream`.
+        """
+
+        async def stream() -> AsyncStream[A]:
+            return self._client.stream(node, message, timeout_s)
+
+        return BlockingStream(self._wait, self._wait(stream))
 
     def send(self, node: str | Ref[M], message: M, timeout_s: TimeSpan = 5.0) -> None:
         """Tell a node something, waiting for room. Raises what `AsyncClient.send` raises."""

@@ -72,6 +72,8 @@ from zactor.world import List, Operation
 ANSWER_BYTES = MESSAGE_SIZE_MAX - 4096
 """A smaller answer fits into a message, whatever its envelope is."""
 
+_name_and_body = msgspec.msgpack.Decoder(tuple[str, Raw]).decode
+
 
 class _Cut(BaseException):
     """The recording ends within a handler, where its process was killed."""
@@ -169,6 +171,7 @@ class Replay:
             (kernel.mailroom, "cancel_ask control queue_up resume"),
             (kernel.watching, "watch unwatch notice"),
             (kernel.cycles, "suspended forget"),
+            (kernel.streams, "settle cancel send_part send_credit flush"),
         ):
             for name in names.split():
                 setattr(part, name, lambda *_values: None)
@@ -432,12 +435,12 @@ class Replay:
                 self._note_unkept(f"{fed.wire} {format_id(fed.id)} brought {len(blob)} bytes of bulk")
         handler = handlers.get(fed.wire)
         try:
-            if fed.wire == Opaque.wire:
-                name, rest = msgspec.msgpack.decode(fed.body, type=tuple[str, Raw])
-                return Opaque(name=name, body=rest, blobs=fed.blobs, is_idempotent=fed.is_idempotent)
-            if handler is None and Opaque in self._cell.handlers:
-                body = Raw(fed.body)
-                return Opaque(name=fed.wire, body=body, blobs=fed.blobs, is_idempotent=fed.is_idempotent)
+            if fed.wire == Opaque.wire or (handler is None and Opaque in self._cell.handlers):
+                is_wrapped = fed.wire == Opaque.wire
+                name, body = _name_and_body(fed.body) if is_wrapped else (fed.wire, Raw(fed.body))
+                return Opaque(
+                    name=name, body=body, blobs=fed.blobs, is_idempotent=fed.is_idempotent, is_stream=fed.is_stream
+                )
             if handler is None:
                 raise Differs("an input", f"{fed.wire} {format_id(fed.id)}", "no handler for it")
             own, (mark, text) = layout_of(handler.message), self._layouts.get(fed.wire, ("", b""))
@@ -461,6 +464,8 @@ class Replay:
                 if content is None:
                     self._note_unkept(f"a read of {len(found)} bytes")
                 found = found if content is None else content
+            elif found.__class__ is list and (piece := _elided_in(found)) is not None:
+                self._note_unkept(f"an item brought {len(piece)} bytes")
             return tuple(found) if isinstance(wait.operation, List) else found, None
         kind: Any = wait.message.__class__
         load, mark = None, ""
@@ -677,6 +682,8 @@ class Replay:
         self._compared += 1
 
     def _output_text(self, kind: str, values: Any) -> str:
+        if kind == "items":
+            values = Opaque(name="", body=values[0])
         if kind == "after":
             values = (*values[:-1], own_message(self._cell, values[-1]))
         return f"{kind} {text_of(values)}"
@@ -727,3 +734,9 @@ class Replay:
 
 
 moved.keep_former_names(__name__)
+
+
+def _elided_in(items: list[Any]) -> ElidedBytes | None:
+    """Return bytes that were not kept, among the items of `self.iterate` or the parts of a stream."""
+    pieces = (piece for item in items for piece in (item if item.__class__ is list else (item,)))
+    return next((piece for piece in pieces if isinstance(piece, ElidedBytes)), None)

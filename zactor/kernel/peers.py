@@ -34,6 +34,7 @@ from zactor.kernel.wire import (
     FRAME_SIZE_MAX,
     LANES,
     MAIL,
+    STREAMS_PROTOCOL,
     ConnectionRoute,
     Frame,
     Hello,
@@ -429,6 +430,8 @@ class Peers:
     def _opened(self, link: PeerLink) -> None:
         """Begin to send messages by a link that has opened."""
         kernel = self._kernel
+        if link.protocol < STREAMS_PROTOCOL:
+            kernel.streams.refuse_unsent(link, self._asks_of(link))
         self.renew(link)
         if self.us.process.startswith("@"):  # a client is answered by the connections that it opens
             link.acknowledge(kernel.world.send, MAIL)

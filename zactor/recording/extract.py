@@ -66,6 +66,7 @@ class RecordedInput(msgspec.Struct, gc=False):
     mark: str = ""
     """The mark of the layout in which the message was written, if that is known."""
     flags: int = 0
+    is_stream: bool = False
 
 
 class RecordedOutput(NamedTuple):
@@ -412,24 +413,28 @@ def _lost(number: int) -> RecordedInput:
 def _fed(row: list[Any]) -> RecordedInput:
     number, cause, root, sender, wire, body, *more = row
     ask, blobs = more or (None, ())
-    is_idempotent, flags = False, 0
+    is_idempotent, flags, is_stream = False, 0, False
     if ask is not None:
-        is_idempotent, flags = ask[2:3] == [True], sum(ask[3:4])
+        is_idempotent, flags, is_stream = ask[2:3] == [True], sum(ask[3:4]), ask[4:5] == [True]
         ask = ask[0], tuple((name, link) for name, link in ask[1])
     names = sender and intern(sender), intern(wire)
-    return RecordedInput(number, cause, root, *names, body_of(body), ask, tuple(blobs), is_idempotent, flags=flags)
+    return RecordedInput(
+        number, cause, root, *names, body_of(body), ask, tuple(blobs), is_idempotent, "", flags, is_stream
+    )
 
 
 def _fed_by(frame: Frame, letter: Letter, heard_ns: int, blobs: tuple[bytes, ...]) -> RecordedInput:
     sender = intern(frame.names[letter.sender])  # a million messages have a few names
-    ask, is_idempotent, flags = None, False, 0
+    ask, is_idempotent, flags, is_stream = None, False, 0, False
     if letter.ask is not None:
-        is_idempotent, flags = letter.ask.is_idempotent, letter.ask.flags
+        is_idempotent, flags, is_stream = letter.ask.is_idempotent, letter.ask.flags, letter.ask.is_stream
         left_ns = min(max(letter.ask.left_ns, 0), 1 << 62)
         ask = heard_ns + left_ns, (*letter.ask.chain, (sender, letter.id))
     wire, _, mark = frame.names[letter.kind].partition(MARK)
     body, numbers = bytes(letter.body), (letter.id, letter.cause, letter.root)
-    return RecordedInput(*numbers, sender, intern(wire), body, ask, blobs, is_idempotent, intern(mark), flags=flags)
+    return RecordedInput(
+        *numbers, sender, intern(wire), body, ask, blobs, is_idempotent, intern(mark), flags, is_stream
+    )
 
 
 # Names of 0.1.0.

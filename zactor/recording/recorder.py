@@ -26,7 +26,7 @@ from zactor.kernel.layouts import layout_of
 from zactor.kernel.scheduler import Kernel
 from zactor.kernel.versions import read_message
 from zactor.kernel.wire import split, split_answer
-from zactor.message import Opaque, encode, is_idempotent
+from zactor.message import Opaque, encode, is_idempotent, is_stream
 from zactor.recording.boundlogs import without_cell
 from zactor.recording.file import (
     CHECKPOINT,
@@ -508,7 +508,11 @@ class Recorder:
             body, blobs = (message.name, message.body), message.blobs
         else:
             body, blobs = split(message)
-        asked = None if ask is None else (ask.deadline_ns, chain_of(ask), is_idempotent(message), ask.flags)
+        asked = (
+            None
+            if ask is None
+            else (ask.deadline_ns, chain_of(ask), is_idempotent(message), ask.flags, is_stream(message))
+        )
         pieces = [keep(blob, self._sink.full) for blob in blobs]
         return mail.id, mail.cause, mail.root, sender_name(mail), message.wire, body, asked, pieces
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 import msgspec
 from crc32c import crc32c
@@ -14,8 +14,9 @@ from zactor.context import Later
 from zactor.durability.session import NumberedAsks
 from zactor.errors import Failure
 from zactor.kernel.cell import Cell, Wait
+from zactor.kernel.stream_reader import StreamInflow, StreamItems
 from zactor.kernel.wire import split
-from zactor.message import BUILT_IN, Envelope, Message, Opaque
+from zactor.message import BUILT_IN, Envelope, Message, Opaque, Stream
 from zactor.testing.repeated import RepeatedAsk
 from zactor.testing.story import shown, unpacked
 from zactor.units import TimeSpan, to_ns
@@ -80,6 +81,39 @@ class Answer(Generic[A]):
             raise self._wait.error
         value: A = self._wait.value
         return value
+
+
+class StageStream(StreamItems[A]):
+    """The items of `Stage.stream`, for `for` and `list`. Time passes while the test waits for the next one.
+
+    `close` cancels the handler, and so does the end of a `with` block; the handler hears of it when time passes.
+    """
+
+    def __init__(self, stage: Stage, inflow: StreamInflow) -> None:
+        super().__init__(inflow)
+        self._stage = stage
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> A:
+        __tracebackhide__ = True
+        while (has_items := self._fill()) is None:
+            self._stage.until(self._inflow.has_news, within=None, what="the next item")
+        if not has_items:
+            raise StopIteration
+        item: A = self._unread.popleft()
+        return item
+
+    def close(self) -> None:
+        """Stop reading, and cancel the handler."""
+        self._inflow.close(self._closed())
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        self.close()
 
 
 class Probe:
@@ -175,6 +209,14 @@ class Probe:
         """Ask somebody, and let time pass until the answer is there. Raises what an ask in an actor does."""
         __tracebackhide__ = True
         return self.start_ask(target, message, timeout_s, retry=retry).result()
+
+    def stream(self, target: Any, message: Stream[A], timeout_s: TimeSpan = 60.0) -> StageStream[A]:
+        """Ask an actor for a stream, and return its items. Raises what a stream in an actor does."""
+        cell = self._acting()
+        kernel = cell.kernel
+        return StageStream(
+            self._stage, kernel.streams.open(cell, kernel.ref(name_of(target)), message, to_ns(timeout_s))
+        )
 
     def watch(self, target: Any) -> None:
         """Be sent `Down` and `Up` of somebody."""

@@ -24,14 +24,14 @@ from zactor.debug import capture
 from zactor.debug.capture.listeners import InTurns
 from zactor.kernel.cell import Cell
 from zactor.kernel.scheduler import Kernel
-from zactor.message import Message, Ref
+from zactor.message import Message, Ref, Stream
 from zactor.plugins.registry import did_you_mean
 from zactor.sim import swarm
 from zactor.sim.escapes import SimulationEscape, StandIns, guarded
 from zactor.sim.heap import SECOND_NS, Heap
 from zactor.sim.launcher import SimLauncher, fill
 from zactor.sim.world import Knobs, Simulation
-from zactor.testing.probe import Answer, Listener, Probe, name_of
+from zactor.testing.probe import Answer, Listener, Probe, StageStream, name_of
 from zactor.testing.story import StageStory
 from zactor.testing.worlds import Ground, SimulatedGround, VirtualGround
 from zactor.topics import Interest, Interests
@@ -180,6 +180,13 @@ class Stage:
     ) -> Answer[A]:
         """Ask, and go on: `result()` of the answer lets time pass."""
         return self._outside.start_ask(target, message, timeout_s, retry=retry)
+
+    def stream(self, target: Any, message: Stream[A], timeout_s: TimeSpan = 60.0) -> StageStream[A]:
+        """Ask an actor for a stream: `list(virtual.stream("model", Generate(prompt="Hi")))` has all its items.
+
+        Time passes while the test waits for an item. The loop raises the `Failure` that a reader gets.
+        """
+        return self._outside.stream(target, message, timeout_s)
 
     def tell(self, target: Any, message: Message[Any]) -> None:
         """Tell an actor; it is handled when time passes."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import sys
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -20,6 +21,7 @@ from zactor.cli.common import (
     seconds,
 )
 from zactor.cli.message_args import ExactOption
+from zactor.kernel.descriptions import ShownAnswer
 
 app = typer.Typer()
 
@@ -59,18 +61,24 @@ def ask(
     topology: TopologyOption = None,
     folder: DirOption = None,
 ) -> None:
-    """Ask a node and print its answer."""
+    """Ask a node and print its answer, or a line for each item of a stream."""
     timeout_s = seconds(timeout)
 
-    answer = _with_client(
-        topology,
-        folder,
-        lambda client: NodeAsker(client, node, timeout_s, is_exact=is_exact).ask(message, fields or [], body),
-    )
-    if answer.text is not None and not as_json:
-        typer.echo(answer.text)
-    else:
-        sys.stdout.write(answer.json + "\n")
+    def show(answers: list[ShownAnswer]) -> None:
+        for answer in answers:
+            if answer.text is not None and not as_json:
+                typer.echo(answer.text)
+            else:
+                sys.stdout.write(answer.json + "\n")
+        sys.stdout.flush()
+
+    async def work(client: TopologyClient) -> None:
+        asker = NodeAsker(client, node, timeout_s, is_exact=is_exact)
+        async with contextlib.aclosing(asker.answers(message, fields or [], body)) as batches:
+            async for answers in batches:
+                await asyncio.to_thread(show, answers)  # a full pipe must not stop the heartbeats of the client
+
+    _with_client(topology, folder, work)
 
 
 @app.command()

@@ -1,0 +1,163 @@
+"""The items of a stream in a client: `AsyncStream` for asyncio, and `BlockingStream` for plain code."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Coroutine
+from typing import Any, Generic, Self, TypeVar
+
+from zactor.kernel.stream_reader import StreamInflow, StreamItems
+
+A = TypeVar("A")
+
+
+class _Waiters:
+    """Wakes the tasks that wait for news of a stream. It has no reference to the stream, which can thus be freed."""
+
+    __slots__ = ("callback", "futures")
+
+    def __init__(self) -> None:
+        self.futures: list[asyncio.Future[None]] = []
+        self.callback: Callable[[], None] | None = None
+
+    def __call__(self) -> None:
+        for future in self.futures:
+            if not future.done():
+                future.set_result(None)
+        if self.callback is not None:
+            self.callback()
+
+
+class AsyncStream(StreamItems[A]):
+    """The items of `AsyncClient.stream`, for `async for`.
+
+    The end of an `async with` block cancels the handler. So does `close`, and letting go of this object.
+    """
+
+    def __init__(self, inflow: StreamInflow, loop: asyncio.AbstractEventLoop) -> None:
+        super().__init__(inflow)
+        self._loop = loop
+        self._waiters = inflow.on_news = _Waiters()
+        self._is_in_block = False
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> A:
+        try:
+            if not self._unread and not await self._has_items():
+                raise StopAsyncIteration
+        except asyncio.CancelledError:
+            if not self._is_in_block:  # the traceback may keep this object for long
+                self.close()
+            raise
+        item: A = self._unread.popleft()
+        return item
+
+    async def several(self) -> list[A]:
+        """Wait for an item, and return it with those that have come after it. Return an empty list at the end.
+
+        The items count as consumed with the next call. Cancelling the call loses none. Raises the stream's failure.
+        """
+        await self._has_items()
+        return self.take() or []
+
+    def take(self) -> list[A] | None:
+        """Do `several` without waiting. Return None if no item is there yet; `on_news` says when to try again."""
+        if self._fill() is None:
+            return None
+        items = list(self._unread)
+        self._unread.clear()
+        return items
+
+    @property
+    def on_news(self) -> Callable[[], None] | None:
+        """A function that is called when items or the end have come. It runs within the client, and must not raise."""
+        return self._waiters.callback
+
+    @on_news.setter
+    def on_news(self, callback: Callable[[], None] | None) -> None:
+        self._waiters.callback = callback
+
+    async def _has_items(self) -> bool:
+        while (has_items := self._fill()) is None:
+            future = self._loop.create_future()
+            self._waiters.futures.append(future)
+            try:
+                await future
+            finally:
+                self._waiters.futures.remove(future)
+        return has_items
+
+    def close(self) -> None:
+        """Stop reading, and cancel the handler. A further read raises `ActorStopped`, unless all items were read."""
+        self._waiters.callback = None
+        self._inflow.close(self._closed())
+
+    async def aclose(self) -> None:
+        """Do `close`, for `contextlib.aclosing` and for libraries that treat this object as a generator."""
+        self.close()
+
+    def _close_soon(self) -> None:
+        """Do `close` from any thread."""
+        with contextlib.suppress(RuntimeError):  # the loop is closed, and so is the client
+            self._loop.call_soon_threadsafe(self._inflow.close, self._closed())
+
+    async def __aenter__(self) -> Self:
+        self._is_in_block = True
+        return self
+
+    async def __aexit__(self, *_error: object) -> None:
+        self.close()
+
+    def __del__(self) -> None:
+        if not self._inflow.has_ended:
+            self._close_soon()
+
+
+class BlockingStream(Generic[A]):
+    """The items of `Client.stream`, for `for`.
+
+    The end of a `with` block cancels the handler. So does `close`, and letting go of this object.
+    """
+
+    def __init__(self, wait: Callable[[Callable[[], Coroutine[Any, Any, Any]]], Any], inner: AsyncStream[A]) -> None:
+        self._wait, self._inner, self._unread = wait, inner, inner._unread
+        self._is_in_block = self._is_closed = False
+
+    @property
+    def id(self) -> int:
+        """The id of the stream's message, for `zactor trace`."""
+        return self._inner.id
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> A:
+        while True:
+            try:
+                if not self._is_closed:
+                    item: A = self._unread.popleft()
+                    return item
+            except IndexError:
+                pass
+            try:
+                if not self._wait(self._inner._has_items):
+                    raise StopIteration
+            except KeyboardInterrupt:
+                if not self._is_in_block:  # a prompt or a notebook keeps the traceback, and so this object
+                    self.close()
+                raise
+
+    def close(self) -> None:
+        """Stop reading, and cancel the handler. A further read raises `ActorStopped`, unless all items were read."""
+        self._is_closed = True
+        self._inner._close_soon()
+
+    def __enter__(self) -> Self:
+        self._is_in_block = True
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        self.close()
