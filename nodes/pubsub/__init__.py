@@ -1,4 +1,4 @@
-"""A door by which plain ZeroMQ programs publish and subscribe."""
+"""A gateway by which plain ZeroMQ clients publish and subscribe."""
 
 from __future__ import annotations
 

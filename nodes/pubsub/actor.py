@@ -1,4 +1,4 @@
-"""The door between topics and plain ZeroMQ programs. An actor has one port, so a child has the PUB socket."""
+"""The gateway between topics and plain ZeroMQ clients. An actor has one port, so a child has the PUB socket."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class Speak(Message[None]):
 
 
 class PubSocket(Actor):
-    """Holds the PUB socket of a door."""
+    """Holds the PUB socket of a gateway."""
 
     @on
     async def open(self, message: Open) -> None:
@@ -64,10 +64,10 @@ class PubSocket(Actor):
 
 
 class PubSubGateway(Actor):
-    """Lets plain ZeroMQ programs publish and subscribe to one class of messages, `message`.
+    """Lets plain ZeroMQ clients publish and subscribe to one class of messages, `message`.
 
-    `pub`: the address of its PUB socket, which sends all to which the door subscribes. `sub`: that of its SUB socket;
-    the door publishes what comes there on its topic `heard`.
+    `pub`: the address of its PUB socket, which sends what the gateway subscribes to. `sub`: that of its SUB socket;
+    the gateway publishes what comes there on its topic `heard`.
     """
 
     message: MessageName
@@ -79,7 +79,7 @@ class PubSubGateway(Actor):
 
     @classmethod
     def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
-        """Find a door without a socket."""
+        """Find a gateway without a socket."""
         if not placed.settings["pub"] and not placed.settings["sub"]:
             yield "pub", "expected an address in `pub`, in `sub` or in both"
 
@@ -97,10 +97,10 @@ class PubSubGateway(Actor):
 
     @on
     def pass_on(self, message: Opaque) -> Opaque:
-        """Pass a message on to the programs that subscribe."""
+        """Pass a message on to the clients that subscribe."""
         try:
             if not self.pub:
-                raise ValueError("this door has no `pub`")
+                raise ValueError("this gateway has no `pub`")
             self._leaving.append(tuple(frames_of(message, self._kind)))
         except Exception as problem:  # a message may check itself, with its own code and errors
             self._refuse(problem)
@@ -120,7 +120,7 @@ class PubSubGateway(Actor):
             try:
                 self.publish(self.heard, message_of(frames, self._kind))
                 self.count("heard")
-            except Exception as problem:  # a program may send anything
+            except Exception as problem:  # a client may send anything
                 self._refuse(problem)
         self.then(self.zeromq.hear(), self._on_heard)
 

@@ -1,4 +1,4 @@
-"""A message as plain ZeroMQ programs see it: a frame with its key, and one with its fields as a JSON object."""
+"""A message as plain ZeroMQ clients see it: a frame with its key, and one with its fields as a JSON object."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def frames_of(message: Opaque, kind: type[Message[Any]]) -> list[bytes]:
 
 
 def message_of(frames: Sequence[bytes], kind: Any) -> Any:
-    """Return the message in a program's frames. Raises if they do not fit."""
+    """Return the message in a client's frames. Raises if they do not fit."""
     if len(frames) != 2:
         raise ValueError(f"expected 2 frames, a key and a JSON object, found {len(frames)}")
     fields = _fields(frames[1])

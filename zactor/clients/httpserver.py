@@ -322,7 +322,7 @@ class DirectExchange(HttpExchange):
 
 
 class HttpConnection(HttpToolsProtocol):
-    """One connection. While it waits for a request it is idle: it ends after `SILENT_S`, or to make room."""
+    """One connection. While it waits for a request it is idle: it ends after `SILENT_S`, or for a new one."""
 
     on_lost: Callable[[], object] | None = None
 

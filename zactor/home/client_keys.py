@@ -1,4 +1,4 @@
-"""Programs that may join a topology from other computers. Their public keys and rights are beside the topology's key.
+"""Clients that may join a topology from other computers. Their public keys and rights are beside the topology's key.
 
 A running launcher has them in its book, so that all processes know them. Commands that change them while it runs ask
 the launcher to do so.
@@ -24,13 +24,13 @@ from zactor.topology.model import Topology
 FILE = "programs.json"
 
 REVOKED_MAX = 100
-"""The number of revoked keys whose names are kept, the last ones, so that the log can name refused programs."""
+"""The number of revoked keys whose names are kept, the last ones, so that the log can name refused clients."""
 
 ADDRESSES_MAX = 30
-"""Most addresses in a key file. A program needs one that answers, and gets all others from there."""
+"""Most addresses in a key file. A client needs one that answers, and gets all others from there."""
 
 Programs = Mapping[str, Rights]
-"""The rights of programs by their public keys."""
+"""The rights of clients by their public keys."""
 
 
 class _Kept(msgspec.Struct):
@@ -38,30 +38,30 @@ class _Kept(msgspec.Struct):
 
 
 def read(home: Home) -> Programs:
-    """Read the programs of a topology. Raises `UserError` for a damaged file."""
+    """Read the clients of a topology. Raises `UserError` for a damaged file."""
     path = home.folder / FILE
     try:
         return msgspec.json.decode(path.read_bytes(), type=_Kept).programs
     except FileNotFoundError:
         return {}
     except msgspec.MsgspecError as problem:
-        raise UserError(f"{path}: {problem}; without this file no program has a key") from None
+        raise UserError(f"{path}: {problem}; without this file no client has a key") from None
 
 
 def write(home: Home, programs: Programs) -> None:
-    """Write the programs of a topology to its folder. Raises OSError."""
+    """Write the clients of a topology to its folder. Raises OSError."""
     write_whole(home.folder / FILE, msgspec.json.format(msgspec.json.encode(_Kept(dict(programs)))))
 
 
 def admitted(programs: Programs, public: str, rights: Rights) -> Programs:
-    """Return the programs with another one. Raises `UserError` if its name is taken."""
+    """Return the clients with another one. Raises `UserError` if its name is taken."""
     if any(rights.name == each.name and each.may for each in programs.values()):
         raise UserError(f"there is a key {rights.name} already; give this one another name, or revoke that one")
     return {**programs, public: rights}
 
 
 def revoked(programs: Programs, name: str) -> Programs:
-    """Return the programs with a revoked key, which has no rights any more. Raises `UserError` if there is none."""
+    """Return the clients with a revoked key, which has no rights any more. Raises `UserError` if there is none."""
     valid = {public: rights for public, rights in programs.items() if rights.may}
     found = next((public for public, rights in valid.items() if rights.name == name), None)
     if found is None:
@@ -73,7 +73,7 @@ def revoked(programs: Programs, name: str) -> Programs:
 
 
 def addresses_of(topology: Topology, book: Book | None) -> tuple[str, ...]:
-    """Return addresses that a program can ask: those of running processes, or of future ones. Hosts take turns."""
+    """Return addresses that a client can ask: those of running processes, or of future ones. Hosts take turns."""
     places: dict[str, list[str]] = {name: [] for name in topology.hosts}
     if book is not None:
         for entry in book.processes.values():
@@ -88,7 +88,7 @@ def addresses_of(topology: Topology, book: Book | None) -> tuple[str, ...]:
 
 
 def kinds_of(topology: Topology) -> dict[str, tuple[str, str]]:
-    """Return for each node what the book tells programs: its kind and its state machine, or ""."""
+    """Return for each node what the book tells clients: its kind and its state machine, or ""."""
     return {name: (node.kind, str(node.settings.get("machine", ""))) for name, node in topology.nodes.items()}
 
 

@@ -1,7 +1,7 @@
-"""The home of a topology for a program that has only a key file.
+"""The home of a topology for a client that has only a key file.
 
-The file has the program's secret key, the public one of the topology, and the addresses of its processes. From these a
-client learns the rest. So everything that the program may do works as it does beside the launcher.
+The file has the client's secret key, the public one of the topology, and the addresses of its processes. From these a
+client learns the rest. So everything that the client may do works as it does beside the launcher.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class KeyFile(msgspec.Struct, frozen=True):
 
 
 class KeyHome(Home):
-    """A topology as a program with a key sees it. It has no folder here: code that needs one gets an error."""
+    """A topology as a client with a key sees it. It has no folder here: code that needs one gets an error."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -70,11 +70,11 @@ class KeyHome(Home):
 
     def _beyond(self) -> UserError:
         return UserError(
-            f"{self._path}: a key lets programs ask, tell and watch nodes; this takes the topology's own folder"
+            f"{self._path}: a key lets clients ask, tell and watch nodes; this takes the topology's own folder"
         )
 
     def running(self) -> LockFile:
-        """Return a lock without a launcher. Only a question to the processes shows whether the topology runs."""
+        """Return a lock without a launcher. Only a query to the processes shows whether the topology runs."""
         return LockFile(0, "", self.name, str(self._path))
 
     def books(self) -> ReceivedBooks:
@@ -115,7 +115,7 @@ class KeyHome(Home):
 
 
 class ReceivedBooks:
-    """The books of a topology that its processes send to a program: see `zactor.home.address_books.Books`."""
+    """The books of a topology that its processes send to a client: see `zactor.home.address_books.Books`."""
 
     def __init__(self, path: Path, key: KeyFile, keep: Callable[[Book], None]) -> None:
         self.name = key.topology

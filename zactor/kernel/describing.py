@@ -57,7 +57,7 @@ class Describe(Message[KindDescription], wire="$describe"):
 
 
 class Write(Message[Encoded], wire="$write"):
-    """Asks for a message of a node, made from words. The node does not get it. Wrong words are `Refused`."""
+    """Asks for a message of a node, made from arguments. The node does not get it. Wrong arguments are `Refused`."""
 
     node: str
     message: str
@@ -96,28 +96,28 @@ def _message(kind: type[Actor], name: str) -> type[Message[Any]]:
 
 def controls(kernel: Kernel) -> dict[str, Callable[[PeerLink, str, str, Letter], None]]:
     """Return the handlers of these queries, by their wire names."""
-    of_commands = {kind.wire: partial(_on_question, kernel, kind) for kind in (Describe, Write, Show)}
+    of_commands = {kind.wire: partial(_on_command, kernel, kind) for kind in (Describe, Write, Show)}
     return of_commands | {wire: partial(_on_gateway, kernel, wire) for wire in ("$contract", "$accept", "$render")}
 
 
-def _on_question(
+def _on_command(
     kernel: Kernel, kind: type[Question], link: PeerLink, _target: str, _sender: str, letter: Letter
 ) -> None:
-    question: Question = decoder(kind)(letter.body)
-    cell = kernel.cells.get(question.node)
+    query: Question = decoder(kind)(letter.body)
+    cell = kernel.cells.get(query.node)
     value = None
     error: Failure | None = None
-    if link.rights is not None and not link.rights.concern(question.node):
-        error = Forbidden(f"key {link.rights.name} is not for {question.node}; it is for: {link.rights}")
+    if link.rights is not None and not link.rights.concern(query.node):
+        error = Forbidden(f"key {link.rights.name} is not for {query.node}; it is for: {link.rights}")
     elif cell is None:
-        error = ActorStopped(f"there is no actor {question.node}")
+        error = ActorStopped(f"there is no actor {query.node}")
     else:
         try:
-            value = question.answered(cell.kind)
+            value = query.answered(cell.kind)
         except UserError as problem:
             error = Refused(str(problem))
         except (Exception, SystemExit) as problem:  # a validator or a default of a user has failed
-            error = Refused(f"a message of {question.node} cannot be converted: {type(problem).__name__}: {problem}")
+            error = Refused(f"a message of {query.node} cannot be converted: {type(problem).__name__}: {problem}")
     kernel.mailroom.answer(None, RemoteAsk(link.process, letter.id, 0, ()), value, error)
 
 

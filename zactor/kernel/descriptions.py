@@ -1,7 +1,7 @@
-"""Descriptions of the messages of a kind as plain values, and messages from the words that people write.
+"""Descriptions of the messages of a kind as plain values, and messages from the arguments that people write.
 
-A program that does not have the classes of a node gets the description from the node's process, and lets that process
-convert its words and the answer: see `describing.py`. The same functions serve a program that has the classes.
+A client that does not have the classes of a node gets the description from the node's process, and lets that process
+convert its arguments and the answer: see `describing.py`. The same functions serve a client that has the classes.
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ class FieldArgument(msgspec.Struct, frozen=True):
 
     @classmethod
     def of(cls, field: str, text: str, *, is_secret: bool, is_content: bool = False) -> FieldArgument:
-        """Return the word for a text. Bytes that are no UTF-8 are escaped in it, as Python does for arguments."""
+        """Return the argument for a text. Bytes that are no UTF-8 are escaped in it, as Python does for arguments."""
         if is_secret:
             return cls(field, b"", Secret(text), is_content)
         return cls(field, text.encode("utf-8", "surrogateescape"), None, is_content)
@@ -153,7 +153,7 @@ def _takes(annotation: Any) -> Takes:
 
 
 def built(message: type[Message[Any]], given: tuple[FieldArgument, ...], start: Any = None) -> Message[Any]:
-    """Make a message from words; a later one wins. `start` is a message with the other fields. Raises `UserError`."""
+    """Make a message from arguments; a later one wins. `start` has the other fields. Raises `UserError`."""
     known = _fields(message)
     written: dict[str, Any] = {}
     for word in given:
@@ -204,7 +204,7 @@ def _object(text: str) -> dict[str, Any]:
 
 
 def _read(word: FieldArgument, field: msgspec.structs.FieldInfo, message: type[Message[Any]]) -> Any:
-    """Return the plain value of a word for a field."""
+    """Return the plain value of an argument for a field."""
     if word.is_content:
         return word.text().encode("utf-8", "surrogateescape") if _takes(field.type) == "bytes" else word.text()
     try:
@@ -215,7 +215,7 @@ def _read(word: FieldArgument, field: msgspec.structs.FieldInfo, message: type[M
 
 
 def _convert(value: Any, field: msgspec.structs.FieldInfo, message: type[Message[Any]]) -> Any:
-    """Check a value from `--body` or from a word as strictly as one from the wire."""
+    """Check a value from `--body` or from an argument as strictly as one from the wire."""
     try:
         return words.typed(value, field.type, is_code=True)
     except words.WrongValueError as problem:

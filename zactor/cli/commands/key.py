@@ -83,7 +83,7 @@ def new(
     at = client_keys.addresses_of(place.topology, place.book) if place.topology.hosts else ()
     if place.topology.hosts and not at:
         raise UserError(
-            f"{place.home.name} does not run, and no host says where it listens: "
+            f"{place.home.name} does not run, and its hosts have no fixed ports: "
             "start it first, or give its hosts ports, such as ports: 5000..5099"
         )
     client_keys.admitted(place.programs(), "", rights)  # before anything is written
