@@ -15,12 +15,13 @@ import threading
 import time
 import weakref
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterable, Awaitable, Callable, Iterable
 from pathlib import Path
-from typing import Any, Self, TypeVar, overload
+from typing import Any, Literal, Self, TypeVar, overload
 
 from zactor.actor import Down, Up
 from zactor.clients.connection import AskFuture, RunConnection, SessionAskFuture, SharedAskFuture
+from zactor.clients.mapping import ClientTransport
 from zactor.clients.streams import AsyncStream
 from zactor.clients.subscriptions import AsyncSubscription
 from zactor.durability.idempotency import IdempotencyKey
@@ -30,6 +31,7 @@ from zactor.home.address_books import BOOK, BookFile, Books
 from zactor.home.discovery import find_running
 from zactor.home.folders import FILE_SUFFIXES, KEY_SUFFIX, Home, NotRunning
 from zactor.kernel.cell import Wait
+from zactor.kernel.mapping import AsyncMap, MapOptions, TaskWindow
 from zactor.kernel.retries import check_repeatable, is_passing, pauses_ns
 from zactor.kernel.rights import Right
 from zactor.kernel.wire import Inspect, Layouts, Taken
@@ -210,6 +212,56 @@ class AsyncClient:
         joined, target = self._aim(node, message, "ask")
         assert self._loop is not None, "it is entered"
         return AsyncStream(joined.kernel.streams.open(joined.cell, target, message, to_ns(timeout_s)), self._loop)
+
+    @overload
+    def map(
+        self,
+        node: str | Ref[Any],
+        messages: Iterable[Message[A]] | AsyncIterable[Message[A]],
+        *,
+        window: int = 256,
+        ordered: Literal[True] = True,
+        return_exceptions: Literal[False] = False,
+        retries: int = 2,
+        timeout_s: TimeSpan = 3600.0,
+    ) -> AsyncMap[A]: ...
+    @overload
+    def map(
+        self,
+        node: str | Ref[Any],
+        messages: Iterable[Message[A]] | AsyncIterable[Message[A]],
+        *,
+        window: int = 256,
+        ordered: bool = True,
+        return_exceptions: bool = False,
+        retries: int = 2,
+        timeout_s: TimeSpan = 3600.0,
+    ) -> AsyncMap[Any]: ...
+    def map(
+        self,
+        node: str | Ref[Any],
+        messages: Iterable[Message[A]] | AsyncIterable[Message[A]],
+        *,
+        window: int = 256,
+        ordered: bool = True,
+        retries: int = 2,
+        return_exceptions: bool = False,
+        timeout_s: TimeSpan = 3600.0,
+    ) -> AsyncMap[Any]:
+        """Ask a node for each message: `async for answer in client.map("pool", tasks)`.
+
+        A balancer never drops such tasks for their age. Leaving the loop cancels those that are left.
+
+        Args:
+            messages: The tasks. They are read lazily, and may be endless. If they raise, the loop ends with that error.
+            window: The most tasks that were sent and not yet yielded.
+            ordered: With False, the loop yields `(message, answer)` as the answers come.
+            retries: Further attempts after a lost worker, for `idempotent` messages only.
+            return_exceptions: With True, the loop yields a task's `Failure` and goes on. Else it raises it.
+            timeout_s: The time for each task, with its time in a queue.
+        """
+        options = MapOptions(window, ordered, retries, return_exceptions, timeout_s).checked()
+        return AsyncMap(TaskWindow(ClientTransport(self, self._name(node)), options), messages)
 
     def ask_soon(
         self, make: Callable[[], tuple[Ref[Any], Message[A]] | None], timeout_s: TimeSpan = 5.0

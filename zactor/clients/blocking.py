@@ -16,8 +16,8 @@ import contextlib
 import os
 import threading
 from collections import deque
-from collections.abc import Callable, Coroutine, Iterator
-from typing import Any, Generic, Self, TypeVar
+from collections.abc import Callable, Coroutine, Iterable, Iterator
+from typing import Any, Generic, Literal, Self, TypeVar, overload
 
 from zactor.actor import Down, Up
 from zactor.clients.aio import NOTICES_MAX as NOTICES_MAX
@@ -26,10 +26,12 @@ from zactor.clients.aio import AsyncWatch as AsyncWatch
 from zactor.clients.aio import ClientClosed as ClientClosed
 from zactor.clients.aio import check_usable
 from zactor.clients.connection import CLOSE_S
+from zactor.clients.mapping import ClientTransport, blocking_map
 from zactor.clients.streams import AsyncStream, BlockingStream
 from zactor.clients.subscriptions import AsyncSubscription as AsyncSubscription
 from zactor.durability.idempotency import IdempotencyKey
 from zactor.home.folders import Home
+from zactor.kernel.mapping import MapOptions, TaskWindow
 from zactor.live.world import Book
 from zactor.message import Message, Ref, Stream
 from zactor.units import TimeSpan, to_seconds
@@ -130,6 +132,53 @@ class Client:
             return self._client.stream(node, message, timeout_s)
 
         return BlockingStream(self._wait, self._wait(stream))
+
+    @overload
+    def map(
+        self,
+        node: str | Ref[Any],
+        messages: Iterable[Message[A]],
+        *,
+        window: int = 256,
+        ordered: Literal[True] = True,
+        return_exceptions: Literal[False] = False,
+        retries: int = 2,
+        timeout_s: TimeSpan = 3600.0,
+    ) -> Iterator[A]: ...
+    @overload
+    def map(
+        self,
+        node: str | Ref[Any],
+        messages: Iterable[Message[A]],
+        *,
+        window: int = 256,
+        ordered: bool = True,
+        return_exceptions: bool = False,
+        retries: int = 2,
+        timeout_s: TimeSpan = 3600.0,
+    ) -> Iterator[Any]: ...
+    def map(
+        self,
+        node: str | Ref[Any],
+        messages: Iterable[Message[A]],
+        *,
+        window: int = 256,
+        ordered: bool = True,
+        retries: int = 2,
+        return_exceptions: bool = False,
+        timeout_s: TimeSpan = 3600.0,
+    ) -> Iterator[Any]:
+        """Ask a node for each message, and yield the answers: `for answer in client.map("pool", tasks)`.
+
+        The arguments are those of `AsyncClient.map`. `messages` is read in the caller's thread, so it may block.
+        Leaving the loop cancels the tasks that are left.
+        """
+        options = MapOptions(window, ordered, retries, return_exceptions, timeout_s).checked()
+
+        async def begin() -> TaskWindow:
+            return TaskWindow(ClientTransport(self._client, self._client._name(node)), options)
+
+        return blocking_map(self._wait, self._wait(begin), iter(messages))
 
     def send(self, node: str | Ref[M], message: M, timeout_s: TimeSpan = 5.0) -> None:
         """Tell a node something, waiting for room. Raises what `AsyncClient.send` raises."""
