@@ -11,12 +11,12 @@ from collections.abc import Iterator
 from typing import Annotated, Any
 
 from msgspec import Meta, Raw
-from zactor.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 
 from zactor.actor import Actor, Down, LinkChanged, NodeConfig, Up, link, on
 from zactor.context import Later
 from zactor.errors import Failure, Refused
 from zactor.message import UNDECODABLE, Message, Opaque, Refs, decoder
+from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.supervision import Supervision
 from zactor.units import ByteSize, Duration, LocalAddress
 

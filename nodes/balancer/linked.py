@@ -84,7 +84,7 @@ class LinkedWorkers:
         """Use these workers from now on. One that is no longer among them may finish the requests that it holds."""
         before, self.all = self.all, {}
         for ref in refs:
-            linked = self.all[ref.name] = before.pop(ref.name, None) or LinkedWorker(ref)
+            linked = self.all[ref.name] = before.pop(ref.name) if ref.name in before else LinkedWorker(ref)
             if not linked.epoch:
                 self._broker.watch(ref)
                 self._query(linked, self._next_epoch(linked), PAUSE_S_MIN)
