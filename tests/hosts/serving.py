@@ -15,7 +15,8 @@ PATIENCE_S = 180.0
 
 WORKER = """
 from collections.abc import AsyncIterator
-from zactor import Actor, Stream, on
+from zactor import Actor, on
+from zactor.message import Stream
 
 class Count(Stream[int]):
     to: int
