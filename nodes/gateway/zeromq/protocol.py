@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-import msgpack
+import msgpack  # type: ignore[import-untyped]
 
 from zactor.message import format_id
 
@@ -38,7 +38,7 @@ def parse(body: bytes) -> ZeroMQRequest | None:
         if value == CANCEL:
             return None
         raise malformed(_FORM)
-    node, name, fields, options = *value, *[None] * (4 - len(value))
+    node, name, fields, options = [*value, None, None][:4]
     if node.__class__ is not str or name.__class__ is not str:
         raise malformed(f"the node and the name of the message are texts (str, and not bin); {_FORM}")
     if fields.__class__ is not dict:
