@@ -390,7 +390,7 @@ class DurableShell:
         values: tuple[Any, ...] = (message,)
         if handler.mode & WITH_ENVELOPE:
             mail = self._kernel.current
-            left_ns = max(0, mail.ask.deadline_ns - self._kernel.now_ns) if is_asked else None
+            left_ns = max(0, mail.ask.deadline_ns - self._kernel.now_ns) if is_asked and mail.ask else None
             values += (Envelope(Ref(sender_name(mail) or ""), mail.id, mail.cause, mail.root, left_ns),)
         self._has_stepped = True
         return self._step(handler.function, values, handler.message if is_asked else None)
