@@ -14,7 +14,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
-from zactor import Actor, AsyncClient, Message, Stream, on
+from zactor import Actor, AsyncClient, Message, on
+from zactor.message import Stream
 
 IN_FLIGHT = 128
 

@@ -10,7 +10,8 @@ from collections.abc import AsyncIterator, Iterator
 from datetime import date
 from pathlib import Path
 
-from zactor import Actor, Message, Refused, Stream, on
+from zactor import Actor, Message, Refused, on
+from zactor.message import Stream
 
 EVENTS: list[str] = []
 

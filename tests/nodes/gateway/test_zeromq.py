@@ -37,7 +37,8 @@ nodes:
     links: {{nodes: [greeter, shop, till]}}
     settings:
       listen: "tcp://127.0.0.1:*"
-      expose: [greeter.Greet, shop.Echo, shop.Tomorrow, shop.Blob, shop.Fail, shop.Hang, shop.Hanging, "till.*"]
+      expose: [greeter.Greet, shop.Echo, shop.Tomorrow, shop.Blob, shop.Fail, shop.Hang, shop.Hanging, "till.*",
+        shop.Days, shop.Flood, shop.Flooded]
 processes:
   back: {{nodes: [greeter, shop, till]}}
 """
@@ -211,6 +212,30 @@ class TestRequests:
 
         assert "a request is one frame of msgpack" in msgpack.unpackb(req.recv())["text"]
 
+    def test_a_dealer_gets_the_items_of_a_stream_and_one_end(self, api: Api) -> None:
+        dealer, items = api.connect(), [{"item": {"day": "2026-01-01"}}, {"item": {"day": "2026-01-02"}}]
+        for refuses, last in ((False, ("end", 2)), (True, ("error", "SoldOut"))):
+            first = api.ask(["shop", "Days", {"count": 2, "refuses": refuses}], dealer)
+
+            assert [first, msgpack.unpackb(dealer.recv())] == items
+            assert last in msgpack.unpackb(dealer.recv()).items()
+        assert "use a DEALER" in api.ask(["shop", "Days", {"count": 2}])["text"]
+
+    @pytest.mark.extra
+    def test_a_dealer_that_does_not_read_slows_its_stream(self, api: Api) -> None:
+        dealer, counts = api.connect(rcvhwm=1), [0]
+        dealer.send(msgpack.packb(["shop", "Flood"]))
+
+        def stands() -> bool:
+            counts.append(api.ask(["shop", "Flooded"])["answer"])
+            return counts[-1] > 20 and counts[-10:] == counts[-1:] * 10
+
+        eventually(stands)
+        assert counts[-1] < 500  # 25 MB, of which the buffers of TCP take most
+        assert all("item" in msgpack.unpackb(dealer.recv()) for _ in range(600))
+        dealer.close()
+        eventually(lambda: api.ask(["shop", "Hanging"])["answer"] == 0)
+
     def test_an_idempotency_key_gives_the_same_answer(self, api: Api) -> None:
         first, again, other = (api.ask(["till", "Add", {"by": by}, {"idempotency_key": "k"}]) for by in (5, 5, 6))
 
@@ -273,6 +298,7 @@ def test_keys_admit_limit_and_revoke(tmp_path: Path) -> None:
         keyed = api.connect(key=tmp_path / "app.key")
         assert api.ask(GREET, keyed)["error"] == "Forbidden"
         keyed.send(msgpack.packb(["shop", "Hang"]))
+        streaming = api.connect(key=tmp_path / "app.key", rcvhwm=1)
         eventually(lambda: api.ask(["shop", "Hanging"], keyed)["answer"] == 1)
         public, secret = zmq.curve_keypair()
         server = json.loads((tmp_path / "app.key").read_text())["server"].encode()
@@ -282,7 +308,12 @@ def test_keys_admit_limit_and_revoke(tmp_path: Path) -> None:
                 refused.send(msgpack.packb(["shop", "Hanging"]), zmq.NOBLOCK)
             assert not refused.poll(300)
 
+        assert "item" in api.ask(["shop", "Flood"], streaming)
+
         api.command("key", "revoke", "app")
 
+        while "item" in (last := msgpack.unpackb(streaming.recv())):
+            pass
+        assert last["error"] == "Unauthorized"
         assert msgpack.unpackb(keyed.recv())["error"] == "Unauthorized"
         assert api.ask(["shop", "Hanging"], keyed)["error"] == "Unauthorized"

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator
 from datetime import date
 
 from zactor import Actor, Message, Refused, on
+from zactor.message import Stream
 
 
 class Echo(Message[bytes]):
@@ -35,6 +37,19 @@ class Hanging(Message[int]):
     pass
 
 
+class Days(Stream[Day]):
+    count: int
+    refuses: bool = False
+
+
+class Flood(Stream[bytes]):
+    pass
+
+
+class Flooded(Message[int]):
+    pass
+
+
 class Hidden(Message[None]):
     pass
 
@@ -48,7 +63,7 @@ class SoldOut(Refused):
 
 
 class Shop(Actor):
-    hanging = 0
+    hanging = flooded = 0
 
     @on
     def echo(self, message: Echo) -> bytes:
@@ -77,6 +92,27 @@ class Shop(Actor):
     @on
     def count_hanging(self, message: Hanging) -> int:
         return self.hanging
+
+    @on(interleave=True)
+    async def days(self, message: Days) -> AsyncIterator[Day]:
+        for number in range(message.count):
+            yield Day(day=date(2026, 1, 1 + number))
+        if message.refuses:
+            raise SoldOut("no day is left")
+
+    @on(interleave=True)
+    async def flood(self, message: Flood) -> AsyncIterator[bytes]:
+        self.hanging, self.flooded = self.hanging + 1, 0
+        try:
+            while True:
+                self.flooded += 1
+                yield bytes(50_000)
+        finally:
+            self.hanging -= 1
+
+    @on
+    def count_flooded(self, message: Flooded) -> int:
+        return self.flooded
 
     @on
     def hidden(self, message: Hidden) -> None: ...
