@@ -25,13 +25,12 @@ from zactor.cli.common import (
     OK,
     USAGE,
     VIOLATION,
-    DirOption,
     JsonOption,
-    TopologyOption,
     find_running,
     print_json,
     say,
 )
+from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.errors import Refused, UserError, ZactorError
 from zactor.storage.atomic import is_no_file
 from zactor.units import format_size
@@ -48,7 +47,7 @@ from .messages import IsAFolder
 from .operations import Denied, Drain, ServerSpace
 from .s3.cli import s3
 
-app = typer.Typer(no_args_is_help=True, add_completion=False, help="Files: put, get, list, move, remove, check.")
+app = Commands(no_args_is_help=True, add_completion=False, help="Files: put, get, list, move, remove, check.")
 
 RecursiveOption = Annotated[bool, typer.Option("-r", "--recursive", help="Folders, with all that is in them.")]
 ResumeOption = Annotated[bool, typer.Option("--resume", help="Continue an earlier try.")]
@@ -77,8 +76,7 @@ def put(
     recursive: RecursiveOption = False,
     resume: ResumeOption = False,
     quiet: QuietOption = False,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TopologyFlags = ONLY,
 ) -> None:
     """Store files; one of the same name is replaced."""
     local_folders = {each for each in local if os.path.isdir(each)}
@@ -107,7 +105,7 @@ def put(
 
         return await _each(local, store)
 
-    _run(work, topology, folder)
+    _run(work, *flags)
 
 
 @app.command()
@@ -119,8 +117,7 @@ def get(
     recursive: RecursiveOption = False,
     resume: ResumeOption = False,
     quiet: QuietOption = False,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TopologyFlags = ONLY,
 ) -> None:
     """Fetch files. A local file appears whole or not at all."""
     if len(path) > 1 and local != "-" and not Path(local).is_dir():
@@ -145,11 +142,11 @@ def get(
 
         return await _each(path, fetch)
 
-    _run(work, topology, folder)
+    _run(work, *flags)
 
 
 @app.command()
-def cat(path: PathsArgument, topology: TopologyOption = None, folder: DirOption = None) -> None:
+def cat(path: PathsArgument, flags: TopologyFlags = ONLY) -> None:
     """Write files to standard output, one after the other."""
 
     async def work(files: FilesClient) -> int:
@@ -159,7 +156,7 @@ def cat(path: PathsArgument, topology: TopologyOption = None, folder: DirOption 
 
         return await _each(path, show)
 
-    _run(work, topology, folder)
+    _run(work, *flags)
 
 
 @app.command()
@@ -167,8 +164,7 @@ def save(
     file: Annotated[str, typer.Argument(help="The local archive, or - for standard output.")],
     path: PathArgument = "/",
     quiet: QuietOption = False,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TopologyFlags = ONLY,
 ) -> None:
     """Write a folder with all that is in it to a tar archive."""
     if file == "-" and sys.stdout.isatty():
@@ -184,7 +180,7 @@ def save(
             sink.flush()
         return _print_totals("saved", moved)
 
-    _run(work, topology, folder)
+    _run(work, *flags)
 
 
 @app.command()
@@ -192,8 +188,7 @@ def restore(
     file: Annotated[str, typer.Argument(help="A local tar archive, compressed or not, or - for standard input.")],
     path: PathArgument = "/",
     quiet: QuietOption = False,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TopologyFlags = ONLY,
 ) -> None:
     """Unpack a tar archive into a folder; files of the same name are replaced."""
 
@@ -202,7 +197,7 @@ def restore(
             moved = await tar.restore(files, source, plain_path(path), progress)
         return _print_totals("restored", moved)
 
-    _run(work, topology, folder)
+    _run(work, *flags)
 
 
 # --- names
@@ -211,8 +206,7 @@ def cp(
     path: PathsArgument,
     to: Annotated[str, typer.Argument(metavar="TO", help="The name of the copy, or a folder for copies.")],
     recursive: RecursiveOption = False,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TopologyFlags = ONLY,
 ) -> None:
     """Copy files within the file system."""
 
@@ -232,15 +226,14 @@ def cp(
 
         return await _each(path, copy)
 
-    _run(work, topology, folder)
+    _run(work, *flags)
 
 
 @app.command()
 def mv(
     path: PathsArgument,
     to: Annotated[str, typer.Argument(metavar="TO", help="The new name, or a folder to go into.")],
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TopologyFlags = ONLY,
 ) -> None:
     """Rename files and folders, each in one step."""
 
@@ -254,7 +247,7 @@ def mv(
 
         return await _each(path, move)
 
-    _run(work, topology, folder)
+    _run(work, *flags)
 
 
 @app.command()
@@ -262,8 +255,7 @@ def rm(
     path: PathsArgument,
     recursive: RecursiveOption = False,
     yes: Annotated[bool, typer.Option("--yes", help="Allow removing / with all files.")] = False,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TopologyFlags = ONLY,
 ) -> None:
     """Remove files, and with -r folders."""
     if recursive and not yes and any(plain_path(each) == "/" for each in path):
@@ -282,7 +274,7 @@ def rm(
 
         return await _each(path, remove)
 
-    _run(work, topology, folder)
+    _run(work, *flags)
 
 
 @app.command()
@@ -291,8 +283,7 @@ def mkdir(
     parents: Annotated[
         bool, typer.Option("-p", "--parents", help="Make missing parent folders; an existing folder is no error.")
     ] = False,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TopologyFlags = ONLY,
 ) -> None:
     """Make folders."""
 
@@ -303,7 +294,7 @@ def mkdir(
 
         return await _each(path, make)
 
-    _run(work, topology, folder)
+    _run(work, *flags)
 
 
 # --- reading names
@@ -311,8 +302,7 @@ def mkdir(
 def ls(
     path: PathArgument = "/",
     long: Annotated[bool, typer.Option("-l", help="With mode and time, and where links lead.")] = False,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TopologyFlags = ONLY,
     as_json: JsonOption = False,
 ) -> None:
     """List a folder: sizes and names."""
@@ -325,16 +315,11 @@ def ls(
                 _print(cli_output.long_line(item) if long else cli_output.line(item))
         return 0
 
-    _run(work, topology, folder)
+    _run(work, *flags)
 
 
 @app.command()
-def tree(
-    path: PathArgument = "/",
-    topology: TopologyOption = None,
-    folder: DirOption = None,
-    as_json: JsonOption = False,
-) -> None:
+def tree(path: PathArgument = "/", flags: TopologyFlags = ONLY, as_json: JsonOption = False) -> None:
     """Show a folder and all that is in it."""
 
     async def work(files: FilesClient) -> int:
@@ -348,16 +333,11 @@ def tree(
                 _print(line)
         return 0
 
-    _run(work, topology, folder)
+    _run(work, *flags)
 
 
 @app.command("stat")
-def stat_(
-    path: PathArgument,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
-    as_json: JsonOption = False,
-) -> None:
+def stat_(path: PathArgument, flags: TopologyFlags = ONLY, as_json: JsonOption = False) -> None:
     """Show a file, its chunks, and what each server holds of them; exit 3 if a copy is wrong or missing."""
 
     async def work(files: FilesClient) -> int:
@@ -380,15 +360,14 @@ def stat_(
             say(text)
         return VIOLATION if wrong else 0
 
-    _run(work, topology, folder)
+    _run(work, *flags)
 
 
 @app.command()
 def du(
     path: PathArgument = "/",
     summary: Annotated[bool, typer.Option("-s", "--summary", help="Show only the total.")] = False,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TopologyFlags = ONLY,
     as_json: JsonOption = False,
 ) -> None:
     """Show the size of a folder, and of each folder in it."""
@@ -400,11 +379,11 @@ def du(
                 _print_json({"path": where, "size": size}) if as_json else _print(cli_output.size_line(size, where))
         return 0
 
-    _run(work, topology, folder)
+    _run(work, *flags)
 
 
 @app.command()
-def df(topology: TopologyOption = None, folder: DirOption = None, as_json: JsonOption = False) -> None:
+def df(flags: TopologyFlags = ONLY, as_json: JsonOption = False) -> None:
     """Show the file servers, how full they are, and what is missing; exit 3 if data is out of reach."""
 
     async def work(files: FilesClient) -> int:
@@ -419,7 +398,7 @@ def df(topology: TopologyOption = None, folder: DirOption = None, as_json: JsonO
         )
         return VIOLATION if health is not None and health.out_of_reach else OK
 
-    _run(work, topology, folder)
+    _run(work, *flags)
 
 
 @app.command()
@@ -427,8 +406,7 @@ def drain(
     server: ServerArgument,
     detach: Annotated[bool, typer.Option("-d", "--detach", help="Return at once; see `zactor fs df`.")] = False,
     quiet: QuietOption = False,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TopologyFlags = ONLY,
 ) -> None:
     """Empty a file server, to take it away: its copies go to others, and it gets nothing new.
 
@@ -448,26 +426,25 @@ def drain(
         with progress_bar(server, left.used if left else 0, quiet=quiet) as progress:
             return await _emptied(files, server, progress)
 
-    _run(work, topology, folder)
+    _run(work, *flags)
 
 
 @app.command()
-def undrain(server: ServerArgument, topology: TopologyOption = None, folder: DirOption = None) -> None:
+def undrain(server: ServerArgument, flags: TopologyFlags = ONLY) -> None:
     """Stop draining a file server: it gets files again."""
 
     async def work(files: FilesClient) -> int:
         await _set_leaving(files, server, is_leaving=False)
         return OK
 
-    _run(work, topology, folder)
+    _run(work, *flags)
 
 
 @app.command()
 def fsck(
     path: PathArgument = "/",
     verify: Annotated[bool, typer.Option("--verify", help="Read every copy, and verify each block.")] = False,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TopologyFlags = ONLY,
     as_json: JsonOption = False,
 ) -> None:
     """Check all files for copies that are missing, on lost servers, or wrong; exit 3 if there are any."""
@@ -486,7 +463,7 @@ def fsck(
             print(cli_output.checked_line(total))
         return VIOLATION if total.problems else 0
 
-    _run(work, topology, folder)
+    _run(work, *flags)
 
 
 # --- a server that is leaving

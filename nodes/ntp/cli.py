@@ -15,16 +15,15 @@ import typer
 from zactor.cli.common import (
     FAILED,
     OK,
-    DirOption,
     JsonOption,
     NodeOption,
     OutputOption,
     RunOption,
-    TopologyOption,
     print_json,
     print_table,
     write_out,
 )
+from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.clocks.status import ClockStatus, SourceStatus, Status
 from zactor.errors import Failure, UserError
 from zactor.message import Message
@@ -37,13 +36,11 @@ if TYPE_CHECKING:
 
 MEND = "write clock: {source: NODE} into the topology, with a node of kind ntp.server"
 
-app = typer.Typer(no_args_is_help=True, add_completion=False, help="The clocks of a topology, and their error bounds.")
+app = Commands(no_args_is_help=True, add_completion=False, help="The clocks of a topology, and their error bounds.")
 
 
 @app.command()
-def status(
-    node: NodeOption = None, topology: TopologyOption = None, folder: DirOption = None, json: JsonOption = False
-) -> None:
+def status(node: NodeOption = None, flags: TopologyFlags = ONLY, json: JsonOption = False) -> None:
     """Show the source and the error bound of each clock.
 
     OFFSET is from the clock to the source; from that of this machine while the clock knows nothing. REACH has a bit for
@@ -68,7 +65,7 @@ def status(
             print_table((*head, "REACH", "POLL"), rows)
         return OK if all(isinstance(each, ClockStatus) and each.status != "unsynced" for each in found) else FAILED
 
-    _run(Status, work, node, topology, folder)
+    _run(Status, work, node, *flags)
 
 
 def _rows(name: str, clock: ClockStatus | Failure) -> list[tuple[object, ...]]:
@@ -96,7 +93,7 @@ def _micro(span_ns: int) -> str:
 
 
 @app.command()
-def matrix(topology: TopologyOption = None, folder: DirOption = None, json: JsonOption = False) -> None:
+def matrix(flags: TopologyFlags = ONLY, json: JsonOption = False) -> None:
     """Measure how far all clocks are apart, in microseconds: the column ahead of the row.
 
     The offsets of three clocks in a circle must add up to 0. Their sum shows the error of the measurements.
@@ -117,7 +114,7 @@ def matrix(topology: TopologyOption = None, folder: DirOption = None, json: Json
             typer.echo(f"circles of three close to {closure_ns / 1e3:.1f} us")
         return OK
 
-    _run(Measure, work, None, topology, folder)
+    _run(Measure, work, None, *flags)
 
 
 def _cell(skews: dict[tuple[str, str], Skew], one: str, other: str) -> str:
@@ -144,14 +141,12 @@ async def _measured(client: TopologyClient, name: str, names: list[str]) -> list
 
 
 @app.command()
-def plot(
-    run: RunOption = "latest", output: OutputOption = None, topology: TopologyOption = None, folder: DirOption = None
-) -> None:
+def plot(run: RunOption = "latest", output: OutputOption = None, flags: TopologyFlags = ONLY) -> None:
     """Draw the corrections, bounds and frequencies of the clocks of a run, as SVG."""
     from zactor.cli.commands.runs import run_folder
     from zactor.debug.runlog import RunLog
 
-    where = run_folder(topology, folder, run)
+    where = run_folder(*flags, run)
     with RunLog(where) as log:
         clocks = points_of(log.read())
     if not clocks:
