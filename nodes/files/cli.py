@@ -1,9 +1,8 @@
 """`zactor fs`: the files of a running topology, by commands like those of a shell.
 
-Each command finds the topology and its metadata server, and calls `FilesClient`, `folders` or `archive`. A command with
-the name of a POSIX command does what that one does: what is copied or moved to a folder that is there goes into it, and
-a slash at the end of a name means a folder. Several sources are done one after the other, and one that fails does not
-keep the others from it.
+Each command finds the topology and its metadata server, and calls `FilesClient`, `trees` or `tar`. A command with
+the name of a POSIX command behaves like it: what is copied or moved to an existing folder goes into it, and a slash at
+the end of a name means a folder. Several sources are handled in turn, and one that fails does not stop the others.
 """
 
 from __future__ import annotations
@@ -13,8 +12,9 @@ import io
 import os
 import stat
 import sys
-from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import IO, Annotated, Any
 
@@ -123,40 +123,33 @@ def get(
     if len(path) > 1 and local != "-" and not Path(local).is_dir():
         raise UserError(f"{local} is no folder; several files need one to go into")
 
-    async def work(files: FilesClient) -> int:
-        async def fetch(each: str) -> list[str]:
-            source = await path_there(files, each)
-            if local == "-":
-                await _show(files, source)
-                return []
-            found = await files.stat(source)
-            where = _local_target(local, each, is_folder=found.kind == "folder")
-            if found.kind == "folder" and not recursive:
-                raise IsAFolder(f"{each} is a folder; add -r to fetch it with all that is in it")
-            with progress_bar(each, found.size if found.kind == "file" else None, quiet=quiet) as progress:
-                if found.kind == "folder" or resume:
-                    got = await trees.get_tree(files, source, where, resume=resume, progress=_tree_bar(progress))
-                    return _problems(got)
-                await trees.get_file(files, source, where, progress=progress)
+    async def fetch(files: FilesClient, each: str) -> list[str]:
+        source = await path_there(files, each)
+        if local == "-":
+            await _show(files, source)
             return []
+        found = await files.stat(source)
+        where = _local_target(local, each, is_folder=found.kind == "folder")
+        if found.kind == "folder" and not recursive:
+            raise IsAFolder(f"{each} is a folder; add -r to fetch it with all that is in it")
+        with progress_bar(each, found.size if found.kind == "file" else None, quiet=quiet) as progress:
+            if found.kind == "folder" or resume:
+                got = await trees.get_tree(files, source, where, resume=resume, progress=_tree_bar(progress))
+                return _problems(got)
+            await trees.get_file(files, source, where, progress=progress)
+        return []
 
-        return await _each(path, fetch)
-
-    _run(work, *flags)
+    _run(lambda files: _each(path, partial(fetch, files)), *flags)
 
 
 @app.command()
 def cat(path: PathsArgument, flags: TopologyFlags = ONLY) -> None:
     """Write files to standard output, one after the other."""
 
-    async def work(files: FilesClient) -> int:
-        async def show(each: str) -> list[str]:
-            await _show(files, await path_there(files, each))
-            return []
+    async def show(files: FilesClient, each: str) -> None:
+        await _show(files, await path_there(files, each))
 
-        return await _each(path, show)
-
-    _run(work, *flags)
+    _run(lambda files: _each(path, partial(show, files)), *flags)
 
 
 @app.command()
@@ -240,10 +233,9 @@ def mv(
     async def work(files: FilesClient) -> int:
         target = await Destination.of(files, to, len(path))
 
-        async def move(each: str) -> list[str]:
+        async def move(each: str) -> None:
             found = await stat_itself(files, each)
             await files.rename(plain_path(each), target.of_path(each, is_folder=found.kind == "folder"))
-            return []
 
         return await _each(path, move)
 
@@ -261,20 +253,16 @@ def rm(
     if recursive and not yes and any(plain_path(each) == "/" for each in path):
         raise UserError("this would remove all files; add --yes if that is meant")
 
-    async def work(files: FilesClient) -> int:
-        async def remove(each: str) -> list[str]:
-            found = await stat_itself(files, each)
-            if found.kind == "folder" and not recursive:
-                raise IsAFolder(f"{each} is a folder; add -r to remove it with all that is in it")
-            # The root itself stays.
-            below = [join("/", item.name) async for item in files.list("/")] if found.name == "" else [plain_path(each)]
-            for name in below:
-                await trees.remove_tree(files, name)
-            return []
+    async def remove(files: FilesClient, each: str) -> None:
+        found = await stat_itself(files, each)
+        if found.kind == "folder" and not recursive:
+            raise IsAFolder(f"{each} is a folder; add -r to remove it with all that is in it")
+        # The root itself stays.
+        below = [join("/", item.name) async for item in files.list("/")] if found.name == "" else [plain_path(each)]
+        for name in below:
+            await trees.remove_tree(files, name)
 
-        return await _each(path, remove)
-
-    _run(work, *flags)
+    _run(lambda files: _each(path, partial(remove, files)), *flags)
 
 
 @app.command()
@@ -286,15 +274,7 @@ def mkdir(
     flags: TopologyFlags = ONLY,
 ) -> None:
     """Make folders."""
-
-    async def work(files: FilesClient) -> int:
-        async def make(each: str) -> list[str]:
-            await files.mkdir(plain_path(each), parents=parents)
-            return []
-
-        return await _each(path, make)
-
-    _run(work, *flags)
+    _run(lambda files: _each(path, lambda each: files.mkdir(plain_path(each), parents=parents)), *flags)
 
 
 # --- reading names
@@ -307,13 +287,12 @@ def ls(
 ) -> None:
     """List a folder: sizes and names."""
 
-    async def work(files: FilesClient) -> int:
+    async def work(files: FilesClient) -> None:
         async for item in files.list(await path_there(files, path)):
             if as_json:
                 _print_json(cli_output.json_of(item))
             else:
                 _print(cli_output.long_line(item) if long else cli_output.line(item))
-        return 0
 
     _run(work, *flags)
 
@@ -322,7 +301,7 @@ def ls(
 def tree(path: PathArgument = "/", flags: TopologyFlags = ONLY, as_json: JsonOption = False) -> None:
     """Show a folder and all that is in it."""
 
-    async def work(files: FilesClient) -> int:
+    async def work(files: FilesClient) -> None:
         top = await path_there(files, path)
         if as_json:
             async for where, item in trees.walk(files, top):
@@ -331,7 +310,6 @@ def tree(path: PathArgument = "/", flags: TopologyFlags = ONLY, as_json: JsonOpt
             _print(path)
             async for line in cli_output.tree(files, top):
                 _print(line)
-        return 0
 
     _run(work, *flags)
 
@@ -372,12 +350,11 @@ def du(
 ) -> None:
     """Show the size of a folder, and of each folder in it."""
 
-    async def work(files: FilesClient) -> int:
+    async def work(files: FilesClient) -> None:
         top = await path_there(files, path)
         async for where, size in cli_output.sizes(files, top):
             if not summary or where == top:
                 _print_json({"path": where, "size": size}) if as_json else _print(cli_output.size_line(size, where))
-        return 0
 
     _run(work, *flags)
 
@@ -433,9 +410,8 @@ def drain(
 def undrain(server: ServerArgument, flags: TopologyFlags = ONLY) -> None:
     """Stop draining a file server: it gets files again."""
 
-    async def work(files: FilesClient) -> int:
+    async def work(files: FilesClient) -> None:
         await _set_leaving(files, server, is_leaving=False)
-        return OK
 
     _run(work, *flags)
 
@@ -452,10 +428,7 @@ def fsck(
     async def work(files: FilesClient) -> int:
         total = check.Checked()
         async for found in check.check(files, await path_there(files, path), verify=verify):
-            total.files += found.files
-            total.chunks += found.chunks
-            total.copies += found.copies
-            total.problems += found.problems
+            total.add(found)
             for where, chunk, text in found.problems:
                 row = {"path": where, "chunk": f"{chunk:016x}", "problem": text}
                 _print_json(row) if as_json else _print(f"{where}: chunk {chunk:016x}: {text}")
@@ -565,13 +538,12 @@ def _print(*lines: str) -> None:
         print(harmless(readable(line)) if sys.stdout.isatty() else line)
 
 
-async def _each(sources: Sequence[str], work: Callable[[str], Awaitable[Sequence[str]]]) -> int:
-    """Do something with each source; what is wrong with one, in a line or several, does not keep it from the others."""
+async def _each(sources: Sequence[str], work: Callable[[str], Awaitable[Sequence[str] | None]]) -> int:
+    """Call `work` for each source, and print the problems that it returns or raises. Returns the exit code."""
     code = 0
     for source in sources:
         try:
-            problems = await work(source)
-            failed = FAILED
+            problems, failed = await work(source) or (), FAILED
         except Refused as refusal:
             problems, failed = [str(refusal)], FAILED
         except BrokenPipeError:
@@ -619,7 +591,7 @@ def _tree_bar(progress: Callable[[int], None] | None) -> trees.TreeProgress | No
     return None if progress is None else lambda _files, size: progress(size)
 
 
-def _run(work: Callable[[FilesClient], Coroutine[Any, Any, int]], topology: str | None, folder: Path | None) -> None:
+def _run(work: Callable[[FilesClient], Awaitable[int | None]], topology: str | None, folder: Path | None) -> None:
     """Join the topology, do the work, and end with its exit code."""
     from .clients.connect import AsyncFiles  # not needed for help
 
@@ -629,7 +601,7 @@ def _run(work: Callable[[FilesClient], Coroutine[Any, Any, int]], topology: str 
     async def connected() -> int:
         home, _ = find_running(topology, folder)
         async with AsyncFiles(home) as files:
-            return await work(files)
+            return await work(files) or OK
 
     try:
         code = asyncio.run(connected())

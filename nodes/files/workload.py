@@ -7,7 +7,7 @@ also has files that nobody else touches: there each change must succeed, exactly
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from hashlib import blake2b
 from io import BytesIO
 from itertools import repeat
@@ -165,14 +165,9 @@ class FilesWorkload(Workload):
         """A put that replaces nothing."""
         size = self._size()
         operation = self.invoke("create", name, size, key=folder)
-        try:
-            await self._files.put(self._pieces(size), f"{folder}/{name}", replace=False)
-        except AlreadyExists:
-            self.answered(operation, False)
-        except Failure as error:
-            self._not_done(operation, error)
-        else:
-            self.answered(operation, True)
+        await self._record(
+            operation, lambda: self._files.put(self._pieces(size), f"{folder}/{name}", replace=False), AlreadyExists
+        )
 
     async def _get(self, folder: str, name: str) -> None:
         operation = self.invoke("get", name, key=folder)
@@ -240,20 +235,17 @@ class FilesWorkload(Workload):
 
     async def _rename(self, folder: str, name: str, other: str) -> None:
         operation = self.invoke("rename", name, other, key=folder)
-        try:
-            await self._files.rename(f"{folder}/{name}", f"{folder}/{other}")
-        except NotFound:
-            self.answered(operation, False)
-        except Failure as error:
-            self._not_done(operation, error)
-        else:
-            self.answered(operation, True)
+        await self._record(operation, lambda: self._files.rename(f"{folder}/{name}", f"{folder}/{other}"), NotFound)
 
     async def _remove(self, folder: str, name: str) -> None:
         operation = self.invoke("delete", name, key=folder)
+        await self._record(operation, lambda: self._files.remove(f"{folder}/{name}"), NotFound)
+
+    async def _record(self, operation: int, change: Callable[[], Awaitable[object]], refusal: type[Refused]) -> None:
+        """Make a change, and record whether it was made or met with that refusal."""
         try:
-            await self._files.remove(f"{folder}/{name}")
-        except NotFound:
+            await change()
+        except refusal:
             self.answered(operation, False)
         except Failure as error:
             self._not_done(operation, error)

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
-from typing import Any
 
 import msgspec
 
@@ -20,6 +19,7 @@ from zactor.replication.client import Backoff, Caller, forget
 from ..chunks import bad_block, block_count, seal_crc, unpack_checksums
 from ..messages import BLOCK_SIZE, READ_SIZE, Piece, ReadChecksums, ReadChunk
 from ..operations import Chunk
+from .upload import is_done
 from .windows import SharedWindow
 
 WINDOW = 8
@@ -157,7 +157,7 @@ class Download:
         answer, request.checksums = request.checksums, None
         chunk = request.chunk
         if request.is_whole or self._copies.checksums(chunk.chunk) is not None:
-            await _done_with(answer)
+            await is_done(answer)
             return
         if answer is None:
             answer = self._caller.ask(Ref(request.server), ReadChecksums(chunk=chunk.chunk), READ_TIMEOUT_S)
@@ -214,16 +214,8 @@ def _requests(chunks: Iterable[Chunk], start: int, end: int) -> Iterator[PieceRe
 async def _settle(window: Iterable[PieceRequest]) -> None:
     """Wait for asks whose answers are of no use any more."""
     for request in window:
-        await _done_with(request.answer)
-        await _done_with(request.checksums)
-
-
-async def _done_with(answer: Awaitable[Any] | None) -> None:
-    if answer is not None:
-        try:
-            await answer
-        except Failure:
-            return
+        await is_done(request.answer)
+        await is_done(request.checksums)
 
 
 # Names of 0.1.0.

@@ -51,6 +51,13 @@ class Checked(msgspec.Struct):
     copies: int = 0
     problems: list[tuple[str, int, str]] = msgspec.field(default_factory=list)
 
+    def add(self, other: Checked) -> None:
+        """Add the findings of another check."""
+        self.files += other.files
+        self.chunks += other.chunks
+        self.copies += other.copies
+        self.problems += other.problems
+
 
 async def examine(files: FilesClient, content: Content, *, verify: bool = False) -> list[Examined]:
     """All chunks of a file. With `verify` every copy is read whole."""
@@ -82,10 +89,7 @@ async def check(files: FilesClient, path: str, *, verify: bool = False) -> Async
 async def _check_files(files: FilesClient, paths: list[str], space: Space, verify: bool) -> Checked:
     checked = Checked()
     for found in await asyncio.gather(*(_check_file(files, path, space, verify) for path in paths)):
-        checked.files += found.files
-        checked.chunks += found.chunks
-        checked.copies += found.copies
-        checked.problems += found.problems
+        checked.add(found)
     return checked
 
 

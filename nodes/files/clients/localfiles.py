@@ -17,10 +17,12 @@ from collections.abc import AsyncGenerator, Callable, Iterator
 from contextlib import contextmanager, suppress
 from hashlib import blake2b
 from pathlib import Path
-from typing import IO, Generic, Protocol, TypeVar
+from typing import IO, Generic, TypeVar
 
 from zactor.units import format_size
 from zactor.values.text import harmless, readable
+
+from .source import Readable
 
 T = TypeVar("T")
 
@@ -40,13 +42,6 @@ BAR_STEP_BYTES = 4 << 20
 
 class NobodyReads(Exception):
     """The reader of a feed has ended, so no more pieces are needed."""
-
-
-class LocalReadable(Protocol):
-    """A file opened for reading, in binary."""
-
-    def read(self, size: int, /) -> bytes | None:
-        """Up to `size` bytes; none at the end."""
 
 
 class ThreadQueue(Generic[T]):
@@ -120,7 +115,7 @@ class ThreadQueue(Generic[T]):
             self.close()
 
 
-async def read_pieces(file: LocalReadable) -> AsyncGenerator[bytes, None]:
+async def read_pieces(file: Readable) -> AsyncGenerator[bytes, None]:
     """The content of a file or a pipe, read by a thread; b"" when nothing came for `STALL_S`.
 
     `file` should be unbuffered: a thread that waits in the buffer of standard input cannot be left at the exit.
@@ -136,7 +131,7 @@ async def read_pieces(file: LocalReadable) -> AsyncGenerator[bytes, None]:
         feed.close()
 
 
-def _read_all(file: LocalReadable, feed: ThreadQueue[bytes]) -> None:
+def _read_all(file: Readable, feed: ThreadQueue[bytes]) -> None:
     with suppress(NobodyReads):
         try:
             while piece := file.read(PIECE_SIZE):
@@ -206,8 +201,6 @@ def render_bar(what: str, done: int, size: int | None) -> str:
     return f"{what} [{'#' * filled}{'-' * (BAR_WIDTH - filled)}] {share:4.0%} {format_size(done)}"
 
 
-Readable = LocalReadable  # the former name, which programs may import
-
-
 # Names of 0.1.0.
 Feed = ThreadQueue
+LocalReadable = Readable

@@ -12,7 +12,7 @@ import asyncio
 import tarfile
 import threading
 from base64 import b64decode, b64encode
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable
 from contextlib import suppress
 from decimal import Decimal
 from typing import Any, TypeAlias, cast
@@ -26,10 +26,11 @@ from zactor.version import VERSION
 from ..messages import SMALL_SIZE_MAX, NotFound
 from ..operations import Attributes, Denied, MakeFolder, MakeLink, Remove, SetMode, SetTime, Stat
 from .client import FilesClient, Writable
-from .localfiles import PIECE_SIZE, LocalReadable, NobodyReads, ThreadQueue
+from .localfiles import PIECE_SIZE, NobodyReads, ThreadQueue
 from .metadata import refusal
-from .source import Source
+from .source import Readable, Source
 from .trees import copy, join
+from .upload import Progress
 
 AT_ONCE = 16
 """Small files that are read or put at once."""
@@ -49,7 +50,6 @@ RECORD_SIZE = 10_240
 
 _decode_attributes = decoder(Attributes)
 
-Progress: TypeAlias = Callable[[int], None]
 _Item: TypeAlias = tarfile.TarInfo | bytes
 
 
@@ -68,7 +68,7 @@ async def save(files: FilesClient, path: str, sink: Writable, progress: Progress
     return await _Saving(files, sink, progress).run(path)
 
 
-async def restore(files: FilesClient, source: LocalReadable, path: str, progress: Progress | None = None) -> Moved:
+async def restore(files: FilesClient, source: Readable, path: str, progress: Progress | None = None) -> Moved:
     """Put what an archive has into a folder, which is made when it is not there. `source` may block.
 
     The archive may be compressed by gzip, bzip2 or xz. Raises UserError for one that is none, or ends too early; what
@@ -234,7 +234,7 @@ class _Restoring:
         self._puts: dict[str, asyncio.Task[None]] = {}
         self._times: dict[str, int] = {}  # of folders, and copies: each name that comes changes that of its folder
 
-    async def run(self, source: LocalReadable) -> Moved:
+    async def run(self, source: Readable) -> Moved:
         feed: ThreadQueue[_Item] = ThreadQueue(b"")
         # A daemon: see `read_pieces`.
         threading.Thread(target=_take_apart, args=(source, feed), name="zactor.fs", daemon=True).start()
@@ -397,7 +397,7 @@ class _Content:
             pass
 
 
-def _take_apart(source: LocalReadable, feed: ThreadQueue[_Item]) -> None:
+def _take_apart(source: Readable, feed: ThreadQueue[_Item]) -> None:
     """In a thread: each member, and behind it its content."""
     with suppress(NobodyReads):
         try:

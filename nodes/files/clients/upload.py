@@ -294,7 +294,7 @@ class Upload:
         frames = [frame for frame in self._window if frame.chunk is chunk]
         self._window = deque(frame for frame in self._window if frame.chunk is not chunk)
         for frame in frames:
-            if await _is_done(frame.answer):
+            if await is_done(frame.answer):
                 chunk.taken = max(chunk.taken, frame.end)
         frames = [frame for frame in frames if frame.end > chunk.taken]
         await self._rechain(chunk, frames[0] if frames else None, because)
@@ -380,7 +380,7 @@ class Upload:
         self._window = deque(frame for frame in self._window if frame.chunk.index < first)
         self._ahead = None
         for answer in answers:
-            await _is_done(answer)
+            await is_done(answer)
 
     def _in_flight(self, first: int) -> list[Awaitable[Any] | None]:
         """The asks about chunks from the `first` on."""
@@ -420,7 +420,8 @@ async def ask_each(
     return problems
 
 
-async def _is_done(answer: Awaitable[Any] | None) -> bool:
+async def is_done(answer: Awaitable[Any] | None) -> bool:
+    """Await an answer, if there is one. Returns whether it came, and was no failure."""
     if answer is None:
         return False
     try:

@@ -10,9 +10,9 @@ from collections.abc import Collection, Iterable, Sequence
 
 import msgspec
 
-from ..messages import BLOCK_SIZE, SMALL_SIZE_MAX, inode_of
+from ..chunks import CHECKSUM_SIZE, block_count
+from ..messages import SMALL_SIZE_MAX, inode_of
 
-CHECKSUM_SIZE = 4
 TAIL_SIZE = 64
 """Bytes beside content and checksums that a chunk needs on a disk, at most: the tail of its file, or a segment's
 record."""
@@ -38,7 +38,7 @@ class ServerCandidate(msgspec.Struct, frozen=True):
 
 def footprint(size: int) -> int:
     """The bytes that a chunk takes on a disk, with its checksums."""
-    return size + CHECKSUM_SIZE * (-(-size // BLOCK_SIZE)) + TAIL_SIZE
+    return size + CHECKSUM_SIZE * block_count(size) + TAIL_SIZE
 
 
 def lot_of(chunk: int, room: int) -> int:

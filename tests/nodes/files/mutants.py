@@ -398,8 +398,8 @@ MUTANTS = (
     Mutant(
         "frames whose answers are lost count as taken",
         UPLOAD,
-        "            if await _is_done(frame.answer):\n                chunk.taken",
-        "            if await _is_done(frame.answer) or True:\n                chunk.taken",
+        "            if await is_done(frame.answer):\n                chunk.taken",
+        "            if await is_done(frame.answer) or True:\n                chunk.taken",
     ),
     Mutant(
         "a small file whose answer is lost is taken for stored",

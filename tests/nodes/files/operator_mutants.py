@@ -46,14 +46,14 @@ BY_FAULT = {
             METADATA,
             "super().let_go(message)",
             'ResizeVerdict("yes")',
-            1,
+            6,
         ),
         Mutant(
             "the repair planner does not learn of a new file server",
             LEADERSHIP,
             "            self.planner.add(name, now_ns)\n",
             "            pass\n",
-            1,
+            19,
         ),
     ),
     "recover": (
@@ -62,14 +62,14 @@ BY_FAULT = {
             NAMESPACE,
             "        self.fence = self._index\n",
             "        self.fence = self._index % INODES_MAX\n",
-            1,
+            9,
         ),
         Mutant(
             "inodes go on above the day, and not above the moment",
             NAMESPACE,
             "self._index // CLOCK_STEP\n",
             "self._index // CLOCK_STEP >> 32 << 32\n",
-            1,
+            3,
         ),
     ),
     "restore": (
@@ -78,7 +78,7 @@ BY_FAULT = {
             NAMESPACE,
             "for inode in sorted(self.writes.puts):",
             "for inode in sorted(self.writes.puts)[:1]:",
-            1,
+            3,
         ),
     ),
 }

@@ -13,7 +13,7 @@ import pytest
 from tests.docs.pages import ROOT, examples
 from tests.docs.test_sessions import steps
 
-PACKAGES = ("boto3", "s3fs>=2025.3", "pandas", "pyarrow", "pyiceberg[sql-sqlite]")
+PACKAGES = ("s3fs>=2026.1", "aiobotocore", "boto3", "pandas", "pyarrow", "pyiceberg[sql-sqlite]")
 NPM_PACKAGES = ("@aws-sdk/client-s3", "@aws-sdk/lib-storage", "@aws-sdk/s3-request-presigner")
 
 pytestmark = [pytest.mark.live, pytest.mark.extra, pytest.mark.skipif(os.geteuid() != 0, reason="it takes root")]
