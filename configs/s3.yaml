@@ -1,4 +1,4 @@
-# A file system with an S3 door for the programs of this computer. `zactor help s3` has keys and TLS for others.
+# A file system with an S3 gateway for clients on this computer. `zactor help s3` has keys and TLS for others.
 name: s3
 nodes:
   metadata: {kind: files.metadata, links: {servers: store}}

@@ -32,7 +32,7 @@ SEALING_MAX = 2
 """Chunks that are being made durable at a time: a disk that cannot follow must hold the source up."""
 
 FRAME_TIMEOUT_S = 5.0
-"""A session is not renewed while a frame is awaited: this and `names.RENEW_S` together are less than a lease."""
+"""A session is not renewed while a frame is awaited: this and `metadata.RENEW_S` together are less than a lease."""
 
 SEAL_TIMEOUT_S = 5.0
 SEAL_GIVE_UP_S = 60.0

@@ -2,7 +2,7 @@
 
 The key of a file is its path below a folder. A folder that somebody made has the key `a/`, and an implied one has none.
 So `a-b` and `a.b` come before all that is in `a`, although the name `a` comes before both. Links have no key, and
-neither have names that `spelling` has encoded.
+neither have names that `escaping` has encoded.
 """
 
 from __future__ import annotations

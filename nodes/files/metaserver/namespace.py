@@ -2,8 +2,8 @@
 
 A replicated state machine (`zactor.replication.statemachine`): it changes by the entries of its log alone, each
 operation whole or not at all, so whatever it says has been decided and is durable. The parts are pure and know nothing
-of each other's purpose: names (`tree`) on packed tables (`tables`), puts and pins (`writes`), servers and their free
-space (`servers`).
+of each other's purpose: names (`tree`) on packed tables (`tables`), puts and pins (`open_files`), servers and their
+free space (`servers`).
 
 Two rules. Content never changes: a put is a new inode, and a commit points a name to it. And bytes are free only by a
 decision here (`Freed`, `verdict`), never by age.

@@ -9,7 +9,7 @@ being made there. A copy counts when its server has confirmed it, and no other c
 a failure or a doubt is left as it is and checked again later.
 
 Three sweeps walk over the names, each at its own pace, and what the first one finds is done first: chunks with too few
-copies or too many, copies in the wrong place, and copies on servers that are fuller than others (`balance`).
+copies or too many, copies in the wrong place, and copies on servers that are fuller than others (`rebalance`).
 """
 
 from __future__ import annotations

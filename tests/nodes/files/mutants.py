@@ -227,7 +227,7 @@ MUTANTS = (
         REPAIR,
         "self._namespace.verdict(name, chunk, 0, 0) is ChunkVerdict.GARBAGE\n        ]",
         "self._namespace.verdict(name, chunk, 0, 0) is not ChunkVerdict.LIVE\n        ]",
-        32,
+        12,
     ),
     Mutant(
         "a file that is being read is dropped when its name goes",
@@ -329,7 +329,7 @@ MUTANTS = (
         METADATA,
         "        if isinstance(answer, Failure):",
         "        if isinstance(answer, Failure) or vars(self).setdefault('_first', self.applied) != self.applied:",
-        3,
+        9,
     ),
     Mutant(
         "a replica's drop that failed stays in progress for its whole reign",
@@ -383,7 +383,7 @@ MUTANTS = (
         "        if self._leadership is not None or not vars(self).get('_has_led'):\n"
         "            self._has_led = self._leadership is not None\n"
         "            self.after(self.survey_every / 1e9, message)\n",
-        3,
+        9,
     ),
     # --- what a client does
     Mutant(

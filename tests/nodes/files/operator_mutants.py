@@ -37,7 +37,7 @@ BY_FAULT = {
             METADATA,
             "super().welcome(message)",
             'ResizeVerdict("yes")',
-            1,
+            16,
         ),
     ),
     "replicas": (
