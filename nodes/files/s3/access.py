@@ -3,21 +3,19 @@
 from __future__ import annotations
 
 import os
-import ssl
-from collections.abc import Callable
 from pathlib import Path
-from typing import Annotated, Generic, Literal, TypeVar
+from typing import Annotated, Literal
 
 import msgspec
 from ruamel.yaml import YAML
 from ruamel.yaml.error import YAMLError
 
+from zactor.clients.httpaccess import WatchedFiles as WatchedFiles
+from zactor.clients.httpaccess import read_certificate as read_certificate
 from zactor.errors import UserError
 from zactor.topology.compose import read_text
 
 from .errors import S3Error
-
-T = TypeVar("T")
 
 Right = Literal["read", "write", "list"]
 
@@ -67,40 +65,6 @@ def keys_of(text: str, where: str) -> dict[str, AccessKey]:
         raise UserError(f"{where}:{line}: this is no YAML, or a name is used twice; {form}") from None
     except msgspec.ValidationError as problem:
         raise UserError(f"{where}: {problem}; {form}") from None
-
-
-def read_certificate(certificate: Path, private_key: Path) -> ssl.SSLContext:
-    """Read a certificate and its key. Raises `UserError`."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    try:
-        context.load_cert_chain(certificate, private_key, password="")
-    except OSError as problem:
-        hint = "expected a certificate and its private key in PEM, without a password"
-        raise UserError(f"{certificate}, {private_key}: {problem.strerror}; {hint}") from None
-    return context
-
-
-class WatchedFiles(Generic[T]):
-    """The `value` that a function reads from files. Raises `UserError`."""
-
-    def __init__(self, read: Callable[..., T], *paths: Path) -> None:
-        self.paths = paths
-        self._read = read
-        self._seen = self._states()
-        self.value = read(*paths)
-
-    def _states(self) -> object:
-        try:
-            return [(each.st_ino, each.st_ctime_ns, each.st_size) for each in map(Path.stat, self.paths)]
-        except OSError:  # reading reports what is wrong
-            return None
-
-    def refresh(self) -> bool:
-        """Read the files if they have changed, and return whether they have. After an error the value stays."""
-        before, self._seen = self._seen, self._states()
-        if before != self._seen:
-            self.value = self._read(*self.paths)
-        return before != self._seen
 
 
 # Names of 0.1.0.

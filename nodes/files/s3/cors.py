@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 
-from zactor.errors import UserError
+from zactor.clients.httpaccess import AllowedOrigins
 
 from .errors import S3Error
 
@@ -14,27 +13,13 @@ METHODS = ("GET", "HEAD", "PUT", "POST", "DELETE")
 KEEP_S = 600
 """Seconds for which a browser need not ask again."""
 
-_ORIGIN = re.compile(r"([a-z][a-z0-9+.-]*)://((?:\*\.)?[a-z0-9_.-]+|\[[0-9a-f:.]+\])(:[0-9]{1,5}|:\*)?/?")
-_USUAL_PORTS = {("http", ":80"), ("https", ":443")}
 
-
-class Origins:
-    """The setting `origins`: such as `https://app.example`, `https://*.example`, `http://localhost:*`, or `*`.
-
-    Raises `UserError` for a text that is no origin.
-    """
-
-    def __init__(self, origins: Iterable[str]) -> None:
-        patterns = [_pattern(each) for each in origins]
-        self._allowed = re.compile("|".join(patterns)) if patterns else None
-
-    def allows(self, origin: str) -> bool:
-        """Return whether a page of this origin may use the gateway."""
-        return self._allowed is not None and self._allowed.fullmatch(origin.lower()) is not None
+class Origins(AllowedOrigins):
+    """The setting `origins`, with the headers of S3's answers."""
 
     def headers(self, asked: Mapping[str, str]) -> dict[str, str]:
         """Return the headers of any answer to a request. A cache must not give one page the answer to another."""
-        if self._allowed is None:
+        if not self:
             return {}
         if "origin" not in asked or not self.allows(asked["origin"]):
             return {"vary": "Origin"}
@@ -60,15 +45,3 @@ class Origins:
         if "access-control-request-private-network" in asked:
             found["access-control-allow-private-network"] = "true"
         return found
-
-
-def _pattern(origin: str) -> str:
-    """Return a regular expression for the forms in which browsers write this origin."""
-    if origin.strip() == "*":
-        return ".+"
-    matched = _ORIGIN.fullmatch(origin.strip().lower())
-    if matched is None:
-        raise UserError(f"expected origins such as https://app.example or http://localhost:3000, found {origin!r}")
-    scheme, host, port = matched.groups("")
-    port = "(?::[0-9]+)?" if port == ":*" else "" if (scheme, port) in _USUAL_PORTS else port
-    return re.escape(f"{scheme}://{host}").replace(r"\*", "[a-z0-9_.-]+") + port

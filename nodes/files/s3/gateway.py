@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import socket
-import ssl
 import time
 import traceback
 from collections.abc import Callable
@@ -14,6 +12,7 @@ from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any
 
+from zactor.clients.httpaccess import cannot_listen, renewing, url_of
 from zactor.clients.httpserver import HttpExchange, HttpFault
 from zactor.errors import Failure, Refused, UserError
 
@@ -65,22 +64,13 @@ class S3Gateway:
             try:
                 listener = await stack.enter_async_context(listening(*self._address))
             except OSError as problem:
-                because = os.strerror(problem.errno) if problem.errno and problem.errno > 0 else "no such host"
-                raise UserError(f"{self._settings.listen}: {because.lower()}; listen at another address") from None
-            host = f"[{self._address[0]}]" if ":" in self._address[0] else self._address[0]
-            self._url = f"{'http' if self._tls is None else 'https'}://{host}:{listener.getsockname()[1]}"
+                raise cannot_listen(self._settings.listen, problem) from None
+            self._url = url_of(self._address[0], listener.getsockname()[1], has_tls=self._tls is not None)
             ready(self._url)
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._watch())
                 group.create_task(self._expire())
-                await S3HttpServer(self._answer, self._context()).run_at(listener)
-
-    def _context(self) -> ssl.SSLContext | None:
-        """Return a context that agents each new connection to the present certificate."""
-        if (tls := self._tls) is None:
-            return None
-        tls.value.sni_callback = lambda connection, _name, _first: setattr(connection, "context", tls.value)
-        return tls.value
+                await S3HttpServer(self._answer, None if self._tls is None else renewing(self._tls)).run_at(listener)
 
     def fail(self, times: int, call: str, code: str) -> None:
         """Answer the next requests of a call, or with "" of any, with an error. Raises `Refused` for unknown names."""

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import ipaddress
-import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import msgspec
 
+from zactor.clients.httpaccess import domain_of, host_and_port, listed
+from zactor.clients.httpaccess import is_loopback as is_loopback
 from zactor.errors import UserError
 from zactor.values.secret import BLANK, Secret
 
@@ -19,9 +19,6 @@ if TYPE_CHECKING:
 
 LISTEN = "127.0.0.1:9000"
 EXPIRE_AFTER_NS = 24 * 3600 * 10**9
-
-_ADDRESS = re.compile(r"(?:https?://)?(?:\[([0-9A-Fa-f:.]+)\]|([A-Za-z0-9_.-]+)):([0-9]{1,5})/?")
-_DOMAIN = re.compile(r"(?:https?://)?(?:\*?\.)?([a-z0-9_-]+(?:\.[a-z0-9_-]+)*)\.?(?::[0-9]+)?/?")
 
 LOCAL_DOMAINS = ("localhost", "s3.localhost")
 """Names of every gateway. All that ends with `.localhost` is this computer (RFC 6761), and `s3` is no bucket's name."""
@@ -70,7 +67,7 @@ class S3Settings(msgspec.Struct, frozen=True):
         """Return the origins of the pages that may use the gateway. Raises `UserError`."""
         from .cors import Origins
 
-        origins = _listed(self.origins)
+        origins = listed(self.origins)
         if "*" in origins and not self.has_keys:
             raise UserError("with * and without keys, every page that you visit could read and delete all files")
         return Origins(origins)
@@ -78,37 +75,21 @@ class S3Settings(msgspec.Struct, frozen=True):
     def names(self) -> tuple[str, ...]:
         """Return the names in front of which clients may write a bucket. Raises `UserError`."""
         found = list(LOCAL_DOMAINS)
-        for each in _listed(self.domains):
-            if (matched := _DOMAIN.fullmatch(each.lower())) is None:
+        for each in listed(self.domains):
+            if (name := domain_of(each)) is None:
                 raise UserError(f"expected names such as s3.example.com, found {each!r}")
-            found.append(matched[1])
-        listened = _DOMAIN.fullmatch(self.listen.strip().lower())
-        return (*found, listened[1]) if listened else tuple(found)
+            found.append(name)
+        listened = domain_of(self.listen)
+        return (*found, listened) if listened else tuple(found)
 
     def address(self) -> tuple[str, int]:
         """Return host and port. Raises `UserError` for an address that is none, or is not safe with these settings."""
-        matched = _ADDRESS.fullmatch(self.listen.strip())
-        if matched is None or int(matched[3]) > 65_535:
-            raise UserError(f"expected an address such as {LISTEN}, found {self.listen!r}")
-        host = matched[1] or matched[2]
+        host, port = host_and_port(self.listen, LISTEN)
         if not is_loopback(host) and not (self.has_keys and self.certificate):
             raise UserError(f"other computers can reach {host}, so the gateway needs keys and a certificate")
         if not self.certificate and (self.private_key or self.listen.startswith("https:")):
             raise UserError("TLS needs a certificate")
-        return host, int(matched[3])
-
-
-def _listed(texts: str | tuple[str, ...]) -> list[str]:
-    """Return the items of a list, or of one text with commas."""
-    return [each.strip() for each in (texts.split(",") if isinstance(texts, str) else texts) if each.strip()]
-
-
-def is_loopback(host: str) -> bool:
-    """Return whether only this computer reaches an address."""
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
+        return host, port
 
 
 # Names of 0.1.0.
