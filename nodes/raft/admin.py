@@ -46,7 +46,11 @@ class RaftAdmin(GroupAdmin[RaftStatus]):
         to = await self.transfer(to)
         while await self.leader() != to:
             await backoff.pause(Unavailable(f"{to} was to lead, and does not: it is down, or does not catch up"))
-            await self.transfer(to)
+            try:
+                await self.transfer(to)
+            except Refused:  # a leader of zactor 0.1.0 refuses a transfer to itself
+                if await self.leader() != to:
+                    raise
         return to
 
     async def add(self, node: str) -> Members:
