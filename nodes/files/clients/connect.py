@@ -14,7 +14,8 @@ from typing import Any, Self, TypeVar
 
 from zactor.clients.blocking import AsyncClient, Client
 from zactor.errors import Failure, UserError
-from zactor.home.folders import Home, find_running
+from zactor.home.discovery import find_running
+from zactor.home.folders import Home
 from zactor.message import Ref
 from zactor.replication.messages import Level
 

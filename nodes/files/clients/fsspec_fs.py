@@ -32,7 +32,8 @@ from fsspec.implementations.local import LocalFileSystem
 from fsspec.utils import isfilelike, other_paths, stringify_path
 
 from zactor.errors import Failure, UserError
-from zactor.home.folders import FILE_SUFFIXES, find_running
+from zactor.home.discovery import find_running
+from zactor.home.folders import FILE_SUFFIXES
 from zactor.storage.atomic import is_no_file
 
 from ..messages import IsAFolder, NotAFolder
