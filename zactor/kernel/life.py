@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from zactor.actor import Actor, Down, Up, assemble, describe
-from zactor.errors import ActorFailed, ActorStopped, AskTimeout, ConnectionLost, DiskFailed, Failure, Refused
+from zactor.errors import ActorFailed, ActorStopped, AskTimeout, ConnectionLost, DiskFailed, Failure, Refused, UserError
 from zactor.kernel.awaiting import advice_for
 from zactor.kernel.cell import FAILURES, NOTHING, ON_STOP, Cell, Mail, Task, is_shielded, sender_name
 from zactor.kernel.dispatcher import Dispatcher
@@ -427,6 +427,9 @@ class Lifecycle:
         directive = decision.directive
         if directive == "resume" and starting:
             directive = "restart"  # there is no object to go on with
+        if directive == "restart" and starting and cell.durable is not None and isinstance(error, UserError):
+            self.end(cell, f"{cell.name} cannot start: {error}")  # its state does not fit its class, whatever is tried
+            return
         self._kernel.log(
             "warning",
             cell,
