@@ -1,24 +1,23 @@
-"""An actor: settings, links, handlers and a life, behind one door to the world.
+"""`Actor` is the base class of all actors: settings, links, handlers, hooks, and the context that `self` offers.
 
-A class is read once, when it is made: its handlers by the type of their message, its public annotated
-attributes as settings and links. Only the actor's own handlers touch its state, one message at a time, and
-time, chance, disk, network and log come only through `self`; that one door makes simulation and replay true.
-The kernel that drives it is `zactor.kernel`.
+A class is read once, when it is made (`declarations.py`). Only the actor's own handlers touch its state. Time,
+randomness, disk, network and log come only through `self`, so a simulation and a replay run the same code.
+`zactor.kernel` drives actors.
 """
 
 from __future__ import annotations
 
 import importlib
+import inspect
 import random
 import typing
-from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable
 from typing import Any, ClassVar, ParamSpec, TypeVar, cast, overload
-
-import msgspec
 
 from zactor.clocks.hlc import WALL_MASK
 from zactor.context import ClusterClock, Later, Log, Udp, ZeroMQPort
 from zactor.declarations import ASYNC as ASYNC
+from zactor.declarations import COMMON_NAMES as COMMON_NAMES
 from zactor.declarations import HOST_ZONE as HOST_ZONE
 from zactor.declarations import INTERLEAVED as INTERLEAVED
 from zactor.declarations import SYNC as SYNC
@@ -30,76 +29,30 @@ from zactor.declarations import Need as Need
 from zactor.declarations import NodeConfig as NodeConfig
 from zactor.declarations import Setting as Setting
 from zactor.declarations import Zone as Zone
-from zactor.declarations import has_following_link, place_of, read_handler, read_link, read_topic
+from zactor.declarations import assemble as assemble
+from zactor.declarations import describe as describe
+from zactor.declarations import has_following_link, join_hook_names, place_of, read_handler
 from zactor.declarations import link as link
 from zactor.declarations import on as on
-from zactor.message import BUILT_IN, Message, Opaque, Ref, Stream, decoder, is_stream
+from zactor.message import Message, Opaque, Ref, Stream, decoder, is_stream
 from zactor.storage.disk import Disk
 from zactor.supervision import Supervision
-from zactor.table import Table
 from zactor.topics import Topic
 from zactor.units import TimeSpan, to_ns
-from zactor.values.copying import copied
-from zactor.values.durations import has_durations, with_durations
 
 A = TypeVar("A")
 M = TypeVar("M", bound=Message[Any])
 P = ParamSpec("P")
 
-COMMON_NAMES = ("count", "every", "forward", "iterate", "map", "observe", "publish", "stream")
-"""Methods of `Actor` whose names a kind may use for settings, attributes and handlers of its own."""
-
 if typing.TYPE_CHECKING:
+    from zactor.kernel import signatures
+    from zactor.kernel.cell import Cell, Wait
     from zactor.kernel.stream_iterate import LibraryItems
     from zactor.kernel.stream_reader import ActorStream
 
-    # A checker compares calls with these signatures. As they derive from Any, it accepts every other use of the name.
-    class _Count(Any):  # type: ignore[misc]
-        def __call__(self, name: str, by: float = 1) -> None: ...
-
-    class _Every(Any):  # type: ignore[misc]
-        def __call__(self, interval: TimeSpan, message: Message[Any]) -> int: ...
-
-    class _Forward(Any):  # type: ignore[misc]
-        def __call__(
-            self,
-            later: Later[Any] | None,
-            target: Ref[Any],
-            message: Opaque,
-            done: Callable[[A, Opaque | None, Exception | None], None],
-            tag: A,
-        ) -> Awaitable[Opaque]: ...
-
-    class _Map(Any):  # type: ignore[misc]
-        def __call__(
-            self, target: Ref[Any], messages: Iterable[Message[Any]], **options: Any
-        ) -> AsyncIterator[Any]: ...
-
-    class _Iterate(Any):  # type: ignore[misc]
-        @overload
-        def __call__(
-            self,
-            function: Callable[P, Iterable[A] | AsyncIterable[A] | Awaitable[AsyncIterable[A]]],
-            /,
-            *values: P.args,
-            **named: P.kwargs,
-        ) -> LibraryItems[A]: ...
-        @overload
-        def __call__(self, items: Iterable[A] | AsyncIterable[A], /) -> LibraryItems[A]: ...
-        def __call__(self, source: Any, /, *values: Any, **named: Any) -> LibraryItems[Any]: ...
-
-    class _Stream(Any):  # type: ignore[misc]
-        def __call__(self, target: Ref[Any], message: Stream[A], timeout_s: TimeSpan = 60.0) -> ActorStream[A]: ...
-
-    class _Observe(Any):  # type: ignore[misc]
-        def __call__(self, name: str, value: float) -> None: ...
-
-    class _Publish(Any):  # type: ignore[misc]
-        def __call__(self, topic: Topic[M], message: M) -> None: ...
-
 
 class Down(Message[None]):
-    """Told to whoever watches `ref` when it fails or ends. `final`: it does not come back under this ref."""
+    """The notice that a watched actor has failed or ended. With `final`, nobody restarts it under this ref."""
 
     ref: Ref[Any]
     reason: str
@@ -107,7 +60,7 @@ class Down(Message[None]):
 
 
 class Up(Message[None]):
-    """Told to whoever watches `ref` when it is ready again after a `Down`."""
+    """The notice that a watched actor is ready again after a `Down`."""
 
     ref: Ref[Any]
 
@@ -129,39 +82,8 @@ def _ignore(_actor: Actor, _message: LinkChanged) -> None:
     """Handle the notice for a kind that needs only the new attribute."""
 
 
-def describe(kind: type[Actor]) -> Description:
-    """The settings, links and messages of a kind, read once. Raises TypeError for what cannot be either."""
-    found = vars(kind).get("_description")
-    if isinstance(found, Description):
-        return found
-    settings: dict[str, Setting] = {}
-    links: dict[str, ActorLink] = {}
-    topics: dict[str, tuple[type[Message[Any]], ...]] = {}
-    for name, annotation in typing.get_type_hints(kind, include_extras=True).items():
-        if name.startswith("_") or typing.get_origin(annotation) is ClassVar or annotation is ClassVar:
-            continue
-        if (typing.get_origin(annotation) or annotation) is Table:
-            continue
-        if (typing.get_origin(annotation) or annotation) is Topic:
-            topics[name] = read_topic(f"{kind.__name__}.{name}", annotation)
-            continue
-        default = getattr(kind, name, msgspec.UNSET)
-        if name in COMMON_NAMES and default is vars(Actor)[name]:
-            default = msgspec.UNSET
-        found_link = read_link(name, annotation, default)
-        if found_link is not None:
-            links[name] = found_link
-        else:
-            settings[name] = Setting(name, annotation, default)
-    handled = [handler.message for handler in kind._handlers.values() if handler.message is not LinkChanged]
-    messages = {message.__name__: message for message in handled if not message.wire.startswith(BUILT_IN)}
-    durations = frozenset(name for name, setting in settings.items() if has_durations(setting.type))
-    kind._description = about = Description(settings, links, messages, topics, durations)
-    return about
-
-
 class _Sent:
-    """The awaitable that `send` returns when there is room: it ends at once."""
+    """The awaitable that `send` returns when the target has capacity: it ends at once."""
 
     def __await__(self) -> Generator[Any, None, None]:
         return _NOTHING
@@ -179,26 +101,35 @@ class _OwnLog:
         return cast("Log", self) if actor is None else Log(actor._cell)
 
 
-def _tell_far(sender: Any, target: Ref[Any], message: Message[Any]) -> bool:
-    """The short way to another process; see `ActorLink.tell`. Returns whether it was open."""
+def _tell_far(sender: Cell, target: Ref[Any], message: Message[Any]) -> bool:
+    """Add a message to the open frame for another process. Return False if it needs the checks of `Kernel.tell`."""
     kernel, peer = sender.kernel, target.peer
     if peer is None:
         return False
     number = kernel.sequence + 1
     current = kernel.current
     letters = peer.tell(message, target.name, sender.name, number, current.id, current.root or number, kernel.hlc)
-    if not letters:
+    if not letters:  # the id is not used up, so `Kernel.tell` gives the same one
         return False
     kernel.sequence = number
-    if letters == 1:
+    if letters == 1:  # the first letter of a frame has the link flushed at the end of the pass
         kernel.peers.touch(peer)
     return True
 
 
 class Actor:
-    """Subclass it: annotate settings and links, mark handlers with `@on`. State begins with `_`.
+    """The base class of actors. An actor handles one message after another, so its code needs no locks.
 
-    With `class Counter(Actor, durable=True)` its attributes outlive crashes: see `zactor help durable`.
+        class Greeter(Actor):
+            salutation: str = "Hello"  # a setting
+            printer: Ref[Print] | None  # a link
+
+            @on
+            def greet(self, message: Greet) -> str:
+                return f"{self.salutation}, {message.name}!"
+
+    An annotated attribute is a setting or a link, unless its name begins with `_`. All other attributes are state.
+    With `class Counter(Actor, durable=True)` the state outlives crashes: see `zactor help durable`.
     """
 
     mailbox_size: ClassVar[int] = 10_000
@@ -210,7 +141,7 @@ class Actor:
     needs_own_process: ClassVar[bool] = False
     """Whether a topology may put no other node into its process: it runs a server there, for instance."""
     inherits: ClassVar[bool] = False
-    """Whether the first replica goes on with what its node kept on the disk when it had no replicas."""
+    """Whether the first replica takes over the state of a node that had no replicas. Write `inherits_state = True`."""
 
     _own_handlers: ClassVar[dict[type, Handler]] = {}
     _handlers: ClassVar[dict[type, Handler]] = {}
@@ -220,7 +151,8 @@ class Actor:
     _has_turn_end: ClassVar[bool] = False
     _is_pooled: ClassVar[bool] = False  # whether a handler has `concurrency` or `batch`
     _durability: ClassVar[Any] = None  # a `zactor.durability.kinds.Durable`
-    _cell: Any
+    if typing.TYPE_CHECKING:  # `describe` evaluates annotations, and the kernel imports this module
+        _cell: Cell
 
     def __init_subclass__(cls, *, durable: bool | None = None, **options: Any) -> None:
         if cls._durability is not None and durable is False:
@@ -230,8 +162,9 @@ class Actor:
         super().__init_subclass__(**options)
         for name in COMMON_NAMES:  # a mixin behind Actor keeps its own
             for base in cls.__mro__[cls.__mro__.index(Actor) + 1 :]:
-                if name in vars(base) and getattr(cls, name) is vars(Actor)[name]:
+                if name in vars(base) and inspect.getattr_static(cls, name) is vars(Actor)[name]:
                     setattr(cls, name, vars(base)[name])
+        join_hook_names(cls)
         handlers: dict[type, Handler] = {}
         for base in reversed(cls.__mro__[1:]):
             handlers |= vars(base).get("_own_handlers", {})
@@ -269,68 +202,94 @@ class Actor:
             importlib.import_module("zactor.durability.kinds").make_durable(cls, chosen)
 
     # --- what a kind may define
-    @classmethod
-    def misplaced(cls, placed: NodeConfig) -> Iterable[tuple[str, str]]:  # noqa: ARG003
-        """Find mistakes in a node whose settings and links fit one by one: the name of one, and what is expected.
+    if typing.TYPE_CHECKING:
+        check_config: Any
+        disk_bytes: Any
 
-        Asked when a topology is read, so that its author sees the line. Check the limits of settings here, and not in
-        `on_start`: then `zactor check` finds them.
-        """
-        return ()
+        @classmethod
+        def misplaced(cls, placed: NodeConfig, /) -> Iterable[tuple[str, str]]:
+            """Do a `check_config`, by its name in 0.1.0."""
 
-    @classmethod
-    def room_on_disk(cls, placed: NodeConfig) -> int:  # noqa: ARG003
-        """Return the room that an actor with these settings may fill. It sizes the actor's volume in Kubernetes."""
-        return 0
+        @classmethod
+        def room_on_disk(cls, placed: NodeConfig, /) -> int:
+            """Do a `disk_bytes`, by its name in 0.1.0."""
+    else:
+
+        @classmethod
+        def check_config(cls, placed: NodeConfig) -> Iterable[tuple[str, str]]:  # noqa: ARG003
+            """Find errors in the settings and links of a node, after the type of each was checked.
+
+            `zactor check` and `up` show each error with its line. So check limits here, and not in `on_start`.
+
+            Returns:
+                For each error, the name of a setting or link, and what is expected of it.
+            """
+            return ()
+
+        @classmethod
+        def disk_bytes(cls, placed: NodeConfig) -> int:  # noqa: ARG003
+            """Return the bytes that an actor with these settings may fill. They size its volume in Kubernetes."""
+            return 0
+
+        misplaced, room_on_disk = check_config, disk_bytes  # zactor calls these, which no setting hides
 
     @classmethod
     def needs(cls, placed: NodeConfig) -> Iterable[Need]:  # noqa: ARG003
-        """Say how many of which actors a node needs: `check` warns of a host or a zone that has too many of them."""
+        """Return how many of which actors a node needs. `check` warns of a host or zone that has too many of them."""
         return ()
 
     def on_start(self) -> Coroutine[Any, Any, None] | None:
-        """Called when every link exists. May be async; mail waits until it returns."""
+        """Set up the actor's state. It is called with all settings and links, and again after each restart.
+
+        It may be async. Messages wait until it returns.
+        """
 
     def on_stop(self) -> Coroutine[Any, Any, None] | None:
-        """Called before the actor goes, unless it has failed or its process is killed. May be async."""
+        """Release what the actor holds. It is not called after a failure, or when the process is killed.
+
+        It may be async, and must end within the node's `stop_timeout`.
+        """
 
     def on_turn_end(self) -> None:
-        """Called once after a turn in which something was handled."""
+        """Do work that is cheaper for many messages at once. It is called after each turn that handled an input."""
 
     def status(self) -> str:
-        """How it fares in its own words, a line for `top`: `"leader of term 4"`. Further lines stand below it.
+        """Return a line for `zactor top`, such as `"leader of term 4"`. Further lines are shown below it.
 
-        It is called between two turns, at any time, and only looks at what the actor holds: the door is shut, and
-        nothing may change by it. It should be short, since the rest is cut off, and quick.
+        It is called between two turns, at any time. It must be quick, and only read attributes: the methods of `self`
+        raise RuntimeError here. Long lines are cut off.
         """
         return ""
 
     def early_warnings(self, down: frozenset[str]) -> dict[str, str]:  # noqa: ARG002
-        """Return what somebody should mend before it is too late: a text for each name, such as `quorum_at_risk`.
+        """Return problems that somebody should fix soon: a text for each name, such as `quorum_at_risk`.
 
-        A live process asks its nodes each second, under the same rules as for `status`.
-        `down` are the actors that it watches and that are down. While the result has `state_lost` or
+        A live process calls it each second, under the same rules as `status`. While the result has `state_lost` or
         `state_outdated`, the node is `degraded` instead of `ready`; it still gets its messages.
+
+        Args:
+            down: The actors that this one watches and that are down.
         """
         return {}
 
     def on_given_up(self, message_id: int) -> None:
-        """The asker no longer waits for the answer to that message, which was to be given `Later`.
+        """Drop the work for a `Later` whose asker has cancelled or is gone. A passed deadline does not call this.
 
-        Not called when only the time of the ask has passed.
+        Args:
+            message_id: The `id` of that `Later`.
         """
 
     def on_synced(self, write_id: int) -> None:
-        """Called when all that was written before `disk.commit(write_id)` is durable."""
+        """Go on after a sync: all that was written before `disk.commit(write_id)` is durable now."""
 
     def on_disk_failed(self, error: Exception) -> None:
-        """A write or a sync failed that nobody awaited. Raises it unless overridden."""
+        """Handle the error of a write or a sync that no handler awaits. By default it is raised, and fails the actor."""
         raise error
 
     def checkpoint(self) -> Any:
         """Return the state from which `from_checkpoint` goes on: plain values, messages and refs.
 
-        Recordings begin with it when what came before was overwritten; without one they begin at the actor's start.
+        A replay begins with a checkpoint when the start of the actor was overwritten in its recording.
         """
         return {name: value for name, value in vars(self).items() if name != "_cell"}
 
@@ -338,22 +297,28 @@ class Actor:
         """Take over what `checkpoint` returned, in a new object with settings and links. `on_start` is not called."""
         vars(self).update(state)
 
-    # --- the door
+    # --- the context: all that an actor gets from the world
     @property
     def ref(self) -> Ref[Any]:
-        """A ref to this actor, for others."""
-        ref: Ref[Any] = self._cell.ref()
-        return ref
+        """The address of this actor, to put into messages. `self.ref.name` is its name, such as `store/1`."""
+        return self._cell.ref()
 
     def tell(self, target: Ref[M], message: M) -> None:
-        """Send and go on. Raises `Overloaded` when the target is full, unless the link drops."""
+        """Send a message, and go on at once. Messages to one target arrive at most once, and in order.
+
+        Raises:
+            Overloaded: The target's mailbox or the connection is full. A link with `overflow="drop"` drops instead.
+            TooLarge: The message exceeds 8 MiB.
+        """
         sender = self._cell
         kernel = sender.kernel
         cell = target.cell
-        if cell is None:
+        if cell is None:  # the target is in another process, or this ref was not used before
             if not _tell_far(sender, target, message):
                 kernel.tell(sender, target, message)
             return
+        # The rest is `Kernel.tell`, `Mailroom.deliver` and `push`, written out: their calls would cost more than the
+        # work. `limit` is 0 whenever a check is needed: before the first message, while senders wait, after a stop.
         mailbox = cell.mailbox
         if len(mailbox) >= cell.limit or message._may_change:
             kernel.tell(sender, target, message)
@@ -361,7 +326,7 @@ class Actor:
         kernel.sequence = number = kernel.sequence + 1
         current, mail = kernel.current, kernel.mail
         mailbox.append(mail(message, number, current.id, current.root or number, kernel.hlc, sender))
-        if not cell.queued:
+        if not cell.queued:  # `Kernel.schedule`
             cell.queued = True
             kernel.queue.append(cell)
             if not kernel.armed:
@@ -376,41 +341,55 @@ class Actor:
         later: Later[Any] | None = None,
         retry: bool = False,
     ) -> Awaitable[A]:
-        """Send and wait for the answer: at most `timeout_s`, or what the ask being handled has left.
+        """Send a message at once, and return an awaitable for its answer.
 
-        `later`: it is done for who waits for that, rather than for who sent the message being handled.
-        `retry`: ask again within that time while the target restarts or moves; only for an `idempotent` message.
-        Raises (at the await) `AskTimeout`, `AskCycle`, `ActorFailed`, `ActorStopped`, `ConnectionLost`, `Unhandled`,
-        `Overloaded`, or what the handler refused with.
+            price = await self.ask(self.stock, Price(item="tea"), timeout_s=0.5)
+
+        Args:
+            timeout_s: How long to wait. The deadline of the ask that is being handled holds if it is earlier.
+            later: Ask for the asker of this `Later`, with its deadline, and not for that of the current message.
+            retry: Ask again within that time while the target restarts or moves. The message must be `idempotent`.
+
+        Raises:
+            Failure: At the await: `AskTimeout`, `AskCycle`, `ActorFailed`, `ActorStopped`, `ConnectionLost`,
+                `Unhandled`, `Overloaded`, or the `Refused` that the handler raised.
         """
         cell = self._cell
-        if retry or later is not None:
-            ask = cell.kernel.ask_again if retry else cell.kernel.ask_for
-            done_for: Awaitable[A] = ask(cell, later, target, message, to_ns(timeout_s))
-            return done_for
+        if retry:
+            return cell.kernel.ask_again(cell, later, target, message, to_ns(timeout_s))
+        if later is not None:
+            return cell.kernel.ask_for(cell, later, target, message, to_ns(timeout_s))
         timeout_ns = int(timeout_s * 1e9) if timeout_s.__class__ is float else to_ns(timeout_s)
-        return cell.kernel.ask(cell, target, message, timeout_ns)  # type: ignore[no-any-return]
+        return cell.kernel.ask(cell, target, message, timeout_ns)
 
     if typing.TYPE_CHECKING:
-        publish: _Publish | Any
-        count: _Count | Any
-        observe: _Observe | Any
-        every: _Every | Any
-        forward: _Forward | Any
-        stream: _Stream | Any
-        iterate: _Iterate | Any
-        map: _Map | Any
+        publish: signatures.PublishMethod | Any
+        count: signatures.CountMethod | Any
+        observe: signatures.ObserveMethod | Any
+        every: signatures.EveryMethod | Any
+        forward: signatures.ForwardMethod | Any
+        stream: signatures.StreamMethod | Any
+        iterate: signatures.IterateMethod | Any
+        map: signatures.MapMethod | Any
     else:
 
         def publish(self, topic: Topic[M], message: M) -> None:
-            """Send a message to all subscribers of a topic, and go on. One without room loses it. Raises `TooLarge`."""
+            """Send a message to all subscribers of a topic, and go on. A subscriber with a full mailbox loses it.
+
+            Raises:
+                TooLarge: The message exceeds 8 MiB.
+                TypeError: The topic does not name the class of the message.
+            """
             cell = self._cell
             cell.kernel.publishing.publish(cell, topic, message)
 
         def every(self, interval: TimeSpan, message: Message[Any]) -> int:
-            """Tell oneself after each interval, until `cancel` gets the result. Raises ValueError for an interval of 0.
+            """Send this actor a message after each interval. Return the timer, for `cancel`.
 
             The times do not drift. While the actor is behind, one message waits, and further ones are left out.
+
+            Raises:
+                ValueError: The interval is not above 0.
             """
             cell, span_ns = self._cell, to_ns(interval)
             if span_ns <= 0:
@@ -502,31 +481,37 @@ class Actor:
             self._cell.measured().observe(name, value)
 
     def then(self, answer: Awaitable[A], function: Callable[[A | None, Exception | None], None]) -> None:
-        """Have `function(value, error)` called when that is there, rather than a handler that awaits it.
+        """Call `function(value, error)` when an ask or an operation has ended. No handler waits meanwhile.
 
-        For who has much in flight: nothing is held up, and no coroutine waits. One that fails, fails as a handler does.
+        It suits an actor with many asks in flight. An exception in the function fails the actor, as in a handler.
         """
-        self._cell.kernel.then(answer, function)
+        self._cell.kernel.then(cast("Wait", answer), function)
 
     def ask_soon(
         self, make: Callable[[], tuple[Ref[Any], Message[A]] | None], timeout_s: TimeSpan = 5.0
     ) -> Awaitable[A]:
-        """Ask at the end of this turn: `make` says then whom and what, or None if nobody wants it any more.
+        """Ask at the end of this turn, so that one message can ask for what several handlers want.
 
-        So what the handlers of a turn want can leave as one message. Several of them may await the answer.
+        Several handlers may await the answer.
+
+        Args:
+            make: Returns the target and the message at that time, or None if no ask is needed any more.
         """
-        wait: Awaitable[A] = self._cell.kernel.ask_soon(self._cell, make, to_ns(timeout_s))
-        return wait
+        return self._cell.kernel.ask_soon(self._cell, make, to_ns(timeout_s))
 
     def take_back(self, ask: Awaitable[Any]) -> None:
-        """Have an ask that is in flight end with `NotBegun`, if nobody has begun it; else it goes on as if nothing was.
+        """End an ask with `NotBegun` if no handler has begun it. Otherwise the ask goes on.
 
-        So it is known that it can be asked of somebody else without being done twice.
+        After `NotBegun` another actor can be asked, and the work is not done twice.
         """
-        self._cell.kernel.mailroom.take_back(self._cell, ask)
+        self._cell.kernel.mailroom.take_back(self._cell, cast("Wait", ask))
 
     def send(self, target: Ref[M], message: M, timeout_s: TimeSpan = 1.0) -> Awaitable[None]:
-        """`tell` that waits for room. Raises `Overloaded` (at the await) when there is none in time."""
+        """Send a message as `tell` does, but wait while the target is full.
+
+        Raises:
+            Overloaded: At the await, if the target is still full after `timeout_s`.
+        """
         sender, cell = self._cell, target.cell
         if cell is None:
             if _tell_far(sender, target, message):
@@ -534,23 +519,27 @@ class Actor:
         elif len(cell.mailbox) < cell.limit:
             self.tell(target, message)
             return _SENT
-        wait: Awaitable[None] = sender.kernel.send(sender, target, message, to_ns(timeout_s))
-        return wait
+        return sender.kernel.send(sender, target, message, to_ns(timeout_s))
 
     def later(self) -> Later[Any]:
-        """A promise to answer the message being handled; return it from the handler."""
-        later: Later[Any] = self._cell.kernel.later(self._cell)
-        return later
+        """Return a `Later` for the message that is being handled. The handler returns it, and answers by it later."""
+        return self._cell.kernel.later(self._cell)
 
     def sleep(self, seconds: TimeSpan) -> Awaitable[None]:
-        """Wait: for seconds, a `timedelta` or a `Duration` setting, as all timers and timeouts take them."""
-        wait: Awaitable[None] = self._cell.kernel.waits.sleep(self._cell, to_ns(seconds))
-        return wait
+        """Pause this handler: `await self.sleep(0.5)`. Unless the handler is interleaved, all messages wait meanwhile.
+
+        Args:
+            seconds: Seconds, a `timedelta` or a `Duration` setting, as all timers and timeouts take them.
+        """
+        return self._cell.kernel.waits.sleep(self._cell, to_ns(seconds))
 
     def after(self, seconds: TimeSpan, message: Message[Any]) -> int:
-        """Tell oneself later. Returns what `cancel` takes."""
-        timer: int = self._cell.kernel.waits.after(self._cell, to_ns(seconds), message)
-        return timer
+        """Send this actor a message after some time. Return the timer, for `cancel`.
+
+        Raises:
+            TypeError: The actor has no handler for the message.
+        """
+        return self._cell.kernel.waits.after(self._cell, to_ns(seconds), message)
 
     def cancel(self, timer: int | Awaitable[Any]) -> bool:
         """Cancel a timer of `after` or `every`, or an ask. Return False if the timer has fired or the ask has ended.
@@ -560,41 +549,38 @@ class Actor:
         """
         cell = self._cell
         if hasattr(timer, "__await__"):
-            return bool(cell.kernel.withdraw(cell, timer))
-        return bool(cell.kernel.waits.cancel_timer(cell, timer))
+            return cell.kernel.withdraw(cell, cast("Wait", timer))
+        return cell.kernel.waits.cancel_timer(cell, timer)
 
     def now_ns(self) -> int:
-        """Nanoseconds of a clock that never goes back; constant while one input is handled."""
-        now_ns: int = self._cell.kernel.now_ns
-        return now_ns
+        """Return the nanoseconds of a clock that never goes back. The value is constant within a turn."""
+        return self._cell.kernel.now_ns
 
     def wall_ns(self) -> int:
-        """Nanoseconds since 1970, for people to read: as a log event now would have it, so it never goes back.
+        """Return the nanoseconds since 1970, as a log event would have them. They never go back.
 
-        No protocol decides by it; see `zactor.clocks.hlc`.
+        They are for people to read. A protocol that decides by the time uses `clock`.
         """
-        wall_ns: int = self._cell.kernel.hlc & WALL_MASK
-        return wall_ns
+        return self._cell.kernel.hlc & WALL_MASK
 
     @property
     def rng(self) -> random.Random:
-        """A random stream for this actor alone."""
-        stream: random.Random = self._cell.kernel.rng(self._cell)
-        return stream
+        """A `random.Random` for this actor alone. A simulation seeds it, and a replay repeats it."""
+        return self._cell.kernel.rng(self._cell)
 
     @property
     def disk(self) -> Disk:
-        """The files of this actor."""
+        """The files in this actor's own folder, which outlive its restarts."""
         return Disk(self._cell)
 
     @property
     def zeromq(self) -> ZeroMQPort:
-        """Where programs that speak plain ZeroMQ come to this actor."""
+        """A socket for programs that speak plain ZeroMQ to this actor."""
         return ZeroMQPort(self._cell)
 
     @property
     def udp(self) -> Udp:
-        """Where datagrams come to this actor."""
+        """A socket for UDP datagrams to and from this actor."""
         return Udp(self._cell)
 
     @property
@@ -603,8 +589,7 @@ class Actor:
         cell = self._cell
         if cell.time is None:  # kept, since some read it for each message
             cell.time = ClusterClock(cell)
-        time: ClusterClock = cell.time
-        return time
+        return cell.time
 
     log = _OwnLog()
     """The log of this actor. `self.log = self.log.bind(shop=1)` adds fields to all its events."""
@@ -616,9 +601,14 @@ class Actor:
     @overload
     def call(self, function: Callable[P, A], /, *values: P.args, **named: P.kwargs) -> Awaitable[A]: ...
     def call(self, function: Any = None, /, *values: Any, **named: Any) -> Awaitable[Any]:
-        """Run a coroutine of an asyncio library, or a function with these arguments, and wait for its result."""
-        wait: Awaitable[Any] = self._cell.kernel.waits.call(self._cell, function, values, named)
-        return wait
+        """Run a coroutine of an asyncio library, or a function with these arguments, and wait for its result.
+
+            response = await self.call(client.get(url))
+
+        A handler is no task of asyncio, so it cannot await a library directly. An exception is raised at the await.
+        The recording keeps the result, and a replay does not run the function again.
+        """
+        return self._cell.kernel.waits.call(self._cell, function, values, named)
 
     @overload
     def in_thread(self, coroutine: Coroutine[Any, Any, A], /) -> Awaitable[A]: ...
@@ -633,78 +623,50 @@ class Actor:
 
         A kind with the setting `thread_pool_size` has so many threads for itself. With 1 it is always the same one.
         """
-        wait: Awaitable[Any] = self._cell.kernel.waits.in_thread(self._cell, function, values, named)
-        return wait
+        return self._cell.kernel.waits.in_thread(self._cell, function, values, named)
 
     @overload
     def spawn(self, kind: type[Actor], name: str | None = None, /, **given: Any) -> Ref[Any]: ...
     @overload
     def spawn(self, /, *, kind: type[Actor], name: str | None = None, **given: Any) -> Ref[Any]: ...
     def spawn(self, /, *place: Any, **given: Any) -> Ref[Any]:
-        """Start a child with these settings and links. It stops with its parent, which supervises it."""
+        """Start a child in this process, and return its ref. This actor supervises the child, which stops with it.
+
+            guest = self.spawn(Guest, "ada", title="Dr. Ada")
+
+        Without a name the child gets a number. Keywords are its settings and links.
+
+        Raises:
+            TypeError: A setting is unknown or missing, or the kind is durable.
+            ValueError: The name is taken, or has other characters than a-z, 0-9, - and _.
+        """
         # `kind` and `name` that are not given by their places mean the parameters, as they always did; else settings.
         named = {word: given.pop(word) for word in ("kind", "name")[len(place) :] if word in given}
-        ref: Ref[Any] = self._cell.kernel.life.spawn_child(self._cell, *_kind_and_name(*place, **named), given)
-        return ref
+        return self._cell.kernel.life.spawn_child(self._cell, *_kind_and_name(*place, **named), given)
 
     def watch(self, target: Ref[Any]) -> None:
-        """Be told `Down` and `Up` of another actor, which this class must handle."""
+        """Get a `Down` message when another actor fails or ends, and an `Up` when it is ready again.
+
+        Raises:
+            TypeError: This class has no handler for `Down`. One for `Up` is optional.
+        """
         self._cell.kernel.life.watch(self._cell, target)
 
     def unwatch(self, target: Ref[Any]) -> None:
-        """Be told no more."""
+        """End a `watch`: no further `Down` or `Up` of that actor comes."""
         self._cell.kernel.life.unwatch(self._cell, target)
 
     def stop(self, child: Ref[Any] | None = None) -> None:
-        """Stop a child, or oneself, after the current handler. What waits in its mailbox becomes dead letters."""
+        """Stop a child, or this actor, after the current handler. Messages in its mailbox become dead letters.
+
+        Raises:
+            ValueError: `child` is no child of this actor.
+        """
         self._cell.kernel.life.stop_from(self._cell, child)
 
 
 def _kind_and_name(kind: type[Actor], name: str | None = None) -> tuple[type[Actor], str | None]:
     return kind, name
-
-
-def _blank(kind: type[Actor]) -> dict[str, Any]:
-    """The attributes that each new object gets as its own; UNSET marks a setting that must be given."""
-    about = describe(kind)
-    blank: dict[str, Any] = {
-        name: with_durations(setting.default, setting.type) if name in about.durations else setting.default
-        for name, setting in about.settings.items()
-        if setting.default is msgspec.UNSET
-        or name in about.durations
-        or copied(setting.default, shares_handles=True) is not setting.default
-    }
-    for name, role in about.links.items():
-        blank[name] = () if role.many else None if role.optional else msgspec.UNSET
-    return blank | {name: Topic(name) for name in about.topics}
-
-
-def assemble(kind: type[Actor], cell: Any, given: dict[str, Any]) -> Actor:
-    """A new object of a kind with its settings and links. Raises TypeError for one that is unknown or missing."""
-    if kind._blank is None:
-        kind._blank = _blank(kind)
-    if given:
-        about = describe(kind)
-        unknown = given.keys() - about.settings.keys() - about.links.keys()
-        if unknown:
-            known = sorted(about.settings | about.links)
-            raise TypeError(f"{kind.__name__} has no setting or link {sorted(unknown)}; it has {known}")
-    actor = kind.__new__(kind)
-    actor._cell = cell
-    for name, value in kind._blank.items():
-        if name not in given:
-            if value is msgspec.UNSET:
-                raise TypeError(f"{kind.__name__} needs {name!r}")
-            setattr(actor, name, copied(value, shares_handles=True))
-    for name, value in given.items():
-        if name in about.durations:
-            value = with_durations(value, about.settings[name].type)
-        setattr(actor, name, value)
-    if kind._durability is None:
-        actor.__init__()  # type: ignore[misc]
-    else:
-        cell.durable = kind._durability.shell(cell, actor)  # it calls `__init__` when the state is there
-    return actor
 
 
 # Names of 0.1.0.

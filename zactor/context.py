@@ -5,19 +5,17 @@ from __future__ import annotations
 import sys
 import traceback
 from collections.abc import Awaitable, Sequence
-from typing import Any, Generic, Literal, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple, TypeVar
 
 import msgspec
 
 from zactor.clocks.clock import Interval, Lease, Steering
 from zactor.errors import Failure, ReplyDropped
 from zactor.storage.disk import Disk as Disk
-from zactor.world import (
-    Hear,
-    Listen,
-    ListenAs,
-    Say,
-)
+from zactor.world import Hear, Listen, ListenAs, Say
+
+if TYPE_CHECKING:
+    from zactor.kernel.cell import Cell
 
 A = TypeVar("A")
 
@@ -26,7 +24,10 @@ UNKNOWN_NS, WAIT_NS_MAX = 10_000_000, 1_000_000_000
 
 
 class Later(Generic[A]):
-    """An answer that is given in a later turn. Dropped unanswered, it fails its asker with `NeverAnswered`."""
+    """The promise to answer a message in a later turn: `later = self.later()`, and then `later.reply(value)`.
+
+    A `Later` that is dropped without an answer fails its asker with `NeverAnswered`.
+    """
 
     __slots__ = ("_cell", "mail", "relay")
 
@@ -59,13 +60,21 @@ class Later(Generic[A]):
         return relay is not None and bool(relay.reading())
 
     def reply(self, value: A) -> None:
-        """Answer. An asker that has given up by now hears nothing. Raises `ReplyDropped` the second time."""
+        """Send the answer. An asker that has given up by now gets nothing.
+
+        Raises:
+            ReplyDropped: This `Later` was answered before.
+        """
         cell = self._cell or self._take()
         cell.kernel.answer_later(cell, self.mail.ask, value, None)
         self._cell = None
 
     def fail(self, error: Failure) -> None:
-        """Answer with an error."""
+        """Answer with an error, such as a `Refused`. The asker gets it as an exception.
+
+        Raises:
+            ReplyDropped: This `Later` was answered before.
+        """
         self._take().kernel.answer_later(self._cell, self.mail.ask, None, error)
         self._cell = None
 
@@ -80,44 +89,46 @@ class Later(Generic[A]):
 
 
 class ZeroMQPort:
-    """Where programs that speak plain ZeroMQ come to an actor: a ROUTER of its own, for connections from this machine.
+    """`self.zeromq`: a socket of an actor, for programs on this machine that speak plain ZeroMQ.
 
-    What comes is an input like any other, and so recorded and replayed. In a simulation nobody comes.
+    Received messages are inputs like any other, so they are recorded and replayed. In a simulation nobody connects.
     """
 
     __slots__ = ("_cell",)
 
-    def __init__(self, cell: Any) -> None:
+    def __init__(self, cell: Cell) -> None:
         self._cell = cell
 
     def listen(self, address: str, socket: Literal["ROUTER", "PUB", "SUB"] = "ROUTER") -> Awaitable[str]:
-        """Open it at `tcp://127.0.0.1:PORT` or `ipc://PATH`; the answer is the address. Raises `Refused`.
+        """Bind the socket to `tcp://127.0.0.1:PORT` or `ipc://PATH`. The result is the bound address.
 
         The messages of a `PUB` or `SUB` socket have no name of a connection.
+
+        Raises:
+            Refused: At the await, if the address cannot be bound.
         """
         if socket == "ROUTER":
             return self.open(address)
         operation = ListenAs(self._cell.folder, address, socket=socket)
-        wait: Awaitable[str] = self._cell.kernel.waits.operate(self._cell, operation, None)
-        return wait
+        return self._cell.kernel.waits.operate(self._cell, operation, None)
 
     def open(self, address: str, *, has_stamps: bool = True) -> Awaitable[str]:
-        """Open it at any address; the answer is the address."""
+        """Bind the socket to an address of any transport. The result is the bound address."""
         operation = Listen(self._cell.folder, address, has_stamps)
-        wait: Awaitable[str] = self._cell.kernel.waits.operate(self._cell, operation, None)
-        return wait
+        return self._cell.kernel.waits.operate(self._cell, operation, None)
 
-    def hear(self) -> Awaitable[Sequence[Sequence[bytes]]]:
-        """Wait for messages: each is the name of a connection, and the frames that it sent.
+    def recv(self) -> Awaitable[Sequence[Sequence[bytes]]]:
+        """Wait for messages. Each is the name of a connection, followed by the frames that it sent.
 
-        A name alone: that connection has ended.
+        A name without frames means that the connection has ended.
         """
-        wait: Awaitable[Any] = self._cell.kernel.waits.operate(self._cell, Hear(self._cell.folder), None)
-        return wait
+        return self._cell.kernel.waits.operate(self._cell, Hear(self._cell.folder), None)
 
-    def say(self, messages: Sequence[Sequence[bytes]]) -> None:
-        """Send messages, each the name of a connection and frames. Whoever has gone, or does not read, misses them."""
+    def send(self, messages: Sequence[Sequence[bytes]]) -> None:
+        """Send messages, each the name of a connection and frames. A peer that is gone or does not read misses them."""
         self._cell.kernel.waits.say(self._cell, Say(self._cell.folder, messages))
+
+    hear, say = recv, send  # their names in 0.1.0
 
 
 class Datagram(NamedTuple):
@@ -133,37 +144,44 @@ class Datagram(NamedTuple):
 
 
 class Udp:
-    """Where datagrams come to an actor: programs that speak a protocol of UDP. In a simulation other actors do."""
+    """`self.udp`: a UDP socket of an actor. In a simulation it exchanges datagrams with other actors."""
 
     __slots__ = ("_port",)
 
-    def __init__(self, cell: Any) -> None:
+    def __init__(self, cell: Cell) -> None:
         self._port = ZeroMQPort(cell)
 
     def listen(self, address: str, *, has_stamps: bool = True) -> Awaitable[str]:
-        """Open it at `udp://127.0.0.1:PORT` (* chooses one); the answer is the address. Raises `Refused`.
+        """Bind the socket to `udp://127.0.0.1:PORT`, where `*` chooses a port. The result is the bound address.
 
-        At `udp://224.0.1.129%eth0:319,320` it hears what anybody on that interface's network says to the group, at each
-        port; the answer has the own address there.
-        Without `has_stamps` the times of datagrams are those at which this process saw to them.
+        At `udp://224.0.1.129%eth0:319,320` it receives the datagrams for that group on that interface, at each port.
+        The result then has this machine's address there.
+
+        Args:
+            has_stamps: With False, a datagram has the time at which this process read it, not that of the system.
+
+        Raises:
+            Refused: At the await, if the address cannot be bound.
         """
         return self._port.open(address, has_stamps=has_stamps)
 
-    def hear(self) -> Awaitable[Sequence[Sequence[bytes]]]:
-        """Wait for datagrams that come, with those that left before; `datagrams` reads the result."""
-        return self._port.hear()
+    def recv(self) -> Awaitable[Sequence[Sequence[bytes]]]:
+        """Wait for datagrams. The result also has those that were sent meanwhile; `datagrams` reads it."""
+        return self._port.recv()
 
-    def say(self, datagrams: Sequence[tuple[str, bytes]], *, is_urgent: bool = False) -> None:
+    def send(self, datagrams: Sequence[tuple[str, bytes]], *, is_urgent: bool = False) -> None:
         """Send datagrams, each to an address such as `127.0.0.1:123`. They may be lost.
 
-        When one has left is heard together with what comes next, or at once if that `is_urgent`.
+        `recv` reports the time at which each one left: with the next datagram, or at once if `is_urgent`.
         """
         urgent = [b"urgent"] if is_urgent else []
-        self._port.say([[address.encode(), content, *urgent] for address, content in datagrams])
+        self._port.send([[address.encode(), content, *urgent] for address, content in datagrams])
+
+    hear, say = recv, send  # their names in 0.1.0
 
 
 def datagrams(heard: Sequence[Sequence[bytes]]) -> list[Datagram]:
-    """The datagrams in a result of `Udp.hear`."""
+    """Return the datagrams in a result of `Udp.recv`."""
     return [
         Datagram(address.decode(), content, int.from_bytes(stamp, "big"), bool(rest))
         for address, content, stamp, *rest in heard
@@ -177,7 +195,10 @@ class ClusterClock(msgspec.Struct):
     known.
     """
 
-    cell: Any
+    if TYPE_CHECKING:
+        cell: Cell
+    else:  # msgspec would evaluate the annotation
+        cell: Any
 
     def _told(self, values: Any) -> Any:
         """The values that were read; in a replay, those of the recording."""
@@ -208,17 +229,17 @@ class ClusterClock(msgspec.Struct):
             await self.cell.kernel.waits.sleep(self.cell, min(left_ns + 1, WAIT_NS_MAX))
 
     def time_ns(self) -> int:
-        """One number within that interval, which never goes back and does not leap."""
+        """Return one time within the interval of `now`. It never goes back, and does not leap."""
         time_ns: int = self._told(self.cell.kernel.clock.time_ns())
         return time_ns
 
     def raw_ns(self) -> int:
-        """Nanoseconds of this machine's raw clock, which nobody steers: for spans, and for stamps."""
+        """Return the nanoseconds of this machine's raw clock, which nobody steers. Use it for spans and stamps."""
         raw_ns: int = self._told(self.cell.kernel.clock.raw_ns())
         return raw_ns
 
     def machine(self) -> tuple[int, int]:
-        """The raw clock and this machine's own time, read at once."""
+        """Return the raw clock and this machine's own time, both read at the same moment."""
         raw_ns, wall_ns, _ = self._told(self.cell.kernel.clock.clocks())
         return raw_ns, wall_ns
 
@@ -235,18 +256,17 @@ class ClusterClock(msgspec.Struct):
 
 
 class Log:
-    """`self.log.info("became_leader", term=4, because="quorum_of_votes", rule="Raft 5.2")`."""
+    """`self.log`: writes events with fields, such as `self.log.info("became_leader", term=4)`."""
 
     __slots__ = ("_cell",)
 
-    def __init__(self, cell: Any) -> None:
+    def __init__(self, cell: Cell) -> None:
         self._cell = cell
 
     @property
     def has_debug(self) -> bool:
         """Whether debug events are kept. Check this before computing expensive fields."""
-        has_debug: bool = self._cell.kernel.log_debug
-        return has_debug
+        return self._cell.kernel.log_debug
 
     def debug(self, event: str, **fields: Any) -> None:
         """Log an event for the author of a kind; not kept unless asked for."""
@@ -278,7 +298,7 @@ class BoundLog(Log):
 
     __slots__ = ("fields",)
 
-    def __init__(self, cell: Any, fields: dict[str, Any]) -> None:
+    def __init__(self, cell: Cell, fields: dict[str, Any]) -> None:
         super().__init__(cell)
         self.fields = fields
 

@@ -1,6 +1,6 @@
 """What the class of an actor declares: handlers, settings, links and topics, and how each is read from its annotation.
 
-`zactor.actor` reads whole classes with these, and has their names, too.
+`describe` reads a whole class, and `assemble` makes an object of it. `zactor.actor` has these names, too.
 """
 
 from __future__ import annotations
@@ -11,19 +11,32 @@ import sys
 import types
 import typing
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable, Sequence
-from typing import Annotated, Any, Literal, TypeAlias, TypeVar, overload
+from typing import Annotated, Any, ClassVar, Literal, TypeAlias, TypeVar, overload
 
 import msgspec
 
 from zactor.context import Later
 from zactor.errors import Failure
-from zactor.message import Message, Ref, bulk_fields, check_sendable, decoder, is_stream, item_type
+from zactor.message import BUILT_IN, Message, Ref, bulk_fields, check_sendable, decoder, is_stream, item_type
+from zactor.table import Table
+from zactor.topics import Topic
 from zactor.units import TimeSpan, to_ns
+from zactor.values.copying import copied
+from zactor.values.durations import has_durations, with_durations
+
+if typing.TYPE_CHECKING:
+    from zactor.actor import Actor
 
 F = TypeVar("F", bound=Callable[..., Any])
 
 SYNC, ASYNC, INTERLEAVED = 0, 1, 2
 WITH_ENVELOPE = 4
+
+RENAMED_HOOKS = {"check_config": "misplaced", "disk_bytes": "room_on_disk"}
+"""Class methods that a kind may define, with their names in 0.1.0."""
+
+COMMON_NAMES = ("count", "every", "forward", "iterate", "map", "observe", "publish", "stream", *RENAMED_HOOKS)
+"""Methods of `Actor` whose names a kind may use for settings, attributes and handlers of its own."""
 
 COUNT_MAX = 100_000
 """The highest `concurrency` and `batch`. It is ten times the default size of a mailbox."""
@@ -185,6 +198,101 @@ def on(
         return handler
 
     return mark if function is None else mark(function)
+
+
+def describe(kind: type[Actor]) -> Description:
+    """Return the settings, links and messages of a kind. Raises TypeError for what cannot be either."""
+    found = vars(kind).get("_description")
+    if isinstance(found, Description):
+        return found
+    settings: dict[str, Setting] = {}
+    links: dict[str, ActorLink] = {}
+    topics: dict[str, tuple[type[Message[Any]], ...]] = {}
+    for name, annotation in typing.get_type_hints(kind, include_extras=True).items():
+        if name.startswith("_") or typing.get_origin(annotation) is ClassVar or annotation is ClassVar:
+            continue
+        if (typing.get_origin(annotation) or annotation) is Table:
+            continue
+        if (typing.get_origin(annotation) or annotation) is Topic:
+            topics[name] = read_topic(f"{kind.__name__}.{name}", annotation)
+            continue
+        default = getattr(kind, name, msgspec.UNSET)
+        if name in COMMON_NAMES and (inspect.ismethod(default) or getattr(default, "__module__", "") == "zactor.actor"):
+            default = msgspec.UNSET
+        found_link = read_link(name, annotation, default)
+        if found_link is not None:
+            links[name] = found_link
+        else:
+            settings[name] = Setting(name, annotation, default)
+    handled = [handler.message for handler in kind._handlers.values()]
+    messages = {
+        message.__name__: message
+        for message in handled
+        if not message.wire.startswith((BUILT_IN, "zactor.LinkChanged"))
+    }
+    durations = frozenset(name for name, setting in settings.items() if has_durations(setting.type))
+    kind._description = about = Description(settings, links, messages, topics, durations)
+    return about
+
+
+def _blank(kind: type[Actor]) -> dict[str, Any]:
+    """The attributes that each new object gets as its own; UNSET marks a setting that must be given."""
+    about = describe(kind)
+    blank: dict[str, Any] = {
+        name: with_durations(setting.default, setting.type) if name in about.durations else setting.default
+        for name, setting in about.settings.items()
+        if setting.default is msgspec.UNSET
+        or name in about.durations
+        or copied(setting.default, shares_handles=True) is not setting.default
+    }
+    for name, role in about.links.items():
+        blank[name] = () if role.many else None if role.optional else msgspec.UNSET
+    return blank | {name: Topic(name) for name in about.topics}
+
+
+def assemble(kind: type[Actor], cell: Any, given: dict[str, Any]) -> Actor:
+    """Make an object of a kind with its settings and links. Raises TypeError for an unknown or missing one."""
+    if kind._blank is None:
+        kind._blank = _blank(kind)
+    if given:
+        about = describe(kind)
+        unknown = given.keys() - about.settings.keys() - about.links.keys()
+        if unknown:
+            known = sorted(about.settings | about.links)
+            raise TypeError(f"{kind.__name__} has no setting or link {sorted(unknown)}; it has {known}")
+    actor = kind.__new__(kind)
+    actor._cell = cell
+    for name, value in kind._blank.items():
+        if name not in given:
+            if value is msgspec.UNSET:
+                raise TypeError(f"{kind.__name__} needs {name!r}")
+            setattr(actor, name, copied(value, shares_handles=True))
+    for name, value in given.items():
+        if name in about.durations:
+            value = with_durations(value, about.settings[name].type)
+        setattr(actor, name, value)
+    if kind._durability is None:
+        actor.__init__()  # type: ignore[misc]
+    else:
+        cell.durable = kind._durability.shell(cell, actor)  # it calls `__init__` when the state is there
+    return actor
+
+
+def join_hook_names(kind: Any) -> None:
+    """Give each renamed hook of a kind both its names. A setting or a handler with the new name stays as it is."""
+    for new, old in RENAMED_HOOKS.items():
+        own = next(vars(base) for base in kind.__mro__ if old in vars(base) or _is_hook(vars(base).get(new)))
+        if old not in own:
+            setattr(kind, old, own[new])
+        elif new not in own and _is_hook(inspect.getattr_static(kind, new)):
+            setattr(kind, new, own[old])
+    annotation = inspect.get_annotations(kind).get("inherits_state", "ClassVar")
+    if vars(kind).get("inherits_state").__class__ is bool and "ClassVar" in str(annotation):
+        kind.inherits = kind.inherits_state
+
+
+def _is_hook(value: Any) -> bool:
+    return isinstance(value, classmethod) and len(inspect.signature(value.__func__).parameters) == 2
 
 
 def place_of(function: Any) -> str:

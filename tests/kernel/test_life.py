@@ -731,3 +731,18 @@ def test_an_actor_that_has_stopped_and_a_world_with_timers_under_way_leave_no_me
     del virtual, kernel, outside
     gc.collect()
     assert world() is None
+
+
+def test_a_state_that_does_not_fit_its_class_is_tried_once() -> None:
+    def kind(version: int) -> type[Actor]:
+        return type("Kept", (Actor,), {"__module__": __name__}, durable=True, version=version)
+
+    virtual = Virtual()
+    for kernel, version in ((virtual.add, 2), (virtual.restart, 1)):
+        kernel("a").life.add("kept", kind(version))
+        virtual.start()
+        virtual.run(30.0)
+        virtual.kill("a")
+
+    assert [event for _, _, event, _ in virtual.logs].count("handler_failed") == 1
+    assert "run the newer code" in virtual.lives[-1][2]

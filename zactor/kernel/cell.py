@@ -21,7 +21,9 @@ from zactor.message import Load, Message, Opaque, Ref, is_idempotent
 from zactor.supervision import Restarts, Supervision
 
 if TYPE_CHECKING:
+    from zactor.context import ClusterClock
     from zactor.kernel.dispatcher import Dispatcher
+    from zactor.kernel.scheduler import Kernel
 
 SENT_FLAGS = PATIENT | SHIELDED
 """The flags of an ask that travel with it."""
@@ -269,7 +271,7 @@ class Cell:
         "wires",
     )
 
-    def __init__(self, kernel: Any, name: str, kind: type[Actor], given: dict[str, Any]) -> None:
+    def __init__(self, kernel: Kernel, name: str, kind: type[Actor], given: dict[str, Any]) -> None:
         self.kernel = kernel
         self.name = name
         self.kind = kind
@@ -319,7 +321,7 @@ class Cell:
         self.stream: random.Random | None = None
         self.reference: Ref[Any] | None = None
         self.durable: Any = None  # the shell of a durable actor: see `zactor.durability`
-        self.time: Any = None  # the clock of its actor
+        self.time: ClusterClock | None = None  # the clock of its actor
 
     @property
     def folder(self) -> str:

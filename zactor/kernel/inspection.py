@@ -177,7 +177,7 @@ class _ShutDoor:
         raise RuntimeError("status() only looks at what the actor holds")
 
 
-_SHUT = _ShutDoor()
+_SHUT: Any = _ShutDoor()
 
 
 class SlowHandlers:

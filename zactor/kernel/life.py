@@ -304,7 +304,7 @@ class Lifecycle:
             self._kernel.watching.notify(cell.name, Down(ref=Ref(cell.name), reason=readable(because), final=True))
         self._kernel.watching.unwatched(cell.name)
         if cell.actor is not None:
-            cell.actor._cell = None
+            cell.actor._cell = None  # type: ignore[assignment]
         cell.actor = cell.durable = cell.reference = cell.parent = cell.children = None
         cell.given = {}
         if "/" not in cell.name or cell.linked is not None:
@@ -466,7 +466,7 @@ class Lifecycle:
         cell.spawned = 0
         cell.lane = deque(entry for entry in cell.lane or () if entry[0] == "stop")
         if cell.actor is not None:
-            cell.actor._cell = None
+            cell.actor._cell = None  # type: ignore[assignment]
         cell.actor = None
         cell.generation += 1
         self._kernel.watching.notify(cell.name, Down(ref=Ref(cell.name), reason=readable(because), final=False))

@@ -1,0 +1,77 @@
+"""The signatures of those methods of `Actor` whose names a kind may use for itself. Only type checkers read them.
+
+A checker compares calls with these signatures. As they derive from `Any`, it accepts every other use of the name.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable
+from typing import TYPE_CHECKING, Any, overload
+
+if TYPE_CHECKING:
+    from zactor.actor import A, M, P
+    from zactor.context import Later
+    from zactor.kernel.stream_iterate import LibraryItems
+    from zactor.kernel.stream_reader import ActorStream
+    from zactor.message import Message, Opaque, Ref, Stream
+    from zactor.topics import Topic
+    from zactor.units import TimeSpan
+
+    class CountMethod(Any):  # type: ignore[misc]
+        """The signature of `Actor.count`."""
+
+        def __call__(self, name: str, by: float = 1) -> None: ...
+
+    class EveryMethod(Any):  # type: ignore[misc]
+        """The signature of `Actor.every`."""
+
+        def __call__(self, interval: TimeSpan, message: Message[Any]) -> int: ...
+
+    class ForwardMethod(Any):  # type: ignore[misc]
+        """The signature of `Actor.forward`."""
+
+        def __call__(
+            self,
+            later: Later[Any] | None,
+            target: Ref[Any],
+            message: Opaque,
+            done: Callable[[A, Opaque | None, Exception | None], None],
+            tag: A,
+        ) -> Awaitable[Opaque]: ...
+
+    class MapMethod(Any):  # type: ignore[misc]
+        """The signature of `Actor.map`."""
+
+        def __call__(
+            self, target: Ref[Any], messages: Iterable[Message[Any]], **options: Any
+        ) -> AsyncIterator[Any]: ...
+
+    class IterateMethod(Any):  # type: ignore[misc]
+        """The signature of `Actor.iterate`."""
+
+        @overload
+        def __call__(
+            self,
+            function: Callable[P, Iterable[A] | AsyncIterable[A] | Awaitable[AsyncIterable[A]]],
+            /,
+            *values: P.args,
+            **named: P.kwargs,
+        ) -> LibraryItems[A]: ...
+        @overload
+        def __call__(self, items: Iterable[A] | AsyncIterable[A], /) -> LibraryItems[A]: ...
+        def __call__(self, source: Any, /, *values: Any, **named: Any) -> LibraryItems[Any]: ...
+
+    class StreamMethod(Any):  # type: ignore[misc]
+        """The signature of `Actor.stream`."""
+
+        def __call__(self, target: Ref[Any], message: Stream[A], timeout_s: TimeSpan = 60.0) -> ActorStream[A]: ...
+
+    class ObserveMethod(Any):  # type: ignore[misc]
+        """The signature of `Actor.observe`."""
+
+        def __call__(self, name: str, value: float) -> None: ...
+
+    class PublishMethod(Any):  # type: ignore[misc]
+        """The signature of `Actor.publish`."""
+
+        def __call__(self, topic: Topic[M], message: M) -> None: ...
