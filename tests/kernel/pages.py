@@ -1,14 +1,11 @@
-"""Pictures and tables of the kernel's README, drawn from the code: `python -m tests.kernel.pages` writes them."""
+"""The pictures of the kernel's README, drawn from the code: `python -m tests.kernel.pages` writes them."""
 
 from __future__ import annotations
 
-from tests.kernel.ways import ZACTOR, stations, table, way
+from tests.kernel.ways import ZACTOR
 from zactor.kernel.link import CLOSED, NEW, OURS, THEIRS
 
 README = ZACTOR / "kernel" / "README.md"
-
-CHANGES_MAX = {"tell": 18, "ask": 48}
-"""Changes of file on the way of a message, beyond which nobody follows it in one sitting."""
 
 
 def picture(states: dict[str, dict[str, str]], first: str) -> str:
@@ -23,12 +20,7 @@ def picture(states: dict[str, dict[str, str]], first: str) -> str:
 
 def parts() -> dict[str, str]:
     """Each part of the README that is drawn."""
-    drawn = {"ours": picture(OURS, CLOSED), "theirs": picture(THEIRS, NEW)}
-    for name, most in CHANGES_MAX.items():
-        calls = way(is_ask=name == "ask")
-        assert len(stations(calls)) - 1 <= most, f"{name} goes through too many files: {table(calls)}"
-        drawn[name] = table(calls)
-    return drawn
+    return {"ours": picture(OURS, CLOSED), "theirs": picture(THEIRS, NEW)}
 
 
 def drawn(text: str) -> str:
