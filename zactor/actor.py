@@ -283,7 +283,7 @@ class Actor:
         """Go on after a sync: all that was written before `disk.commit(write_id)` is durable now."""
 
     def on_disk_failed(self, error: Exception) -> None:
-        """Handle the error of a write or a sync that no handler awaits. By default it is raised, and fails the actor."""
+        """Handle the error of a write or a sync that no handler awaits. By default it fails the actor."""
         raise error
 
     def checkpoint(self) -> Any:

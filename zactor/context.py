@@ -31,6 +31,8 @@ class Later(Generic[A]):
 
     __slots__ = ("_cell", "mail", "relay")
 
+    relay: Any  # set only for a stream that is forwarded
+
     def __init__(self, cell: Any, mail: Any) -> None:
         self._cell = cell
         self.mail = mail  # the kernel's record of what is answered

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from zactor import Actor, ActorFailed, AskTimeout, Failure, Message, Ref, Refused, on
+from zactor import Actor, ActorFailed, Failure, Message, Ref, Refused, on
 from zactor.debug.replay import Replay
+from zactor.errors import AskCancelled
 from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
@@ -102,7 +103,7 @@ def test_it_ends_when_its_handler_is_cancelled(virtual: Stage) -> None:
 
     virtual.kernel("@test").cancel_ask(answer._wait)
 
-    with pytest.raises(AskTimeout):
+    with pytest.raises(AskCancelled):
         answer.result()
     assert virtual.kernel("asker").dead["unknown"] == attempts
 
