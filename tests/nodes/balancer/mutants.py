@@ -16,6 +16,7 @@ TRIAL = ROOT / "configs" / "balancer-trial.yaml"
 UNITS = (
     "tests/nodes/balancer",
     "tests/kernel/test_later.py",
+    "tests/kernel/test_map.py",
     "tests/kernel/test_take_back.py",
     "-k=not whatever_happens",
     "--ignore=tests/nodes/balancer/test_trials.py",

@@ -60,8 +60,9 @@ BATCHES: list[int] = []
 
 
 @pytest.fixture(autouse=True)
-def _forget():
-    for each in (RUNNING, MOST, FINISHED, BATCHES):
+def _forget(monkeypatch):
+    monkeypatch.setitem(globals(), "RUNNING", Counter())  # handlers of earlier tests end when they are collected
+    for each in (MOST, FINISHED, BATCHES):
         each.clear()
 
 
@@ -72,13 +73,13 @@ class Staff(Actor):
         await self.sleep(self.loads_s)
 
     async def _work(self, seconds: float) -> str:
-        name = self.ref.name
-        RUNNING[name] += 1
-        MOST[name] = max(MOST[name], RUNNING[name])
+        name, running = self.ref.name, RUNNING
+        running[name] += 1
+        MOST[name] = max(MOST[name], running[name])
         try:
             await self.sleep(seconds)
         finally:
-            RUNNING[name] -= 1
+            running[name] -= 1
         FINISHED.append(name)
         return name
 
