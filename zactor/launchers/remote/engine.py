@@ -452,7 +452,7 @@ class Hosts(Engine):
     def cut_short(self, before: HostSurvey) -> dict[str, str]:
         """After `end`: return the nodes that ran `before` and did not stop in time, and how."""
         ran = {name for met in before.met.values() for name, kept in met.processes.items() if kept.runs}
-        found = {}
+        found: dict[str, str] = {}
         for process in self._topology.processes:
             if process.name in ran and (kept := self._known.get(process.name)) is not None:
                 member = LaunchedProcess(process)
