@@ -21,9 +21,9 @@ def tokens_of(prompt: str, count: int, seconds: float) -> Iterator[str]:
 
 
 class Model(Actor):
-    token_ms: int
+    pause_ms: int
 
     @on(concurrency=2)  # the balancer gives a worker two streams at a time
     async def generate(self, message: Generate) -> AsyncIterator[str]:
-        async for token in self.iterate(tokens_of, message.prompt, message.tokens, self.token_ms / 1000):
+        async for token in self.iterate(tokens_of, message.prompt, message.tokens, self.pause_ms / 1000):
             yield token

@@ -3,9 +3,9 @@
 name: serving
 vars: {more: 1, port: 8000}
 nodes:
-  fast: {kind: ./model.py:Model, replicas: "${more}", settings: {token_ms: 20}}
-  medium: {kind: ./model.py:Model, settings: {token_ms: 50}}
-  slow: {kind: ./model.py:Model, settings: {token_ms: 150}}
+  fast: {kind: ./model.py:Model, replicas: "${more}", settings: {pause_ms: 20}}
+  medium: {kind: ./model.py:Model, settings: {pause_ms: 50}}
+  slow: {kind: ./model.py:Model, settings: {pause_ms: 150}}
   pool: {kind: balancer.broker, links: {workers: [fast, medium, slow]}, settings: {queue: 2}}
   api: {kind: gateway.http, links: {nodes: pool}, settings: {listen: "127.0.0.1:${port}", expose: ["pool.*"]}}
 try:

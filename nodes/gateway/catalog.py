@@ -17,7 +17,7 @@ import msgspec
 
 from zactor.clients.sidecar import GatewayClient, Layout
 from zactor.contracts.model import FailureContract, GetContract, MessageContract, NodeContract
-from zactor.errors import ActorStopped, AskTimeout, ConnectionLost, Failure, Refused
+from zactor.errors import ActorStopped, ConnectionLost, Failure, UserError
 from zactor.message import Message
 
 from .exposure import Exposure, is_about
@@ -131,7 +131,7 @@ class Catalog:
         """Get the contracts of a node and of those behind it. Return whether all have answered."""
         try:
             contract = await self.query(node, GetContract(node=""), DESCRIBE_S)
-        except (ActorStopped, AskTimeout, ConnectionLost, Refused):
+        except (Failure, UserError):  # also for a process that has just left the book
             return False
         if contract.behind:  # a pool without workers keeps its messages
             self._behind[node] = tuple(dict.fromkeys(map(_node_of, contract.behind)))

@@ -35,7 +35,7 @@ def mirror_of(schema: Schema) -> Any:
         return type_of(definitions[name])
 
     def type_of(part: Schema) -> Any:
-        limits = {option: part[key] for key, option in _LIMITS.items() if key in part}
+        limits = {option: part[key] for key, option in _LIMITS.items() if key in part and "contentEncoding" not in part}
         return Annotated[bare(part), msgspec.Meta(**limits)] if limits else bare(part)
 
     def bare(part: Schema) -> Any:
@@ -66,6 +66,6 @@ def mirror_of(schema: Schema) -> Any:
     try:
         mirror = type_of(schema)
         msgspec.json.Decoder(mirror)
-    except (TypeError, ValueError):  # also a default that does not fit its type
+    except (TypeError, ValueError, KeyError):  # also a default that does not fit its type
         return None
     return mirror

@@ -16,7 +16,7 @@ import msgspec
 
 from zactor.clients import sidecar
 from zactor.clients.sidecar import GatewayClient, Layout, Right, Rights
-from zactor.contracts.inputs import WrongField, accepted
+from zactor.contracts.inputs import WrongField, accepted, lacks_whole_number
 from zactor.contracts.model import AcceptFields, BodyFormat, RenderOutput, WireValue
 from zactor.errors import ActorStopped, AskTimeout, ConnectionLost, Failure, TooLarge, UserError
 from zactor.message import Opaque
@@ -120,7 +120,7 @@ class GatewayService:
             try:
                 fields = route.decode_json(body) if form == "json" else msgspec.convert(body, route.mirror)
             except (msgspec.DecodeError, UnicodeError, RecursionError) as problem:
-                raise _explained(route, body, form, problem) from None
+                fields = _read_again(route, body, form, problem)
             wire, blobs, layout = encoded(msgspec.structs.astuple(fields)), (), route.layout
         return Opaque(
             name=contract.wire,
@@ -279,16 +279,15 @@ def _fields_in(layout: bytes) -> tuple[list[str], list[str]]:
     return [each[0] for each in fields], [each[0] for each in fields if each[1] == "Bulk"]
 
 
-def _explained(route: MessageRoute, body: Any, form: str, problem: Exception) -> GatewayError:
-    """Return the error for a body that the mirror has refused. Raises it for one that is no JSON."""
+def _read_again(route: MessageRoute, body: Any, form: str, problem: Exception) -> Any:
+    """Read in Python a body that the mirror has refused in C. Raises `GatewayError`, unless it only had 5.0 for 5."""
     if form == "json":
         check_json(body)
     assert isinstance(problem, msgspec.ValidationError), "the body is well-formed"
-    wrong = WrongField.of(problem)
     content = body if form == "json" else encoded(body)
-    if len(content) <= EXACT_BYTES:
-        try:
-            accepted(route.mirror, content, "json" if form == "json" else "msgpack")
-        except WrongField as exact:
-            wrong = exact
-    return invalid(route.name, wrong.path, str(wrong))
+    try:
+        if len(content) > EXACT_BYTES and not lacks_whole_number(problem):
+            raise WrongField.of(problem)
+        return accepted(route.mirror, content, "json" if form == "json" else "msgpack")
+    except WrongField as wrong:
+        raise invalid(route.name, wrong.path, str(wrong)) from None

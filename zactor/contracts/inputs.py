@@ -91,6 +91,8 @@ class _Reader:
             try:
                 return msgspec.convert(words.floats(plain) if self._has_decimals else plain, annotation, str_keys=True)
             except msgspec.ValidationError as error:
+                if lacks_whole_number(error) and (whole := _with_whole_numbers(plain)) is not None:
+                    return self.value(annotation, whole, path)
                 wrong = WrongField.of(error, path)
                 if "..." not in wrong.path[len(path) :] or len(plain) > SEARCHED_MAX:
                     raise wrong from None
@@ -187,6 +189,28 @@ class _Reader:
         with contextlib.suppress(msgspec.ValidationError, TypeError):
             return next(iter(msgspec.convert({name: None}, dict[annotation, None], str_keys=True)))
         return self.value(annotation, name, (*path, str(name)))
+
+
+def lacks_whole_number(error: Exception) -> bool:
+    """Return whether msgspec has refused a number such as `5.0`, which JSON Schema counts as an integer."""
+    return re.match(r"Expected `[^`]*\bint\b[^`]*`, got `float`", str(error)) is not None
+
+
+def _with_whole_numbers(plain: Any) -> Any:
+    """Return a value with 5 in the place of each 5.0, or None if it has no such number."""
+    count = 0
+
+    def changed(part: Any) -> Any:
+        nonlocal count
+        if isinstance(part, float | decimal.Decimal) and abs(part) <= 2**53 and part == int(part):
+            count += 1
+            return int(part)
+        if isinstance(part, dict):
+            return {key: changed(each) for key, each in part.items()}
+        return [changed(each) for each in part] if isinstance(part, list) else part
+
+    whole = changed(plain)
+    return whole if count else None
 
 
 def _expected(kind: type, plain: Any, path: FieldPath) -> Any:

@@ -33,6 +33,7 @@ DEFS = "#/$defs/"
 _DECIMAL = {
     "anyOf": [{"type": "string", "pattern": r"^-?[0-9]+(\.[0-9]+)?([Ee][+-]?[0-9]{1,4})?$"}, {"type": "number"}]
 }
+_BASE64 = {"pattern": "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$"}
 _BY_SCHEMA_ALONE = (type(None), bool, int, float, str, Any)
 _BY_FORMAT = (bytes, datetime.date, uuid.UUID)
 _EMPTY_FACTORIES = (list, dict, set, tuple, frozenset)
@@ -125,7 +126,8 @@ class _SchemaWriter:
             self.is_plain = False
         if kind in _BY_SCHEMA_ALONE or kind in _BY_FORMAT:
             self.is_plain &= not limits or kind in _BY_SCHEMA_ALONE
-            return msgspec.json.schema(typing.Annotated[kind, *limits] if limits and annotation != Bulk else kind)
+            limited = typing.Annotated[kind, *limits] if limits and annotation != Bulk else kind
+            return msgspec.json.schema(limited) | (_BASE64 if kind is bytes else {})
         schema = self._bare(kind)
         counted = "Items" if schema.get("type") == "array" else "Properties"
         for each in limits:
@@ -208,7 +210,7 @@ class _SchemaWriter:
             self.is_plain = False
             items = [self.of(each) for each in (types_of(kind).values() if is_row(own) else parts)]
             least = len(items) - len(getattr(own, "_field_defaults", ()))
-            return {"type": "array", "prefixItems": items, "minItems": least, "maxItems": len(items)}
+            return {"type": "array", "prefixItems": items, "items": {}, "minItems": least, "maxItems": len(items)}
         self.is_plain &= own in (list, tuple)
         return {"type": "array", "items": self.of(parts[0] if parts else Any)}
 

@@ -26,10 +26,10 @@ async def serve_application(application: Any, settings: WebSettings, report: Ser
         state: dict[str, Any] = {"zactor": client}
         with contextlib.suppress(AttributeError):  # the lifespan of Starlette and FastAPI gets only the app
             application.state.zactor = client
-        keys: dict[asyncio.Transport, str] = {}  # the token of each request in flight
+        keys: dict[object, tuple[asyncio.Transport, str]] = {}  # by task: connection and token of a request
 
         def end_revoked() -> None:
-            for transport, key in keys.items():
+            for transport, key in keys.values():
                 try:
                     admission.rights_of(key)
                 except GatewayError:
@@ -48,11 +48,11 @@ async def serve_application(application: Any, settings: WebSettings, report: Ser
                 ]
                 return await HttpExchange(scope, receive, send).refuse(error.status, lines, problem_json(error))
             scope["state"] = state | {"zactor_rights": admission.rights_of(key) if key else None}
-            keys[transport] = key
+            keys[asyncio.current_task()] = transport, key
             try:
                 await application(scope, receive, send)
             finally:
-                del keys[transport]
+                del keys[asyncio.current_task()]
 
         client.on_book(end_revoked)
         report.in_flight = keys.__len__

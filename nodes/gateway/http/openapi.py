@@ -51,12 +51,9 @@ _PREFER = {
     "description": "With `respond-async` the answer is 202, without the result.",
     "schema": _TEXT,
 }
-_KEY = {
-    "name": "Idempotency-Key",
-    "in": "header",
-    "description": "A repeated request with this key gets the first answer, for 24 hours. It has up to 255 bytes.",
-    "schema": _TEXT | {"minLength": 1, "maxLength": 255},
-}
+_KEY = "A repeated request with the same header `Idempotency-Key` gets the first answer, for 24 hours."
+"""No parameter describes that header: a key is valid only if no other body had it, which a schema cannot express."""
+
 _PATTERN = {
     "name": "key",
     "in": "query",
@@ -99,7 +96,7 @@ class _Writer:
         body = {"application/json": {"schema": self.definitions.absorb(contract.fields)}}
         is_needed = bool(contract.fields["$defs"][contract.fields["$ref"].rpartition("/")[2]]["required"])
         answers: dict[str, Any] = {}
-        parameters = []
+        about, parameters = self._about(route, ""), []
         if contract.is_stream:
             answers["200"] = self._events(route, "An event for each item. The last event is `end` or `error`.")
         else:
@@ -110,9 +107,11 @@ class _Writer:
                 answers["200"] = {"description": "The answer.", "content": content}
             is_durable = self._service.is_durable(route)
             answers["202"] = {"description": "The message is committed." if is_durable else "The message has arrived."}
-            parameters = [_PREFER, _KEY] if is_durable else [_PREFER]
+            parameters = [_PREFER]
+            if is_durable:
+                about["description"] = f"{about.get('description', '')}\n\n{_KEY}".strip()
         chosen = {each.http_status for each in self._service.catalog.failures.values() if 400 <= each.http_status < 600}
-        return self._about(route, "") | {
+        return about | {
             "parameters": parameters,
             "requestBody": {"required": is_needed, "content": body},
             "responses": {status: each | {"headers": _MESSAGE_ID} for status, each in answers.items()}

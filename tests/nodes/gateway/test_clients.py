@@ -77,10 +77,9 @@ def test_the_description_is_valid_and_a_generated_client_works(topology, tmp_pat
 def test_an_event_source_of_an_allowed_page_subscribes_and_another_page_cannot(topology):
     from playwright.sync_api import Error, sync_playwright
 
-    url = topology.url("pages")
+    url, port = topology.url("pages"), topology.url().rpartition(":")[2]
     with sync_playwright() as playwright:
         page = playwright.chromium.launch(executable_path=shutil.which("chromium")).new_page()
-        port = topology.url().rpartition(":")[2]
 
         page.goto(f"http://app.localhost:{port}/ready")
         assert page.evaluate(PAGE, url) == {"key": "room.\n\nevent: x", "celsius": 0}

@@ -73,7 +73,7 @@ ADOPT = {"pet": PET, "chat": CHAT, "options": {"at": [1, 2]}, "tags": ["a"]}
 def changed(value, rng):
     """Return a value with one part replaced, removed or added."""
     if not isinstance(value, dict | list) or not value or rng.random() < 0.15:
-        return rng.choice([None, True, 7, 1.5, "x", [], {}, [1], {"x": 1}])
+        return rng.choice([None, True, 7, 2.0, 1.5, "x", [], {}, [1], {"x": 1}])
     copy = value.copy()
     key = rng.choice(list(value) if isinstance(value, dict) else range(len(value)))
     if rng.random() < 0.2:
@@ -99,8 +99,8 @@ def test_schema_class_and_mirror_agree_on_random_bodies(kind, good, is_plain):
         assert validator.is_valid(body) == verdicts[-1], body
         if mirror is not None:
             try:
-                mirrored = decoder(kind)(encoded(msgspec.structs.astuple(msgspec.convert(body, mirror))))
-            except msgspec.ValidationError:
+                mirrored = decoder(kind)(encoded(msgspec.structs.astuple(accepted(mirror, encoded(body), "msgpack"))))
+            except WrongField:
                 mirrored = None
             assert mirrored == message, body
     assert 30 < sum(verdicts) < 270

@@ -41,7 +41,7 @@ def http(topology):
         ("Greet", '\ufeff{"name": "Windows"}\r\n', "Hello, Windows!"),
         (
             "Order",
-            '{"items": [{"name": "a"}, {"name": "b", "count": 2, "size": "large"}]}',
+            '{"items": [{"name": "a"}, {"name": "b", "count": 2.0, "size": "large"}]}',
             {"itemCount": 3, "day": "2026-03-02", "note": None},
         ),
         ("Ship", '{"to": {"zipCode": "10115"}}', {"zipCode": "<10115"}),  # its validator has run once
@@ -80,6 +80,7 @@ def test_no_answer_is_204_and_a_tell_202(http):
         ("Greet", {"name": 5}, "name", "expected str, got int"),
         ("Greet", {"nmae": "x"}, "nmae", "Did you mean 'name'?"),
         ("Greet", ["x"], "", "expected object, got array"),
+        ("Order", {"items": [{"name": "a", "count": 1.5}]}, "items[0].count", "expected int, got float"),
         ("Order", {}, "items", "missing field"),
         ("Order", {"items": [{"name": "a"}, {"name": "b", "count": 0}]}, "items[1].count", ">= 1"),
         ("Order", {"items": [{"name": "a", "colour": 1}]}, "items[0].colour", "unknown field"),
