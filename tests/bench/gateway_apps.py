@@ -7,7 +7,8 @@ import socket
 import sys
 from collections.abc import AsyncIterator
 
-from zactor import Actor, Message, Stream, on
+from zactor import Actor, on
+from zactor.message import Message, Stream
 
 
 class Greet(Message[str]):
