@@ -184,8 +184,8 @@ def as_result(error: BaseException) -> BaseException:
     """Return an error of a called function in a form that can be raised where a handler awaits it."""
     if isinstance(error, Exception | SystemExit) and not isinstance(error, StopIteration):
         return error
-    mend = ", which cannot pass through an await; give `next` a default" if isinstance(error, StopIteration) else ""
-    result = RuntimeError(f"the function raised {type(error).__name__}{mend}")
+    hint = ", which cannot pass through an await; give `next` a default" if isinstance(error, StopIteration) else ""
+    result = RuntimeError(f"the function raised {type(error).__name__}{hint}")
     result.__cause__ = error
     return result
 
@@ -263,7 +263,7 @@ class World(Protocol):
         """The clocks of `raw_ns` and `wall_ns`, and one like the first that goes on in sleep: all read at once."""
 
     def random(self, purpose: str) -> random.Random:
-        """A stream of chance of its own for each purpose."""
+        """A random stream of its own for each purpose."""
 
     def wake(self) -> None:
         """Call `run` soon. Asked at most once until it runs."""
@@ -293,7 +293,7 @@ class World(Protocol):
 
 @runtime_checkable
 class QuickDisk(Protocol):
-    """An optional part of a world: a short way for one small write that somebody waits for."""
+    """An optional part of a world: a fast path for one small write that somebody waits for."""
 
     def write_synced(self, write: Write) -> bool:
         """Overwrite bytes of a synced file, and sync them, before returning. False: use `begin` for both instead."""

@@ -1,7 +1,7 @@
 """Messages for `ask` and `send`, made without importing the files of users.
 
 A kind that ships with zactor is imported here. For any other kind the process of the node describes its messages,
-encodes the words and shows the answer (`zactor.kernel.describing`). If none can, a throwaway process does.
+encodes the arguments and shows the answer (`zactor.kernel.describing`). If none can, a throwaway process does.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ from zactor.values.codec import encoded
 A = TypeVar("A")
 
 ASKED_MAX = 16
-"""Most processes that get the same question at once. Some may be busy, and the first answer counts."""
+"""Most processes that get the same query at once. Some may be busy, and the first answer counts."""
 
 
 class FoundMessage(NamedTuple):
@@ -160,16 +160,16 @@ class NodeAsker:
                     self._classes[first.kind] = self._kind_of(first.name)
         return Describe(node=first.name).answered(self._classes[first.kind])
 
-    async def _answer(self, instances: list[Instance], question: Message[A], *, may_fail: bool = True) -> A:
-        """Return the answer to a question about the kind of some instances, from one of their processes if possible.
+    async def _answer(self, instances: list[Instance], query: Message[A], *, may_fail: bool = True) -> A:
+        """Return the answer to a query about the kind of some instances, from one of their processes if possible.
 
         `may_fail`: nothing was sent yet, so the command can end if the node itself is out of reach.
         """
         is_direct = may_fail and instances[0].name == self._node
         try:
-            return await self._first_answer(instances, question)
+            return await self._first_answer(instances, query)
         except TooOld:
-            if isinstance(question, Describe):
+            if isinstance(query, Describe):
                 raise
         except AskTimeout:
             if is_direct:
@@ -183,16 +183,14 @@ class NodeAsker:
                 raise
         except Refused as refusal:
             raise UserError(str(refusal)) from None
-        answer: A = decoder(question.answer)(
-            await asyncio.to_thread(apart, self._answered, instances[0].name, question)
-        )
+        answer: A = decoder(query.answer)(await asyncio.to_thread(apart, self._answered, instances[0].name, query))
         return answer
 
-    async def _first_answer(self, instances: list[Instance], question: Message[A]) -> A:
+    async def _first_answer(self, instances: list[Instance], query: Message[A]) -> A:
         book = self._client.book
         homes = {book.nodes[each.name]: each.name for each in instances if each.name in book.nodes}
         likely = sorted(homes, key=lambda home: homes[home] in book.stopped or not book.processes[home].endpoint)
-        tasks = [asyncio.create_task(self._ask(home, homes[home], question)) for home in likely[:ASKED_MAX]]
+        tasks = [asyncio.create_task(self._ask(home, homes[home], query)) for home in likely[:ASKED_MAX]]
         problem: Exception = ActorStopped(f"there is no actor {instances[0].name}")
         try:
             for next_done in asyncio.as_completed(tasks):
@@ -209,7 +207,7 @@ class NodeAsker:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _ask(self, process: str, node: str, question: Any) -> Any:
+    async def _ask(self, process: str, node: str, query: Any) -> Any:
         """Ask one process. While a durable node restarts it is asked again, as the message itself would be."""
         deadline_s, pauses = time.monotonic() + self._timeout_s, pauses_ns()
         while True:
@@ -219,7 +217,7 @@ class NodeAsker:
                     if about.get("version", "0.1.").startswith("0.1."):
                         raise TooOld
                     self._can_describe.add(process)
-                asked = msgspec.structs.replace(question, node=node)
+                asked = msgspec.structs.replace(query, node=node)
                 return await self._client._ask_kernel(process, asked, deadline_s - time.monotonic())
             except Failure as failure:
                 pause_s = next(pauses) / 1e9
@@ -231,5 +229,5 @@ class NodeAsker:
     def _kind_of(self, name: str) -> type[Actor]:
         return kinds_in(self._processes, [name])[name]
 
-    def _answered(self, name: str, question: Question) -> bytes:
-        return encoded(question.answered(self._kind_of(name)))
+    def _answered(self, name: str, query: Question) -> bytes:
+        return encoded(query.answered(self._kind_of(name)))

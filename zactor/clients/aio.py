@@ -116,7 +116,7 @@ class AsyncClient:
         await self.close()
 
     async def close(self) -> None:
-        """Leave: what was sent goes out, asks in flight fail with `ActorStopped`, watches end."""
+        """Send the messages that still wait, and disconnect. Open asks and streams fail with `ActorStopped`."""
         if self._closed or self._joined is None or self._pid != os.getpid():
             return
         self._closed = True
@@ -282,9 +282,16 @@ class AsyncClient:
         )
 
     def send(self, node: str | Ref[M], message: M, timeout_s: TimeSpan = 5.0) -> Awaitable[None]:
-        """Tell a node something, waiting for room, as `Actor.send` does; `close` lets it leave.
+        """Send a message to a node, without waiting for its handler. `close` sends the messages that still wait.
 
-        Raises what `ask` does for a wrong name or message, and at the await `Overloaded` and `ConnectionLost`.
+        Args:
+            timeout_s: How long to wait while the node's mailbox or the connection is full.
+
+        Raises:
+            UserError: The topology has no such node.
+            Forbidden: The client's key does not allow it.
+            Overloaded: The mailbox or the connection stayed full.
+            ConnectionLost: The node's process is gone.
         """
         joined, target = self._aim(node, message, "tell")
         gone = joined.gone(target.name)
@@ -293,10 +300,11 @@ class AsyncClient:
         return self._answer(joined, Wait(joined.cell, 0, done=True, error=ConnectionLost(f"{target.name}: {gone}")))
 
     def watch(self, node: str | Ref[Any]) -> AsyncWatch:
-        """Be told when a node goes `Down` and is `Up` again: `async for notice in client.watch("store/1")`.
+        """Report when a node goes `Down` and is `Up` again: `async for notice in client.watch("store/1")`.
 
-        It begins with this call and ends when the watch is let go of, or the client is closed. A node that is down
-        already is told; of one that is up nothing is said. `Down.final` holds for this run: another may bring it up.
+        The watch begins with this call. It ends when it is no longer referenced, or when the client is closed. A node
+        that is down already is reported at once; one that is up is not. `Down.final` holds for this run only. Raises
+        UserError for an unknown node, and `Forbidden` without the right `watch`.
         """
         joined, name = self._here_and_now(), self._name(node)
         joined.check("watch", name)
@@ -322,15 +330,18 @@ class AsyncClient:
         return subscription
 
     def sleep(self, seconds: TimeSpan) -> Awaitable[None]:
-        """Wait, as `Actor.sleep` does: what is written over a door needs no event loop."""
+        """Wait for some seconds. It is named as in `Actor`, so that the same code runs in an actor and in a client."""
         return asyncio.sleep(to_seconds(seconds))
 
     def now_ns(self) -> int:
-        """Nanoseconds of a clock that never goes back, as `Actor.now_ns`."""
+        """Return the nanoseconds of a clock that never goes back, as `Actor.now_ns` does."""
         return time.monotonic_ns()
 
     def names(self, nodes: str | None = None) -> list[str]:
-        """The nodes: all of them, the replicas of one (`store`), or those like a pattern (`store/*`)."""
+        """Return the names of all nodes, of the replicas of one (`store`), or of those that match (`store/*`).
+
+        Raises UserError if no node matches.
+        """
         known = self.book.nodes
         found = [name for name in known if nodes is None or fnmatch.fnmatchcase(name, nodes) or _is_of(name, nodes)]
         if not found:
@@ -338,7 +349,7 @@ class AsyncClient:
         return found
 
     def ref(self, node: str) -> Ref[Any]:
-        """A ref to a node, or to an actor below it. Raises UserError for a node that the topology does not have."""
+        """Return a ref to a node, or to one of its children. Raises UserError if the topology has no such node."""
         joined = self._here()
         if joined.kernel.peers.process_of(node):
             return Ref(node)
@@ -352,7 +363,7 @@ class AsyncClient:
         raise UserError(f"there is no node {node!r}.{did_you_mean(node, nodes)} The nodes are {', '.join(nodes)}")
 
     def inspect(self, process: str, timeout_s: TimeSpan = 1.0) -> Awaitable[dict[str, Any]]:
-        """Ask the kernel of a process for a report; `book` has the processes."""
+        """Return the state of a process as `zactor ps` reads it. Raises UserError for an unknown process."""
         return self._ask_kernel(process, Inspect(), timeout_s)
 
     def taken(self, process: str, timeout_s: TimeSpan = 5.0) -> Awaitable[None]:
@@ -374,7 +385,7 @@ class AsyncClient:
 
     @property
     def book(self) -> Book:
-        """The addresses of all nodes, as last read."""
+        """The address book as last read: the process of each node, and the address of each process."""
         return self._here().book
 
     # --- one ask, one send

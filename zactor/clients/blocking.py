@@ -80,7 +80,7 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Leave, as `AsyncClient.close` does. Who waits in another thread gets `ActorStopped`."""
+        """Send the messages that still wait, and disconnect. Threads that wait for an answer get `ActorStopped`."""
         if self._pid != os.getpid():
             return  # after a fork: thread and sockets are its parent's
         with self._lock:
@@ -111,7 +111,26 @@ class Client:
         retry: bool = False,
         idempotency_key: str | IdempotencyKey | None = None,
     ) -> A:
-        """Ask a node and wait for its answer. Raises what `AsyncClient.ask` raises."""
+        """Ask a node, and wait for its answer: `client.ask("greeter", Greet(name="world"))`.
+
+        Args:
+            node: The name of a node, such as `store/0`, or a ref.
+            message: The message. Its class says what type the answer has.
+            timeout_s: How long to wait for the answer.
+            retry: Ask again within that time while the node restarts or moves. The message must be `idempotent`.
+            idempotency_key: A durable node gives all asks with this key the first answer, for 24 hours.
+
+        Raises:
+            UserError: The topology has no such node.
+            Refused: The handler has refused the message. `Forbidden` means that the client's key does not allow it.
+            ActorFailed: The handler has raised an exception.
+            AskTimeout: No answer came in time. The node may have handled the message.
+            ConnectionLost: The node's process has ended. Unless `sent` is False, it may have handled the message.
+            OutcomeUnknown: A durable node did not answer in time. It handles the message at most once.
+            Overloaded: The node's mailbox is full.
+            ActorStopped: The node is stopped.
+            Unhandled: The node has no handler for the message, or cannot read it.
+        """
 
         async def ask() -> A:
             return await self._client.ask(node, message, timeout_s, retry=retry, idempotency_key=idempotency_key)
@@ -181,7 +200,17 @@ class Client:
         return blocking_map(self._wait, self._wait(begin), iter(messages))
 
     def send(self, node: str | Ref[M], message: M, timeout_s: TimeSpan = 5.0) -> None:
-        """Tell a node something, waiting for room. Raises what `AsyncClient.send` raises."""
+        """Send a message to a node, without waiting for its handler. `close` sends the messages that still wait.
+
+        Args:
+            timeout_s: How long to wait while the node's mailbox or the connection is full.
+
+        Raises:
+            UserError: The topology has no such node.
+            Forbidden: The client's key does not allow it.
+            Overloaded: The mailbox or the connection stayed full.
+            ConnectionLost: The node's process is gone.
+        """
 
         async def send() -> None:
             await self._client.send(node, message, timeout_s)
@@ -197,9 +226,11 @@ class Client:
         return self._wait(run)
 
     def watch(self, node: str | Ref[Any], timeout_s: TimeSpan | None = None) -> Watch:
-        """Be told when a node goes `Down` and is `Up` again: `for notice in client.watch("store/1", timeout_s=60)`.
+        """Report when a node goes `Down` and is `Up` again: `for notice in client.watch("store/1", timeout_s=60)`.
 
-        It is as `AsyncClient.watch`; a loop over it ends when nothing was told for `timeout_s`, and another goes on.
+        A node that is down already is reported at once. A loop ends when no notice came for `timeout_s`; a further loop
+        over the same watch goes on from there. Raises UserError for an unknown node, and `Forbidden` without the right
+        `watch`.
         """
 
         async def watch() -> AsyncWatch:
@@ -208,9 +239,17 @@ class Client:
         return Watch(self._wait, self._wait(watch), timeout_s)
 
     def subscribe(self, node: str, kind: type[M], key: str = "*", timeout_s: TimeSpan | None = None) -> Subscription[M]:
-        """Get what a node publishes: `for reading in client.subscribe("sensor", Reading)`.
+        """Receive the messages that a node publishes: `for reading in client.subscribe("sensor", Reading)`.
 
-        It is as `AsyncClient.subscribe`; a loop over it ends when nothing came for `timeout_s`, and another goes on.
+        Args:
+            node: The publisher. The subscription follows its replicas, and outlives its restarts.
+            kind: The class of the messages.
+            key: A pattern for their keys, such as `room.*`.
+            timeout_s: A loop ends when no message came for so long. A further loop goes on from there.
+
+        Raises:
+            UserError: There is no such node, or it does not publish these messages.
+            Forbidden: The client's key does not have the right `watch`.
         """
 
         async def subscribe() -> AsyncSubscription[M]:
@@ -223,15 +262,18 @@ class Client:
         return Subscription(self._wait, self._wait(subscribe), timeout_s)
 
     def names(self, nodes: str | None = None) -> list[str]:
-        """The nodes: all of them, the replicas of one (`store`), or those like a pattern (`store/*`)."""
+        """Return the names of all nodes, of the replicas of one (`store`), or of those that match (`store/*`).
+
+        Raises UserError if no node matches.
+        """
         return self._client.names(nodes)
 
     def ref(self, node: str) -> Ref[Any]:
-        """A ref to a node, or to an actor below it. Raises UserError for a node that the topology does not have."""
+        """Return a ref to a node, or to one of its children. Raises UserError if the topology has no such node."""
         return self._client.ref(node)
 
     def inspect(self, process: str, timeout_s: TimeSpan = 1.0) -> dict[str, Any]:
-        """Ask the kernel of a process for a report; `book` has the processes."""
+        """Return the state of a process as `zactor ps` reads it. Raises UserError for an unknown process."""
 
         async def inspect() -> dict[str, Any]:
             return await self._client.inspect(process, timeout_s)
@@ -240,7 +282,7 @@ class Client:
 
     @property
     def book(self) -> Book:
-        """Where every node lives, as last read."""
+        """The address book as last read: the process of each node, and the address of each process."""
         return self._client.book
 
     def _wait(self, begin: Callable[[], Coroutine[Any, Any, A]]) -> A:

@@ -12,7 +12,20 @@ from zactor.kernel.layouts import MARK
 from zactor.kernel.wire import TOLD, Frame, Letter, decode_frame, targets_of, unfolded
 from zactor.message import BUILT_IN, UNDECODABLE, Opaque
 from zactor.recording.extract import TIMER_FIELDS, each_row
-from zactor.recording.file import CHECKPOINT, INPUT, MAIL, RECEIVED, SENT
+from zactor.recording.file import (
+    ACTOR,
+    CHECKPOINT,
+    FRAME,
+    INPUT,
+    INPUT_TAG,
+    INPUT_VALUES,
+    KIND,
+    MAIL,
+    RECEIVED,
+    SENT,
+    STAMP,
+    TURN,
+)
 from zactor.recording.values import LostValue, unkept
 from zactor.values.codec import encoded, exactly
 
@@ -72,41 +85,41 @@ def gather(
         return (root is None or root in (of, number)) and (wanted is None or number in wanted)
 
     came = []
-    if entry[0] in (RECEIVED, SENT):
+    if entry[KIND] in (RECEIVED, SENT):
         for frame, letter in letters_of(entry):
             if belongs(letter.id, letter.root):
-                _take_letter(hops, frame, letter, process if entry[0] == RECEIVED else "")
-                if entry[0] == RECEIVED and frame.names[letter.kind][:1] != "$":
+                _take_letter(hops, frame, letter, process if entry[KIND] == RECEIVED else "")
+                if entry[KIND] == RECEIVED and frame.names[letter.kind][:1] != "$":
                     came.append(letter.id)
-    elif entry[0] == INPUT and entry[3] == "timer" and len(entry[4]) >= TIMER_FIELDS:
-        cause, of, _, wire, body, number = entry[4][:TIMER_FIELDS]
+    elif entry[KIND] == INPUT and entry[INPUT_TAG] == "timer" and len(entry[INPUT_VALUES]) >= TIMER_FIELDS:
+        cause, of, _, wire, body, number = entry[INPUT_VALUES][:TIMER_FIELDS]
         if belongs(number, of):
             wire, body = (body[0], LostValue("an older zactor recorded only its type")) if wire == DUE else (wire, body)
-            hop = hop_of(hops, number, cause, of or number, wire, entry[1], entry[1])
+            hop = hop_of(hops, number, cause, of or number, wire, entry[ACTOR], entry[ACTOR])
             hop.body, hop.came, hop.process, hop.is_timer = body, True, process, True
             hop.handled_ns = turn_time(entry)
     else:
         for row in each_row(_rows_of(entry)):
             if row.__class__ is list and belongs(row[0], row[2]):
-                hop = _take_row(hops, row, entry[1])
+                hop = _take_row(hops, row, entry[ACTOR])
                 hop.came, hop.process = True, process
-                if entry[0] == MAIL:
+                if entry[KIND] == MAIL:
                     hop.handled_ns = turn_time(entry)
     return came
 
 
 def turn_time(entry: list[Any]) -> int | None:
     """Return the time of the turn that begins with an entry, or None if it is not the first of its turn."""
-    return None if entry[2] is None else entry[2][2] & WALL_MASK
+    return None if entry[TURN] is None else entry[TURN][STAMP] & WALL_MASK
 
 
 def _rows_of(entry: list[Any]) -> list[Any]:
     """Return the rows of a turn's mail, or of a whole mailbox: those are written once, at a start or a checkpoint."""
     rows = None
-    if entry[0] in (MAIL, CHECKPOINT):
+    if entry[KIND] in (MAIL, CHECKPOINT):
         rows = entry[-1]
-    elif entry[0] == INPUT and entry[3] == "boot":
-        rows = entry[4][-1]
+    elif entry[KIND] == INPUT and entry[INPUT_TAG] == "boot":
+        rows = entry[INPUT_VALUES][-1]
     return rows if isinstance(rows, list) else []
 
 
@@ -159,10 +172,10 @@ def hop_of(hops: dict[int, Hop], number: int, cause: int, root: int, wire: str, 
 
 def letters_of(entry: list[Any]) -> Iterator[tuple[Frame, Letter]]:
     """Yield each message in the frame of an entry, in a letter of its own."""
-    if entry[4] is None:
+    if entry[FRAME] is None:
         return  # too large to be kept
     try:
-        frame = decode_frame(entry[4])
+        frame = decode_frame(entry[FRAME])
         letters = list(unfolded(frame.letters))
     except UNDECODABLE:
         return

@@ -1,7 +1,7 @@
 """Re-executes one actor alone from a recording: all that it does is what was recorded, or the first that differs.
 
 There is no other actor, no disk and no network: whatever the actor sends is compared and forgotten, and all that it
-hears comes from the recording, at the times of the recording. It runs in a real kernel whose doors are shut.
+hears comes from the recording, at the times of the recording. It runs in a real kernel whose effects are off.
 """
 
 from __future__ import annotations
@@ -109,8 +109,8 @@ class Replay:
             raise NothingRecorded(f"{recording.name}: nothing of {name} was recorded")
         self._unread = "" if story.given or story.start else "its start"
         if story.overwritten or (self._unread and not story.doubts):
-            mend = "give its kind a `checkpoint` that can be written down, or record it with `record: full`"
-            raise UserError(f"{recording.name}: the start of {name} was overwritten, and it has no checkpoint; {mend}")
+            hint = "give its kind a `checkpoint` that can be written down, or record it with `record: full`"
+            raise UserError(f"{recording.name}: the start of {name} was overwritten, and it has no checkpoint; {hint}")
         self._stop_at = stop_at
         self._debugger = debugger
         self._state_folder = state
@@ -135,7 +135,7 @@ class Replay:
         self._cell = cell = kernel.cells[name]
         self._nodes = [each["name"] for each in about.get("instances", ())] if isinstance(about, dict) else []
         place_below(cell, self._nodes)
-        self._shut_the_doors(kernel)
+        self._cut_off_effects(kernel)
         self._watch_handlers(cell)
 
     def _recorded_kind(self) -> type[Actor]:
@@ -165,7 +165,7 @@ class Replay:
             raise UserError(f"{self._story.name}: {problem}") from None
         return values
 
-    def _shut_the_doors(self, any_kernel: Any) -> None:
+    def _cut_off_effects(self, any_kernel: Any) -> None:
         kernel = any_kernel
         for part, names in (
             (kernel.mailroom, "cancel_ask control queue_up resume"),
@@ -495,8 +495,8 @@ class Replay:
             raise Differs("an input", "the result of a call", "nothing") from None
 
     def _note_unkept(self, text: str) -> None:
-        mend = "keep all of it with `record: full`"
-        self._unkept = self._unkept or f"{text}, of which only length and checksum were kept; {mend}"
+        hint = "keep all of it with `record: full`"
+        self._unkept = self._unkept or f"{text}, of which only length and checksum were kept; {hint}"
 
     # --- comparing
     def _told(self, kind: str) -> Any:

@@ -114,8 +114,8 @@ class RunFolder:
         if message[:1].isdigit():
             rows = messages.find(parse_id(message))
             if not rows:
-                mend = "nobody was recorded who sent or got it, or it was overwritten; `record: full` keeps all"
-                raise UserError(f"there is no message {message} in {self.folder.name}: {mend}")
+                hint = "nobody was recorded who sent or got it, or it was overwritten; `record: full` keeps all"
+                raise UserError(f"there is no message {message} in {self.folder.name}: {hint}")
             return rows
         kinds = {each: messages.names[each] for each in np.unique(messages.kind).tolist()}
         wanted = [each for each, kind in kinds.items() if message in (wire_of(kind), short_name(kind))]

@@ -25,7 +25,25 @@ from zactor.debug.where import WhereCondition, check_fields, paths_in
 from zactor.errors import UserError
 from zactor.kernel.wire import targets_of
 from zactor.message import SEQUENCE_BITS, encode, format_id, parse_id
-from zactor.recording.file import DROPPED, HEAD, INPUT, MAIL, RECEIVED, SETTLED, EntrySearch, NothingRecorded, read
+from zactor.recording.file import (
+    ACTOR,
+    DROPPED,
+    HEAD,
+    HEAD_ABOUT,
+    HEAD_PROCESS,
+    INPUT,
+    KIND,
+    MAIL,
+    MAIL_ROWS,
+    RECEIVED,
+    SETTLED,
+    SETTLED_ROWS,
+    STAMP,
+    TURN,
+    EntrySearch,
+    NothingRecorded,
+    read,
+)
 from zactor.recording.scan import RecordingFacts
 
 MESSAGES_MAX = 10_000
@@ -68,16 +86,16 @@ class Traces:
     def instances(self) -> Iterator[dict[str, Any]]:
         """The nodes that were recorded, as their processes were told of them."""
         for _, head in self._heads:
-            yield from head[4]["instances"]
+            yield from head[HEAD_ABOUT]["instances"]
 
     @functools.cached_property
     def contents(self) -> Contents:
         """The layouts of the messages. Later heads of a file also have those of children."""
         contents = Contents()
         for file in self._files():
-            for entry in (file.head, *(entry for _, entry in file.find(encode("instances")) if entry[0] == HEAD)):
+            for entry in (file.head, *(entry for _, entry in file.find(encode("instances")) if entry[KIND] == HEAD)):
                 with contextlib.suppress(msgspec.MsgspecError):  # damaged: its messages have no names of fields
-                    contents.add(msgspec.convert(entry[4], RecordingFacts))
+                    contents.add(msgspec.convert(entry[HEAD_ABOUT], RecordingFacts))
         return contents
 
     def root_of(self, number: int) -> int | None:
@@ -88,7 +106,7 @@ class Traces:
             for file in self._files():
                 for _, entry in file.find(needle):
                     hops: dict[int, Hop] = {}
-                    gather(hops, entry, None, file.head[2])
+                    gather(hops, entry, None, file.head[HEAD_PROCESS])
                     for hop in hops.values():
                         if hop.wire and number in (hop.id, hop.cause, hop.root):
                             return hop.root
@@ -122,7 +140,7 @@ class Traces:
         for file in self._files():
             for _, entry in file.find(_needle(root)):
                 hops: dict[int, Hop] = {}
-                gather(hops, entry, root, file.head[2])
+                gather(hops, entry, root, file.head[HEAD_PROCESS])
                 yield from (hop for hop in hops.values() if hop.wire)
 
     def tree(self, root: int, number: int = 0) -> dict[int, Hop]:
@@ -146,7 +164,7 @@ class Traces:
         for file in self._files():
             places: list[tuple[int, int]] = []
             for place, entry in file.find(_needle(root)):
-                if gather(hops, entry, root, file.head[2], wanted) and (not places or places[-1] != place):
+                if gather(hops, entry, root, file.head[HEAD_PROCESS], wanted) and (not places or places[-1] != place):
                     places.append(place)
                 if wanted is None and len(hops) > MESSAGES_MAX:
                     return hops
@@ -226,7 +244,7 @@ class Traces:
             for entries in file.find_back(short_name(name).encode()):
                 hops: dict[int, Hop] = {}
                 for _, entry in entries:
-                    gather(hops, entry, None, file.head[2])
+                    gather(hops, entry, None, file.head[HEAD_PROCESS])
                 found = [hop for hop in hops.values() if name in (hop.wire, short_name(hop.wire)) and fits(hop)]
                 yield from found
                 if found:
@@ -235,7 +253,7 @@ class Traces:
     def _settle(self, file: EntrySearch, hops: dict[int, Hop]) -> None:
         """When asks within a process were answered."""
         for hop in hops.values():
-            if not hop.is_ask or hop.sent_ns is not None or hop.process != file.head[2]:
+            if not hop.is_ask or hop.sent_ns is not None or hop.process != file.head[HEAD_PROCESS]:
                 continue
             for _, entry in file.find(_needle(hop.id)):
                 row = _settled_row(entry, hop.id)
@@ -289,7 +307,7 @@ def _follow(file: EntrySearch, places: list[tuple[int, int]], hops: dict[int, Ho
             continue
         feeds = {}
         for count, (reached, entry) in enumerate(file.after(start)):
-            kind = entry[0]
+            kind = entry[KIND]
             if kind == RECEIVED:
                 for frame, letter in letters_of(entry):
                     for target in targets_of(frame.names[letter.target]) if frame.names[letter.kind][:1] != "$" else ():
@@ -299,8 +317,8 @@ def _follow(file: EntrySearch, places: list[tuple[int, int]], hops: dict[int, Ho
                         feed.came(letter.id, hops[letter.id].to(target) if letter.id in hops else None)
             elif kind == DROPPED:
                 _drop(hops, feeds, *entry[1:])
-            elif kind in (MAIL, SETTLED, INPUT) and entry[1] in feeds:
-                feeds[entry[1]].turn(entry)
+            elif kind in (MAIL, SETTLED, INPUT) and entry[ACTOR] in feeds:
+                feeds[entry[ACTOR]].turn(entry)
             following = places[number + 1] if number + 1 < len(places) else None
             is_idle = not any(feed.waiting for feed in feeds.values())
             if (is_idle and (following is None or reached < following)) or count > AHEAD_MAX + len(hops):
@@ -348,11 +366,11 @@ class _Feed:
     def turn(self, entry: list[Any]) -> None:
         """The actor was fed."""
         before = self._latest
-        if entry[2] is not None:
-            self._latest = entry[2][2]
-        if entry[0] != MAIL or not entry[4]:
+        if entry[TURN] is not None:
+            self._latest = entry[TURN][STAMP]
+        if entry[KIND] != MAIL or not entry[MAIL_ROWS]:
             return
-        rows = entry[4]
+        rows = entry[MAIL_ROWS]
         if rows.__class__ is not dict:
             rows = {row: 1 for row in rows if row.__class__ is int}
         for first, count in rows.items():
@@ -366,9 +384,9 @@ class _Feed:
 
 
 def _settled_row(entry: list[Any], number: int) -> Any:
-    if entry[0] != SETTLED:
+    if entry[KIND] != SETTLED:
         return None
-    return next((row for row in entry[3] if row.__class__ is list and row[0] == number), None)
+    return next((row for row in entry[SETTLED_ROWS] if row.__class__ is list and row[0] == number), None)
 
 
 def _text_of(row: list[Any]) -> str:

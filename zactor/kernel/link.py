@@ -173,7 +173,7 @@ class PeerLink:
         self.session = session
         self.protocol = us.protocols[1]  # the version that both speak
         self.reads_objects = True  # until its greeting says otherwise
-        self.rights = rights  # of a program with its own key; None: it may do all that members may
+        self.rights = rights  # of a client with its own key; None: it may do all that members may
         self.life = life  # the number of the client's life in this session, chosen by the side that answers
         self.is_reachable = True  # by the book
         self.ours, self.theirs = CLOSED, NEW

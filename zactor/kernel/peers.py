@@ -50,7 +50,7 @@ if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
 
 CLIENTS_MAX = 1_100
-"""Most clients at a time: a thousand programs, and some people who watch them."""
+"""Most clients at a time: a thousand clients, and some people who watch them."""
 
 EARLY_MAX = 1000
 """HELLOs that are kept until the next book comes, which others may have got first: as many as a book has processes."""
@@ -100,8 +100,8 @@ class Peers:
         self.due: dict[PeerLink, None] = {}  # links with something to send at the end of this pass
         self.leaving = False
         self.crowded: Callable[[], str] = str  # returns why the world has no room for another client, or ""
-        self.rights_of: Callable[[str], Rights | None] = lambda _source: None  # of a program with its own key
-        self.tell_book: Callable[[str], bool] = lambda _source: False  # answers a program that asks for the book
+        self.rights_of: Callable[[str], Rights | None] = lambda _source: None  # of a client with its own key
+        self.tell_book: Callable[[str], bool] = lambda _source: False  # answers a client that asks for the book
         self.lost_messages: Counter[str] = Counter()  # the most that may be lost, by process
         self.strangers: Counter[str] = Counter()  # refused frames, by reason
         self.stamps_ahead: Counter[str] = Counter()  # processes whose clock is too far ahead to follow
@@ -350,7 +350,7 @@ class Peers:
         if self.leaving and (link is None or not _remains(link)):
             self._refuse(source, frame, f"{us.process} stops")
             return False
-        key = us.key if rights is None else ""  # a program has its own key, and not that of the run
+        key = us.key if rights is None else ""  # a client has its own key, and not that of the run
         if (hello.run, hello.key, expected) != (us.run, key, us.process):
             self.stranger(source, "wrong HELLO", f"{process!r} looks for {expected!r} of run {hello.run!r}")
             is_key = hello.run == us.run and expected == us.process

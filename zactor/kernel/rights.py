@@ -1,6 +1,6 @@
-"""Rights of a program with its own key: the allowed operations, and their nodes.
+"""Rights of a client with its own key: the allowed operations, and their nodes.
 
-They are checked for each letter that the program sends. Processes, and programs that can read the topology's own book,
+They are checked for each letter that the client sends. Processes, and clients that can read the topology's own book,
 have no limits.
 """
 
@@ -20,7 +20,7 @@ RIGHTS: tuple[Right, ...] = ("ask", "tell", "watch")
 
 _OWN = ("$beat", "$bye", "$layout", "$pause", "$resume", "$cancel", "$take_back", "$unwatch", "$reply", "$error")
 CONTROLS = frozenset((*_OWN, CREDIT, "$taken", "$layouts", "$inspect", "$progress", "$describe", "$write", "$show"))
-"""Letters between kernels that any program may send: each concerns only its own asks and its own connection, or gets an
+"""Letters between kernels that any client may send: each concerns only its own asks and its own connection, or gets an
 answer that its rights allow. The others are for processes, which trust each other."""
 
 NAMES_MAX = 4096
@@ -28,7 +28,7 @@ NAMES_MAX = 4096
 
 
 class Rights(msgspec.Struct, frozen=True):
-    """The rights of one program. `name` is that of its key, and `nodes` are names and patterns.
+    """The rights of one client. `name` is that of its key, and `nodes` are names and patterns.
 
     A name means all replicas of a node, too; and the actors below a node belong to it.
     """
@@ -38,32 +38,32 @@ class Rights(msgspec.Struct, frozen=True):
     nodes: tuple[str, ...] = ("*",)
 
     def allow(self, what: Right, actor: str) -> bool:
-        """Return whether the program may do that to an actor."""
+        """Return whether the client may do that to an actor."""
         return what in self.may and covers(self.nodes, actor)
 
     def concern(self, actor: str) -> bool:
-        """Return whether the program may do anything to an actor."""
+        """Return whether the client may do anything to an actor."""
         return covers(self.nodes, actor)
 
     def refusal(self, what: Right, actor: str) -> str:
-        """Explain why the program may not do that to an actor."""
+        """Explain why the client may not do that to an actor."""
         return f"key {self.name} does not let you {what} {actor}; it is for: {self}"
 
     def __str__(self) -> str:
         return f"{', '.join(self.may)} {' '.join(self.nodes)}"
 
     def objection(self, process: str, kind: str, target: str, sender: str, letter: Letter) -> str:
-        """Return why a letter of this program is refused, or "". `process` is the program's name in this run."""
+        """Return why a letter of this client is refused, or "". `process` is the client's name in this run."""
         if kind[:1] == "$":
             if kind in ("$watch", "$subscribe"):
                 return "" if self.allow("watch", target) else self.refusal("watch", target)
             return "" if kind.partition("#")[0] in CONTROLS else f"{kind} is for processes"
         if sender.partition("/")[0] != process or letter.id >> _ORIGIN_BITS != CLIENT_NUMBER:
-            return f"a program does not speak as {sender}"
+            return f"a client does not speak as {sender}"
         if kind.startswith(BUILT_IN):
             return f"key {self.name} does not let you see or change what {target} keeps; do it where `up` was called"
         if letter.ask is not None and letter.ask.chain and not _is_of_a_session(letter.ask.chain):
-            return "a program asks for nobody else"
+            return "a client asks for nobody else"
         if letter.ask is not None and letter.ask.chain and not _may_use(self.name, *letter.ask.chain[0]):
             return "a client uses only its own idempotency keys"
         what: Right = "tell" if letter.ask is None else "ask"

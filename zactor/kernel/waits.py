@@ -336,6 +336,6 @@ def _callable(method: str, function: Any, values: tuple[Any, ...], named: dict[s
             raise TypeError(f"self.{method} got a coroutine and arguments: write self.{method}(function(arguments))")
         return given
     if not callable(function):
-        mend = f"write self.{method}(function, arguments), and do not call the function yourself"
-        raise TypeError(f"self.{method} takes a function or a coroutine, and got a {type(function).__name__}: {mend}")
+        hint = f"write self.{method}(function, arguments), and do not call the function yourself"
+        raise TypeError(f"self.{method} takes a function or a coroutine, and got a {type(function).__name__}: {hint}")
     return function

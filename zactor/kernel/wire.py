@@ -61,7 +61,7 @@ SOCKET_SIZE_MAX = 2 * FRAME_SIZE_MAX
 connection ends."""
 
 BOOK = "$book"
-"""The kind of a greeting by which a program asks for the book, before it knows any process by name."""
+"""The kind of a greeting by which a client asks for the book, before it knows any process by name."""
 
 PART, CREDIT = "$part", "$credit"
 """The kinds of the letters of a stream: see `stream_parts.py`."""

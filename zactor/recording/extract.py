@@ -128,7 +128,7 @@ class ActorExtract:
         self.outputs: list[tuple[str, int]] = []
         self.given: list[Any] | None = None
         self.chance: Any = None
-        """The state of its chance when it begins with a start that is not its first."""
+        """The state of its rng when it begins with a start that is not its first."""
         self.overwritten = not recording.from_start
         """Whether what came before its first turn here is gone, and no checkpoint stands for it."""
         self.seen = False

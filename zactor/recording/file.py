@@ -38,7 +38,27 @@ FORMAT = 2
 MAGIC = b"zactrec%c" % FORMAT
 
 HEAD, RECEIVED, SENT, MAIL, TAKEN, SETTLED, INPUT, OUTPUTS, DROPPED, CHECKPOINT = range(10)
-"""Kinds of entries; what follows stands where the recorder writes them."""
+"""Kinds of entries. An entry is a list that begins with its kind:
+
+| entry | content |
+| --- | --- |
+| `HEAD, format, process, incarnation, about, version` | the process and its nodes |
+| `RECEIVED` or `SENT, process, blobs, time, frame` | a frame; None if it was too large |
+| `MAIL, actor, turn, count, rows` | messages that a turn was offered |
+| `TAKEN, actor, count` | how many it took, if not all |
+| `SETTLED, actor, turn, rows` | answers, and results of operations |
+| `INPUT, actor, turn, tag, values` | any other input, such as a timer |
+| `OUTPUTS, digests` | outputs that are neither messages nor answers |
+| `DROPPED, first id, actor, count` | messages that the actor was not fed |
+| `CHECKPOINT, actor, module, class, generation, spawned, state, rng, rows` | a state from which a replay can begin |
+
+`turn` is the sequence, token, stamp and time at the start of a turn, in its first entry; else it is None.
+"""
+
+KIND, ACTOR, TURN = range(3)
+HEAD_PROCESS, HEAD_ABOUT, FRAME, MAIL_ROWS, SETTLED_ROWS, INPUT_TAG, INPUT_VALUES = 2, 4, 4, 4, 3, 3, 4
+STAMP = 2
+"""Indices of these fields in their entries, and of the stamp in a `turn`."""
 
 RING_BYTES = 64 << 20
 """Size of a process's recording by default; its oldest segment is overwritten first."""

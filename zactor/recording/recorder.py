@@ -595,7 +595,7 @@ class Recorder:
         return None, write_id, freeze(error), cause.id, cause.cause, cause.root
 
     def _chance(self, _cell: Cell, stream: random.Random) -> list[Any]:
-        """The state of an actor's stream of chance, before its first use."""
+        """The state of an actor's random stream, before its first use."""
         return chance(stream)
 
     # --- segments
@@ -674,6 +674,6 @@ def _measured(row: tuple[Any, ...]) -> tuple[tuple[Any, ...], int]:
 
 
 def chance(stream: random.Random) -> list[Any]:
-    """The state of a stream of chance, small and fast to write."""
+    """The state of a random stream, small and fast to write."""
     version, words, gauss = stream.getstate()
     return [version, array("I", words).tobytes(), gauss]

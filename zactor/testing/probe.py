@@ -117,7 +117,7 @@ class StageStream(StreamItems[A]):
 
 
 class Probe:
-    """Stands where a link leads, under a name of its own; `cell` is that of its actor once the stage has begun."""
+    """An actor that a test controls: it shows the messages that it gets, and answers, tells and asks on request."""
 
     def __init__(self, stage: Stage, name: str, cell: Callable[[], Cell]) -> None:
         self.name = name
@@ -131,7 +131,7 @@ class Probe:
 
     # --- what it was sent
     def expect(self, kind: type[M], within: TimeSpan = WITHIN_S) -> M:
-        """The next message, which must be of that kind and come within so many seconds. Raises `AssertionError`."""
+        """Return the next message. Raises `AssertionError` if it has another class, or none comes `within` seconds."""
         __tracebackhide__ = True
         received = self._received()
         self._stage.until(lambda: bool(received), within, f"{self.name!r} was to get a {kind.__name__}")
@@ -157,12 +157,12 @@ class Probe:
         return self._expected().sender
 
     def reply(self, value: Any) -> None:
-        """Answer what was expected last."""
+        """Answer the message that `expect` has returned last."""
         body, blobs = split(value)
         self._later().reply(Opaque(name="", body=msgspec.Raw(encoded(body)), blobs=blobs))
 
     def fail(self, error: Failure) -> None:
-        """Answer it with an error."""
+        """Fail the message that `expect` has returned last: its asker gets this error."""
         self._later().fail(error)
 
     def _expected(self) -> Received:
@@ -184,7 +184,7 @@ class Probe:
 
     # --- what it does itself
     def tell(self, target: Any, message: Message[Any]) -> None:
-        """Tell somebody. Raises `Overloaded` as in an actor."""
+        """Send a message to an actor. Raises `Overloaded` if its mailbox is full."""
         cell = self._acting()
         cell.kernel.tell(cell, cell.kernel.ref(name_of(target)), message)
 
@@ -193,7 +193,7 @@ class Probe:
     ) -> Answer[A]:
         """Ask somebody, and go on: the ask is in flight when time passes. `retry` is as in `Actor.ask`.
 
-        A client repeats an ask to a durable node, as a program does: it takes effect once, or raises `OutcomeUnknown`.
+        A client repeats an ask to a durable node, as a client does: it takes effect once, or raises `OutcomeUnknown`.
         """
         cell, name, timeout_ns = self._acting(), name_of(target), to_ns(timeout_s)
         kernel = cell.kernel
@@ -219,7 +219,7 @@ class Probe:
         )
 
     def watch(self, target: Any) -> None:
-        """Be sent `Down` and `Up` of somebody."""
+        """Watch an actor: `expect(Down)` and `expect(Up)` then return the notices about it."""
         cell = self._acting()
         cell.kernel.life.watch(cell, cell.kernel.ref(name_of(target)))
 

@@ -1,4 +1,4 @@
-"""The asks of a test's clients to durable actors. They are numbered and repeated, as those of a program are."""
+"""The asks of a test's clients to durable actors. They are numbered and repeated, as those of a client are."""
 
 from __future__ import annotations
 

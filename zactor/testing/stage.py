@@ -60,7 +60,13 @@ FOR_EVER_NS = 1 << 60
 
 
 class Stage:
-    """Actors, probes, and what a test does with them. `seed` is None where nothing is drawn."""
+    """A world in virtual time for a test: the fixture `virtual`. Time passes only within the calls of the stage.
+
+        greeter = virtual.add("greeter", Greeter)
+        assert virtual.ask(greeter, Greet(name="world")) == "Hello, world!"
+
+    `seed` is None here, since nothing is random.
+    """
 
     seed: int | None = None
 
@@ -88,10 +94,15 @@ class Stage:
 
     # --- who is there
     def add(self, name: str, kind: type[Actor], *, process: str = "", **given: Any) -> Ref[Any]:
-        """An actor with these settings and links; a link takes names, refs or probes.
+        """Add an actor, and return a ref to it. It starts with the next call that lets time pass.
 
-        It runs in a process of its own name, or in the one that is named. Raises TypeError for what its class does
-        not have, and ValueError for a name that is taken.
+        Args:
+            process: The process that runs it. By default it has one of its own, so its messages are really encoded.
+            given: Its settings and links. A link takes names, refs or probes.
+
+        Raises:
+            TypeError: The class has no such setting or link.
+            ValueError: The name is taken, or the process runs already.
         """
         about = describe(kind)
         known = about.settings.keys() | about.links.keys()
@@ -103,18 +114,18 @@ class Stage:
         return Ref(name)
 
     def add_topology(self, file: Path | str) -> None:
-        """All nodes of a topology's file, in its processes. Raises `UserError` for what is wrong with it."""
+        """Add all nodes of a topology's file, in their processes. Raises `UserError` for errors in the file."""
         for process in load(Path(file)).processes:
             for instance in process.instances:
                 self._place(instance, process.name)
 
     def probe(self, name: str = "probe") -> Probe:
-        """A probe, which links can lead to."""
+        """Add a probe: an actor to which links can lead, and whose messages the test reads with `expect`."""
         self.add(name, Listener)
         return Probe(self, name, lambda: self._cell(name))
 
     def client(self, name: str) -> Probe:
-        """A probe outside, as a program is that joins a run: no link leads to it, and `*` of a fault means it, too."""
+        """Add a probe that acts as a client. Its name begins with `@`, and `*` in a fault means it, too."""
         if name[:1] != "@":
             raise ValueError(f"the name of a client begins with @: @{name}")
         kernel = self._ground.client(name)
@@ -141,7 +152,7 @@ class Stage:
         self._waiting.setdefault(process, []).append(instance)
 
     def begin(self) -> None:
-        """Let what was added come up. Whatever lets time pass does that first."""
+        """Start the actors that were added. Each call that lets time pass does this first."""
         __tracebackhide__ = True
         if not self._waiting:
             return
@@ -178,7 +189,7 @@ class Stage:
     def start_ask(
         self, target: Any, message: Message[A], timeout_s: TimeSpan = 5.0, *, retry: bool = False
     ) -> Answer[A]:
-        """Ask, and go on: `result()` of the answer lets time pass."""
+        """Ask an actor without waiting. `result()` of its `Answer` lets time pass until the answer is there."""
         return self._outside.start_ask(target, message, timeout_s, retry=retry)
 
     def stream(self, target: Any, message: Stream[A], timeout_s: TimeSpan = 60.0) -> StageStream[A]:
@@ -282,7 +293,7 @@ class Stage:
 
     # --- what the test may know
     def actor(self, name: Any) -> Any:
-        """The object behind a name, to look at. Raises ValueError for one that is not there."""
+        """Return the object of an actor, so that the test can read its state. Raises ValueError if it does not run."""
         self.begin()
         return self._cell(name_of(name)).actor
 
@@ -302,7 +313,7 @@ class Stage:
         return any(each.name == name and each.durable for process in self._processes for each in process.instances)
 
     def logged(self, event: str, node: Any = None) -> list[dict[str, Any]]:
-        """The fields of all log events of that name, in their order; of one node, if it is named."""
+        """Return the fields of all log events of that name, in their order. With `node`, only those of that node."""
         name = None if node is None else name_of(node)
         return [fields for _, _, who, what, fields in self._story.logs if what == event and name in (None, who)]
 
@@ -376,7 +387,7 @@ class Simulated(Stage):
 
     @property
     def rng(self) -> random.Random:
-        """The test's own stream of chance."""
+        """The test's own random stream."""
         return self._rng
 
     @property
@@ -422,7 +433,7 @@ class Simulated(Stage):
         self.do("power", node)
 
     def start(self, node: Any) -> None:
-        """Let a process come again that was to `stay` away."""
+        """Start a process again that was killed with `stay=True`."""
         self.launcher.let(self._home(node))
 
     def pause(self, node: Any, for_s: TimeSpan | None = None) -> None:
@@ -430,7 +441,7 @@ class Simulated(Stage):
         self.do("pause", node, for_s=for_s)
 
     def resume(self, node: Any) -> None:
-        """Let it go on."""
+        """Let a paused process go on, as SIGCONT does."""
         world = self.sim.processes[self._home(node)]
         if world.missed is not None:
             with self._running():
@@ -477,7 +488,7 @@ class Simulated(Stage):
         self._ground.nemesis.schedule(drawn)
 
     def heal(self) -> None:
-        """Take all faults back, also those that wait for their moment; what was killed comes again by itself."""
+        """End all faults, and cancel those that have not begun. Killed processes are started again."""
         with self._running():
             self._ground.nemesis.disarm()
             self._ground.nemesis.heal()
@@ -488,8 +499,8 @@ class Simulated(Stage):
     ) -> Fault:
         about = _known(kind)
         if (about.aim == "between") != bool(others):
-            mend = "name others=(...)" if not others else "leave others out"
-            raise ValueError(f"{kind} is done {'between nodes' if not others else 'to nodes'}: {mend}")
+            hint = "name others=(...)" if not others else "leave others out"
+            raise ValueError(f"{kind} is done {'between nodes' if not others else 'to nodes'}: {hint}")
         for_ns = FOR_EVER_NS if for_s is None else to_ns(for_s)
         return Fault(
             at_ns=0,

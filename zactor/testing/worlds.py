@@ -33,7 +33,7 @@ class Ground(Protocol):
         """Functions that run in place of coroutines of libraries."""
 
     def client(self, name: str) -> Kernel:
-        """A kernel of its own for a program outside."""
+        """A kernel of its own for a client outside."""
 
     def begin(self, processes: list[Process]) -> None:
         """Let these come up."""
