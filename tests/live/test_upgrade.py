@@ -44,8 +44,8 @@ CHANGES = {
 
 LONGER = {
     "kernel/wire.py": "Hello",
-    "journal.py": "Writer",
-    "live/process.py": "Report",
+    "storage/journal.py": "Writer",
+    "live/process.py": "ProcessReport",
     "launchers/control.py": "Nodes",
 }
 """Structs that have a field more there: a greeting, the head of a journal, a report to the launcher, and a request."""
