@@ -210,7 +210,10 @@ class _SchemaWriter:
             self.is_plain = False
             items = [self.of(each) for each in (types_of(kind).values() if is_row(own) else parts)]
             least = len(items) - len(getattr(own, "_field_defaults", ()))
-            return {"type": "array", "prefixItems": items, "items": {}, "minItems": least, "maxItems": len(items)}
+            # Several tools misread `prefixItems` in an answer. The looser form is true as well.
+            is_exact = self._mode == "validation" or not items
+            places: Schema = {"prefixItems": items, "items": {}} if is_exact else {"items": {"anyOf": items}}
+            return {"type": "array", **places, "minItems": least, "maxItems": len(items)}
         self.is_plain &= own in (list, tuple)
         return {"type": "array", "items": self.of(parts[0] if parts else Any)}
 

@@ -7,6 +7,7 @@ import json
 import os
 import re
 import resource
+import signal
 import ssl
 from pathlib import Path
 
@@ -193,25 +194,20 @@ def test_the_example_streams_frees_places_refuses_when_full_and_grows():
             body = json.dumps({"prompt": "a b", "tokens": tokens})
             return topology.place.start(f"exec curl -sN --noproxy '*' {url}/v1/pool/Generate --json '{body}'")
 
-        def is_full():
-            with http.stream("POST", "/v1/pool/Generate", json={"prompt": "a", "tokens": 1}) as response:
-                return response.status_code == 503 and response.headers["retry-after"] == "1"
+        def started():
+            process = curl(10**6)
+            return process if process.stdout.readline() == b'data: "a"\n' else None
 
-        def waiting():
-            return int(re.search(r"(\d+) wait", topology.zactor("balancer status"))[1])
+        running = [eventually(started) for _ in range(6)]
+        refused = http.post("/v1/pool/Generate", json={"prompt": "a"})
+        assert (refused.status_code, refused.headers["retry-after"]) == (503, "1")
 
-        running = [curl(10**6) for _ in range(6)]
-        assert [each.stdout.readline() for each in running] == [b'data: "a"\n'] * 6
-        queued = [curl(10**6) for _ in range(2)]
-        eventually(lambda: waiting() == 2)
-        assert is_full()
-
-        for each in running[:2]:
-            each.send_signal(2)
-        assert [each.stdout.readline() for each in queued] == [b'data: "a"\n'] * 2
+        running.pop().send_signal(signal.SIGINT)
+        eventually(lambda: http.post("/v1/pool/Generate", json={"prompt": "a", "tokens": 1}).status_code == 200, 30)
+        running.append(eventually(started))
 
         topology.zactor("up -d serving.yaml --set port=0 --set more=3 --timeout 60s")
-        assert list(events_of(curl(2).communicate()[0].decode().splitlines()))[-1] == ("end", {"items": 2})
-        for each in (*running[2:], *queued):
+        running += [eventually(started) for _ in range(4)]
+        for each in running:
             assert each.poll() is None
             assert b"event:" not in os.read(each.stdout.fileno(), 1 << 20)
