@@ -165,7 +165,7 @@ async def _look_at(home: Home, aside: dict[str, Sequence[ParkedMessage]]) -> Non
     with contextlib.suppress(NotRunning, TimeoutError, Failure):
         async with asyncio.timeout(2 * ANSWER_S), TopologyClient(home) as client:
             for row in (await states(client))[0]:
-                if row["state"] == "ready":
+                if row["state"] in ("ready", "degraded"):
                     aside[row["node"]] = await client.ask(row["node"], ListAside()) if row.get("set_aside") else ()
 
 
