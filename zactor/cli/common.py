@@ -15,7 +15,7 @@ import typer
 
 from zactor.cli import terminal
 from zactor.errors import UserError
-from zactor.home import folders
+from zactor.home import discovery
 from zactor.home.folders import AlreadyRunning, Home, LockFile, command_name, home_of
 from zactor.topology.model import RECORDS, Topology
 from zactor.units import format_duration, format_size, parse_duration
@@ -84,7 +84,7 @@ def find_running(topology: str | None, folder: Path | None) -> tuple[Home, LockF
     """Return the running topology for `-t` and `--dir`. Raises `NotRunning`, or `UserError` when there are several."""
     if topology == str(STANDARD):
         topology = given_file(STANDARD).named().name
-    return folders.find_running(topology, folder, "-t NAME or -t FILE")
+    return discovery.find_running(topology, folder, "-t NAME or -t FILE")
 
 
 def home_for(topology: Topology, folder: Path | None) -> Home:

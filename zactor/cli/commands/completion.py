@@ -161,14 +161,14 @@ def _values(parameter: Any, line: CompletionLine) -> list[str]:
 # --- what there is
 def _running(line: CompletionLine) -> tuple[Any, Any]:
     """The home of the topology that is meant, and its lock."""
-    from zactor.home.folders import find_running
+    from zactor.home.discovery import find_running
 
     folder = line.get("DIR")
     return find_running(line.get("NAME|FILE"), None if folder is None else Path(folder), "-t")
 
 
 def _topologies(_line: CompletionLine) -> list[str]:
-    from zactor.home.folders import running
+    from zactor.home.discovery import running
 
     return [home.name for home, _ in running()]
 

@@ -42,7 +42,8 @@ from zactor.cli.common import (
     write_out,
 )
 from zactor.errors import UserError
-from zactor.home.folders import Home, LockFile, NotRunning, Unreachable, command_name, running
+from zactor.home.discovery import running
+from zactor.home.folders import Home, LockFile, NotRunning, Unreachable, command_name
 from zactor.topology.diagnostics import Diagnostic
 from zactor.topology.graph import FORMATS
 from zactor.topology.model import Topology
@@ -188,7 +189,7 @@ def down(
         confirm_removal(home, yes=yes)
     on_hosts = _with_hosts(home, lock)
     if on_hosts is not None and (lock.is_hand or delete_state):
-        _end_on_hosts(on_hosts, home, delete_state)
+        _end_on_hosts(on_hosts, home, lock, delete_state)
         return
     away = _away(home, lock)
     patience_s = _patience_s(_running(home, lock))
@@ -244,7 +245,7 @@ def _with_hosts(home: Home, lock: LockFile) -> Topology | None:
     return found if found is not None and found.hosts else None
 
 
-def _end_on_hosts(topology: Topology, home: Home, delete_state: bool) -> None:
+def _end_on_hosts(topology: Topology, home: Home, lock: LockFile, delete_state: bool) -> None:
     """End a topology on all its hosts, also without its launcher. One that lives hears that it was replaced."""
     from zactor.cli.takeover import end_all
     from zactor.launchers.state.memory import forget
@@ -254,7 +255,10 @@ def _end_on_hosts(topology: Topology, home: Home, delete_state: bool) -> None:
     if delete_state:
         forget(home)
     typer.echo(f"{home.name}: stopped{', and its state removed' if delete_state else ''}")
+    were_killed = _say_cut_short(home, lock)
     _say_away(away, "; do this again when it is back")
+    if were_killed:
+        raise typer.Exit(FAILED)
 
 
 def _away(home: Home, lock: LockFile) -> dict[str, str]:
