@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from zactor.judges.workload import Workload
     from zactor.launchers.launch import launch
     from zactor.launchers.processes import StartFailed
-    from zactor.message import Bulk, Envelope, Message, Opaque, Ref, Refs, field
+    from zactor.message import Bulk, Envelope, Message, Opaque, Ref, Refs, Stream, field
     from zactor.plugins.registry import MachineName
     from zactor.replication.client import SessionClient
     from zactor.replication.replicated import Replicated
@@ -75,7 +75,7 @@ moved.lend_names(
         "zactor.judges.workload": "Workload",
         "zactor.launchers.launch": "launch",
         "zactor.launchers.processes": "StartFailed",
-        "zactor.message": "Bulk Envelope Message Opaque Ref Refs field",
+        "zactor.message": "Stream Bulk Envelope Message Opaque Ref Refs field",
         "zactor.replication.client": "SessionClient",
         "zactor.replication.replicated": "Replicated",
         "zactor.replication.statemachine": "Entry StateMachine",
@@ -143,6 +143,7 @@ __all__ = [
     "SessionClient",
     "StartFailed",
     "StateMachine",
+    "Stream",
     "Supervision",
     "Table",
     "TooLarge",
