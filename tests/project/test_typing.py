@@ -13,6 +13,8 @@ import mypy.api
 import pytest
 
 GOOD = """\
+from collections.abc import AsyncIterator
+from zactor.message import Stream
 from zactor import AsyncClient, Client, Down, Up
 from zactor.actor import Actor, link, on
 from zactor.message import Envelope
@@ -50,6 +52,26 @@ class Caller(Actor):
         await self.sleep(1.0)
 
 
+class Generate(Stream[str]):
+    prompt: str
+
+
+class Model(Actor):
+    other: Ref[Generate | Bye]
+
+    @on(interleave=True)
+    async def generate(self, message: Generate) -> AsyncIterator[str]:
+        async for word in self.iterate(str.split, message.prompt):
+            yield word.upper()
+        async with self.stream(self.other, message) as tokens:
+            async for token in tokens:
+                yield token
+
+
+def read(client: Client) -> list[str]:
+    return list(client.stream("model", Generate(prompt="Hi")))
+
+
 def outside() -> str:
     with Client("quickstart") as client:
         client.send("greeter", Greet(name="world"))
@@ -73,7 +95,11 @@ async def outside_with_asyncio() -> str:
 BAD = """\
 from zactor import AsyncClient, Client
 from zactor.actor import Actor
-from zactor.message import Message, Ref
+from zactor.message import Message, Ref, Stream
+
+
+class Generate(Stream[str]):
+    pass
 
 
 class Greet(Message[str]):
@@ -96,6 +122,8 @@ class Caller(Actor):
         message.name = "moon"  # frozen
         message.nmae  # misspelt when read
         self.tell(self.greeter, Bye())  # not what the link takes
+        await self.ask(self.greeter, Generate())  # a stream has no single answer
+        self.stream(self.greeter, Greet(name="world"))  # no stream
 
 
 def outside(client: Client) -> None:
@@ -104,6 +132,9 @@ def outside(client: Client) -> None:
     client.ask("greeter", Greet)  # the class of a message
     client.ask(7, Greet(name="world"))  # no node
     client.aks  # misspelt
+    client.ask("model", Generate())  # a stream has no single answer
+    client.stream("greeter", Greet(name="world"))  # no stream
+    item: int = next(client.stream("model", Generate()))  # another item
 
 
 async def outside_with_asyncio(client: AsyncClient, greeter: Ref[Greet]) -> None:
