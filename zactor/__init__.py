@@ -19,28 +19,33 @@ if TYPE_CHECKING:
     from nodes.balancer.policies.policy import Policy
     from zactor.actor import Actor, Down, LinkChanged, Need, NodeConfig, Up, Zone, link, on
     from zactor.clients.blocking import AsyncClient, Client, ClientClosed
+    from zactor.clients.streams import AsyncStream, BlockingStream
     from zactor.context import Later
     from zactor.durability.idempotency import IdempotencyKey, IdempotencyKeyReused
     from zactor.durability.session import Session
     from zactor.errors import (
         ActorFailed,
         ActorStopped,
+        AskCancelled,
         AskCycle,
         AskTimeout,
         Cancelled,
         ConnectionLost,
         Corrupt,
+        DeadlineExceeded,
         DiskFailed,
         DiskFull,
         Failure,
         Forbidden,
         NeverAnswered,
+        NotBegun,
         OutcomeUnknown,
         Overloaded,
         Refused,
         TooLarge,
         Unhandled,
         UserError,
+        WorkerLost,
     )
     from zactor.home.folders import AlreadyRunning, NotRunning
     from zactor.judges.workload import Workload
@@ -53,6 +58,7 @@ if TYPE_CHECKING:
     from zactor.replication.statemachine import Entry, StateMachine
     from zactor.storage.disk import Disk
     from zactor.storage.journal import Journal
+    from zactor.storage.setbacks import Setback, clear_setback, read_setback
     from zactor.supervision import Supervision
     from zactor.table import Table
     from zactor.topics import Topic
@@ -68,7 +74,8 @@ moved.lend_names(
         "zactor.clients.blocking": "AsyncClient Client ClientClosed",
         "zactor.context": "Later",
         "zactor.durability.session": "Session",
-        "zactor.errors": "ActorFailed ActorStopped AskCycle AskTimeout Cancelled ConnectionLost"
+        "zactor.errors": "AskCancelled WorkerLost DeadlineExceeded NotBegun"
+        " ActorFailed ActorStopped AskCycle AskTimeout Cancelled ConnectionLost"
         " Corrupt DiskFailed DiskFull Failure Forbidden NeverAnswered"
         " OutcomeUnknown Overloaded Refused TooLarge Unhandled UserError",
         "zactor.home.folders": "AlreadyRunning NotRunning",
@@ -89,6 +96,8 @@ moved.lend_names(
         "zactor.plugins.registry": "MachineName",
         "zactor.storage.journal": "Journal",
         "zactor.durability.idempotency": "IdempotencyKey IdempotencyKeyReused",
+        "zactor.clients.streams": "AsyncStream BlockingStream",
+        "zactor.storage.setbacks": "read_setback clear_setback Setback",
     },
 )
 
@@ -97,9 +106,12 @@ __all__ = [
     "ActorFailed",
     "ActorStopped",
     "AlreadyRunning",
+    "AskCancelled",
     "AskCycle",
     "AskTimeout",
     "AsyncClient",
+    "AsyncStream",
+    "BlockingStream",
     "Bulk",
     "ByteSize",
     "Cancelled",
@@ -107,6 +119,7 @@ __all__ = [
     "ClientClosed",
     "ConnectionLost",
     "Corrupt",
+    "DeadlineExceeded",
     "Disk",
     "DiskFailed",
     "DiskFull",
@@ -129,6 +142,7 @@ __all__ = [
     "NeverAnswered",
     "Node",
     "NodeConfig",
+    "NotBegun",
     "NotRunning",
     "Opaque",
     "OutcomeUnknown",
@@ -141,6 +155,7 @@ __all__ = [
     "Secret",
     "Session",
     "SessionClient",
+    "Setback",
     "StartFailed",
     "StateMachine",
     "Stream",
@@ -153,10 +168,13 @@ __all__ = [
     "Unhandled",
     "Up",
     "UserError",
+    "WorkerLost",
     "Workload",
     "Zone",
+    "clear_setback",
     "field",
     "launch",
     "link",
     "on",
+    "read_setback",
 ]
