@@ -226,3 +226,32 @@ def test_each_ask_ends_once_and_all_replays(seed: int) -> None:
     pool.end()
     assert all(ask.done for ask in asks)
     assert pool.actor().most <= 3
+
+
+class Mapper(Actor):
+    @on
+    async def peek(self, message: Peek) -> int:
+        self.answers = self.map(Ref("behind"), [Limited(n=n, seconds=n) for n in range(1, 9)])
+        async for answer in self.answers:
+            return answer
+        return 0
+
+
+def test_leaving_the_loop_cancels_a_map_that_a_variable_still_has() -> None:
+    pool = Pool(kind=Mapper)
+    behind = pool.kernel("worker").life.spawn(Worker, "behind").cell
+
+    assert pool.ask(Peek()) == 100
+    pool.end()
+    assert (behind.actor.begun, sorted(behind.actor.cancelled)) == ([1, 2, 3, 4], [2, 3, 4])
+
+
+def test_a_handler_is_cancelled_at_its_deadline_and_its_thread_keeps_the_place(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(virtual, "DISK_NS", 2_000_000_000)
+    pool = Pool(kind=Threaded)
+
+    asks = pool.start(Limited(n=1), timeout_s=0.1) + pool.start(Limited(n=2))
+
+    assert pool.outcomes(asks) == ["AskTimeout", 2]
+    assert pool.actor().begun == [1, 3]
+    pool.end()

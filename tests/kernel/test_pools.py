@@ -10,7 +10,10 @@ from tests.kernel.pools import PLACES, Double, Limited, Parse, Peek, Pool, Seria
 from zactor.actor import Actor, on
 from zactor.context import Later
 from zactor.errors import ActorFailed, Refused
+from zactor.kernel.cell import GATEWAY
+from zactor.kernel.wire import SHIELDED
 from zactor.message import Envelope, Message, Ref
+from zactor.sim.virtual import Outside
 from zactor.supervision import Supervision
 
 
@@ -305,3 +308,20 @@ def test_a_wrong_declaration_names_class_and_handler(function: Any, options: Any
 def test_a_durable_actor_has_no_batches() -> None:
     with pytest.raises(TypeError, match=r"Kept\._several has concurrency or batch, but a durable actor"):
         type("Kept", (Actor,), {"handle": on(batch=2)(_several), "__module__": __name__}, durable=True)
+
+
+def test_the_tells_and_asks_of_a_gateway_end_no_node() -> None:
+    pool = Pool()
+    kernel = pool.virtual.add(f"{GATEWAY}1")
+    cell = kernel.life.spawn(Outside, f"{GATEWAY}1").cell
+    cell.ask_flags = SHIELDED
+    pool.virtual.publish()
+
+    for _ in range(10):
+        cell.actor.say("worker", Parse(text="x"))
+        cell.actor.ask(kernel.ref("worker"), Parse(text="x"))
+    pool.run()
+
+    assert pool.kernel("worker").cells["worker"].generation == 20
+    assert pool.ask(Parse(text="1")) == 1
+    pool.end()

@@ -139,7 +139,7 @@ def answer(kernel: Kernel, cell: Cell, ask: Wait | RemoteAsk | None, value: Any,
         if error is None and (value.__class__ not in SCALARS or ask.message.__class__ is Opaque):
             is_opaque = value.__class__ is Opaque or ask.message.__class__ is Opaque
             value, error = _converted(ask, value) if is_opaque else _copied(cell, ask, value)
-        kernel.settle(ask, value, error)
+        settle(kernel, ask, value, error)
     elif ask.__class__ is RemoteAsk:
         kernel.mailroom.answer(cell, ask, value, error)
     else:

@@ -17,7 +17,7 @@ import msgspec
 from zactor.actor import Actor, Handler
 from zactor.kernel.metrics import Measures
 from zactor.kernel.wire import PATIENT, SHIELDED, Asking, Chain
-from zactor.message import Load, Message, Opaque, Ref, is_idempotent
+from zactor.message import Load, Message, Opaque, Ref
 from zactor.supervision import Restarts, Supervision
 
 if TYPE_CHECKING:
@@ -167,14 +167,14 @@ def is_shielded(mail: Mail) -> bool:
 
 def asking(wait: Wait, now_ns: int) -> Asking:
     """Return the fields that only the letter of an ask has: its remaining time, its chain and its flags."""
-    left_ns, parent, message = wait.deadline_ns - now_ns, wait.parent, wait.message
+    message: Any = wait.message
+    left_ns, parent = wait.deadline_ns - now_ns, wait.parent
     chain = () if parent is None else parent.chain or chain_of(parent)
     wants_load = message.__class__ is Opaque
+    twice = message.is_idempotent if wants_load else message.idempotent
     if wait.flags or wait.reader is not None:
-        return left_ns, chain, is_idempotent(message), wants_load, wait.flags & SENT_FLAGS, wait.reader is not None
-    if wants_load or message.idempotent:  # type: ignore[union-attr]
-        return left_ns, chain, is_idempotent(message), wants_load
-    return left_ns, chain
+        return left_ns, chain, twice, wants_load, wait.flags & SENT_FLAGS, wait.reader is not None
+    return (left_ns, chain, twice, wants_load) if wants_load or twice else (left_ns, chain)
 
 
 def chain_of(ask: Wait | RemoteAsk | None) -> Chain:

@@ -290,7 +290,7 @@ class Mailroom:
             known = error if isinstance(error, Failure) else ActorFailed(f"{type(error).__name__}: {error}")
             about = (known.wire, readable(str(known))[:10_000], readable(known.detail)[:100_000])
             link.answer("$error", sender, numbers, about)
-        if link.is_client and any(lane.size - lane.streamed > OUTBOX_BYTES for lane in link.lanes):
+        if link.is_client and any(lane.frames and lane.size - lane.streamed > OUTBOX_BYTES for lane in link.lanes):
             kernel.peers.lose(link, f"{link.process} does not read its answers")
         else:
             kernel.peers.touch(link)

@@ -179,10 +179,7 @@ class TaskWindow:
 
 
 class AsyncMap(Generic[T]):
-    """The answers of a `map`, for `async for`. Leaving the loop cancels the tasks that are left, and so does `close`.
-
-    Keep no reference to it beside the loop, or call `close` yourself.
-    """
+    """The answers of a `map`, for `async for`. Leaving the loop cancels the tasks that are left, as `close` does."""
 
     def __init__(self, window: TaskWindow, messages: Iterable[Any] | AsyncIterable[Any]) -> None:
         self._window = window
@@ -191,8 +188,8 @@ class AsyncMap(Generic[T]):
             aiter(messages) if isinstance(messages, AsyncIterable) else iter(messages)
         )
 
-    def __aiter__(self) -> Self:
-        return self
+    def __aiter__(self) -> AsyncIterator[T]:
+        return _Loop(self)
 
     async def __anext__(self) -> T:
         window = self._window
@@ -233,12 +230,31 @@ class AsyncMap(Generic[T]):
         self.close()
 
 
+class _Loop(Generic[T]):
+    """One `async for` over a `map`. Python drops it when the loop is left, also if a variable still has the map."""
+
+    def __init__(self, answers: AsyncMap[T]) -> None:
+        self._answers = answers
+
+    def __aiter__(self) -> Self:
+        return self
+
+    def __anext__(self) -> Awaitable[T]:
+        return self._answers.__anext__()
+
+    async def aclose(self) -> None:
+        self._answers.close()
+
+    def __del__(self) -> None:
+        self._answers.close()
+
+
 class _ActorTransport:
     """Sends the tasks of a handler. Each attempt is an ordinary ask, so a recording has all of them."""
 
     def __init__(self, kernel: Kernel, cell: Cell, target: Ref[Any]) -> None:
         self._kernel, self._cell, self._target = kernel, cell, target
-        self._mail, self._generation = kernel.current, cell.generation
+        self._mail = kernel.current
         self._news: Wait | None = None
 
     def now_ns(self) -> int:
@@ -250,8 +266,8 @@ class _ActorTransport:
         return wait
 
     def cancel(self, ask: Wait) -> None:
-        if self._cell.actor is not None and self._cell.generation == self._generation:  # else its asks have ended
-            self._kernel.withdraw(self._cell, ask)
+        if ask.id in self._kernel.pending:  # no output of the actor: Python may free a map at any time
+            self._kernel.cancel_ask(ask)
 
     def after(self, pause_ns: int, function: Callable[[], None]) -> None:
         pause = self._kernel.waits.sleep(self._cell, pause_ns)
