@@ -152,7 +152,7 @@ def test_a_folder_for_sockets_that_others_can_enter(place: Place, monkeypatch: p
 
     assert done.code == 1
     assert "must be a folder of yours alone (mode 0700)\n" in done.out
-    assert "mend: remove it, or set XDG_RUNTIME_DIR\n" in done.out
+    assert "fix: remove it, or set XDG_RUNTIME_DIR\n" in done.out
 
 
 def test_a_file_system_without_sockets(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -295,4 +295,4 @@ def test_kinds_that_cannot_be_imported(place: Place, monkeypatch: pytest.MonkeyP
 
     assert done.code == 1
     assert "files cannot be used: nodes.files cannot be imported: x.py:3: NameError: y\n" in done.out
-    assert "mend: mend files, or uninstall it\n" in done.out
+    assert "fix: fix files, or uninstall it\n" in done.out

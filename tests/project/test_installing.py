@@ -15,11 +15,13 @@ from tests.bench.newer import pythons
 from tests.cli.transcript import Place
 from tests.docs.pages import ROOT
 
-PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+FILE = tomllib.loads((ROOT / "pyproject.toml").read_text())
+PROJECT = FILE["project"]
+GROUPS = PROJECT["optional-dependencies"] | FILE["dependency-groups"]
 
 
 def required(*extras):
-    groups = [PROJECT["dependencies"], *(PROJECT["optional-dependencies"][extra] for extra in extras)]
+    groups = [PROJECT["dependencies"], *(GROUPS[extra] for extra in extras)]
     return [Requirement(line) for group in groups for line in group]
 
 
@@ -27,7 +29,7 @@ def test_each_dependency_is_pinned_within_its_range():
     lines = (ROOT / "bin" / "constraints.txt").read_text().splitlines()
     pins = [Requirement(line) for line in lines if not line.startswith("#")]
 
-    for wanted in required("s3", "view", "test", "bench"):
+    for wanted in required("http", "s3", "view", "test", "bench"):
         found = [each.version for pin in pins if pin.name == canonicalize_name(wanted.name) for each in pin.specifier]
         assert found, f"{wanted} is not pinned: run bin/pin"
         assert all(version in wanted.specifier for version in found), f"{wanted} is pinned at {found}: run bin/pin"
@@ -54,7 +56,7 @@ def try_wheel(python, folder, *versions):
     pip = (folder / "venv" / "bin" / "python", "-m", "pip", "--quiet", "--disable-pip-version-check")
     run(*pip, "wheel", "--no-deps", "--wheel-dir", folder, ROOT)
     (wheel,) = folder.glob("zactor-*.whl")
-    run(*pip, "install", f"{wheel}[fsspec,s3,view]", *versions)
+    run(*pip, "install", f"{wheel}[fsspec,http,s3,view]", *versions)
     place = Place()
     try:
         (place.folder / "empty").mkdir()
@@ -81,7 +83,7 @@ def try_wheel(python, folder, *versions):
 @pytest.mark.extra
 @pytest.mark.live
 def test_the_wheel_works_with_the_lowest_dependencies(tmp_path):
-    wanted = required("fsspec", "s3", "view")
+    wanted = required("fsspec", "http", "s3", "view")
     lowest = [f"{each.name}=={bound.version}" for each in wanted for bound in each.specifier if bound.operator == ">="]
     assert len(lowest) == len(wanted)
 

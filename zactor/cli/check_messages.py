@@ -52,8 +52,8 @@ async def _misfits(home: Home, new: dict[str, tuple[str, Layout]], going: set[st
                     continue
                 node, own = new[wire]
                 other = Layout("", text)
-                because = misfit(other, own) or misfit(own, other)  # first what the new source can mend
+                because = misfit(other, own) or misfit(own, other)  # first what the new source can fix
                 if because:
-                    mend = f"{command_name()} restart {name}"
-                    found[f"{node} and {name} will not understand each other: {because}; or {mend}, too"] = None
+                    hint = f"{command_name()} restart {name}"
+                    found[f"{node} and {name} will not understand each other: {because}; or {hint}, too"] = None
     return list(found)

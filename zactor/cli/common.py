@@ -52,7 +52,7 @@ RunOption = Annotated[
     str, typer.Option("-r", "--run", metavar="RUN", help="A run's id, the beginning of it, its folder, or latest.")
 ]
 RecordOption = Annotated[
-    str | None, typer.Option("--record", metavar="WAY", help="The recording of each node: ring, full or off.")
+    str | None, typer.Option("--record", metavar="MODE", help="The recording of each node: ring, full or off.")
 ]
 JsonOption = Annotated[bool, typer.Option("--json", help="One JSON value a line.")]
 NodeOption = Annotated[str | None, typer.Option("-n", "--node", metavar="PATTERN", help="Only nodes like store/*.")]
@@ -93,7 +93,7 @@ def home_for(topology: Topology, folder: Path | None) -> Home:
 
 
 def load_file(file: Path, *, inline: bool = False, overrides: Sequence[str] = ()) -> Topology:
-    """Load the topology of a file, or of standard input for `-`. Raises `UserError` with all its mistakes.
+    """Load the topology of a file, or of standard input for `-`. Raises `UserError` with all its errors.
 
     Code of users is imported in a throwaway process; with `inline`, in this one.
     """
@@ -195,7 +195,7 @@ def print_table(head: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
 
 
 def lost_line(process: str, count: int) -> str:
-    """Say how many messages may have been on their way to a process that died."""
+    """Say how many messages may have been in flight to a process that died."""
     return f"up to {count} {'message was' if count == 1 else 'messages were'} lost when {process} died"
 
 

@@ -233,7 +233,7 @@ def run(arguments: list[str]) -> int:
         count = len(problem.diagnostics)
         sys.stderr.write(f"{problem}\n")  # as compilers do it, so that an editor finds the places
         files = ", ".join(dict.fromkeys(each.file for each in problem.diagnostics))
-        return _say(f"{'one mistake' if count == 1 else f'{count} mistakes'} in {files}", USAGE)
+        return _say(f"{'one error' if count == 1 else f'{count} errors'} in {files}", USAGE)
     except UserError as problem:
         return _say(str(problem), USAGE)
     except AskTimeout as problem:

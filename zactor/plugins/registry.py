@@ -5,7 +5,7 @@ entry-point group `zactor.nodes`, and plain files beside a topology (`./greeter.
 bring a dict `KINDS` of full names (`files.server`) to classes; the word before the dot is the name of the
 package or of the entry point.
 
-Two rules hold. Code that fails while it is imported is the mistake of whoever wrote it: it is shown with its
+Two rules hold. Code that fails while it is imported is the error of whoever wrote it: it is shown with its
 file and line, and it never hides the kinds of others. And the module of a file has the name by which a program of
 the same project imports it, since the names of its messages on the wire derive from that: `greeter` for a file that
 stands alone, `shop.orders.worker` for one in a package. Where both can be meant, it is found under both.
@@ -296,8 +296,8 @@ def _from_plugins(kind: str) -> type[Actor]:
     if found is not None:
         return found
     if ":" in kind:
-        mend = "name a class by its file, as in ./greeter.py:Greeter"
-        raise UserError(f"there is no kind {kind[:WORD_LENGTH_MAX]!r} outside of the program that made it; {mend}")
+        hint = "name a class by its file, as in ./greeter.py:Greeter"
+        raise UserError(f"there is no kind {kind[:WORD_LENGTH_MAX]!r} outside of the program that made it; {hint}")
     known, unusable = _collect()
     hint = did_you_mean(kind, known)
     if not hint:
@@ -393,7 +393,7 @@ def _find_or_import(path: Path, names: tuple[str, ...], root: Path, project: Pat
         other = f"there is already a module {top!r} ({holders[names[0]]})"
         if not free:
             raise UserError(f"{path}: {other}: rename the file")
-        what += f" by itself, and {other}: rename the folder {top!r}, or mend this"
+        what += f" by itself, and {other}: rename the folder {top!r}, or fix this"
     return _guarded(what, root, lambda: _execute(free, path))
 
 
@@ -508,7 +508,7 @@ def _guarded(what: str, folder: Path | None, run: Callable[[], T]) -> T:
 
 
 def place_of(error: BaseException, folder: Path | None = None) -> str:
-    """`file:line: ` of the innermost line that its author can mend: in the folder, or else not in ours."""
+    """`file:line: ` of the innermost line that its author can fix: in the folder, or else not in ours."""
     if isinstance(error, SyntaxError) and error.filename is not None:
         return f"{error.filename}:{error.lineno}: "
     frames = [

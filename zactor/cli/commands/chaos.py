@@ -49,7 +49,7 @@ def chaos(
 ) -> None:
     """Try a topology on real processes, on a copy of its state. Exit 3 when something wrong was seen.
 
-    Its workload runs while the kills, pauses, partitions and slow ways of its `nemesis` are done, or drawn ones if it
+    Its workload runs while the kills, pauses, partitions and slow paths of its `nemesis` are done, or drawn ones if it
     has none. A kill never waits for a sync, and what goes into a partition is lost. All else of it is for `sim`.
     """
     before = dict(os.environ)

@@ -89,7 +89,7 @@ def doctor(as_json: JsonOption = False, folder: DirOption = None) -> None:
 def _rows(finding: Finding) -> Iterator[tuple[str, str, str]]:
     yield finding.state, finding.check, finding.found
     if finding.mend:
-        yield "", "", f"mend: {finding.mend}"
+        yield "", "", f"fix: {finding.mend}"
 
 
 def _nearest(folder: Path | None) -> Path:
@@ -197,7 +197,9 @@ def _open_files(_folder: Path) -> Iterator[Finding]:
     elif most < FILES_MIN:
         yield Finding("open files", "wrong", f"a process may open {most}; {FILES_MIN} is the least", mend)
     else:
-        text = f"a process may open {most:,}: it has room for {int(CROWDED * most) // PER_CLIENT:,} clients at a time"
+        text = (
+            f"a process may open {most:,}: that is enough for {int(CROWDED * most) // PER_CLIENT:,} clients at a time"
+        )
         yield Finding("open files", "note", text, mend)
 
 
@@ -209,7 +211,7 @@ def _disk(folder: Path) -> Iterator[Finding]:
     if not os.access(folder, os.W_OK):
         yield Finding("disk", "wrong", f"{folder}: nothing may be written here", elsewhere)
     elif free < FREE_BYTES_MIN:
-        mend = f"make room ({command_name()} runs prune), or {elsewhere}"
+        mend = f"free some space ({command_name()} runs prune), or {elsewhere}"
         yield Finding("disk", "wrong", f"{said}; {format_size(FREE_BYTES_MIN)} is the least", mend)
     elif system in MEMORY_FILE_SYSTEMS:
         text = f"{said}, but in memory ({system}): what nodes keep is gone when this computer is"
@@ -252,7 +254,7 @@ def _clock(_folder: Path) -> Iterator[Finding]:
     seen = [time.monotonic_ns() for _ in range(CLOCK_READS)]
     cost_ns = (time.perf_counter_ns() - began_ns) // CLOCK_READS
     source = _read(Path("/sys/devices/system/clocksource/clocksource0/current_clocksource"))
-    said = f"{cost_ns} ns to look at it" + (f", {source}" if source else "")
+    said = f"{cost_ns} ns to read it" + (f", {source}" if source else "")
     if seen != sorted(seen):
         yield Finding("clock", "wrong", f"{said}; it goes back", "choose another clock source in the kernel")
     elif time.gmtime().tm_year < YEAR_MIN:
@@ -261,7 +263,7 @@ def _clock(_folder: Path) -> Iterator[Finding]:
     elif cost_ns > CLOCK_NS_MAX:
         known = _read(Path("/sys/devices/system/clocksource/clocksource0/available_clocksource"))
         mend = f"choose a faster clock source of {known}" if known else "let the virtual machine have its host's clock"
-        yield Finding("clock", "note", f"{said}: each turn looks at it, and is that much slower", mend)
+        yield Finding("clock", "note", f"{said}: each turn reads it, and is that much slower", mend)
     else:
         yield Finding("clock", "ok", said)
 
@@ -323,7 +325,7 @@ def _shares_numbers(process: Path) -> bool:
 def _kinds(_folder: Path) -> Iterator[Finding]:
     broken = apart(registry.broken)
     for package, problem in sorted(broken.items()):
-        yield Finding("kinds", "wrong", f"{package} cannot be used: {problem}", f"mend {package}, or uninstall it")
+        yield Finding("kinds", "wrong", f"{package} cannot be used: {problem}", f"fix {package}, or uninstall it")
     if not broken:
         yield Finding("kinds", "ok", f"{len(apart(registry.names))} kinds")
 
@@ -340,4 +342,4 @@ CHECKS: tuple[Callable[[Path], Iterator[Finding]], ...] = (
     _left_behind,
     _kinds,
 )
-"""In the order in which they are mended best. Each gets the folder for state and runs, or one above it."""
+"""In the order in which they are best fixed. Each gets the folder for state and runs, or one above it."""

@@ -79,7 +79,7 @@ def slow(
     timeout: TimeoutOption = "5s",
     flags: TopologyFlags = ONLY,
 ) -> None:
-    """Let all that goes to and from the processes of nodes be late, as over a long way; or slow their disks.
+    """Let all that goes to and from the processes of nodes be late, as over a long distance; or slow their disks.
 
     Nothing is lost, and everything keeps its order.
     """

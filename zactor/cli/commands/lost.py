@@ -115,41 +115,39 @@ def lost(
         if count:
             sys.stdout.write(lost_line(process, count) + "\n")
     if aside:
-        sys.stdout.write(f"{len(aside)} {SET_ASIDE}; give one back with: {command_name()} lost retry ID\n")
+        sys.stdout.write(f"{len(aside)} parked; give one back with: {command_name()} lost retry ID\n")
         lines = [(each.id, each.message, each.sender, each.target, each.because) for each in aside]
         print_table(("ID", "MESSAGE", "FROM", "TO", "REASON"), lines)
 
 
 @app.command()
 def retry(name: IdArgument, timeout: TimeoutOption = "30s", flags: TopologyFlags = ONLY) -> None:
-    """Give a message that was set aside back to its durable node. If it fails again, it stays aside."""
+    """Give a parked message back to its durable node. If it fails again, it stays parked."""
     client.run(partial(_give_back, name, seconds(timeout), False), *flags)
 
 
 @app.command()
 def drop(name: IdArgument, timeout: TimeoutOption = "30s", flags: TopologyFlags = ONLY) -> None:
-    """Remove a message that was set aside."""
+    """Remove a parked message."""
     client.run(partial(_give_back, name, seconds(timeout), True), *flags)
 
 
 async def _give_back(name: str, timeout_s: float, drops: bool, client: TopologyClient) -> None:
     node, _, number = name.rpartition(":")
     if not (node and number.isdecimal() and len(number) < 19):
-        raise UserError(
-            f"{name!r} is no message that is set aside, such as counter:1; other lost messages are not kept"
-        )
+        raise UserError(f"{name!r} is no parked message, such as counter:1; other lost messages are not kept")
     check_durable(client, node)
     try:
         await client.ask(node, GiveBack(number=int(number), drop=drops), timeout_s)
     except (ActorFailed, Unhandled, Overloaded) as problem:
-        raise Refused(f"{name} stays aside: {problem}") from None
+        raise Refused(f"{name} stays parked: {problem}") from None
     except ConnectionLost as problem:
-        raise Refused(f"{node} ended meanwhile; {name} stays aside unless it was handled: {problem}") from None
+        raise Refused(f"{node} ended meanwhile; {name} stays parked unless it was handled: {problem}") from None
     typer.echo(f"{name}: {'dropped' if drops else 'given back'}")
 
 
 def _noting_aside(events: Iterable[Event], aside: dict[str, ParkedMessage]) -> Iterator[Event]:
-    """Pass events on, and note which messages are set aside after them."""
+    """Pass events on, and note which messages are parked after them."""
     for event in events:
         if event.get("event") == "message_set_aside":
             with contextlib.suppress(KeyError, msgspec.ValidationError):  # an actor's own event of that name

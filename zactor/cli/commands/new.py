@@ -73,12 +73,15 @@ def _copy_examples(folder: Path) -> None:
     """Copy `configs`, which a wheel has inside the package, and a checkout beside it."""
     package = Path(__file__).parents[2]
     source = package / "configs" if (package / "configs").is_dir() else package.with_name("configs")
-    examples = sorted(path for path in source.iterdir() if path.suffix in (".yaml", ".py", ".md"))
+    found = (*source.glob("*"), *source.glob("[a-z]*/*"))
+    examples = sorted(path for path in found if path.suffix in (".yaml", ".py", ".md"))
     quickstart = shlex.quote(str(folder / "quickstart.yaml"))
     folder.mkdir(parents=True)
     for path in examples:
+        copy = folder / path.relative_to(source)
+        copy.parent.mkdir(exist_ok=True)
         # Their suggested commands put the README of a checkout, which is not here.
-        (folder / path.name).write_bytes(path.read_bytes().replace(b"README.md", os.fsencode(quickstart)))
+        copy.write_bytes(path.read_bytes().replace(b"README.md", os.fsencode(quickstart)))
         typer.echo(folder / path.name)
     typer.echo(f"try:\n  {command_name()} up -d {quickstart}")
 

@@ -155,10 +155,10 @@ def _row(client: TopologyClient, node: str, process: str, about: dict[str, Any])
 
 
 def _troubles(rows: list[dict[str, Any]]) -> Iterator[str]:
-    """Yield lines about messages that are set aside, what holds durable nodes up, and the warnings of nodes."""
+    """Yield lines about messages that are parked, what holds durable nodes up, and the warnings of nodes."""
     for row in rows:
         if count := row.get("set_aside"):
-            yield f"{row['node']}: {count} set aside; see: {command_name()} lost"
+            yield f"{row['node']}: {count} parked; see: {command_name()} lost"
         yield from (f"{row['node']}: {trouble}" for trouble in row.get("troubles", ()))
         yield from (f"{row['node']}: WARNING {name}: {text}" for name, text in row.get("warnings", {}).items())
 

@@ -221,8 +221,8 @@ def _one_of(home: Home, run: str) -> str:
 
 def _named_folder(path: Path) -> Path:
     if not (any(path.glob("*.jsonl")) or any(path.glob("*.rec"))):
-        mend = f"; make one with: {command_name()} sim {path}" if path.suffix == ".json" else ""
-        raise UserError(f"{path} is no folder of a run: it has no logs and no recordings{mend}")
+        hint = f"; make one with: {command_name()} sim {path}" if path.suffix == ".json" else ""
+        raise UserError(f"{path} is no folder of a run: it has no logs and no recordings{hint}")
     return path
 
 

@@ -61,7 +61,7 @@ def top(
     topology: TopologyOption = None,
     node: NodeOption = None,
     interval: Annotated[
-        str, typer.Option("--interval", metavar="DURATION", help="Between two looks, such as 500ms.")
+        str, typer.Option("--interval", metavar="DURATION", help="Between two polls, such as 500ms.")
     ] = "1s",
     as_json: JsonOption = False,
     folder: DirOption = None,
@@ -200,7 +200,7 @@ def _span_ns(before: RunSample, after: RunSample, process: str) -> int:
 
 def _sums(before: RunSample, after: RunSample) -> str:
     if any("books" not in now for now in after.processes.values()):
-        return "a program with a key does not get the totals of processes"
+        return "a client with a key does not get the totals of processes"
     rates: Counter[str] = Counter()
     for process, now in after.processes.items():
         if span_ns := _span_ns(before, after, process):

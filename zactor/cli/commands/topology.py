@@ -268,9 +268,9 @@ def _away(home: Home, lock: LockFile) -> dict[str, str]:
     return {}
 
 
-def _say_away(away: dict[str, str], mend: str = ": what runs there ends when it is back") -> None:
+def _say_away(away: dict[str, str], hint: str = ": what runs there ends when it is back") -> None:
     for host, because in away.items():
-        say(f"host {host} does not answer ({because}){mend}")
+        say(f"host {host} does not answer ({because}){hint}")
     if away:
         raise typer.Exit(FAILED)
 

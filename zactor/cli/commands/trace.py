@@ -93,8 +93,8 @@ def _number(traces: Traces, message: str, conditions: list[WhereCondition]) -> i
     known = traces.contents.names()
     if short_name(message) in known:
         having = f" with {' and '.join(map(str, conditions))}" if conditions else ""
-        mend = "it was not sent, or it was overwritten; `record: full` keeps all messages"
-        raise UserError(f"there is no {message}{having} in the recordings of this run: {mend}")
+        hint = "it was not sent, or it was overwritten; `record: full` keeps all messages"
+        raise UserError(f"there is no {message}{having} in the recordings of this run: {hint}")
     hint = did_you_mean(message, known) or f" Its nodes handle {', '.join(known)}."
     raise UserError(f"there is no message of type {message!r} in the recordings of this run.{hint}")
 

@@ -71,7 +71,7 @@ async def _serve(shown: _Shown, port: int) -> int:
         raise UserError(f"--port {port}: {problem.strerror}; name another one, or none") from None
     ended: asyncio.Queue[int] = asyncio.Queue()
     with server:
-        if shown.has_times:  # a mistake in them is said here, and not on the page
+        if shown.has_times:  # an error in them is said here, and not on the page
             server.reading()
         elif not shown.is_live():
             threading.Thread(target=server.read_ahead, daemon=True).start()
