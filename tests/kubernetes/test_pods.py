@@ -109,3 +109,36 @@ def test_a_worker_that_goes_finishes_its_requests_while_a_new_launcher_takes_ove
     said, logs = run_pods(tmp_path, POOL, FEWER, {"code/slow.py": SLOW})
 
     assert said == ["pods answer", *["worker/0"] * 2, *["worker/1"] * 2, "worker/0", "11"], logs
+
+
+ZEROMQ = """
+name: t
+nodes:
+  api: {kind: gateway.zeromq, links: {nodes: greeter}, settings: {listen: "tcp://0.0.0.0:5555", expose: greeter.Greet}}
+  greeter: {kind: hello.greeter}
+"""
+
+CALLER = """
+import json, msgpack, zmq
+key, socket = json.load(open("app.key")), zmq.Context().socket(zmq.REQ)
+socket.curve_secretkey, socket.curve_publickey, socket.curve_serverkey = (
+    key[each].encode() for each in ("secret", "public", "server")
+)
+socket.connect("tcp://127.0.0.10:5555")
+socket.send(msgpack.packb(["greeter", "Greet", {"name": "pod"}]))
+print(msgpack.unpackb(socket.recv())["answer"])
+"""
+
+KEPT = """
+pod api-0 10; pod greeter-0 11; launcher; ready 1
+zactor key new app --may ask -o app.key >&2; python caller.py
+delete api-0 greeter-0 launcher; pod api-0 10; pod greeter-0 11; launcher; ready 1
+python caller.py
+"""
+
+
+@pytest.mark.extra
+def test_the_key_of_a_gateway_s_caller_holds_after_all_pods_were_down(tmp_path: Path) -> None:
+    said, logs = run_pods(tmp_path, ZEROMQ, KEPT, {"caller.py": CALLER})
+
+    assert said == ["Hello, pod!"] * 2, logs
