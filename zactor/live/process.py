@@ -14,6 +14,7 @@ from typing import Any
 
 import msgspec
 
+from zactor.actor import Actor
 from zactor.errors import UserError
 from zactor.kernel.layouts import Layout
 from zactor.kernel.mailroom import TAKEN_BACK
@@ -151,6 +152,7 @@ class NodeProcess:
         self._started = False
         self._ended = asyncio.Event()
         self._all_stopped = asyncio.Event()
+        self._kinds: dict[tuple[str, str], type[Actor]] = {}
         self._running: set[str] = set()
         self._last_report: list[ProcessReport] | None = None  # a list from the start of `stop` on
         self.looked: Callable[[], None] = lambda: None  # called each second
@@ -229,7 +231,7 @@ class NodeProcess:
             self._report(losses)
 
     def _add(self, instance: Instance) -> None:
-        add_instance(self.world.kernel.life, instance)
+        add_instance(self.world.kernel.life, instance, self._kind_of(instance))
         self._instances[instance.name] = instance
         self._running.add(instance.name)
         self._all_stopped.clear()
@@ -240,6 +242,11 @@ class NodeProcess:
         cell.recorded = instance.record != "off"
         if cell.recorded:
             self._layouts |= layouts_of(cell.kind)
+
+    def _kind_of(self, instance: Instance) -> type[Actor]:
+        """Return the class of a node. To find it takes longer than to start an actor, so replicas share the result."""
+        key = instance.kind, instance.folder
+        return self._kinds.get(key) or self._kinds.setdefault(key, registry.find(instance.kind, Path(instance.folder)))
 
     def _record(self) -> None:
         """Begin the recording, unless all nodes have `record: off`. If one node wants all, all are recorded in full."""
@@ -290,7 +297,7 @@ class NodeProcess:
 
     def _check_state(self, instance: Instance) -> None:
         state = Path(self._assignment.state)
-        if registry.find(instance.kind, Path(instance.folder)).inherits:
+        if self._kind_of(instance).inherits:
             inherit(state, instance.name, instance.kind, self._assignment.cluster)
         folder = state / instance.name
         check_note(folder, instance.name, instance.kind, self._assignment.cluster)

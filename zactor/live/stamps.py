@@ -157,7 +157,7 @@ class Stamps:
         if setback:
             prepare_folder(self._state / folder, name, instance.kind, self._cluster)
             leave_setback(self._state / folder, Setback(setback, time.time_ns()))
-        if has_content(self._state / folder):
+        if folder not in self._held and has_content(self._state / folder):
             self.hold(folder, setback)
 
     def _check(self, name: str, expected: Expected) -> Literal["", "lost", "older"]:

@@ -29,9 +29,9 @@ def kinds_in(processes: Iterable[Process], names: Collection[str] | None = None)
     return found
 
 
-def add_instance(life: Lifecycle, instance: Instance) -> None:
-    """Create an actor of a topology in a kernel. Raises `UserError` for a wrong kind or setting."""
-    kind = registry.find(instance.kind, Path(instance.folder))
+def add_instance(life: Lifecycle, instance: Instance, kind: type[Actor] | None = None) -> None:
+    """Create an actor of a topology in a kernel; `kind` is its class, if that is known. Raises `UserError`."""
+    kind = kind or registry.find(instance.kind, Path(instance.folder))
     if instance.durable and kind._durability is None:  # clients would repeat their asks to it
         raise UserError(f"{kind.__name__} is no longer durable; if that is meant, call `zactor up` with the file")
     roles = describe(kind).links
