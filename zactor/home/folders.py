@@ -385,20 +385,6 @@ def command_name() -> str:
     return os.environ.get("ZACTOR_COMMAND", "zactor")
 
 
-def find_running(topology: str | None, folder: Path | None, hint: str) -> tuple[Home, LockFile]:
-    """See `zactor.home.discovery`."""
-    from zactor.home import discovery
-
-    return discovery.find_running(topology, folder, hint)
-
-
-def running(*places: Path | None) -> list[tuple[Home, LockFile]]:
-    """See `zactor.home.discovery`."""
-    from zactor.home import discovery
-
-    return discovery.running(*places)
-
-
 def file_of(topology: Topology) -> str:
     """Return the path of a topology's file, the same from every folder."""
     return str((Path(topology.folder) / Path(topology.file).name).resolve())
