@@ -14,6 +14,7 @@ from zactor.actor import Actor
 from zactor.declarations import INTERLEAVED, Handler
 from zactor.errors import ActorStopped, ConnectionLost, Failure, Unhandled
 from zactor.kernel.cell import RemoteAsk, Wait
+from zactor.layouts import MARK
 from zactor.message import Message, Opaque, Ref
 
 if TYPE_CHECKING:
@@ -60,15 +61,15 @@ class GetCapacity(Message[Capacity], wire="$capacity", idempotent=True):
 
 def capacity_of(kind: type[Actor]) -> tuple[HandlerCapacity, ...]:
     """Return the handlers of a kind that work on several messages at a time."""
-    by_function: dict[Any, list[Handler]] = {}
-    for handler in kind._handlers.values():
-        if handler.batch or handler.mode & INTERLEAVED:
-            by_function.setdefault(handler.function, []).append(handler)
+    by_function: dict[Any, dict[str, Handler]] = {}
+    for wire, handler in kind._wires.items():  # a message has a second name, for those who import its file otherwise
+        if MARK not in wire and (handler.batch or handler.mode & INTERLEAVED):
+            by_function.setdefault(handler.function, {})[wire] = handler
     return tuple(_described(handlers) for handlers in by_function.values())
 
 
-def _described(handlers: list[Handler]) -> HandlerCapacity:
-    first, messages = handlers[0], tuple(handler.message.wire for handler in handlers)
+def _described(handlers: dict[str, Handler]) -> HandlerCapacity:
+    first, messages = next(iter(handlers.values())), tuple(handlers)
     if first.batch and first.message is not Opaque:  # a balancer takes batches, and works on none
         # One batch more than can run: it forms at the worker meanwhile.
         return HandlerCapacity(messages, first.batch * (1 + (first.concurrency or 1)), first.batch, first.wait_ns > 0)
