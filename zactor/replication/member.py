@@ -123,7 +123,7 @@ class Member(Actor, Generic[C]):
         self._core = self._served = self._lineage = None
         self._floor, self._is_leaderless = 0, False
         self._service = service
-        self._saving = Saving(self, self._files[0])
+        self._saving = Saving(self, self._files[0], self.send_to, self.go_on)
         self._snapshots = Snapshots(self, *self._files)
 
     async def find_group(self, founding: Founding[Any, Any], found: Any) -> None:

@@ -9,19 +9,17 @@ them, which no other clock has a part in; that they have ended is a record of th
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
 import msgspec
 
+from zactor.actor import Actor
 from zactor.context import Later
 from zactor.errors import Failure, Overloaded
 from zactor.message import Message
 
 from .messages import EndSession, Renew, SessionExpired, Submit
 from .sessions import Sessions, Standing, encode_change, encode_end, encode_open, encode_own
-
-if TYPE_CHECKING:
-    from .member import Member
 
 BATCH_SIZE = 1 << 20
 """Bytes of changes after which a batch takes no more. A batch is applied at once, and delays queries."""
@@ -71,7 +69,7 @@ class PendingChange(msgspec.Struct, eq=False):
 class RequestHandler:
     """Answers the requests of clients. Call `begin` when this replica becomes the one that answers."""
 
-    def __init__(self, actor: Member[Any], sessions: Sessions, *, lease_ns: int) -> None:
+    def __init__(self, actor: Actor, sessions: Sessions, *, lease_ns: int) -> None:
         self.sessions = sessions
         self._actor = actor
         self._lease_ns = lease_ns

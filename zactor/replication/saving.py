@@ -9,13 +9,11 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
+from typing import Protocol, TypeAlias
 
+from zactor.actor import Actor
 from zactor.errors import DiskFull
 from zactor.message import Message
-
-if TYPE_CHECKING:
-    from .member import Member
 
 Sent: TypeAlias = tuple[str, Message[None]]
 """A message with its target."""
@@ -54,8 +52,14 @@ class Saving:
     since.
     """
 
-    def __init__(self, actor: Member[Any], storage: JournalFiles) -> None:
-        self._actor = actor
+    def __init__(
+        self,
+        actor: Actor,
+        storage: JournalFiles,
+        send_to: Callable[[str, Message[None]], None],
+        go_on: Callable[[], None],
+    ) -> None:
+        self._actor, self._send_to, self._go_on = actor, send_to, go_on
         self._storage = storage
         self._write_id = 0
         self._writes: deque[tuple[int, int, _Save]] = deque()  # with the journal's size before
@@ -83,7 +87,7 @@ class Saving:
         last = self._refused[-1] if self._refused else self._writes[-1][2] if self._writes else None
         for target, message in messages:
             if last is None:
-                self._actor.send_to(target, message)
+                self._send_to(target, message)
             else:
                 self._after.append((last[0], (target, message)))
 
@@ -96,7 +100,7 @@ class Saving:
             self.is_full = False
             self._actor.log.info("log_writable", because="there_is_room_again")
         while self._after and self._after[0][0] <= number:
-            self._actor.send_to(*self._after.popleft()[1])
+            self._send_to(*self._after.popleft()[1])
         return number
 
     def on_full(self, error: DiskFull) -> bool:
@@ -131,7 +135,7 @@ class Saving:
             yield
         finally:
             self.is_held = False
-            self._actor.go_on()
+            self._go_on()
 
 
 Files = JournalFiles  # the former name, which programs may import
