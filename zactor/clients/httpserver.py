@@ -419,6 +419,18 @@ class HttpConnection(HttpToolsProtocol):
         self.scope["state"] = {"transport": self.transport, "connection": self}
         super().on_headers_complete()
 
+    def _start_asgi_task(self, cycle: Any, app: Any) -> None:
+        """Do as uvicorn does, but without a callback at the end of the task, which costs a pass of the loop."""
+
+        async def run() -> None:
+            try:
+                await cycle.run_asgi(app)
+            finally:
+                self.tasks.discard(task)
+
+        task = self.loop.create_task(run())
+        self.tasks.add(task)
+
     def on_body(self, body: bytes) -> None:
         """Take some of a body."""
         self._plain_bytes = 0

@@ -171,16 +171,36 @@ class WebGateway:
         message_id, reader = self._service.stream(route, message)
         self._note_sent(request, message_id)
         exchange, count = request.exchange, 0
+        handover: asyncio.Future[list[Opaque] | None] = asyncio.Future()
+
+        def pass_on() -> None:
+            """Write items as they come, without waking the task. The task gets the end, and all that has to wait."""
+            nonlocal count
+            try:
+                while not handover.done():
+                    if exchange.is_full:
+                        handover.set_result(None)
+                    elif (items := reader.take()) is None:
+                        return
+                    elif not items or NEEDS_NODE in (values := [plain_here(route, each) for each in items]):
+                        handover.set_result(items)
+                    else:
+                        exchange.push(_as_events(values))
+                        count += len(items)
+            except Exception as problem:
+                handover.set_exception(problem)
+
         with contextlib.closing(reader):
             items = await reader.several()  # the head waits for the first item, so an early failure has its status
-            events = await self._events(route, items)
-            exchange.send_head(200, request.lines + EVENTS, None, events)
-            while items:
-                count += len(items)
+            exchange.send_head(200, request.lines + EVENTS, None, await self._events(route, items))
+            while items != []:
+                count += len(items or ())
                 if exchange.is_full:  # the next read returns credit, so a slow caller slows the handler
                     await request.drained()
-                items = await reader.several()
-                exchange.push(await self._events(route, items))
+                handover, reader.on_news = asyncio.Future(), pass_on
+                pass_on()
+                if items := await handover:
+                    exchange.push(await self._events(route, items))
         exchange.finish(b'event: end\ndata: {"items":%d}\n\n' % count)
 
     async def _subscribe(self, request: WebRequest, route: MessageRoute, query: dict[str, str]) -> None:
@@ -206,11 +226,10 @@ class WebGateway:
         raise unavailable("the gateway stops")
 
     async def _events(self, route: MessageRoute, outputs: Sequence[Opaque]) -> bytes:
-        """Return an event for each item. JSON has no line break, so no text of a user can begin an event."""
         values = [plain_here(route, each) for each in outputs]
         if NEEDS_NODE in values:
             values = await asyncio.gather(*(self._service.plain(route, each) for each in outputs))
-        return b"".join([b"data: %b\n\n" % to_json(each) for each in values])
+        return _as_events(values)
 
     async def _keep_open(self) -> None:
         while True:
@@ -272,6 +291,11 @@ class WebGateway:
     async def _watch(self, name: str) -> None:
         async for notice in self._service.client.watch(name):
             (self._down.add if isinstance(notice, Down) else self._down.discard)(name)
+
+
+def _as_events(values: list[Any]) -> bytes:
+    """Return an event for each value. JSON has no line break, so no text of a user can begin an event."""
+    return b"".join([b"data: %b\n\n" % to_json(each) for each in values])
 
 
 def _check_method(request: WebRequest, allowed: Sequence[str]) -> None:
