@@ -32,6 +32,8 @@ class RequestQueue:
         size = self.size + request.size
         if self.count >= self.count_max + spare or size > self._size_max:
             raise Overloaded(f"{self.count} requests of {self.size} bytes wait already")
+        if not self.count:  # an idle balancer does not check its queue
+            self._empty_ns = request.arrived_ns
         (self._levels.get(request.priority) or self._level(request))[request.number] = request
         self.count += 1
         self.size = size

@@ -466,3 +466,13 @@ def test_the_worker_that_loses_a_race_is_asked_to_cancel(world):
     world.act()
 
     assert world.wanted_back == [(request, hangs)]
+
+
+def test_a_burst_after_a_long_rest_is_no_overload():
+    world = World(workers=1)
+    world.now_ns += 60 * SECOND_NS
+    requests = [world.admit() for _ in range(2)]
+    world.act()
+    world.act(900)
+
+    assert world.ends[requests[1].number] == []
