@@ -214,6 +214,19 @@ def test_requests_that_came_before_the_workers_were_ready_fill_their_places(virt
     assert MOST == {"w0": 30}
 
 
+def test_a_message_finds_its_places_under_its_other_name_too(virtual, monkeypatch):
+    """The name depends on whether a client imports the file by itself or from its folder."""
+
+    class Other(Message[str], wire="other.Poll"):
+        seconds: float = 1.0
+
+    monkeypatch.setitem(Staff._wires, Other.wire, Staff._wires[Poll.wire])
+    start(pool(virtual), Other(), 20)
+    virtual.run(0.1)
+
+    assert held(virtual) == [10, 10]
+
+
 def test_a_worker_that_starts_gets_no_request(virtual):
     virtual.add("pool", Broker, workers=[virtual.add("w0", Staff), virtual.add("w1", Staff, loads_s=30.0)])
 
