@@ -40,7 +40,7 @@ class ForeignMasters:
             last_ns, last = received[-1]
             received[-1], announce = (last_ns, announce), last
         received.append((now_ns, announce))
-        return "a master that is heard too rarely (9.3.2.5)" if is_rare else ""
+        return "a master that announces too rarely (9.3.2.5)" if is_rare else ""
 
     def qualified(self, now_ns: int) -> list[Announce]:
         """Return the last announcement of each master that qualifies now."""

@@ -249,7 +249,7 @@ def test_without_files_or_with_several_it_says_what_to_do(tmp_path: Path) -> Non
             Files("without")
     with Launched(tmp_path / "b", TWICE) as running:
         running.ready()
-        with pytest.raises(UserError, match=r"twice has 2 nodes of kind files\.metadata; say which: node='one'"):
+        with pytest.raises(UserError, match=r"twice has 2 nodes of kind files\.metadata; choose one: node='one'"):
             Files("twice")
         with Files("twice", node="two") as files:
             eventually(lambda: len(files.space().servers) == 1)

@@ -71,7 +71,7 @@ def test_damage_beyond_what_copies_can_mend_is_reported_as_loss() -> None:
     assert result.verdict == "violation"
     # Who reads it sees it first, or who counts copies.
     assert (result.rule == "answer" and " is lost: chunk " in result.because) or (
-        result.rule == "files.is_whole" and "damaged chunks that are not mended" in result.because
+        result.rule == "files.is_whole" and "damaged chunks that are not repaired" in result.because
     )
 
 
@@ -90,7 +90,7 @@ def test_a_file_outlives_the_disk_of_a_host_since_its_copies_lie_apart(seed: int
             "in_zone",
             "if not missing:",
             "if missing:",
-            "damaged chunks that are not mended|is lost: chunk",
+            "damaged chunks that are not repaired|is lost: chunk",
         ),  # no server knows its host
         (
             RepairPlanner,

@@ -290,7 +290,7 @@ def test_9_3_2_5_a_clock_that_flaps_is_no_master() -> None:
         listening.on_announce(announce(BETTER, number), "a", 5 * number * SECOND_NS)
 
     assert listening.state == "LISTENING"
-    assert listening.refused == {"a master that is heard too rarely (9.3.2.5)": 4}
+    assert listening.refused == {"a master that announces too rarely (9.3.2.5)": 4}
 
 
 def test_a_clock_that_leads_speaks_as_often_as_it_says_itself() -> None:

@@ -79,7 +79,16 @@ def test_a_client_does_its_work_while_servers_are_killed(tmp_path: Path, clients
 @needing("node", "npm")
 def test_the_sdk_for_javascript_does_its_work_while_servers_are_killed(tmp_path: Path) -> None:
     if not (modules := os.environ.get("ZACTOR_TEST_S3_NODE_MODULES")):
-        words = ["npm", "install", "--no-audit", "--no-fund", "--ignore-scripts", "--prefix", tmp_path, *NPM_PACKAGES]
+        words = [
+            "npm",
+            "install",
+            "--no-audit",
+            "--no-fund",
+            "--ignore-scripts",
+            "--prefix",
+            str(tmp_path),
+            *NPM_PACKAGES,
+        ]
         subprocess.run(words, check=True, capture_output=True)
     # Not every resolver knows the names below localhost. Only the test's own namespace sees this file.
     (tmp_path / "hosts").write_text("127.0.0.1 localhost script.localhost\n")
