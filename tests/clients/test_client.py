@@ -225,7 +225,7 @@ def test_clients_that_went_without_a_goodbye_make_room_for_others(
                     other = await others.enter_async_context(AsyncClient(made.path))
                     assert await other.ask("server", Greet(name="x")) == "Hello, x!"
                 async with AsyncClient(made.path) as client:
-                    with pytest.raises(ConnectionLost, match="no room for more clients"):
+                    with pytest.raises(ConnectionLost, match="takes no more clients"):
                         await client.ask("server", Greet(name="x"))
                 assert other._joined is not None
                 other._joined.kernel.peers.links.clear()  # it cannot say goodbye

@@ -119,7 +119,7 @@ def test_beyond_the_hard_limit_clients_are_refused_by_an_error_that_names_it(tmp
 
     answered = heard.pop("Hello, you!")
     (refused,) = heard
-    assert re.search(r"no room for more clients now: .* 256 files open.* ulimit -Hn", refused)
+    assert re.search(r"takes no more clients now: .* 256 files open.* ulimit -Hn", refused)
     assert answered > 20
     assert answered + heard[refused] == CLIENTS
 

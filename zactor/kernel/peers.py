@@ -404,7 +404,7 @@ class Peers:
             because = f"it has {CLIENTS_MAX:,} clients"
         if because:
             self.stranger(source, "no room for a client", because)
-            self._refuse(source, frame, f"there is no room for more clients now: {because}")
+            self._refuse(source, frame, f"it takes no more clients now: {because}")
             return None
         self._lives += 1
         link = self.links[process] = PeerLink(self.us, process, incarnation, frame.session, self._lives, rights)

@@ -276,7 +276,7 @@ def _populate(place: mmap.mmap, start: int, end: int) -> None:
         place.madvise(_MADV_POPULATE_WRITE, start, end - start)
     except OSError as error:
         if error.errno != errno.EINVAL:  # older than Linux 5.14
-            raise DiskFull("the file system has no room to write a page again") from error
+            raise DiskFull("the file system has no free space to write a page again") from error
 
 
 class NothingRecorded(UserError):
