@@ -314,7 +314,7 @@ def test_with_fewer_servers_than_copies_it_says_so_and_refuses_puts() -> None:
     assert town.events("too_few_servers")[0]["copies"] == 2
     actor = town.virtual.processes["metadata"].kernel.cells["metadata"].actor
     assert actor is not None
-    assert actor.status() == "files: 0, puts in flight: 0, servers: 1 of 1, too few for 2 copies"
+    assert actor.status() == "files: 0, puts in progress: 0, servers: 1 of 1, too few for 2 copies"
 
 
 def test_other_settings_hold_from_the_next_start_on(town: Town) -> None:
