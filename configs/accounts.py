@@ -6,8 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 
 from zactor import Actor, Failure, Message, OutcomeUnknown, Ref, Refs, Session, Table, Topic, Workload, on
-from zactor.judges.models import Counter
-from zactor.judges.search import NEVER, CallFacts, SearchItem
+from zactor.judges import NEVER, CallFacts, Counter, SearchItem
 
 UNLUCKY = 13
 """The handler of this amount fails when it has done everything."""

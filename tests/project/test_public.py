@@ -41,7 +41,6 @@ def test_a_private_import_is_found():
     assert private_imports(text) == ["zactor.kernel", "zactor.actor.on", "zactor.live"]
 
 
-@pytest.mark.xfail(reason="the pages are being rewritten")
 def test_pages_examples_and_new_projects_import_only_public_names():
     from zactor.cli.commands import new
 
