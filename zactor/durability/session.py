@@ -156,5 +156,5 @@ class Session:
 
 
 # Names of 0.1.0.
-NumberedAsk = NumberedAsk
-NumberedAsks = NumberedAsks
+Call = NumberedAsk
+Calls = NumberedAsks

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 
-from zactor import Actor, on
-from zactor.message import Stream
+from zactor import Actor, Stream, on
 
 
 class Count(Stream[int]):
