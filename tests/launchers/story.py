@@ -56,7 +56,7 @@ class Started:
     def push(self, book: Book) -> None:
         self.books.append(book)
 
-    def start_node(self, instance: Instance) -> None:
+    def start_node(self, instance: Instance, expected: object = None) -> None:
         self.commands.append(("start", instance.name))
         asyncio.get_running_loop().call_soon(self.on_report, life(instance.name, "ready", "started"))
 
