@@ -205,6 +205,7 @@ MUTANTS = (
         CORE,
         "elif self._again.pop(request.number, None) is None:",
         "elif request.number not in self._again:",
+        5,
     ),
     Mutant(
         "pool: only the last holder of a request is told to cancel",
@@ -240,12 +241,14 @@ MUTANTS = (
         CORE,
         "fresh = [worker for worker in self.workers if",
         "fresh = [worker for worker in self.workers.well(self._rng) if",
+        1,
     ),
     Mutant(
         "pool: a failed batch is sent again",
         CORE,
         "may_repeat = not is_begun or (",
         "may_repeat = not is_begun or worker.batch > 0 or (",
+        1,
     ),
     Mutant(
         "pool: a report from before a worker went down counts",
@@ -258,6 +261,7 @@ MUTANTS = (
         LINKED,
         "        if linked is not None and linked.epoch == timer.epoch:\n            self._query(linked, timer.epoch,",
         "        if linked is not None:\n            self._query(linked, linked.epoch,",
+        3,
     ),
     Mutant(
         "pool: a query that times out is not repeated",
@@ -277,6 +281,7 @@ MUTANTS = (
         LINKED,
         "                self._broker.watch(ref)\n",
         "                if len(self.queues) == 1:\n                    self._broker.watch(ref)\n",
+        2,
     ),
     Mutant(
         "pool: a worker that is back has forgotten its drain",
@@ -289,6 +294,7 @@ MUTANTS = (
         LINKED,
         "            for queue in self.queues.values():\n                queue.drain(",
         "            for queue in list(self.queues.values())[:-1] or [self.rest]:\n                queue.drain(",
+        1,
     ),
     Mutant(
         "pool: a worker that is gone is drained in its queues",

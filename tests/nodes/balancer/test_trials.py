@@ -16,12 +16,7 @@ from zactor.topology.read import load, read
 CONFIGS = Path(__file__).parents[3] / "configs"
 FOUND = [mutant for mutant in MUTANTS if mutant.seed]
 
-USUAL = frozenset(
-    [
-        "whoever gives up gives up what has ended, too",
-        "whoever has gone is counted twice",
-    ]
-)
+USUAL = frozenset(["pool: a failed batch is sent again"])
 """The mistakes that each run has to find; the others are looked for with `--all`."""
 
 CASES = [pytest.param(mutant, marks=[] if mutant.name in USUAL else pytest.mark.extra) for mutant in FOUND]
