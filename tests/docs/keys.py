@@ -234,7 +234,7 @@ FAULT_EFFECTS = {
     "double": "Delivers frames twice, which ZeroMQ never does.",
     "reorder": "Delivers frames out of order, which ZeroMQ never does.",
     "slow_disk": "Makes the disk slower.",
-    "full_disk": "Leaves no room on the disk.",
+    "full_disk": "Leaves no free space on the disk.",
     "fail_sync": "Makes the next syncs fail.",
     "misdirect": "Makes the next reads return other bytes of the disk.",
     "rot": "Changes durable bytes.",
