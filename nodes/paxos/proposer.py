@@ -51,7 +51,7 @@ class Proposer:
         if self.ballot.proposer != self.me:
             return self._prepare(f"ballot {self.ballot} has had its chance")
         self._failures += 1
-        return self._prepare(f"it has not heard in time of a choice in ballot {self.ballot}")
+        return self._prepare(f"it has not learnt in time of a choice in ballot {self.ballot}")
 
     def _prepare(self, because: str) -> list[Effect]:
         """Phase 1 (a): ask for promises in an own ballot that is higher than all known ones."""

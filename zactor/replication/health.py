@@ -56,5 +56,5 @@ def trouble_of(member: Member[Any], founding: Founding[Any, Any], *, is_leaderle
         return ""
     missing = ", ".join(sorted(member.voters - member.nodes))
     if missing:
-        return f"it hears no leader, and the topology lacks the members {missing}; put them back, or recover a peer"
-    return f"it hears no leader: no majority of {', '.join(sorted(member.voters))} has its log, or it was removed"
+        return f"it has no leader, and the topology lacks the members {missing}; put them back, or recover a peer"
+    return f"it has no leader: no majority of {', '.join(sorted(member.voters))} has its log, or it was removed"

@@ -221,7 +221,7 @@ class Reads:
     def expire(self, now_ns: int, watches_ns: int) -> None:
         """End the queries whose time is over by `now_ns`, and the watches whose time is over by `watches_ns`."""
         for later in self._for_index.expire(now_ns, watches_ns) + self._for_commands.expire(now_ns, watches_ns):
-            later.fail(Unavailable("this peer does not hear of what was asked for; ask another"))
+            later.fail(Unavailable("this peer has not received what was asked for; ask another"))
         for token in [token for token, (until_ns, _) in self._watches.items() if until_ns <= watches_ns]:
             assert isinstance(self._machine, Watched), "it took the watch"
             self._machine.unwatch(token)

@@ -46,7 +46,7 @@ class LessonAcceptor(Actor):
         memory = await self._shell.recover(AcceptorState)
         self._acceptor = Acceptor(_names(self.learners), memory or AcceptorState())
         if memory is not None:
-            self.log.info("remembered", what=self.status(), rule="Paxos 2.5: saved before anybody heard of it")
+            self.log.info("remembered", what=self.status(), rule="Paxos 2.5: saved before it is sent to anybody")
 
     @on
     async def prepare(self, message: Prepare, envelope: Envelope) -> None:
