@@ -94,12 +94,15 @@ def plain_of(value: Any) -> Any:
         return marked(value)
     if is_model(type(value)):
         return dump_of(value)
-    if isinstance(value, int | float) or is_scalar_of_library(value):
-        number = int(value) if isinstance(value, int) else float(value) if isinstance(value, float) else value.item()
-        is_time = getattr(getattr(value, "dtype", None), "kind", "") in ("M", "m")  # with nanoseconds it gives an int
-        is_plain = number.__class__ is not value.__class__ and (not is_time or isinstance(number, EXACT))
-        if is_plain and (value == number or number != number):
+    if isinstance(value, int | float):  # a subclass
+        number = int(value) if isinstance(value, int) else float(value)
+        if value == number or number != number:
             return number
+    elif is_scalar_of_library(value):
+        item = value.item()
+        is_time = getattr(getattr(value, "dtype", None), "kind", "") in ("M", "m")  # with nanoseconds it gives an int
+        if item.__class__ is not value.__class__ and (not is_time or isinstance(item, EXACT)):
+            return item
     raise Unkeepable(refusal(value, "sent"))
 
 
