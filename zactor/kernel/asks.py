@@ -59,7 +59,7 @@ def ask(
         wait.flags = flags | cell.ask_flags
     kernel.pending[number] = wait
     cell.outstanding += 1
-    if deadline_ns < kernel.waits.first_deadline_ns or not kernel.waits.first_deadline_ns:
+    if not 0 < kernel.waits.first_deadline_ns <= deadline_ns:
         kernel.waits.watch_deadline(deadline_ns)
     root = current.root or number
     peer = target.peer
@@ -139,7 +139,18 @@ def answer(kernel: Kernel, cell: Cell, ask: Wait | RemoteAsk | None, value: Any,
         if error is None and (value.__class__ not in SCALARS or ask.message.__class__ is Opaque):
             is_opaque = value.__class__ is Opaque or ask.message.__class__ is Opaque
             value, error = _converted(ask, value) if is_opaque else _copied(cell, ask, value)
-        settle(kernel, ask, value, error)
+        if kernel.pending.pop(ask.id, None) is None:  # the rest is `settle`, written out for speed
+            return
+        asker = ask.cell
+        asker.outstanding -= 1
+        if asker.inputs is None:
+            asker.inputs = deque()
+        asker.inputs.append((ask, value, error))
+        if not asker.queued:
+            asker.queued = True
+            kernel.queue.append(asker)
+            if not kernel.armed:
+                kernel.arm()
     elif ask.__class__ is RemoteAsk:
         kernel.mailroom.answer(cell, ask, value, error)
     else:

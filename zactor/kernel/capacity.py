@@ -14,7 +14,7 @@ from zactor.actor import Actor
 from zactor.declarations import INTERLEAVED, Handler
 from zactor.errors import ActorStopped, ConnectionLost, Failure, Unhandled
 from zactor.kernel.cell import RemoteAsk, Wait
-from zactor.layouts import MARK
+from zactor.kernel.layouts import MARK
 from zactor.message import Message, Opaque, Ref
 
 if TYPE_CHECKING:

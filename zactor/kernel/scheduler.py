@@ -4,12 +4,12 @@ It uses a `World`, and imports no clock, socket, loop or random generator. One q
 do, and each takes a turn. Messages to other processes are sent as frames at the end of a pass of the queue, before any
 sync to disk begins. Invariants:
 
-- an actor is fed only in `_turn`, and everything that feeds it passes the tap; - without a crash the books balance:
-sent + received = handled + dead letters + in flight + shipped.
+- An actor is fed only in `_turn`, and everything that feeds it passes the tap.
+- Without a crash the counters agree: sent + received = handled + dead letters + in flight + shipped.
 
 Read `run`, then `_turn`. Its parts: `life` (what becomes of an actor), `mailroom` (delivery and frames),
 `peers` (other processes), `watching` (who hears of whose end), `asks`, `tasks` (handlers that wait), `waits` (timers
-and operations), `cycles` (asks that wait for themselves).
+and operations), `dispatcher` (concurrency and batches), `cancelling`, `cycles` (asks that wait for themselves).
 """
 
 from __future__ import annotations
@@ -235,7 +235,7 @@ class Kernel:
                 raise Overloaded(problem)
 
     def send(self, sender: Cell, target: Ref[Any], message: Message[Any], timeout_ns: int) -> Wait:
-        """Do an `Actor.send`: like tell, but it waits for room in a full mailbox."""
+        """Do an `Actor.send`: like tell, but it waits for capacity in a full mailbox."""
         number = self.next_id()
         current = self.current
         mail = Mail(message, number, current.id, current.root or number, self.hlc, sender)
@@ -292,7 +292,7 @@ class Kernel:
                 self.now_ns = now_ns
                 if now_ns > began_ns + TURN_NS:
                     break
-        except BaseException:  # a mistake in zactor or a Ctrl-C: `armed` must not stay True without a pass to come
+        except BaseException:  # a bug in zactor or a Ctrl-C: `armed` must not stay True without a pass to come
             self.current, self.turning = NOTHING, None
             if cell is not None:
                 queue.append(cell)
@@ -634,5 +634,5 @@ class Kernel:
         }
 
     def inspect(self, rights: Rights | None = None) -> dict[str, Any]:
-        """Return the state of this process, for `ps`: counts, other processes, actors; or what a program may see."""
+        """Return the state of this process, for `ps`: counts, other processes, actors; or what a client may see."""
         return inspect(self) if rights is None else inspect_for(self, rights)
