@@ -16,6 +16,7 @@ from zactor.world import Hear, Listen, ListenAs, Say
 
 if TYPE_CHECKING:
     from zactor.kernel.cell import Cell
+    from zactor.kernel.events import Level
 
 A = TypeVar("A")
 
@@ -272,19 +273,19 @@ class Log:
 
     def debug(self, event: str, **fields: Any) -> None:
         """Log an event for the author of a kind; not kept unless asked for."""
-        self._cell.kernel.log("debug", self._cell, event, fields, True)
+        self._write("debug", event, fields)
 
     def info(self, event: str, **fields: Any) -> None:
         """Log a change that a reader of the logs wants to see."""
-        self._cell.kernel.log("info", self._cell, event, fields, True)
+        self._write("info", event, fields)
 
     def warning(self, event: str, **fields: Any) -> None:
         """Log a problem that somebody should look at."""
-        self._cell.kernel.log("warning", self._cell, event, fields, True)
+        self._write("warning", event, fields)
 
     def error(self, event: str, **fields: Any) -> None:
         """Log a failure."""
-        self._cell.kernel.log("error", self._cell, event, fields, True)
+        self._write("error", event, fields)
 
     def exception(self, event: str, **fields: Any) -> None:
         """Log a failure with the exception that is being handled, as the fields `error` and `traceback`."""
@@ -293,6 +294,9 @@ class Log:
     def bind(self, **fields: Any) -> BoundLog:
         """Return a log that adds these fields to each of its events: `log = self.log.bind(order=17)`."""
         return BoundLog(self._cell, fields)
+
+    def _write(self, level: Level, event: str, fields: dict[str, Any]) -> None:
+        self._cell.kernel.log(level, self._cell, event, fields, True)
 
 
 class BoundLog(Log):
@@ -307,21 +311,8 @@ class BoundLog(Log):
     def __repr__(self) -> str:
         return f"BoundLog({self.fields})"
 
-    def debug(self, event: str, **fields: Any) -> None:
-        """Log an event for the author of a kind; not kept unless asked for."""
-        super().debug(event, **self.fields | fields)
-
-    def info(self, event: str, **fields: Any) -> None:
-        """Log a change that a reader of the logs wants to see."""
-        super().info(event, **self.fields | fields)
-
-    def warning(self, event: str, **fields: Any) -> None:
-        """Log a problem that somebody should look at."""
-        super().warning(event, **self.fields | fields)
-
-    def error(self, event: str, **fields: Any) -> None:
-        """Log a failure."""
-        super().error(event, **self.fields | fields)
+    def _write(self, level: Level, event: str, fields: dict[str, Any]) -> None:
+        super()._write(level, event, self.fields | fields)
 
     def bind(self, **fields: Any) -> BoundLog:
         """Return a log with these fields, too."""
