@@ -5,7 +5,7 @@
 and has the same type in every process.
 `Refused` is the one to raise and to subclass: a handler says no with it, which is an answer and no
 failure of the actor.
-A mistake in zactor itself is an `assert`.
+A bug in zactor itself is an `assert`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ class ZactorError(Exception):
 
 
 class UserError(ZactorError):
-    """A file or a command is wrong. The text says what was found, what was expected, and the mend."""
+    """A file or a command is wrong. The text says what was found, what was expected, and the fix."""
 
 
 def plugin_name(module: str) -> str:
@@ -83,7 +83,7 @@ class Refused(Failure):
 
 
 class Forbidden(Refused):
-    """The key of a program does not give it the right to do this."""
+    """The key of a client does not give it the right to do this."""
 
 
 class AskTimeout(Failure):
@@ -161,7 +161,7 @@ class TooLarge(Failure):
 
 
 class DiskFull(Refused):
-    """No room is left; nothing was damaged."""
+    """No free space is left; nothing was damaged."""
 
 
 class DiskFailed(ZactorError):

@@ -285,7 +285,7 @@ def test_a_send_that_finds_no_room_in_time_is_overloaded(placement: str) -> None
     virtual.run(seconds=0.01)
     started_ns = virtual.now_ns
 
-    with pytest.raises(ActorFailed, match="Overloaded: receiver had no room in time"):
+    with pytest.raises(ActorFailed, match="Overloaded: receiver had no capacity in time"):
         virtual.result(outside.ask(outside.to("sender"), Flood(count=FLOOD), timeout_s=10.0))
 
     assert 1_000_000_000 <= virtual.now_ns - started_ns < 1_100_000_000

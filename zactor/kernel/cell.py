@@ -76,7 +76,7 @@ def without_ask(mail: Mail) -> Mail:
 
 
 class Wait(msgspec.Struct, eq=False):
-    """The result that a handler awaits: an answer, a time, an operation of the world, or room in a mailbox.
+    """The result that a handler awaits: an answer, a time, an operation of the world, or capacity in a mailbox.
 
     For an ask, `id` is that of its message, `target` the actor asked, and `parent` the ask during which it was made. So
     the chain of waiting asks is a linked list. It is written out when it has to be sent, and then kept.

@@ -59,7 +59,7 @@ def inspect(kernel: Kernel) -> dict[str, Any]:
 
 
 def inspect_for(kernel: Kernel, rights: Rights) -> dict[str, Any]:
-    """Return the part of `inspect` that a program may see: the actors that it may watch."""
+    """Return the part of `inspect` that a client may see: the actors that it may watch."""
     shown = [
         _about(cell) for cell in kernel.cells.values() if cell.name[:1] != "@" and rights.allow("watch", cell.name)
     ]
@@ -170,14 +170,14 @@ def _short(text: str) -> str:
     return line if len(line) <= STATUS_LENGTH_MAX else f"{line[: STATUS_LENGTH_MAX - 3]}..."
 
 
-class _ShutDoor:
+class _ClosedContext:
     """Replaces an actor's cell during a call of its `status`."""
 
     def __getattr__(self, _name: str) -> Any:
         raise RuntimeError("status() only looks at what the actor holds")
 
 
-_SHUT: Any = _ShutDoor()
+_SHUT: Any = _ClosedContext()
 
 
 class SlowHandlers:

@@ -79,7 +79,7 @@ def answer_layout(kind: type[Message[Any]]) -> Layout | None:
 
 def signed(kind: type[Message[Any]], wire: str = "") -> str:
     """A message's wire name with the mark of its layout; it is kept as `kind.signed`. `wire`: another name for it."""
-    # `kind.signed` opens the short way of a message, on which nothing is packed.
+    # `kind.signed` opens the fast path of a message, on which nothing is packed.
     if kind.signed is UNSIGNED and packer(kind) is None:
         kind.signed = kind.wire + layout_of(kind).mark
     return (wire or kind.wire) + layout_of(kind).mark
@@ -214,8 +214,8 @@ def _matched(writer: Node, reader: Node) -> list[int | None]:
         places.append(place)
     left = [field[0] for place, field in enumerate(writer[2]) if place not in places and field[2] != ""]
     if unknown and left:
-        mend = f'say which of them was which: {unknown[0]} = field(was="{left[0]}"), or was="" for a new one'
-        raise LayoutMismatch(f"{_shown(writer)} was sent, and {_shown(reader)} is known here: {mend}")
+        hint = f'say which of them was which: {unknown[0]} = field(was="{left[0]}"), or was="" for a new one'
+        raise LayoutMismatch(f"{_shown(writer)} was sent, and {_shown(reader)} is known here: {hint}")
     if missed:
         raise LayoutMismatch(f"{_shown(writer)} was sent, without {missed[0]}, which {_shown(reader)} needs here")
     return places

@@ -1,4 +1,4 @@
-"""Delivery of messages: within the process, to other processes, and from them; and waiting for room.
+"""Delivery of messages: within the process, to other processes, and from them; and waiting for capacity.
 
 Letters whose kind begins with `$` are the kernels' own: answers, flow control, probes, and those of `watching`. Nothing
 from other processes is trusted: a letter that cannot be decoded, or is not allowed here, is counted with its source and
@@ -150,7 +150,7 @@ class Mailroom:
 
     # --- out
     def deliver(self, target: Ref[Any], mail: Mail, wait: Wait | None) -> str | None:
-        """Put a message into a mailbox here or an outbox. Return why there is no room, or None. Raises `TooLarge`."""
+        """Put a message into a mailbox here or an outbox. Return why it is full, or None. Raises `TooLarge`."""
         kernel = self._kernel
         cell = target.cell
         if cell is None or cell.state == "stopped":
@@ -171,7 +171,7 @@ class Mailroom:
             if ring is not None:
                 kernel.dead_letter("cycle", mail, cell.name, AskCycle(ring))
                 return None
-        if len(cell.mailbox) >= cell.capacity or cell.waiters:  # senders that wait for room come first
+        if len(cell.mailbox) >= cell.capacity or cell.waiters:  # senders that wait for capacity come first
             return f"the mailbox of {cell.name} holds {cell.waiting_count()} messages already"
         if getattr(mail.message, "_may_change", False):  # what is no message becomes a dead letter
             self._detach(mail, wait)
@@ -198,7 +198,7 @@ class Mailroom:
         kernel.unsent += 1
         if wait is not None:
             kernel.waits.forget(wait)
-        if kernel.tap is not None and kernel.turning is not None:  # else it waited for room: see `_release`
+        if kernel.tap is not None and kernel.turning is not None:  # else it waited for capacity: see `_release`
             kernel.tap.input(mail.sender, "unsent", mail.id, problem)
 
     def _post(self, target: Ref[Any], mail: Mail, wait: Wait | None) -> str | None:
@@ -296,15 +296,15 @@ class Mailroom:
             kernel.peers.touch(link)
 
     def let_in(self, link: PeerLink) -> None:
-        """Give the new room on a lane to the senders that wait for it, if frames were sent."""
+        """Give the new capacity on a lane to the senders that wait for it, if frames were sent."""
         for lane in link.lanes:
             if lane.waiters and not lane.full():
                 waiters, lane.waiters = lane.waiters, deque()
                 self._release(waiters)
 
-    # --- room
+    # --- capacity
     def queue_up(self, target: Ref[Any], mail: Mail, wait: Wait) -> None:
-        """Have the message of a `send` wait for room, after `deliver` has found none."""
+        """Have the message of a `send` wait for capacity, after `deliver` has found none."""
         if getattr(mail.message, "_may_change", False):
             self._detach(mail, wait)
         cell = target.cell
@@ -321,17 +321,17 @@ class Mailroom:
         queue.append((wait, target, mail))
 
     def give_up(self, wait: Wait) -> None:
-        """Fail a `send` that found no room in time."""
+        """Fail a `send` that found no capacity in time."""
         queue = wait.value
         for entry in queue:
             if entry[0] is wait:
                 queue.remove(entry)
                 self._kernel.dead_letter("full", entry[2], entry[1].name)
-                self._kernel.settle(wait, None, Overloaded(f"{entry[1].name} had no room in time"))
+                self._kernel.settle(wait, None, Overloaded(f"{entry[1].name} had no capacity in time"))
                 return
 
     def resume(self, cell: Cell) -> None:
-        """Give the new room of a mailbox to the senders that wait here, then to those in other processes."""
+        """Give the new capacity of a mailbox to the senders that wait here, then to those in other processes."""
         waiters = cell.waiters
         while waiters and len(cell.mailbox) < cell.capacity:
             wait, _, mail = waiters.popleft()
@@ -400,7 +400,7 @@ class Mailroom:
             self._kernel.peers.stranger(link.name, "wrong parts", f"{len(blobs) - pieces} are no letter's")
 
     def take_allowed(self, link: PeerLink, rights: Rights, frame: Frame, size: int, blobs: Sequence[bytes]) -> None:
-        """Deliver the letters of a program that its rights allow, and refuse all others."""
+        """Deliver the letters of a client that its rights allow, and refuse all others."""
         names, allowed, pieces = frame.names, [], list(blobs)
         if len(frame.letters) + sum(letter.count for letter in frame.letters) > FRAME_LETTERS:
             self._kernel.peers.stranger(f"key {rights.name}", "bad letter", "too many messages in a frame")
@@ -425,7 +425,7 @@ class Mailroom:
     def _forbid(
         self, link: PeerLink, rights: Rights, names: tuple[str, str, str], letter: Letter, size: int, because: str
     ) -> None:
-        """Refuse a letter beyond its program's rights: tell the program, and count the letter by its reason."""
+        """Refuse a letter beyond its client's rights: tell the client, and count the letter by its reason."""
         kernel, (kind, target, sender), key = self._kernel, names, f"key {rights.name}"
         if kind[:1] == "$":
             kernel.peers.stranger(key, "forbidden", because)

@@ -2,7 +2,7 @@
 
 A message has one id and is encoded once. One letter goes to each process, and names all subscribers there as its
 target (`wire.audiences`). Invariant: nothing here waits or raises because of a subscriber; a message for which there
-is no room is counted in the `ledger`. Read `publish` first. The other side is `subscribing.py`.
+is no capacity is counted in the `ledger`. Read `publish` first. The other side is `subscribing.py`.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
 
 SHARE = 2
-"""Published messages fill at most half of an outbox, so that a `tell` to the same process still finds room."""
+"""Published messages fill at most half of an outbox, so that a `tell` to the same process still finds capacity."""
 
 FANS_MAX = 10_000
 """Most keys of a publisher whose subscribers are remembered. Beyond it they are looked up again."""
@@ -69,7 +69,7 @@ class _Way(msgspec.Struct, eq=False):
     dropped: int = 0
     last_dropped: int = 0
     reason: str = ""
-    shut: int = 0  # the stamp of the turn that found no room: there will be none before that turn ends
+    shut: int = 0  # the stamp of the turn that found no capacity: there will be none before that turn ends
 
 
 class _Fan(msgspec.Struct):
@@ -96,8 +96,8 @@ def check_topic(publisher: type[Actor], topic: str, kind: type) -> None:
     if allowed is None or not issubclass(kind, Message) or kind is Opaque or (allowed and kind not in allowed):
         names = " | ".join(each.__name__ for each in (*(allowed or ()), kind))
         is_subclass = issubclass(kind, allowed or ())
-        mend = f": a topic does not carry the subclasses of its messages; write Topic[{names}]" if is_subclass else ""
-        raise TypeError(f"{publisher.__name__} has no topic {topic!r} for {kind.__name__}{mend}")
+        hint = f": a topic does not carry the subclasses of its messages; write Topic[{names}]" if is_subclass else ""
+        raise TypeError(f"{publisher.__name__} has no topic {topic!r} for {kind.__name__}{hint}")
     if not allowed:
         check_sendable(kind)
 
@@ -168,7 +168,7 @@ class Publishing:
             kernel.unsent -= 1
 
     def _post(self, way: _Way, mail: Mail, body: bytes, blobs: tuple[bytes, ...]) -> bool:
-        """Begin a letter. Return False if there is no room, or nobody to take it."""
+        """Begin a letter. Return False if there is no capacity, or nobody to take it."""
         kernel, link, lane = self._kernel, way.link, way.lane
         if link is None or link.is_over:
             return self._shut(way, "peer lost")
@@ -341,7 +341,7 @@ class Publishing:
         return name.partition("/")[0] == link.process if link.is_client else name[:1] != "@"
 
     def _objection(self, link: PeerLink, publisher: str, name: str, interests: Interests) -> str:
-        """Return why a program cannot subscribe, or "". The subscriptions of nodes were checked with the topology."""
+        """Return why a client cannot subscribe, or "". The subscriptions of nodes were checked with the topology."""
         if publisher not in self._kernel.peers.nodes:
             return f"there is no node {publisher}"
         outlet = self._outlets.get(publisher)
@@ -367,7 +367,7 @@ class Publishing:
         done = min(done, subscriber.sent)
         dropped = min(dropped, done - subscriber.done)
         subscriber.done = max(done, subscriber.done)
-        if link.is_client and dropped > 0:  # a program has no log of its own
+        if link.is_client and dropped > 0:  # a client has no log of its own
             self._kernel.unsent -= dropped
             self._kernel.ledger.add("full", subscriber.interests[0].message, publisher, name, letter.id, dropped)
             self._log_soon()

@@ -26,8 +26,8 @@ def check_repeatable(message: Message[Any]) -> None:
     """Raise TypeError for a message that must not be handled twice."""
     if not is_idempotent(message):
         name = type(message).__name__
-        mend = f"if that does no harm, write: class {name}(Message[...], idempotent=True)"
-        raise TypeError(f"with retry=True {name} may be handled twice; {mend}")
+        hint = f"if that does no harm, write: class {name}(Message[...], idempotent=True)"
+        raise TypeError(f"with retry=True {name} may be handled twice; {hint}")
 
 
 def is_passing(error: BaseException | None) -> bool:

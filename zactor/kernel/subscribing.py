@@ -35,13 +35,13 @@ _because = decoder(str)
 
 
 class SubscriptionFeed(msgspec.Struct):
-    """One subscriber's side of its subscription at one publisher. `news` tells a program that something came."""
+    """One subscriber's side of its subscription at one publisher. `news` tells a client that something came."""
 
     cell: Cell
     interests: Interests
     news: Callable[[], None] | None = None
     process: str = ""  # the process that was told of it in the present session
-    refusal: str | None = None  # the publisher's answer to a program: "" accepts
+    refusal: str | None = None  # the publisher's answer to a client: "" accepts
     last: int = 0  # the id of the last message
     came: int = 0  # messages of this session
     dropped: int = 0
