@@ -202,7 +202,7 @@ def _with_whole_numbers(plain: Any) -> Any:
 
     def changed(part: Any) -> Any:
         nonlocal count
-        if isinstance(part, float | decimal.Decimal) and abs(part) <= 2**53 and part == int(part):
+        if isinstance(part, float | decimal.Decimal) and -(2**53) <= part <= 2**53 and part == int(part):
             count += 1
             return int(part)
         if isinstance(part, dict):
