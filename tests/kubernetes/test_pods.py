@@ -142,3 +142,24 @@ def test_the_key_of_a_gateway_s_caller_holds_after_all_pods_were_down(tmp_path: 
     said, logs = run_pods(tmp_path, ZEROMQ, KEPT, {"caller.py": CALLER})
 
     assert said == ["Hello, pod!"] * 2, logs
+
+
+PEERS = """
+voters() { until [ $(zactor raft status | grep -c voter) = $1 ]; do sleep 0.5; done; echo $1 voters; }
+pod kv-0 10; pod kv-1 11; pod kv-2 12; launcher; ready 1
+zactor kv put greeting hello
+
+delete kv-2; rm -r kv-2; pod kv-2 12
+logged launcher 'kv/2 lost'; ready 12 1
+
+delete launcher; sed -i 's/replicas: 3/replicas: 5/' $file; launcher; pod kv-3 13; pod kv-4 14; ready 1; voters 5
+cat kv-[01]/raft-kv/incarnation; echo
+delete kv-0 kv-1; zactor kv get greeting --timeout 1m
+"""
+
+
+@pytest.mark.extra
+def test_a_peer_whose_volume_is_lost_repairs_itself_and_new_peers_join_without_a_restart(tmp_path: Path) -> None:
+    said, logs = run_pods(tmp_path, (ROOT / "configs/raft-kv.yaml").read_text(), PEERS)
+
+    assert said == ["revision 2", "kv/2 lost", "5 voters", "11", "hello"], logs
