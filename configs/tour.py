@@ -5,8 +5,8 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from io import BytesIO
 
-from nodes.files.clients.client import FilesClient
-from nodes.kv.client import KvClient
+from nodes.files import FilesClient
+from nodes.kv import KvClient
 from zactor import Actor, Failure, Message, Ref, Replicated, Workload, on
 
 
