@@ -36,12 +36,15 @@ from zactor.kernel.cell import (
 )
 from zactor.kernel.mailboxes import find_ask, remove_ask
 from zactor.kernel.tasks import begin, go_on
-from zactor.kernel.wire import ENDLESS_NS
+from zactor.kernel.wire import ENDLESS_NS, lane_of
 from zactor.message import format_id
 from zactor.world import Call, InThread
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
+
+ACKNOWLEDGES_FROM = 4
+"""The first version of the protocol in which a kernel answers an ask that was withdrawn."""
 
 TAKEN_BACK = "taken back"
 """The reason of a dead letter whose asker took it back or cancelled it. It is counted, and not logged."""
@@ -56,6 +59,26 @@ def cancel_ask(kernel: Kernel, wait: Wait, withdraws: bool = True) -> None:
     withdraws = withdraws or wait.deadline_ns >= ENDLESS_NS
     if wait.target is not None and not given_up(kernel, wait.target.name, wait.id, "", withdraws):
         kernel.mailroom.cancel_ask(wait, withdraws)
+
+
+def post_cancel(kernel: Kernel, wait: Wait, withdraws: bool) -> None:
+    """Tell the process that works on an ask that the asker has withdrawn it, or is gone."""
+    target, asker = wait.target, wait.cell.name
+    if target is None or (link := target.peer) is None:
+        return
+    if not withdraws:
+        kernel.mailroom.post_control(link, "$cancel", target.name, asker, None, wait.id)
+        return
+    # The letter follows its ask on the same lane: on control it could arrive first, and find nothing to cancel.
+    lane = link.lanes[lane_of(wait.message)]
+    if not (link.has_said_bye or link.is_over):
+        lane.post("$cancel", target.name, asker, (wait.id, 0, 0, kernel.hlc), True)
+        kernel.peers.touch(link)
+    if lane.frames and wait.id <= lane.asked:  # that lane may be stuck behind the very messages that are cancelled
+        kernel.mailroom.post_control(link, "$cancel", target.name, asker, True, wait.id)
+    if link.protocol < ACKNOWLEDGES_FROM and wait.id in kernel.pending:
+        kernel.mailroom.post_control(link, "$take_back", target.name, asker, None, wait.id)
+        kernel.settle(wait, None, AskCancelled(f"{format_id(wait.id)} to {target.name} was cancelled"))
 
 
 def withdraw(kernel: Kernel, cell: Cell, wait: Wait) -> bool:

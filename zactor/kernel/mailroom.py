@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from msgspec import Raw, ValidationError
@@ -16,7 +17,6 @@ from msgspec import Raw, ValidationError
 from zactor.errors import (
     ActorFailed,
     ActorStopped,
-    AskCancelled,
     AskCycle,
     ConnectionLost,
     Failure,
@@ -28,7 +28,7 @@ from zactor.errors import (
 from zactor.kernel import capacity, describing
 from zactor.kernel.asks import unsendable_answer
 from zactor.kernel.cancelling import TAKEN_BACK as TAKEN_BACK
-from zactor.kernel.cancelling import take_out
+from zactor.kernel.cancelling import post_cancel, take_out
 from zactor.kernel.cell import SENT_FLAGS, Cell, Mail, RemoteAsk, Wait, asking
 from zactor.kernel.lane import OUTBOX_BYTES
 from zactor.kernel.layouts import MARK, answer_layout, layout_of, signed
@@ -64,7 +64,6 @@ from zactor.message import (
     Ref,
     decoder,
     detached,
-    format_id,
 )
 from zactor.values.classes import without_imports
 from zactor.values.codec import SCALARS, read
@@ -79,9 +78,6 @@ MAILBOX_BYTES = 64 << 20
 PROCESS_BYTES = 4 * MAILBOX_BYTES
 """Bytes of messages from other processes in all mailboxes together. Beyond that, frames are accepted, but not
 acknowledged: so each process can send one more window at most. Control is always acknowledged."""
-
-ACKNOWLEDGES_FROM = 4
-"""The first version of the protocol in which a kernel answers an ask that was withdrawn."""
 
 RENEW_NS = 1_000_000_000
 """The shortest time between two searches of a full outbox for asks that nobody waits for. A search takes some 50 ms."""
@@ -125,6 +121,7 @@ class Mailroom:
 
     def __init__(self, kernel: Kernel) -> None:
         self._kernel = kernel
+        self.cancel_ask = partial(post_cancel, kernel)  # a replay replaces it
         self._controls: dict[str, Callable[[PeerLink, str, str, Letter], None]] = {
             "$error": self._on_error,
             "$pause": self._on_pause,
@@ -669,25 +666,6 @@ class Mailroom:
 
     def _on_cancel(self, link: PeerLink, target: str, _sender: str, letter: Letter) -> None:
         self._kernel.given_up(target, letter.id, link.process, _withdraws(letter.body) is True)
-
-    def cancel_ask(self, wait: Wait, withdraws: bool) -> None:
-        """Tell the process that works on an ask that the asker has withdrawn it, or is gone."""
-        kernel, target, asker = self._kernel, wait.target, wait.cell.name
-        if target is None or (link := target.peer) is None:
-            return
-        if not withdraws:
-            self.post_control(link, "$cancel", target.name, asker, None, wait.id)
-            return
-        # The letter follows its ask on the same lane: on control it could arrive first, and find nothing to cancel.
-        lane = link.lanes[lane_of(wait.message)]
-        if not (link.has_said_bye or link.is_over):
-            lane.post("$cancel", target.name, asker, (wait.id, 0, 0, kernel.hlc), True)
-            kernel.peers.touch(link)
-        if lane.frames and wait.id <= lane.asked:  # that lane may be stuck behind the very messages that are cancelled
-            self.post_control(link, "$cancel", target.name, asker, True, wait.id)
-        if link.protocol < ACKNOWLEDGES_FROM and wait.id in kernel.pending:
-            self.post_control(link, "$take_back", target.name, asker, None, wait.id)
-            kernel.settle(wait, None, AskCancelled(f"{format_id(wait.id)} to {target.name} was cancelled"))
 
     def take_back(self, asker: Cell, wait: Wait) -> None:
         """Do an `Actor.take_back`."""
