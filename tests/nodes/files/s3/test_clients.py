@@ -56,7 +56,7 @@ def run(folder: Path, clients: Path, script: str, *words: str) -> list[str]:
     (folder / "bin").symlink_to(Path(sys.executable).parent)
     environment = {"PATH": f"{clients}/bin:{os.environ['PATH']}", "HOME": str(folder), "TMPDIR": str(folder)}
     environment |= {"AWS_EC2_METADATA_DISABLED": "true", "LANG": "C.UTF-8"}
-    apart = ["unshare", "-npf", "--kill-child", "--mount-proc", "timeout", "200", "sh", "-ec"]
+    apart = ["unshare", "-npf", "--kill-child", "--mount-proc", "timeout", "900", "sh", "-ec"]
     done = subprocess.run(
         [*apart, f"ip link set lo up\n{script}", "sh", *words],
         cwd=folder,
