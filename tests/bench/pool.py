@@ -160,7 +160,9 @@ async def _open(scale: Scale) -> AsyncIterator[list[Row]]:
         rows = await _pool_rows(stack, folder, quick=scale.quick)
         if scale.only in COST:
             rows.append(await _cost_row(stack, folder, 20_000 if scale.quick else 100_000))
-        if scale.only in TROUBLE:
+        if scale.only in TROUBLE and balancer.MISSING:
+            sys.stderr.write(f"bench: {TROUBLE}: its load generator does not run here ({balancer.MEND})\n")
+        elif scale.only in TROUBLE:
             others = await stack.enter_async_context(balancer.BENCH.open(scale))
             rows += [row for row in others if row.case == TROUBLE]
         yield rows
