@@ -1,0 +1,84 @@
+"""Bugs that somebody could put into streams, each as a patch, for the trial that must find them.
+
+A mutant with a seed is found by that seed under faults, and not without them.
+
+python -m tests.kernel.stream_mutants --starts 1 --seeds 25
+"""
+
+from __future__ import annotations
+
+import sys
+
+from tests.nodes.files.mutants import Mutant
+from tests.support.mutation import ROOT, Ground, main
+
+TRIAL = ROOT / "configs" / "streams-trial.yaml"
+UNITS = ("tests/kernel/test_streams.py", "tests/kernel/test_stream_peers.py")
+
+READER, WRITER, STREAMS = (f"zactor/kernel/{stem}.py" for stem in ("stream_reader", "stream_writer", "streams"))
+
+MUTANTS = (
+    Mutant(
+        "an actor takes a timeout for the end",
+        READER,
+        "            rows = await wait\n",
+        "            rows = await wait\n        except AskTimeout:\n            rows = []\n",
+        1,
+    ),
+    Mutant(
+        "an actor takes a lost connection for the end",
+        READER,
+        "            self._failure = self._failure or failure\n            return\n",
+        '            self._has_ended = type(failure).__name__ == "ConnectionLost"\n'
+        "            self._failure = None if self._has_ended else self._failure or failure\n            return\n",
+        1,
+    ),
+    Mutant(
+        "a failure hands out the parts behind a gap",
+        READER,
+        "        if self.has_ended:\n            return\n",
+        "        if self.has_ended:\n            return\n"
+        "        if wait.error is not None:\n            self._ready.extend(self._early.values())\n",
+        6,
+    ),
+    Mutant(
+        "a refusal does not wait for large parts",
+        WRITER,
+        "            with contextlib.suppress(Cancelled):  # the error of the handler is still to be reported\n",
+        "            self._send_part()\n            self._large_parts = 0\n"
+        "            with contextlib.suppress(Cancelled):\n",
+    ),
+    Mutant(
+        "a balancer knows only of a first part, and repeats a stream after the second",
+        STREAMS,
+        "        self.has_parts = True\n",
+        "        self.has_parts = part.number == 0\n",
+    ),
+    Mutant(
+        "a reader that has waited in vain for a further item leaves the handler running",
+        READER,
+        '        what = "its reader took no item" if',
+        "        if self._consumed_items and not self._held_items:\n"
+        '            return self._kernel.settle(self.wait, None, AskTimeout("no item came"))\n'
+        '        what = "its reader took no item" if',
+    ),
+    Mutant(
+        "a stream that was never sent counts as empty",
+        READER,
+        "        self.has_ended, self._error = True, wait.error\n",
+        '        if not getattr(wait.error, "sent", True):\n            wait.error, wait.value = None, 0\n'
+        "        self.has_ended, self._error = True, wait.error\n",
+        1,
+    ),
+    Mutant(
+        "a process that falls silent has ended its streams",
+        READER,
+        "        self._kernel.streams.inflows.pop(wait.id, None)\n",
+        "        self._kernel.streams.inflows.pop(wait.id, None)\n"
+        '        if "was silent" in str(wait.error):\n            wait.error, wait.value = None, self._items\n',
+        1,
+    ),
+)
+
+if __name__ == "__main__":
+    main(sys.argv[1:], Ground(TRIAL, MUTANTS, UNITS, UNITS[1:]))
