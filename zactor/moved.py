@@ -261,6 +261,8 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
     "zactor.debug.trace": {"zactor.recording.extract": "TIMER_FIELDS"},
     "zactor.durability.attributes": {"zactor.durability.opening": "rows_by_table"},
     "zactor.kernel": {"zactor.kernel.scheduler": "Kernel TURN_NS STRIDE RUN_TURNS LOUD_DEAD_LETTERS"},
+    "zactor.kernel.asks": {"zactor.kernel.cancelling": "cancel_ask given_up"},
+    "zactor.kernel.tasks": {"zactor.kernel.cancelling": "cancel"},
     "zactor.launchers.folders": {"zactor.home.discovery": "find_running running"},
     "zactor.launchers.hand": {
         "zactor.launchers.remote.agent": "LINE_BYTES_MAX LOOK_S TAKE Hand",

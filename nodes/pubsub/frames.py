@@ -39,6 +39,8 @@ def message_of(frames: Sequence[bytes], kind: Any) -> Any:
         fields.setdefault("key", frames[0].decode())
     if unknown := fields.keys() - types.keys():
         raise ValueError(f"{kind.__name__} has no field {min(unknown)!r}")
+    if any(isinstance(value, dict) and "zactor.value" in value for value in fields.values()):
+        raise ValueError("a field is plain JSON, and no stored value")  # that would import classes and skip validators
     return kind(**{name: words.typed(value, types[name], is_code=True) for name, value in fields.items()})
 
 

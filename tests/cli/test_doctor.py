@@ -165,7 +165,7 @@ def test_a_file_system_without_sockets(place: Place, monkeypatch: pytest.MonkeyP
     ("hard", "state", "found"),
     [
         (1023, "wrong", "1024 is the least"),
-        (1024, "note", "room for 227 clients"),
+        (1024, "note", "enough for 227 clients"),
         (524_288, "ok", "as many"),
         (resource.RLIM_INFINITY, "ok", "as many"),
     ],

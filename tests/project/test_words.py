@@ -16,8 +16,8 @@ OURS = re.compile(
 )
 """Words that had a meaning of our own. In backticks or quotes they are names of the wire, of files or of events."""
 
-IN_JSON = {"set aside", "no room for a client"}
-"""Keys and values of `--json`, which programs read."""
+IN_JSON = {"set aside", "no room for a client", "too many strangers"}
+"""Keys and values of `--json` and of log events, which programs read."""
 
 DOCUMENTED = re.compile(r"\.command\(|\.callback\(")
 

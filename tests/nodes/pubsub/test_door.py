@@ -11,7 +11,7 @@ import pytest
 import zmq
 
 import zactor
-from nodes.pubsub.frames import frames_of
+from nodes.pubsub.frames import frames_of, message_of
 from tests.live.running import private_runtime
 from zactor.cli.main import run
 from zactor.kernel.layouts import layout_of
@@ -84,3 +84,9 @@ def test_another_version_of_the_class_is_read_by_the_names_of_its_fields() -> No
     came = Opaque(name=Old.wire, body=msgspec.Raw(encode(Old(number=1, key="k"))), layout=layout_of(Old))
 
     assert frames_of(came, New) == [b"k", b'{"key":"k","number":1}']
+
+
+def test_a_client_cannot_send_a_value_in_the_form_in_which_programs_store_it() -> None:
+    assert message_of([b"k", b'{"number":1}'], New) == New(key="k", number=1)
+    with pytest.raises(ValueError, match="plain JSON"):
+        message_of([b"k", b'{"number":{"zactor.value":"01"}}'], New)
