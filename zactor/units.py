@@ -8,6 +8,7 @@ seconds to one reader and milliseconds to the next.
 
 from __future__ import annotations
 
+import ipaddress
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -242,3 +243,11 @@ LocalAddress: TypeAlias = Annotated[str, Unit(ADDRESS_FORMS, parse_address, str)
 
 UdpAddress: TypeAlias = Annotated[str, Unit(UDP_FORMS, parse_udp_address, str)]
 """A setting with an address for datagrams that cannot be reached from other machines."""
+
+
+def is_loopback(host: str) -> bool:
+    """Return whether only this computer reaches an address."""
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"

@@ -7,7 +7,6 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from zactor.clients.blocking import AsyncClient
-from zactor.home.folders import Home
 from zactor.message import Ref
 from zactor.topology.model import Instance
 from zactor.units import TimeSpan
@@ -26,18 +25,6 @@ STORE = ("store", f"with the setting machine: {MACHINE}", hosts_store)
 """The words for a store in messages, and how to find one."""
 
 
-class KvDoor(AsyncClient):
-    """A client of a topology that knows which of its nodes host a store."""
-
-    def __init__(self, home: Home) -> None:
-        super().__init__(home)
-        self._of = home
-
-    def replicas(self, node: str | None = None) -> list[Ref[object]]:
-        """Return the replicas of a store; None: of the only one. Raises `UserError`."""
-        return [self.ref(name) for name in self._of.replicas(self.book.run, *STORE, node)]
-
-
 @asynccontextmanager
 async def connect(
     topology: str | os.PathLike[str] | None = None, node: str | None = None, give_up_s: TimeSpan = 10.0
@@ -49,9 +36,18 @@ async def connect(
     from zactor.home.discovery import find_running
 
     home, _ = find_running(None if topology is None else os.fspath(topology), None, "its name or file")
-    async with KvDoor(home) as door:
-        client = KvClient(door, door.replicas(node), give_up_s)
+    async with AsyncClient(home) as caller:
+        client = KvClient(caller, caller.replicas(*STORE, node), give_up_s)
         try:
             yield client
         finally:
             await client.close()
+
+
+# Names of 0.1.0.
+class KvDoor(AsyncClient):
+    """A client whose `replicas` are those of a store."""
+
+    def replicas(self, node: str | None = None) -> list[Ref[object]]:  # type: ignore[override]
+        """Return the replicas of a store; None: of the only one. Raises `UserError`."""
+        return super().replicas(*STORE, node)

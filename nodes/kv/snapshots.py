@@ -5,21 +5,20 @@ Items are read while the store goes on; all else is references, copied at once.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Generator, Iterable
 from itertools import islice
-from typing import TypeAlias, TypeVar
+from typing import TypeAlias
 
 import msgspec
 
 from zactor.errors import Corrupt
-from zactor.message import UNDECODABLE, decoder, encode
+from zactor.message import decoder, encode
+from zactor.replication.parts import decoded, in_parts
 
 from .backlog import Backlog
 from .items import Items
 from .leases import LeaseTable, StoredLease
 from .operations import Item, Number
-
-T = TypeVar("T")
 
 FORMAT = 1
 """The version of the format. Other numbers are refused."""
@@ -93,12 +92,12 @@ def _parts(
     try:
         yield b""
         yield encode(head)
-        for some in _in_parts(held, lambda _: ITEM_SIZE):
+        for some in in_parts(held, lambda _: ITEM_SIZE, PART_SIZE):
             yield encode(LeasesPart(some))
-        for part in _in_parts(islice(changes, head.change_count), _item_size):
+        for part in in_parts(islice(changes, head.change_count), _item_size, PART_SIZE):
             yield encode(ChangesPart(part))
         for block in blocks:
-            for part in _in_parts(block, _item_size):
+            for part in in_parts(block, _item_size, PART_SIZE):
                 yield encode(ItemsPart(part))
     finally:
         blocks.close()
@@ -108,19 +107,6 @@ def _item_size(item: Item) -> int:
     return len(item.key) + len(item.value) + ITEM_SIZE
 
 
-def _in_parts(things: Iterable[T], size_of: Callable[[T], int]) -> Iterator[list[T]]:
-    part: list[T] = []
-    size = 0
-    for thing in things:
-        part.append(thing)
-        size += size_of(thing)
-        if size >= PART_SIZE:
-            yield part
-            part, size = [], 0
-    if part:
-        yield part
-
-
 def restore(parts: Iterable[bytes]) -> Restored:
     """Read the state from a snapshot. Raises `Corrupt`."""
     remaining = iter(parts)
@@ -128,7 +114,7 @@ def restore(parts: Iterable[bytes]) -> Restored:
     held: list[StoredLease] = []
     changes: list[Item] = []
     items: list[Item] = []
-    for part in map(_decode_part, remaining):
+    for part in (decoded(_decode, each) for each in remaining):
         match part:
             case LeasesPart():
                 held += part.leases
@@ -154,16 +140,8 @@ def _attach(restored: Restored) -> None:
             restored.leases.attach(item.key, item.lease)
 
 
-def _decode_part(part: bytes) -> Part:
-    try:
-        decoded: Part = _decode(part)
-    except UNDECODABLE as error:
-        raise Corrupt(f"a part of a snapshot cannot be read: {error}") from error
-    return decoded
-
-
 def _decode_head(part: bytes) -> StoreHead:
-    head = _decode_part(part)
+    head = decoded(_decode, part)
     if not isinstance(head, StoreHead):
         raise Corrupt("a snapshot does not begin with its head")
     if head.format != FORMAT:

@@ -14,7 +14,7 @@ from zactor.actor import describe
 from zactor.cli.common import find_running
 from zactor.clients.aio import AsyncClient
 from zactor.home.folders import Home
-from zactor.message import Message, Ref
+from zactor.message import Message
 from zactor.plugins import registry
 from zactor.plugins.apart import ForeignCode, only_shipped
 from zactor.topology.model import Instance, Topology
@@ -51,10 +51,6 @@ class TopologyClient(AsyncClient):
             return instance.node in topology.nodes and message.wire in topology.nodes[instance.node].handles
 
         return [each.name for process in topology.processes for each in process.instances if handles(each)]
-
-    def replicas(self, what: str, mark: str, is_one: Callable[[Instance], bool], node: str | None) -> list[Ref[Any]]:
-        """Return the replicas of `node`, or of the only node for which `is_one` is true; see `Home.replicas`."""
-        return [self.ref(name) for name in self._of.replicas(self.book.run, what, mark, is_one, node)]
 
 
 @asynccontextmanager

@@ -22,54 +22,20 @@ from zactor.live.exit import end_after
 from zactor.live.platforms import require_linux
 from zactor.version import VERSION
 
-_VERBS = {
-    "up": "topology",
-    "down": "topology",
-    "ls": "topology",
-    "check": "topology",
-    "graph": "topology",
-    "save": "save",
-    "restore": "save",
-    "export": "export",
-    "ps": "ps",
-    "top": "top",
-    "start": "lifecycle",
-    "stop": "lifecycle",
-    "restart": "lifecycle",
-    "kill": "lifecycle",
-    "ask": "ask",
-    "send": "ask",
-    "state": "state",
-    "help": "help",
-    "kinds": "kinds",
-    "schema": "kinds",
-    "new": "new",
-    "doctor": "doctor",
-    "completion": "completion",
-    "logs": "logs",
-    "runs": "runs",
-    "lost": "lost",
-    "trace": "trace",
-    "why": "why",
-    "replay": "replay",
-    "view": "view",
-    "diagram": "diagram",
-    "diff": "diff",
-    "sim": "sim",
-    "chaos": "chaos",
-    "fault": "fault",
-    "key": "key",
-    "judge": "judge",
-}
-
 _GROUPS = {
-    "Run a topology": "up down ls check graph save restore key",
+    "Run a topology": "up down ls check graph save restore export key",
     "Work with nodes": "ps top start stop restart kill ask send state",
     "Learn and set up": "help kinds schema new doctor completion",
     "Find out what happened": "logs runs lost trace why replay view diagram diff",
     "Test with faults": "sim chaos fault judge",
 }
-"""The headings of `--help`. A command that is in no group stands under the first one; commands of kinds come last."""
+"""All commands, under their headings in `--help`. Commands of kinds come last."""
+
+_SHARED = {"topology": "up down ls check graph", "lifecycle": "start stop restart kill"}
+_MODULES = {name: name for names in _GROUPS.values() for name in names.split()}
+_MODULES |= {name: module for module, names in _SHARED.items() for name in names.split()}
+_MODULES |= {"restore": "save", "send": "ask", "schema": "kinds"}
+"""The module of each command, in `zactor.cli.commands`."""
 
 _STARTING = ("up", "chaos")
 """Commands that start processes, and so need Linux."""
@@ -84,11 +50,11 @@ class _Lazy(TyperGroup):
     def list_commands(self, _context: Any) -> list[str]:
         from zactor.plugins import registry
 
-        return [*_VERBS, *sorted(registry.commands())]
+        return [*_MODULES, *sorted(registry.commands())]
 
     def get_command(self, _context: Any, name: str) -> Any:
-        if name in _VERBS:
-            app = _command_of(f"zactor.cli.commands.{_VERBS[name]}", "app")
+        if name in _MODULES:
+            app = _command_of(f"zactor.cli.commands.{_MODULES[name]}", "app")
             return getattr(app, "commands", {}).get(name, app)  # an app with one command is that command
         from zactor.plugins import registry
 
@@ -105,8 +71,7 @@ class _Lazy(TyperGroup):
         names = self.list_commands(context)
         width = max(map(len, names))
         commands = {name: _stand_in(name) or self.get_command(context, name) for name in names}
-        titles = dict.fromkeys(_VERBS, next(iter(_GROUPS)))
-        titles |= {name: title for title, verbs in _GROUPS.items() for name in verbs.split()}
+        titles = {name: title for title, names in _GROUPS.items() for name in names.split()}
         groups: dict[str, list[tuple[str, str]]] = {}
         for name, each in commands.items():
             row = (name.ljust(width), each.get_short_help_str(sys.maxsize))
@@ -127,7 +92,7 @@ class _Lazy(TyperGroup):
 
 def _stand_in(name: str) -> TyperCommand | None:
     """Return a stand-in with a command's help, read from its source; None if it is not found so."""
-    file = Path(__file__).with_name("commands") / f"{_VERBS.get(name)}.py"
+    file = Path(__file__).with_name("commands") / f"{_MODULES.get(name)}.py"
     if not file.is_file():
         return None
     found = re.search(rf'^def {name}\(.*?^    """(.*?)"""', file.read_text(), re.DOTALL | re.MULTILINE)

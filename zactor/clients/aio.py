@@ -38,6 +38,7 @@ from zactor.kernel.wire import Inspect, Layouts, Taken
 from zactor.live.world import Book
 from zactor.message import BUILT_IN, Message, Opaque, Ref, Stream
 from zactor.plugins.registry import did_you_mean
+from zactor.topology.model import Instance
 from zactor.units import TimeSpan, to_ns, to_seconds
 
 A = TypeVar("A")
@@ -347,6 +348,13 @@ class AsyncClient:
         if not found:
             raise UserError(f"no node is like {nodes!r}; the nodes are {', '.join(sorted(known))}")
         return found
+
+    def replicas(self, what: str, mark: str, is_one: Callable[[Instance], bool], node: str | None) -> list[Ref[Any]]:
+        """Return the replicas of `node`, or of the only node for which `is_one` is true. Errors call it a `what` with
+        a `mark`. This is for the commands and clients of kinds, which enter with a `Home`. Raises `UserError`.
+        """
+        assert isinstance(self._topology, Home), "the client was made with the home of its topology"
+        return [self.ref(name) for name in self._topology.replicas(self.book.run, what, mark, is_one, node)]
 
     def ref(self, node: str) -> Ref[Any]:
         """Return a ref to a node, or to one of its children. Raises UserError if the topology has no such node."""

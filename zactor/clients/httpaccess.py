@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ipaddress
 import os
 import re
 from collections.abc import Callable, Iterable
@@ -39,14 +38,6 @@ def cannot_listen(listen: str, problem: OSError) -> UserError:
     """Return the error for an address at which the system does not let a server listen."""
     because = os.strerror(problem.errno) if problem.errno and problem.errno > 0 else "no such host"
     return UserError(f"{listen}: {because.lower()}; listen at another address")
-
-
-def is_loopback(host: str) -> bool:
-    """Return whether only this computer reaches an address."""
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
 
 
 def domain_of(text: str) -> str | None:

@@ -57,3 +57,12 @@ class RunFiles:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
+
+
+def folder_identity(folder: Path) -> str:
+    """Return a text that no other folder on any computer has; "" if it is missing."""
+    try:
+        found = folder.stat()
+        return f"{Path('/proc/sys/kernel/random/boot_id').read_text().strip()} {found.st_dev} {found.st_ino}"
+    except OSError:
+        return ""

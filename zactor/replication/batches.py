@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from zactor.errors import Corrupt
-from zactor.message import UNDECODABLE, decoder, encode
+from zactor.message import decoder, encode
+from zactor.replication.parts import decoded
 
 if TYPE_CHECKING:
     from .replica import PendingChange
@@ -41,10 +41,7 @@ def encode_records(time_ns: int, records: tuple[bytes, ...]) -> bytes:
 
 def decode_batch(body: bytes) -> CommandBatch:
     """Decode the batch in the body of a command. Raises `Corrupt`."""
-    try:
-        batch: CommandBatch = _decode(body)
-    except UNDECODABLE as error:
-        raise Corrupt(f"an entry of the log is no batch of changes: {error}") from error
+    batch: CommandBatch = decoded(_decode, body, "an entry of the log is no batch of changes")
     return batch
 
 

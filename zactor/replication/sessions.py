@@ -17,8 +17,9 @@ from typing import TypeAlias
 
 import msgspec
 
-from zactor.errors import Corrupt, Refused
-from zactor.message import UNDECODABLE, decoder, encode
+from zactor.errors import Refused
+from zactor.message import decoder, encode
+from zactor.replication.parts import decoded
 from zactor.replication.statemachine import Entry, Rewindable, StateMachine
 
 from .messages import WINDOW, OutOfWindow, SessionExpired, Submit
@@ -229,7 +230,7 @@ class Sessions:
         entries: list[Entry] = []
         sessions = self._sessions
         for place, payload in enumerate(records):
-            record = _decode(payload)
+            record: Record = decoded(_decode_record, payload, "a record of the log cannot be read")
             if isinstance(record, Changed):
                 number, sequence, bodies = record.session, record.sequence, record.bodies
                 session = sessions.get(number)
@@ -318,7 +319,7 @@ class Sessions:
         """Take over the state of a snapshot. Raises `Corrupt`, and is then of no use."""
         sessions: dict[int, _Session] = {}
         remaining = iter(parts)
-        while isinstance(part := _decode_session(next(remaining, b"")), SessionPart):
+        while isinstance(part := decoded(_decode_part, next(remaining, b"")), SessionPart):
             session = sessions.setdefault(part.session, _Session(part.acknowledged_below))
             session.answers.update(part.answers)
         self.machine.restore(remaining)
@@ -348,22 +349,6 @@ def _encode_sessions(held: list[tuple[int, int, list[tuple[int, Answers]]]]) -> 
             size += sum(map(len, some)) + ANSWER_SIZE * len(some)
         yield encode(SessionPart(number, acknowledged_below, part))
     yield encode(Rest())
-
-
-def _decode(payload: bytes) -> Record:
-    try:
-        record: Record = _decode_record(payload)
-    except UNDECODABLE as error:
-        raise Corrupt(f"a record of the log cannot be read: {error}") from error
-    return record
-
-
-def _decode_session(part: bytes) -> SessionPart | Rest:
-    try:
-        decoded: SessionPart | Rest = _decode_part(part)
-    except UNDECODABLE as error:
-        raise Corrupt(f"a part of a snapshot cannot be read: {error}") from error
-    return decoded
 
 
 # Names of 0.1.0.

@@ -18,6 +18,7 @@ from zactor.topology.diagnostics import Diagnostics, Position, join, word
 from zactor.topology.model import Host, Instance, NodeSpec, Process, Topology
 from zactor.topology.source import SourceTree
 from zactor.topology.values import Values
+from zactor.units import is_loopback
 
 HOST_KEYS = ("address", "ssh", "ports", "zone", "python", "folder")
 
@@ -80,11 +81,11 @@ class HostReader:
     def _check_apart(self, hosts: dict[str, Host], tree: SourceTree) -> None:
         """Report hosts that are the same computer, use each other's ports, or cannot reach each other."""
         known = {name: _plain(host.address) for name, host in hosts.items() if host.address}
-        is_spread = not all(map(_is_loopback, known.values()))
+        is_spread = not all(map(is_loopback, known.values()))
         before: list[str] = []
         for name, address in known.items():
             wrong: dict[str, str] = {}
-            if is_spread and _is_loopback(address):
+            if is_spread and is_loopback(address):
                 wrong["address"] = f"{address} is each computer's own address: no other host reaches this one by it"
             for other in before:
                 if address != known[other]:
@@ -228,13 +229,6 @@ def _plain(address: str) -> str:
         return str(ipaddress.ip_address(address))
     except ValueError:
         return address.lower()
-
-
-def _is_loopback(address: str) -> bool:
-    try:
-        return ipaddress.ip_address(address).is_loopback
-    except ValueError:
-        return address == "localhost"
 
 
 def _wrong_address(text: str) -> str:

@@ -12,11 +12,12 @@ from typing import TypeAlias
 import msgspec
 
 from zactor.errors import Corrupt
-from zactor.message import UNDECODABLE, decoder, encode
+from zactor.message import decoder, encode
+from zactor.replication.parts import decoded, in_parts
 
 from .open_files import OpenPut, Pins, Writes
 from .servers import ServerRecord
-from .tables import Block, FolderInode, Tables, in_parts
+from .tables import Block, FolderInode, Tables
 
 FORMAT = 2
 """A higher number is refused. Format 1 had shorter records of folders, which are read as they are."""
@@ -80,11 +81,8 @@ def held_parts(writes: Writes, pins: Pins, orphans: Iterable[int], tables: Table
 
 def decode_part(part: bytes) -> Part:
     """A part of a snapshot. Raises `Corrupt`."""
-    try:
-        decoded: Part = _decode(part)
-    except UNDECODABLE as error:
-        raise Corrupt(f"a part of a snapshot cannot be read: {error}") from error
-    return decoded
+    found: Part = decoded(_decode, part)
+    return found
 
 
 def decode_head(part: bytes) -> NamespaceHead:

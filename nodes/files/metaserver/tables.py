@@ -10,9 +10,9 @@ old value for it (`zactor.replication.frozen`). So freezing takes no time, and m
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Generator, Iterable, Iterator
 from itertools import islice
-from typing import Annotated, TypeAlias, TypeVar
+from typing import Annotated, TypeAlias
 
 import msgspec
 from sortedcontainers import SortedDict
@@ -20,10 +20,10 @@ from sortedcontainers import SortedDict
 from zactor.errors import Corrupt
 from zactor.message import decoder, encode
 from zactor.replication.frozen import Frozen
+from zactor.replication.parts import in_parts
 
 from ..operations import Attributes
 
-T = TypeVar("T")
 
 ROOT = 1
 """The inode of '/', which has no entry."""
@@ -280,7 +280,7 @@ class Tables:
     def _blocks(self, frozen: _Frozen) -> Iterator[bytes]:
         while taken := frozen.entries.take(BLOCK_ENTRIES):
             rows = ((key, inode, frozen.records.get(inode) or self.packed(inode)) for key, inode in taken)
-            for some in in_parts(rows, lambda row: len(row[0]) + len(row[2]) + 9):
+            for some in in_parts(rows, lambda row: len(row[0]) + len(row[2]) + 9, PART_SIZE):
                 yield encode(Block([row[0] for row in some], [row[1] for row in some], [row[2] for row in some]))
 
     def packed(self, inode: int) -> bytes:
@@ -310,20 +310,6 @@ class Tables:
         self.entries = SortedDict(entries)
         for inode in [inode for inode, record in self.leaves.items() if record[1] == _FOLDER_TAG]:
             self.folders[inode] = decode_record(self.leaves.pop(inode))
-
-
-def in_parts(items: Iterable[T], size_of: Callable[[T], int]) -> Iterator[list[T]]:
-    """Items in lists of about `PART_SIZE` bytes, none of them empty."""
-    part: list[T] = []
-    size = 0
-    for item in items:
-        part.append(item)
-        size += size_of(item)
-        if size >= PART_SIZE:
-            yield part
-            part, size = [], 0
-    if part:
-        yield part
 
 
 # Names of 0.1.0.

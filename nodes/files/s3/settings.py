@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from zactor.clients.httpaccess import domain_of, host_and_port, listed
-from zactor.clients.httpaccess import is_loopback as is_loopback
 from zactor.errors import UserError
+from zactor.units import is_loopback as is_loopback
 from zactor.values.secret import BLANK, Secret
 
 if TYPE_CHECKING:

@@ -10,9 +10,9 @@ import functools
 from collections.abc import Mapping
 from typing import TypeAlias
 
-from zactor.clients.httpaccess import is_loopback
 from zactor.clients.httptokens import hash_of_token, is_token
 from zactor.clients.sidecar import GatewayClient, Rights
+from zactor.units import is_loopback
 
 from ..errors import GatewayError
 from .settings import WebSettings

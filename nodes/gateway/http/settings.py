@@ -8,8 +8,9 @@ from typing import Any, Self
 
 import msgspec
 
-from zactor.clients.httpaccess import AllowedOrigins, domain_of, host_and_port, is_loopback, listed
+from zactor.clients.httpaccess import AllowedOrigins, domain_of, host_and_port, listed
 from zactor.errors import UserError
+from zactor.units import is_loopback
 
 LISTEN = "127.0.0.1:8000"
 SECRET_FILES = ("certificate", "private_key")

@@ -6,8 +6,8 @@ import re
 from collections.abc import Iterator
 
 from zactor.actor import NodeConfig
-from zactor.clients.httpaccess import is_loopback
 from zactor.errors import UserError
+from zactor.units import is_loopback
 
 from ..actor import GatewayActor, Serve
 

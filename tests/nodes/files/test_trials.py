@@ -23,7 +23,6 @@ FOUND = [mutant for mutant in MUTANTS if mutant.seed]
 
 USUAL = frozenset(
     [
-        "a chunk that is being healed is not called damaged any more",
         "a copy whose answer is lost is taken for made",
         "a seal is answered before the servers behind are done",
     ]

@@ -96,7 +96,7 @@ def test_a_snapshot_stands_still_while_the_store_goes_on(seed: int, monkeypatch:
 
 
 def contents(part: bytes) -> list[object]:
-    decoded = snapshots._decode_part(part)
+    decoded = snapshots._decode(part)
     match decoded:
         case snapshots.ItemsPart():
             return list(decoded.items)

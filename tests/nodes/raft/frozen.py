@@ -97,8 +97,8 @@ _LEFT_OUT_OF: dict[str, list[tuple[str, Any]]] = {
         (name, (SAME | SILENT | CLOCKS)[name])
         for name in (*SAME, "roles", "now_ns", "_leader_heard_ns", "_election_ns")
     ],
-    "Election": [("_because", "")],
-    "Leadership": [(name, CLOCKS[name]) for name in ("_heartbeat_ns", "_transfer_ns", "_check_ns")],
+    "VoteTally": [("_because", "")],
+    "RaftLeadership": [(name, CLOCKS[name]) for name in ("_heartbeat_ns", "_transfer_ns", "_check_ns")],
     "RaftLog": [],
 }
 

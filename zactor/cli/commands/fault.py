@@ -8,6 +8,7 @@ from typing import Annotated
 import typer
 
 from zactor.cli.apply import ask_launcher_of, exit_code
+from zactor.cli.commands.lifecycle import NodesArgument
 from zactor.cli.common import TimeoutOption, find_running, say, seconds
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.errors import UserError
@@ -17,9 +18,6 @@ from zactor.units import parse_duration
 
 app = Commands()
 
-NodesArgument = Annotated[
-    list[str], typer.Argument(metavar="NODE...", help="Such as greeter, store/0, store for all its replicas, or 's*'.")
-]
 SomeNodesArgument = Annotated[
     list[str] | None, typer.Argument(metavar="NODE...", help="Only these; default: whatever something was done to.")
 ]

@@ -21,6 +21,7 @@ from typing import IO
 import msgspec
 
 from zactor.errors import UserError
+from zactor.home.runfiles import folder_identity
 from zactor.launchers.remote import ssh
 from zactor.launchers.remote.connection import words_for
 from zactor.launchers.remote.protocol import FILES
@@ -63,7 +64,7 @@ def answer(folder: Path, request: bytes, out: IO[bytes]) -> None:
     wanted = _request(request)
     if Path(wanted.run).name != wanted.run:
         raise UserError(f"{wanted.run!r} is no run")
-    if wanted.folder and wanted.folder == _identity(folder / "runs" / wanted.run):
+    if wanted.folder and wanted.folder == folder_identity(folder / "runs" / wanted.run):
         return
     for path in sorted(_files(folder / "runs" / wanted.run, wanted.only_logs)):
         known = wanted.known.get(path.name, [])
@@ -114,7 +115,9 @@ def _fetch_from(words: list[str], run: Path, host: str, known: dict[str, list[st
         return str(problem)
     with contextlib.closing(pipes):
         with contextlib.suppress(BrokenPipeError), pipes.sink:  # the other side says why it has ended
-            pipes.sink.write(msgspec.json.encode(FetchRequest(run.name, there, only_logs, _identity(run))) + b"\n")
+            pipes.sink.write(
+                msgspec.json.encode(FetchRequest(run.name, there, only_logs, folder_identity(run))) + b"\n"
+            )
         try:
             for line in pipes.source:
                 part = _part(line)
@@ -146,15 +149,6 @@ def _here(name: str, host: str) -> str:
 def _there(name: str, host: str) -> str:
     """Return the name on a host for a file here."""
     return name.replace(f"{OWN}.{host}.", f"{OWN}.")
-
-
-def _identity(folder: Path) -> str:
-    """Return a text that no other folder on any computer has; "" if it is missing."""
-    try:
-        found = folder.stat()
-        return f"{Path('/proc/sys/kernel/random/boot_id').read_text().strip()} {found.st_dev} {found.st_ino}"
-    except OSError:
-        return ""
 
 
 def _files(folder: Path, only_logs: bool) -> list[Path]:

@@ -20,6 +20,7 @@ import msgspec
 from zactor.durability.batches import States
 from zactor.errors import UserError
 from zactor.home.folders import AgentHome, Home
+from zactor.home.runfiles import folder_identity
 from zactor.live import homefiles
 from zactor.live.cow_snapshot import IMAGES, PIECE_SIZE
 from zactor.live.stamps import STAMP, entries_of, has_content, read_stamp
@@ -144,7 +145,7 @@ class StateFiles:
     def survey(self) -> StateSurvey:
         """Return the states that are here."""
         hand = AgentHome(self._home.folder, self._home.name).running()
-        about = {"identity": _identity(self._home.folder), "runs": hand is not None and bool(hand.run)}
+        about = {"identity": folder_identity(self._home.folder), "runs": hand is not None and bool(hand.run)}
         return msgspec.structs.replace(states_in(self._state), cluster=self._home.known_cluster(), **about)
 
     def discard(self, names: Sequence[str]) -> None:
@@ -347,11 +348,3 @@ def _remove(path: Path) -> None:
         path.unlink()
     elif path.exists():
         shutil.rmtree(path)
-
-
-def _identity(folder: Path) -> str:
-    try:
-        status = folder.stat()
-        return f"{Path('/proc/sys/kernel/random/boot_id').read_text().strip()} {status.st_dev} {status.st_ino}"
-    except OSError:
-        return ""

@@ -8,6 +8,7 @@ import os
 import socket
 
 from zactor.errors import UserError
+from zactor.units import is_loopback
 
 SCHEME = "tcp://"
 
@@ -49,7 +50,7 @@ def to_listen(address: str, *, has_keys: bool) -> str:
         raise UserError(f"{shown} has a meaning on one network device only: name another address")
     if not host.is_loopback and not has_keys:
         raise UserError(f"{shown} can be reached from other computers, and the run has no key to encrypt with")
-    if host.is_loopback and has_keys and not _is_local(name):
+    if host.is_loopback and has_keys and not is_loopback(name):
         raise UserError(f"{shown} leads nowhere but to this computer itself: give its address instead of its name")
     return join(str(host), port)
 
@@ -63,11 +64,3 @@ def trouble(address: str, number: int) -> str:
         if number == errno.EADDRNOTAVAIL:
             return f"this computer does not have the address {host} (`ip address` shows those that it has)"
     return f"{address} cannot be listened to: {os.strerror(number)}"
-
-
-def _is_local(name: str) -> bool:
-    """Return whether a name means the user's own computer."""
-    try:
-        return ipaddress.ip_address(name).is_loopback
-    except ValueError:
-        return name == "localhost"
