@@ -4,7 +4,6 @@ or the recording of the gateway.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from typing import TYPE_CHECKING, ClassVar, TypeAlias
 
@@ -103,11 +102,8 @@ class GatewayActor(ServerActor):
         async with sidecar.gateway_client() as client:
             linked = [each.name for each in self.nodes]
             service = GatewayService(client, linked, Exposure(self.expose), self.timeout / 1e9, report)
-            following = asyncio.create_task(service.catalog.follow())
-            try:
+            with service.following():
                 await server(service, ready)
-            finally:
-                following.cancel()
 
     @on
     async def relink(self, message: LinkChanged) -> None:

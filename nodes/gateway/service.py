@@ -7,9 +7,10 @@ A request goes through `route`, `message`, one of `ask`, `tell` and `stream`, an
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 import traceback
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from typing import Any, Literal
 
 import msgspec
@@ -50,6 +51,15 @@ class GatewayService:
         self._logged = (0, 0)  # a second, and the events in it
         report.warnings, report.relink = self._warnings, self._relink
         client.on_book(self.catalog.refresh)
+
+    @contextlib.contextmanager
+    def following(self) -> Iterator[None]:
+        """Keep the catalog up to date within a `with`."""
+        task = asyncio.create_task(self.catalog.follow())
+        try:
+            yield
+        finally:
+            task.cancel()
 
     @property
     def keys(self) -> Mapping[str, Rights]:

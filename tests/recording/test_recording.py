@@ -200,7 +200,7 @@ def test_a_page_is_made_ready_before_it_is_written(
                 each.ready.clear()
     monkeypatch.setattr(Pages, "has_room", False)
 
-    with pytest.raises(DiskFull, match="no room"):
+    with pytest.raises(DiskFull, match="no free space"):
         sink.append(bytes(5 * mmap.PAGESIZE))
 
     sink.close()

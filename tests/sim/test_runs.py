@@ -253,7 +253,7 @@ def test_a_full_disk_refuses_and_takes_again() -> None:
     result, logs = stage.run_with_logs(stage.topology(faults="{at: 10ms, do: full_disk, node: register, for: 2s}"))
 
     assert result.verdict == "idle"
-    assert [log for log in logs if log[3] == "operation_unknown" and "no room" in log[4]["because"]]
+    assert [log for log in logs if log[3] == "operation_unknown" and "no free space" in log[4]["because"]]
     assert result.operations > 200
 
 
@@ -424,7 +424,7 @@ def test_clients_are_linked_as_written_or_to_whoever_handles_what_they_send() ->
     straight = msgspec.structs.replace(trial, sim=msgspec.structs.replace(trial.sim, links={}))
 
     assert runner.client_of(trial, 0).links == {"target": ("work",)}
-    assert runner.client_of(straight, 0).links == {"target": ("worker/0", "worker/1", "worker/2", "worker/3")}
+    assert runner.client_of(straight, 0).links == {"target": ("worker/0", "worker/1", "worker/2")}
 
 
 def test_replicas_and_clients_are_drawn_from_their_ranges() -> None:
