@@ -241,7 +241,7 @@ def _topics(_line: CompletionLine) -> list[str]:
     return list(pages())
 
 
-def _ways(_line: CompletionLine) -> list[str]:
+def _modes(_line: CompletionLine) -> list[str]:
     from zactor.topology.model import RECORDS
 
     return list(RECORDS)
@@ -258,7 +258,7 @@ VALUES: dict[str, Callable[[CompletionLine], list[str]]] = {
     "RUN": _runs,
     "SHELL": lambda _line: list(SHELLS),
     "TOPIC...": _topics,
-    "WAY": _ways,
+    "MODE": _modes,
 }
 """The completions of a word, by its name in the help. A word with another name may be a file."""
 
