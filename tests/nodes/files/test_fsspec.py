@@ -403,7 +403,7 @@ def test_a_put_that_does_not_fit_is_told_to_who_writes(tmp_path: Path) -> None:
             for _ in range(room // PIECE_SIZE + 100):
                 file.write(bytes(PIECE_SIZE))
 
-        with pytest.raises(OSError, match="space"):
+        with pytest.raises(OSError, match="free bytes"):
             fill()
         file.discard()
         file.close()
