@@ -54,7 +54,7 @@ if TYPE_CHECKING:
     from zactor.message import Bulk, Envelope, Message, Opaque, Ref, Refs, Stream, field
     from zactor.plugins.registry import MachineName
     from zactor.replication.client import SessionClient
-    from zactor.replication.replicated import Replicated
+    from zactor.replication.messages import Replicated
     from zactor.replication.statemachine import Entry, StateMachine
     from zactor.storage.disk import Disk
     from zactor.storage.journal import Journal
@@ -84,7 +84,7 @@ moved.lend_names(
         "zactor.launchers.processes": "StartFailed",
         "zactor.message": "Stream Bulk Envelope Message Opaque Ref Refs field",
         "zactor.replication.client": "SessionClient",
-        "zactor.replication.replicated": "Replicated",
+        "zactor.replication.messages": "Replicated",
         "zactor.replication.statemachine": "Entry StateMachine",
         "zactor.storage.disk": "Disk",
         "zactor.supervision": "Supervision",

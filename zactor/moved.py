@@ -46,7 +46,7 @@ MOVED = {f"zactor.{name}": f"zactor.kernel.{name}" for name in _KERNEL.split()} 
     "zactor.beside": "zactor.clients.sidecar",
     "zactor.httpserver": "zactor.clients.httpserver",
     "zactor.statemachine": "zactor.replication.statemachine",
-    "zactor.replicated": "zactor.replication.replicated",
+    "zactor.replicated": "zactor.replication.messages",
     "zactor.resizing": "zactor.replication.resizing",
     "zactor.text": "zactor.values.text",
     "zactor.durations": "zactor.values.durations",

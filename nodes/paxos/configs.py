@@ -13,8 +13,8 @@ from collections.abc import Iterable
 
 import msgspec
 
-from zactor.errors import Corrupt
-from zactor.message import UNDECODABLE, decoder, encode
+from zactor.message import decoder, encode
+from zactor.replication.parts import decoded
 
 from .quorums import Quorums
 
@@ -44,10 +44,7 @@ def decode_quorums(value: bytes) -> Quorums | None:
     """Read the quorums from a value. Return None if it is a command or a no-op. Raises `Corrupt`."""
     if value[:1] != MARK:
         return None
-    try:
-        quorums: Quorums = _decode(value[1:])
-    except UNDECODABLE as error:
-        raise Corrupt(f"a slot does not name acceptors as it should: {error}") from error
+    quorums: Quorums = decoded(_decode, value[1:], "a slot does not name acceptors as it should")
     return quorums
 
 

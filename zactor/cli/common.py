@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import fnmatch
+import functools
 import signal
 import sys
 import time
@@ -218,3 +220,9 @@ def shown(path: Path) -> str:
         return str(path.relative_to(Path.cwd()))
     except ValueError:
         return str(path)
+
+
+@functools.lru_cache(4096)
+def is_like(name: str, pattern: str | None) -> bool:
+    """Return whether `-n PATTERN` selects an actor. The name of a node also means its replicas and its children."""
+    return pattern is None or fnmatch.fnmatch(name, pattern) or name.startswith(f"{pattern}/")

@@ -6,12 +6,12 @@ likes, and gets the same answers. `acknowledged_below` says which answers it has
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated, Literal, TypeAlias
 
 import msgspec
 
 from zactor.errors import Refused
-from zactor.message import Message
+from zactor.message import Message, Refs
 
 WINDOW = 1_024
 """Most submits of one session that are not acknowledged."""
@@ -135,3 +135,7 @@ class Watch(Message[bytes]):
 
 class Unavailable(Refused):
     """No replica could answer for the group in time, for instance without a majority. Nothing was changed."""
+
+
+Replicated: TypeAlias = Refs[Submit | Query | OpenSession | Renew | EndSession]
+"""A link to all replicas of a service. An actor gives them to a client: `FilesClient(self, self.files)`."""

@@ -14,16 +14,15 @@ import typer
 from zactor.cli.asking import NodeAsker
 from zactor.cli.client import TopologyClient, connect
 from zactor.cli.common import (
-    DirOption,
     JsonOption,
     TimeoutOption,
-    TopologyOption,
     seconds,
 )
+from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.message_args import ExactOption
 from zactor.kernel.descriptions import ShownAnswer
 
-app = typer.Typer()
+app = Commands()
 
 A = TypeVar("A")
 
@@ -58,8 +57,7 @@ def ask(
     timeout: TimeoutOption = "5s",
     as_json: JsonOption = False,
     is_exact: ExactOption = False,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TopologyFlags = ONLY,
 ) -> None:
     """Ask a node and print its answer, or a line for each item of a stream."""
     timeout_s = seconds(timeout)
@@ -78,7 +76,7 @@ def ask(
             async for answers in batches:
                 await asyncio.to_thread(show, answers)  # a full pipe must not stop the heartbeats of the client
 
-    _with_client(topology, folder, work)
+    _with_client(*flags, work)
 
 
 @app.command()
@@ -88,9 +86,8 @@ def send(
     fields: FieldsArgument = None,
     body: BodyOption = None,
     timeout: TimeoutOption = "5s",
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TopologyFlags = ONLY,
 ) -> None:
     """Tell a node something, and return when its process has it."""
     timeout_s = seconds(timeout)
-    _with_client(topology, folder, lambda client: NodeAsker(client, node, timeout_s).send(message, fields or [], body))
+    _with_client(*flags, lambda client: NodeAsker(client, node, timeout_s).send(message, fields or [], body))

@@ -15,9 +15,9 @@ from zactor.cli.common import (
     SinceOption,
     TopologyOption,
     UntilOption,
+    is_like,
     say,
 )
-from zactor.cli.nodenames import is_like
 from zactor.cli.run_args import need_numpy, place_of, read_run, times_of, write_pieces
 from zactor.errors import UserError
 

@@ -24,11 +24,11 @@ from zactor.cli.common import (
     SinceOption,
     TopologyOption,
     UntilOption,
+    is_like,
     say,
 )
 from zactor.cli.loglines import HIDDEN, node_of, text_of
 from zactor.cli.loglines import show_event as show_event
-from zactor.cli.nodenames import is_like
 from zactor.cli.terminal import has_colours
 from zactor.debug.runlog import Event, RunLog, time_ns
 from zactor.debug.where import WhereCondition, check_fields, paths_in

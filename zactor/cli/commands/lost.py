@@ -30,13 +30,13 @@ from zactor.cli.common import (
     TopologyOption,
     UntilOption,
     clock_of,
+    is_like,
     lost_line,
     print_json,
     print_table,
     seconds,
 )
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
-from zactor.cli.nodenames import is_like
 from zactor.debug.dead_letters import DeadLetter, Losses
 from zactor.debug.runlog import Event, RunLog
 from zactor.durability.messages import GiveBack, ListAside

@@ -13,8 +13,16 @@ import typer
 
 from zactor.cli import terminal
 from zactor.cli.client import TopologyClient, connect
-from zactor.cli.common import DirOption, JsonOption, NodeOption, TopologyOption, lost_line, print_json, print_table
-from zactor.cli.nodenames import is_like
+from zactor.cli.common import (
+    DirOption,
+    JsonOption,
+    NodeOption,
+    TopologyOption,
+    is_like,
+    lost_line,
+    print_json,
+    print_table,
+)
 from zactor.errors import AskTimeout, Failure, UserError
 from zactor.home.folders import command_name
 from zactor.kernel.mailroom import TAKEN_BACK

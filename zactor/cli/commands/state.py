@@ -10,7 +10,8 @@ import msgspec
 import typer
 
 from zactor.cli.client import TopologyClient, run
-from zactor.cli.common import FAILED, STANDARD, DirOption, JsonOption, TimeoutOption, TopologyOption, seconds, to_json
+from zactor.cli.common import FAILED, STANDARD, JsonOption, TimeoutOption, seconds, to_json
+from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.message_args import ExactOption
 from zactor.durability.export import attributes_of, exact_attributes_of, pieces_of, read_copy
 from zactor.durability.messages import AdoptState, GetCopy
@@ -19,7 +20,7 @@ from zactor.storage.atomic import is_no_file, write_output
 from zactor.units import format_size
 from zactor.values.words import plain
 
-app = typer.Typer(no_args_is_help=True)
+app = Commands(no_args_is_help=True)
 
 NodeArgument = Annotated[str, typer.Argument(metavar="NODE", help="A durable node, such as counter or parser/0.")]
 FileArgument = Annotated[
@@ -38,8 +39,7 @@ def get(
     timeout: TimeoutOption = "30s",
     as_json: JsonOption = False,
     is_exact: ExactOption = False,
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TopologyFlags = ONLY,
 ) -> None:
     """Show the attributes of a durable node, with all rows of its tables."""
     timeout_s = seconds(timeout)
@@ -49,16 +49,12 @@ def get(
         text = to_json(exact_attributes_of(entries) if is_exact else plain(attributes_of(entries)))
         sys.stdout.write((text if as_json else msgspec.json.format(text)) + "\n")
 
-    run(work, topology, folder)
+    run(work, *flags)
 
 
 @app.command()
 def save(
-    node: NodeArgument,
-    file: FileArgument = None,
-    timeout: TimeoutOption = "30s",
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    node: NodeArgument, file: FileArgument = None, timeout: TimeoutOption = "30s", flags: TopologyFlags = ONLY
 ) -> None:
     """Write the attributes and timers of a durable node to a file."""
     timeout_s, path = seconds(timeout), file or _file_of(node)
@@ -76,7 +72,7 @@ def save(
             raise UserError(f"{path}: cannot be written: {problem.strerror}") from None
         typer.echo(f"{node}: saved {format_size(len(content))} in {path}", err=is_no_file(path))
 
-    run(work, topology, folder)
+    run(work, *flags)
 
 
 @app.command()
@@ -85,8 +81,7 @@ def restore(
     file: FileArgument = None,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask before the state is replaced.")] = False,
     timeout: TimeoutOption = "30s",
-    topology: TopologyOption = None,
-    folder: DirOption = None,
+    flags: TopologyFlags = ONLY,
 ) -> None:
     """Replace the attributes and timers of a running durable node by those of a file.
 
@@ -119,7 +114,7 @@ def restore(
             raise OutcomeUnknown(f"{node} has its old state or all of the new one; try again: {problem}") from None
         typer.echo(f"{node}: restored from {source}")
 
-    run(work, topology, folder)
+    run(work, *flags)
 
 
 def check_durable(client: TopologyClient, node: str) -> None:
@@ -133,9 +128,7 @@ def check_durable(client: TopologyClient, node: str) -> None:
 
 
 @app.command()
-def adopt(
-    node: NodeArgument, timeout: TimeoutOption = "30s", topology: TopologyOption = None, folder: DirOption = None
-) -> None:
+def adopt(node: NodeArgument, timeout: TimeoutOption = "30s", flags: TopologyFlags = ONLY) -> None:
     """Go on with the state of a degraded durable node, although a peer knows a later one."""
     timeout_s = seconds(timeout)
 
@@ -144,7 +137,7 @@ def adopt(
         await client.ask(node, AdoptState(), timeout_s)
         typer.echo(f"{node}: goes on with the state that it has")
 
-    run(work, topology, folder)
+    run(work, *flags)
 
 
 async def copy_of(client: TopologyClient, node: str, timeout_s: float) -> bytes:

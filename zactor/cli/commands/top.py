@@ -30,11 +30,11 @@ from zactor.cli.common import (
     JsonOption,
     NodeOption,
     TopologyOption,
+    is_like,
     print_json,
     print_table,
     seconds,
 )
-from zactor.cli.nodenames import is_like
 from zactor.errors import UserError
 from zactor.kernel.mailroom import TAKEN_BACK
 from zactor.kernel.metrics import quantile

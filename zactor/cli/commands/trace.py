@@ -38,7 +38,7 @@ SHOWN_MAX = 1_000
 
 BODY_LENGTH_MAX = 60
 
-COLUMNS = ("MESSAGE", "WAY", "AT", "WAITED", "ANSWERED", "ID", "")
+COLUMNS = ("MESSAGE", "PATH", "AT", "WAITED", "ANSWERED", "ID", "")
 
 
 @app.command()
