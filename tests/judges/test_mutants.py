@@ -72,7 +72,7 @@ def broken(whole: ModuleType, old: str, new: str) -> ModuleType:
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_broken_search_is_found_by_brute_force(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     module = broken(search, *MUTANTS[name])
-    for changed in ("Search", "Item", "chains", "take_turns"):
+    for changed in ("LinearizationSearch", "SearchItem", "chains", "take_turns"):
         monkeypatch.setattr(linearizability, changed, getattr(module, changed))
     nothing = module.NOTHING_SHOWN  # guided, it would not go where some of these mistakes are
     monkeypatch.setattr(linearizability, "_shown", lambda *_values: nothing)
