@@ -208,7 +208,9 @@ class PoolWorker:
         self.answered += 1
         self.answered_ns = now_ns
         if self.answered > MEASURED:
-            sample = min(sample, SLOWEST * self.execution_ns)
+            # A fast worker answers many requests at once, and the first sample has the time of all. Without a floor
+            # its estimate would fall to nothing and stay there, and no other worker would be worth a request.
+            sample = min(sample, SLOWEST * max(self.execution_ns, FAST_NS))
         self.execution_ns += max(1 / self.answered, LAST_SHARE) * (sample - self.execution_ns)
 
     def count(self, span_ns: int) -> None:

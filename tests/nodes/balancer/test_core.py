@@ -476,3 +476,17 @@ def test_a_burst_after_a_long_rest_is_no_overload():
     world.act(900)
 
     assert world.ends[requests[1].number] == []
+
+
+def test_the_estimate_of_a_worker_that_answers_in_bursts_stays_true_and_follows_slower_work() -> None:
+    worker, now_ns = PoolWorker("w", 1, 64, None), 0
+    for _ in range(100):  # 32 requests of 30 µs, answered together
+        sent_ns, now_ns = now_ns, now_ns + 32 * 30_000
+        for _ in range(32):
+            worker.observe(sent_ns, now_ns)
+    assert 15_000 < worker.execution_ns < 60_000
+
+    for _ in range(40):
+        sent_ns, now_ns = now_ns, now_ns + 10_000_000
+        worker.observe(sent_ns, now_ns)
+    assert worker.execution_ns > 2_000_000
