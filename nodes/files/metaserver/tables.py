@@ -24,7 +24,6 @@ from zactor.replication.parts import in_parts
 
 from ..operations import Attributes
 
-
 ROOT = 1
 """The inode of '/', which has no entry."""
 
