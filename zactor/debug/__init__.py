@@ -1,1 +1,1 @@
-"""Tools for finding a mistake in a run: recordings, replay, traces and logs."""
+"""Tools for finding a bug in a run: recordings, replay, traces and logs."""

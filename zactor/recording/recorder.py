@@ -517,7 +517,7 @@ class Recorder:
         return mail.id, mail.cause, mail.root, sender_name(mail), message.wire, body, asked, pieces
 
     def _boot(self, cell: Cell) -> tuple[Any, ...]:
-        """Module and name of the class, which object of the cell it is, what it was given, chance, and mailbox.
+        """Module and name of the class, which object of the cell it is, what it was given, rng, and mailbox.
 
         The last two are what an object finds that is not the first; a replay that begins with it needs them.
         """
@@ -621,7 +621,7 @@ class Recorder:
         self._room = self._sink.payload_max * 2 // CHECKPOINTS_SHARE
 
     def _checkpoint(self, cell: Cell) -> None:
-        """CHECKPOINT, name, class, generation, children spawned, state, chance, mailbox: if nothing is in progress."""
+        """CHECKPOINT, name, class, generation, children spawned, state, rng, mailbox: if nothing is in progress."""
         actor, disk = cell.actor, cell.disk
         if actor is None or cell.state != "ready" or cell.tasks or cell.laters or cell.outstanding or cell.inputs:
             return

@@ -1,7 +1,7 @@
 """The shape of a replicated state machine: what is ordered by a log, and by nothing else.
 
 The algorithm that orders the log (Raft, Paxos) sees only bytes. The machine sees entries, one after the other,
-and comes to the same state wherever it has seen the same ones: it has no clock, no chance and no disk. The only time
+and comes to the same state wherever it has seen the same ones: it has no clock, no rng and no disk. The only time
 that it knows is that of its entries, which never goes back along the log and is for people to read.
 """
 

@@ -1,4 +1,4 @@
-"""The server behind the fixture `s3_server`: a file system and its S3 door, in a thread of the test's process."""
+"""The server behind the fixture `s3_server`: a file system and its S3 gateway, in a thread of the test's process."""
 
 from __future__ import annotations
 

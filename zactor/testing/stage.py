@@ -338,7 +338,7 @@ class Stage:
 
     # --- as a context
     def guard(self) -> AbstractContextManager[list[str]]:
-        """A context that keeps actors from reaching past their door. This one does not: no clock can spoil a run."""
+        """A context that keeps actors from reaching past their context. This one does not: no clock can spoil a run."""
         return nullcontext(self._escapes)
 
     def __enter__(self) -> Self:

@@ -408,7 +408,7 @@ def _check_hosts(topology: Topology) -> None:
 
 
 def _check_determinism(topology: Topology) -> None:
-    """Show what its kinds obviously reach for past their door, and give up then."""
+    """Show what its kinds obviously reach for past their context, and give up then."""
     from zactor.plugins.apart import apart
 
     found = apart(_escapes, topology)
