@@ -49,8 +49,8 @@ PAUSE_S_MAX = 0.5
 double."""
 
 TURN_S = 0.002
-"""Seconds between two checks by a coroutine that waits for another one of this client. A caller has nothing for which two
-could wait."""
+"""Seconds between two checks by a coroutine that waits for another one of this client. A caller has nothing
+for which two could wait."""
 
 GATHERED_SIZE = 64 << 10
 """Bytes of changes that are sent together, unless a single one is larger."""

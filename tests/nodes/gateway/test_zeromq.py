@@ -145,7 +145,7 @@ class TestRequests:
         exec(code.replace("tcp://127.0.0.1:5555", api.address), names)
         names["socket"].context.destroy(0)
 
-        assert (code.count("\n"), capsys.readouterr().out) == (5, "Hello, world!\n")
+        assert (len([*filter(None, code.splitlines())]), capsys.readouterr().out) == (5, "Hello, world!\n")
 
     def test_values_go_by_the_names_of_fields(self, api: Api) -> None:
         assert api.ask(["shop", "Tomorrow", {"day": "2026-01-31"}])["answer"] == {"day": "2026-02-01"}
