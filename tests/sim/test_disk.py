@@ -222,3 +222,22 @@ def test_a_write_in_the_middle_is_lost_like_any_other() -> None:
 
         found.add(content(disk, "a"))
     assert found == {b"aaaa", b"abaa", b"abba"}
+
+
+@pytest.mark.parametrize(
+    ("synced", "left"), [((), {("a",), ("aside/a",)}), (("",), {("aside/a",)}), (("aside",), {("aside/a",)})]
+)
+def test_a_file_that_was_moved_is_in_one_folder_after_a_power_failure(synced, left) -> None:
+    found = set()
+    for seed in range(30):
+        disk = machine(seed)
+        disk.perform(append("a", b"old"))
+        sync(disk, "a")
+        disk.perform(Rename(FOLDER, "a", "aside/a"))
+        for folder in synced:
+            disk.do(SyncFolder(FOLDER, folder))
+
+        disk.lose_power()
+
+        found.add(tuple(name for _, name in disk.files))
+    assert found == left

@@ -4,7 +4,7 @@ A machine's disk has two parts: the page cache, which its processes read and wri
 durable state, which would be left if the power failed now. `Sync` makes contents durable, and the names of those files;
 `SyncFolder` makes all names of a folder durable. Both take only changes from before they began. Of the changes that
 were not synced, a power failure keeps the oldest, a random number of them, and tears the next one at a random byte, as
-a file system does that keeps its writes in order.
+a file system does that keeps its writes in order. A move to another folder is one change of both folders.
 
 A sync that fails leaves the page cache as Linux does (fsyncgate; Rebello et al. 2020, "Can Applications Recover from
 fsync Failures?"): the data that it should have written can be read, counts as clean, and is not on the disk.
@@ -187,16 +187,20 @@ class SimFolder:
         self.durable: dict[Key, bytearray] = {}
         self.changes: list[tuple[tuple[Key, bytearray | None], ...]] = []
         self.settled = 0
+        self.moves: dict[int, tuple[SimFolder, int]] = {}  # by the count of a change: its half in another folder
 
     def settle(self, count: int) -> None:
         """Make changes durable, up to this count from the first ever."""
-        done, self.changes = self.changes[: count - self.settled], self.changes[max(0, count - self.settled) :]
+        more = max(0, count - self.settled)
+        done, self.changes = self.changes[:more], self.changes[more:]
         for change in done:
             for key, file in change:
                 self.durable.pop(key, None)
                 if file is not None:
                     self.durable[key] = file
         self.settled += len(done)
+        for other, there in [self.moves.pop(here) for here in list(self.moves) if here <= self.settled]:
+            other.settle(there)
 
     def has_changed(self, keys: list[Key]) -> bool:
         """Return whether one of these files was created, renamed or removed, and that is not durable yet."""
@@ -282,10 +286,10 @@ class Machine(MemoryDisk):
         names = 0
         survivors: dict[Key, bytearray] = {}
         for folder in self._folders.values():
-            kept = self.chance.below(len(folder.changes) + 1)
-            names += len(folder.changes) - kept
-            folder.settle(folder.settled + kept)
-            folder.changes = []
+            folder.settle(folder.settled + self.chance.below(len(folder.changes) + 1))
+        for folder in self._folders.values():
+            names += len(folder.changes)
+            folder.changes, folder.moves = [], {}
             survivors |= folder.durable
         self.files = survivors
         size = sum(file.lose(self.chance) for file in survivors.values() if isinstance(file, CachedFile))
@@ -333,9 +337,12 @@ class Machine(MemoryDisk):
     def _folder(self, folder: str, file: str) -> SimFolder:
         return self._folders.setdefault((folder, file), SimFolder())
 
-    def _renamed(self, *changes: tuple[Key, bytearray | None]) -> None:
+    def _renamed(self, *changes: tuple[Key, bytearray | None]) -> tuple[SimFolder, int]:
+        """Note a change of the names in one folder. Return the folder, and its count of changes."""
         folder, file = changes[-1][0]
-        self._folder(folder, file.rpartition("/")[0]).changes.append(changes)
+        names = self._folder(folder, file.rpartition("/")[0])
+        names.changes.append(changes)
+        return names, names.settled + len(names.changes)
 
     def _make(self, key: Key) -> bytearray:
         content = CachedFile()
@@ -363,7 +370,12 @@ class Machine(MemoryDisk):
     def _rename(self, operation: Rename) -> None:
         super()._rename(operation)
         to = (operation.folder, operation.to)
-        self._renamed(((operation.folder, operation.file), None), (to, self.files[to]))
+        gone, come = ((operation.folder, operation.file), None), (to, self.files[to])
+        if operation.file.rpartition("/")[0] == operation.to.rpartition("/")[0]:
+            self._renamed(gone, come)
+            return
+        (source, left), (target, entered) = self._renamed(gone), self._renamed(come)
+        source.moves[left], target.moves[entered] = (target, entered), (source, left)
 
     def _remove(self, operation: Remove) -> bool:
         removed = super()._remove(operation)
