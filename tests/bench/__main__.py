@@ -6,26 +6,23 @@ import argparse
 import asyncio
 import sys
 
-from tests.bench import (
-    balancer,
-    busy,
-    clocks,
-    durable,
-    files,
-    gateway,
-    harness,
-    kernel,
-    logs,
-    paxos,
-    pool,
-    ptp,
-    raft,
-    remote,
-    s3,
-    sim,
-    starts,
-    view,
-)
+from tests.bench import busy, harness
+from tests.bench.balancer import rows as balancer
+from tests.bench.clocks import rows as clocks
+from tests.bench.durable import rows as durable
+from tests.bench.files import rows as files
+from tests.bench.gateway import rows as gateway
+from tests.bench.kernel import rows as kernel
+from tests.bench.logs import rows as logs
+from tests.bench.paxos import rows as paxos
+from tests.bench.pool import rows as pool
+from tests.bench.ptp import rows as ptp
+from tests.bench.raft import rows as raft
+from tests.bench.remote import rows as remote
+from tests.bench.s3 import rows as s3
+from tests.bench.sim import rows as sim
+from tests.bench.starts import rows as starts
+from tests.bench.view import rows as view
 from zactor.errors import UserError
 from zactor.units import parse_size
 

@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from tests.bench.__main__ import BENCHES, EXIT_MISSED
-from tests.bench.sim import FAULTS_MIN, planted_failure
+from tests.bench.sim.rows import FAULTS_MIN, planted_failure
 from tests.docs.pages import ROOT
 
 HANGS_S = 900

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 from jupyter_client.manager import start_new_kernel
 
+from tests.launchers.end_to_end.test_launched import GREETER
 from tests.live.running import PATIENCE_S, alive, eventually
-from tests.live.test_launched import GREETER
 
 pytestmark = pytest.mark.live
 

@@ -10,7 +10,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from tests.live.test_upgrade import CHANGES, LONGER, later
+from tests.launchers.end_to_end.test_upgrade import CHANGES, LONGER, later
 from zactor.kernel.wire import PROTOCOLS
 from zactor.version import VERSION
 

@@ -13,7 +13,7 @@ import zmq
 
 from tests.live.test_process import assignment
 from tests.live.test_sockets import Bare
-from tests.live.test_strangers import is_shut, shake_hands
+from tests.live.test_unauthenticated import is_shut, shake_hands
 from zactor.errors import UserError
 from zactor.live.net import addresses, transport
 from zactor.live.net.addresses import to_listen

@@ -16,7 +16,7 @@ import pytest
 import zmq
 
 from tests.live.running import eventually_in_loop
-from tests.live.test_strangers import connect
+from tests.live.test_unauthenticated import connect
 from zactor.actor import Actor, on
 from zactor.kernel.wire import CONTROL, MAIL
 from zactor.live.net import addresses, sockets, tcp, tcp_monitor, zmtp

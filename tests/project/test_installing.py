@@ -11,7 +11,7 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from tests.bench.newer import pythons
+from tests.bench.peers.newer import pythons
 from tests.cli.transcript import Place
 from tests.docs.pages import ROOT
 

@@ -16,7 +16,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from tests.bench.newer import pythons
+from tests.bench.peers.newer import pythons
 from tests.sim import stage
 from zactor.actor import Actor, on
 from zactor.errors import UserError

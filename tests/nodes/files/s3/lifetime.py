@@ -10,7 +10,7 @@ import sys
 from functools import partial
 
 from tests.bench.costs import forget_peak, peak_bytes
-from tests.bench.s3 import Caller, content, door, together
+from tests.bench.s3.rows import Caller, content, door, together
 
 ROUNDS, CLIENTS, TENS = 10, 8, 125
 

@@ -1,0 +1,1 @@
+"""`bin/bench balancer`. `rows.py` has its cases."""

@@ -1,0 +1,1 @@
+"""`bin/bench time`. `rows.py` has its cases."""

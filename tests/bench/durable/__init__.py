@@ -1,0 +1,1 @@
+"""`bin/bench durable`. `rows.py` has its cases."""

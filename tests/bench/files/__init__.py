@@ -1,0 +1,1 @@
+"""`bin/bench files`. `rows.py` has its cases."""

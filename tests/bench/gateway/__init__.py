@@ -1,0 +1,1 @@
+"""`bin/bench gateway`. `rows.py` has its cases."""

@@ -1,0 +1,1 @@
+"""`bin/bench kernel`. `rows.py` has its cases."""

@@ -1,0 +1,1 @@
+"""`bin/bench logs`. `rows.py` has its cases."""

@@ -1,0 +1,1 @@
+"""`bin/bench paxos`. `rows.py` has its cases."""

@@ -1,0 +1,1 @@
+"""`bin/bench pool`. `rows.py` has its cases."""

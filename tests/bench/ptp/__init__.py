@@ -1,0 +1,1 @@
+"""`bin/bench ptp`. `rows.py` has its cases."""

@@ -1,0 +1,1 @@
+"""`bin/bench raft`. `rows.py` has its cases."""

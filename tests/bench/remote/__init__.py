@@ -1,0 +1,1 @@
+"""`bin/bench remote`. `rows.py` has its cases."""

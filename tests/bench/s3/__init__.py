@@ -1,0 +1,1 @@
+"""`bin/bench s3`. `rows.py` has its cases."""

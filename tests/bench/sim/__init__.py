@@ -1,0 +1,1 @@
+"""`bin/bench sim`. `rows.py` has its cases."""

@@ -1,0 +1,1 @@
+"""`bin/bench starts`. `rows.py` has its cases."""

@@ -1,0 +1,1 @@
+"""`bin/bench view`. `rows.py` has its cases."""

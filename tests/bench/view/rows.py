@@ -1,0 +1,144 @@
+"""`bench view`: how soon the page shows a million messages, its longest frame, and what it costs a topology."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import AsyncIterator, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, asynccontextmanager, contextmanager
+from pathlib import Path
+from typing import Any
+
+from tests.bench.bench import Flood, Ping
+from tests.bench.harness import Bar, Bench, Measure, Peer, Row, Scale
+from tests.bench.running import launched, zactor
+from zactor.clients.blocking import AsyncClient
+
+HERE = Path(__file__).parent
+
+MILLION = 1_000_000
+WAIT_S = 600
+
+FLOOD_S = 2
+"""Seconds for which a rate is measured: one look of the page. Rates drift, so many short rounds tell most."""
+
+HIDE = "value => { Object.defineProperty(document, 'hidden', {value, configurable: true}) }"
+"""A hidden page asks nothing, like a closed one, and need not be loaded again."""
+
+RUNS: dict[str, tuple[str, list[Any], int]] = {
+    "tells": ("sender", [Flood(count=MILLION)], MILLION + 2),
+    "asks, one at a time": ("asker", [Ping(count=MILLION // 10)] * 10, MILLION + 10),
+}
+"""The node to ask, its messages, and how many the run then has. Single asks make the largest recordings."""
+
+
+@contextmanager
+def served(*words: str) -> Iterator[str]:
+    """Run `zactor view`, and give its address."""
+    with subprocess.Popen([sys.executable, "-m", "zactor.cli.main", "view", *words], stdout=subprocess.PIPE) as server:
+        assert server.stdout is not None
+        try:
+            yield server.stdout.readline().decode().strip()
+        finally:
+            server.terminate()
+
+
+def first_picture(page: Any, run: Path, count: int) -> float:
+    """Return the seconds from the command to a painted timeline with all messages. The browser is open already."""
+    from tests.view.browser import hits
+
+    page.goto("about:blank")
+    began_s = time.perf_counter()
+    with served(str(run)) as address:
+        page.goto(address)
+        page.wait_for_function("() => document.body.ariaBusy === 'false'", timeout=1000 * WAIT_S)
+        assert sum(hit["count"] for hit in hits(page)) == count
+        return time.perf_counter() - began_s
+
+
+def longest_frame(page: Any, run: Path) -> float:
+    """Return the microseconds of the main thread's longest task while the timeline is dragged, at six zooms."""
+    spans = []
+    with served(str(run)) as address:
+        page.goto(address)
+        page.wait_for_selector("body[aria-busy=false]")
+        for _ in range(6):
+            page.mouse.move(500, 600)
+            page.wait_for_timeout(400)
+            page.context.browser.start_tracing(page=page, categories=["disabled-by-default-devtools.timeline"])
+            page.mouse.down()
+            for x in (800, 500):
+                page.mouse.move(x, 600, steps=15)
+            events = json.loads(page.context.browser.stop_tracing())["traceEvents"]
+            page.mouse.up()
+            main = {each["tid"] for each in events if each.get("args", {}).get("name") == "CrRendererMain"}
+            spans += [each.get("dur", 0) for each in events if each["name"] == "RunTask" and each["tid"] in main]
+            for _ in range(2):
+                page.mouse.wheel(0, -300)
+    return float(max(spans))
+
+
+async def recorded(folder: Path, node: str, messages: list[Any]) -> Path:
+    """Return a run in which a node was asked these messages."""
+    await zactor(folder, "up", str(HERE / "view.yaml"), "-d", "--record", "full")
+    try:
+        run = max((folder / "bench-view" / "runs").glob("2*"))
+        async with AsyncClient(run / "book.json") as client:
+            for message in messages:
+                await client.ask(client.ref(node), message, WAIT_S)
+    finally:
+        await zactor(folder, "down", "-t", "bench-view")
+    return run
+
+
+def _rate(client: AsyncClient, before: Measure, after: Measure) -> Measure:
+    async def measure() -> float:
+        await before()
+        began_s, count = time.perf_counter(), 0
+        while (span_s := time.perf_counter() - began_s) < FLOOD_S:
+            await client.ask(client.ref("sender"), Flood(count=MILLION // 5), WAIT_S)
+            count += MILLION // 5
+        await after()
+        return count / span_s
+
+    return measure
+
+
+@asynccontextmanager
+async def _open(wanted: Scale) -> AsyncIterator[list[Row]]:
+    from tests.view.browser import chromium
+
+    def beside(function: Callable[..., Any], *values: Any) -> Measure:
+        return lambda: asyncio.wrap_future(thread.submit(function, *values))
+
+    with ThreadPoolExecutor(1) as thread, tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
+        inner = ExitStack()  # of the thread in which the browser is driven
+        stack.callback(lambda: thread.submit(inner.close).result())
+        browser = thread.submit(inner.enter_context, chromium()).result()
+        page = thread.submit(lambda: browser.new_page(viewport={"width": 1440, "height": 900})).result()
+        rows = []
+        for name, (node, messages, count) in list(RUNS.items())[: 1 if wanted.quick else None]:
+            cases = f"first picture of a million {name}", f"longest frame of a million {name}"
+            if any(wanted.only in case for case in cases):
+                run = await recorded(Path(folder), node, messages)
+                rows.append(Row(cases[0], "s", beside(first_picture, page, run, count), bar=Bar(ours=2)))
+                rows.append(Row(cases[1], "us", beside(longest_frame, page, run), bar=Bar(ours=20_000), once=True))
+        async with launched(HERE / "view.yaml", "bench-view") as live, AsyncClient(live / "book.json") as client:
+            address = stack.enter_context(served("-t", "bench-view"))
+            await client.ask(client.ref("sender"), Flood(count=MILLION), WAIT_S)  # the rings are full
+            watcher = thread.submit(browser.new_page).result()
+            await beside(watcher.goto, address)()
+            await beside(watcher.wait_for_selector, "body[aria-busy=false]")()
+            hide = beside(watcher.evaluate, HIDE, True)
+            await hide()
+            closed = Peer("the page hidden", _rate(client, hide, hide))
+            shown = _rate(client, beside(watcher.evaluate, HIDE, False), hide)
+            yield [*rows, Row("flood with the page open", "1/s", shown, closed, Bar(ratio=0.98))]
+
+
+BENCH = Bench(_open, wants_quiet=True)
