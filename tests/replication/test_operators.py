@@ -206,6 +206,20 @@ def test_a_group_shrinks_to_one_peer_and_grows_again_with_the_old_folders(peers:
     assert peers.look() == (b"a", b"b")
 
 
+def test_replicas_join_again_though_the_disk_was_full_while_they_were_away(peers: Peers) -> None:
+    names, staying, going = peers.names, peers.leader(), tuple(followers(peers))
+    assert agree(peers, LetGo(going=going)).word == "yes"
+    machine = peers.stage.sim.machines[staying]
+    machine.limit(0)
+
+    relink(peers, [staying])
+    peers.stage.run(1.0)
+    relink(peers, names)
+    machine.limit(None)
+
+    until_whole(peers)
+
+
 def test_a_peer_that_an_operator_has_removed_stays_out_when_it_starts_again(peers: Peers) -> None:
     name = followers(peers)[0]
     agree(peers, LetGo(going=(name,)))

@@ -343,6 +343,8 @@ class Member(Actor, Generic[C]):
         for name, other in before.items():
             if name not in self._refs:
                 self.unwatch(other)
+        if self.has_group:
+            self._regrouping.on_linked(self._refs.keys() - before.keys())
 
     def follow_nodes(self, nodes: Iterable[str]) -> None:
         """Remember soon that the group has followed the topology to these nodes."""

@@ -127,6 +127,10 @@ class Regrouping(Generic[A]):
         """The nodes of the topology that may count in quorums."""
         return {node for node in self._actor.nodes if self._actor.may_accept(node)}
 
+    def on_linked(self, nodes: set[str]) -> None:
+        """Note new nodes of the topology. They are awaited even if they left so briefly that `followed` has them."""
+        self._welcomed |= (nodes & self.eligible & self._actor.followed) - self.members
+
     @property
     def awaited(self) -> set[str]:
         """The nodes that are to become members."""
