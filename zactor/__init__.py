@@ -51,7 +51,7 @@ if TYPE_CHECKING:
     from zactor.judges.workload import Workload
     from zactor.launchers.launch import launch
     from zactor.launchers.processes import StartFailed
-    from zactor.message import Bulk, Envelope, Message, Opaque, Ref, Refs, Stream, field
+    from zactor.message import Bulk, Envelope, Keyed, Message, Opaque, Ref, Refs, Stream, field
     from zactor.plugins.registry import MachineName
     from zactor.replication.client import SessionClient
     from zactor.replication.messages import Replicated
@@ -82,7 +82,7 @@ moved.lend_names(
         "zactor.judges.workload": "Workload",
         "zactor.launchers.launch": "launch",
         "zactor.launchers.processes": "StartFailed",
-        "zactor.message": "Stream Bulk Envelope Message Opaque Ref Refs field",
+        "zactor.message": "Keyed Stream Bulk Envelope Message Opaque Ref Refs field",
         "zactor.replication.client": "SessionClient",
         "zactor.replication.messages": "Replicated",
         "zactor.replication.statemachine": "Entry StateMachine",
@@ -132,6 +132,7 @@ __all__ = [
     "IdempotencyKey",
     "IdempotencyKeyReused",
     "Journal",
+    "Keyed",
     "Later",
     "LinkChanged",
     "LocalAddress",

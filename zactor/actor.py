@@ -117,6 +117,13 @@ def _tell_far(sender: Cell, target: Ref[Any], message: Message[Any]) -> bool:
     return True
 
 
+_DURABLE_OPTIONS = {"version", "snapshot_bytes", "keyed"}
+
+
+def _behind_actor(kind: type) -> tuple[type, ...]:
+    return kind.__mro__[kind.__mro__.index(Actor) + 1 :]
+
+
 class Actor:
     """The base class of actors. An actor handles one message after another, so its code needs no locks.
 
@@ -129,7 +136,8 @@ class Actor:
                 return f"{self.salutation}, {message.name}!"
 
     An annotated attribute is a setting or a link, unless its name begins with `_`. All other attributes are state.
-    With `class Counter(Actor, durable=True)` the state outlives crashes: see `zactor help durable`.
+    With `class Counter(Actor, durable=True)` the state outlives crashes: see `zactor help durable`. With
+    `keyed=True` beside it there is one for each key, which has `self.key` and `self.erase()`: `zactor help entities`.
     """
 
     mailbox_size: ClassVar[int] = 10_000
@@ -153,15 +161,19 @@ class Actor:
     _durability: ClassVar[Any] = None  # a `zactor.durability.kinds.Durable`
     if typing.TYPE_CHECKING:  # `describe` evaluates annotations, and the kernel imports this module
         _cell: Cell
+        key: str | Any  # these two exist only in keyed classes
+        erase: Callable[[], None] | Any
 
     def __init_subclass__(cls, *, durable: bool | None = None, **options: Any) -> None:
         if cls._durability is not None and durable is False:
             raise TypeError(f"{cls.__name__} has durable=False and a durable base; give both a plain base instead")
         durable = durable or cls._durability is not None
-        chosen = {name: options.pop(name) for name in options.keys() & {"version", "snapshot_bytes"} if durable}
+        chosen = {name: options.pop(name) for name in options.keys() & _DURABLE_OPTIONS if durable}
+        if "keyed" in options and not any("__init_subclass__" in vars(base) for base in _behind_actor(cls)[:-1]):
+            raise TypeError(f"{cls.__name__} is keyed, so it has to be durable: write durable=True, keyed=True")
         super().__init_subclass__(**options)
         for name in COMMON_NAMES:  # a mixin behind Actor keeps its own
-            for base in cls.__mro__[cls.__mro__.index(Actor) + 1 :]:
+            for base in _behind_actor(cls):
                 if name in vars(base) and inspect.getattr_static(cls, name) is vars(Actor)[name]:
                     setattr(cls, name, vars(base)[name])
         join_hook_names(cls)

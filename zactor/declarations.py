@@ -17,7 +17,7 @@ import msgspec
 
 from zactor.context import Later
 from zactor.errors import Failure
-from zactor.message import BUILT_IN, Message, Ref, bulk_fields, check_sendable, decoder, is_stream, item_type
+from zactor.message import BUILT_IN, Keyed, Message, Ref, bulk_fields, check_sendable, decoder, is_stream, item_type
 from zactor.table import Table
 from zactor.topics import Topic
 from zactor.units import TimeSpan, to_ns
@@ -94,6 +94,7 @@ class ActorLink(msgspec.Struct, frozen=True):
     drop: bool
     own: bool = False
     follow: bool = False
+    keyed: bool = False
 
 
 class Description(msgspec.Struct, frozen=True):
@@ -454,10 +455,11 @@ def read_link(name: str, annotation: Any, default: Any) -> ActorLink | None:
         return None
     many = typing.get_origin(parts[0]) is tuple and typing.get_args(parts[0])[-1] is Ellipsis
     ref = typing.get_args(parts[0])[0] if many else parts[0]
-    if ref is not Ref and typing.get_origin(ref) is not Ref:
+    sort = typing.get_origin(ref) or ref
+    if sort is not Ref and sort is not Keyed:
         return None
     said = default if isinstance(default, _LinkOptions) else _LinkOptions()
-    return ActorLink(name, _messages_of(ref), many, optional, said.drop, said.own, said.follow)
+    return ActorLink(name, _messages_of(ref), many, optional, said.drop, said.own, said.follow, sort is Keyed)
 
 
 def has_following_link(kind: type) -> bool:

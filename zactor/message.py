@@ -73,6 +73,43 @@ def parse_id(text: str) -> int:
 Refs = tuple[Ref[M_contra], ...]
 """A link to any number of actors."""
 
+KEY_SIZE_MAX = 200
+"""Bytes of the key of an entity."""
+
+
+def check_key(node: str, key: str) -> None:
+    """Raise `UserError` unless this is the key of an entity."""
+    if not isinstance(key, str):
+        raise UserError(f"a key of {node} is a text, not a {type(key).__name__}: write str(key)")
+    if not key:
+        raise UserError(f"the key of an entity of {node} is empty; write {node}:KEY")
+    try:
+        size = len(key) if key.isascii() else len(key.encode())
+    except UnicodeEncodeError:
+        raise UserError(f"the key {key[:40]!r} of {node} is no valid Unicode; decode it as UTF-8") from None
+    if size > KEY_SIZE_MAX:
+        found = f"{key[:40]!r}... of {node} has {size:,} bytes"
+        raise UserError(f"the key {found}, and at most {KEY_SIZE_MAX} are allowed: use a hash of it")
+
+
+class Keyed(Ref[M_contra]):
+    """A link to a keyed node. `self.stock["tea"]` is the `Ref` of an entity, whose name is `stock:tea`.
+
+        class Order(Actor, durable=True, keyed=True):
+            stock: Keyed[Reserve | Release]
+
+    A key is any text of 1 to 200 bytes; another one raises `UserError`.
+    """
+
+    __slots__ = ()
+
+    def __getitem__(self, key: str) -> Ref[M_contra]:
+        check_key(self.name, key)
+        return Ref(f"{self.name}:{key}", drop=self.drop)
+
+    def __repr__(self) -> str:
+        return f"Keyed({self.name!r})"
+
 
 UNSIGNED = "$unsigned"
 """The value of `Message.signed` until `layouts.py` is first asked for it: when a class is made, the types that its

@@ -52,8 +52,8 @@ _OWN["supervision"] = "undoes a handler that fails and goes on; remove this attr
 class Durable:
     """Facts about a durable class. `handlers` are its own functions, without the shell."""
 
-    def __init__(self, kind: type[Actor], version: int, snapshot_bytes: int) -> None:
-        self._kind, self.version, self.snapshot_bytes = kind, version, snapshot_bytes
+    def __init__(self, kind: type[Actor], version: int, snapshot_bytes: int, is_keyed: bool = False) -> None:
+        self._kind, self.version, self.snapshot_bytes, self.is_keyed = kind, version, snapshot_bytes, is_keyed
         self.handlers = kind._handlers
 
     def shell(self, cell: Cell, actor: Actor) -> DurableShell:
@@ -131,8 +131,11 @@ def make_durable(kind: type[Actor], options: dict[str, Any]) -> None:
     for name, value, least in (("version", version, 1), ("snapshot_bytes", snapshot_bytes, SNAPSHOT_BYTES_MIN)):
         if value.__class__ is not int or not least <= value < 1 << 63:
             raise TypeError(f"{kind.__name__} has {name}={value!r}; expected a whole number from {least} on")
+    is_keyed = options.get("keyed", getattr(kind._durability, "is_keyed", False))
+    if is_keyed.__class__ is not bool:
+        raise TypeError(f"{kind.__name__} has keyed={is_keyed!r}; expected True or False")
     _check(kind, version)
-    kind._durability = Durable(kind, version, snapshot_bytes)
+    kind._durability = Durable(kind, version, snapshot_bytes, is_keyed)
     for name, value in _CONTEXT.items():
         if inspect.getattr_static(kind, name) is vars(Actor)[name]:
             setattr(kind, name, value)

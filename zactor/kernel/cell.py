@@ -22,6 +22,7 @@ from zactor.supervision import Restarts, Supervision
 
 if TYPE_CHECKING:
     from zactor.context import ClusterClock
+    from zactor.kernel.addresses import Sharding
     from zactor.kernel.dispatcher import Dispatcher
     from zactor.kernel.scheduler import Kernel
 
@@ -257,6 +258,7 @@ class Cell:
         "recorded",
         "reference",
         "restarts",
+        "sharding",
         "soon",
         "spawned",
         "state",
@@ -321,6 +323,7 @@ class Cell:
         self.stream: random.Random | None = None
         self.reference: Ref[Any] | None = None
         self.durable: Any = None  # the shell of a durable actor: see `zactor.durability`
+        self.sharding: Sharding | None = None  # of a node with keys or copies: see `zactor.entities`
         self.time: ClusterClock | None = None  # the clock of its actor
 
     @property

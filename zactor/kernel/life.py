@@ -18,12 +18,13 @@ import msgspec
 
 from zactor.actor import Actor, Down, Up, assemble, describe
 from zactor.errors import ActorFailed, ActorStopped, AskTimeout, ConnectionLost, DiskFailed, Failure, Refused, UserError
+from zactor.kernel.addresses import Sharding
 from zactor.kernel.awaiting import advice_for
 from zactor.kernel.cell import FAILURES, NOTHING, ON_STOP, Cell, Mail, Task, is_shielded, sender_name
 from zactor.kernel.dispatcher import Dispatcher
 from zactor.kernel.stopping import KILLED, UNFINISHED
 from zactor.kernel.tasks import begin
-from zactor.message import NAME_LENGTH_MAX, Ref
+from zactor.message import NAME_LENGTH_MAX, Keyed, Ref
 from zactor.supervision import Restarts, Supervision
 from zactor.topics import Interests, Keep
 from zactor.values.copying import copied
@@ -63,12 +64,15 @@ class Lifecycle:
         mailbox_size: int | None = None,
         drops: Mapping[str, bool] | None = None,
         stop_timeout_ns: int | None = None,
+        sharding: Sharding | None = None,
     ) -> Ref[Any]:
         """Create a node; it starts when `start` is called. A link is a name, whose actor need not exist.
 
-        `mailbox_size` and `drops` (whether a full target drops, by its name) override what kinds say.
+        `mailbox_size` and `drops` (whether a full target drops, by its name) override what kinds say. `sharding` is for
+        a process of a node with keys or copies; a keyed class has a default.
         """
         cell = self._create(name, kind, dict(given or {}))
+        cell.sharding = sharding
         if stop_timeout_ns is not None:
             self._kernel.stopping.timeouts_ns[name] = stop_timeout_ns
         if policy is not None:
@@ -77,9 +81,10 @@ class Lifecycle:
         cell.capacity = mailbox_size or cell.capacity
         linked: dict[str, None] = {}
         for role, names in (links or {}).items():
-            usual = describe(kind).links[role].drop
+            link = describe(kind).links[role]
+            make = Keyed if link.keyed else self._kernel.ref
             several = (names,) if isinstance(names, str) else names
-            refs = tuple(self._kernel.ref(each, drop=(drops or {}).get(each, usual)) for each in several)
+            refs = tuple(make(each, drop=(drops or {}).get(each, link.drop)) for each in several)
             cell.given[role] = refs[0] if isinstance(names, str) else refs
             linked |= dict.fromkeys(several)
         cell.linked = tuple(linked)

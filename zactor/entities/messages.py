@@ -1,0 +1,55 @@
+"""Messages of tools to the shards of a node. `zactor.kernel.addresses` has the addresses.
+
+`GetCopy` and `PutCopy` of `zactor.durability.messages` go to an entity, `ListAside` and `GiveBack` to a shard. A parked
+message `carts#71` is in the shard with that address.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from zactor.errors import Refused
+from zactor.message import BUILT_IN, Message
+
+PAGE_MAX = 10_000
+"""Most keys in one answer."""
+
+
+class NoSuchEntity(Refused):
+    """Nothing is stored for this key."""
+
+
+class KeyPage(msgspec.Struct, frozen=True, array_like=True):
+    """Keys of one shard, sorted by their code points. With `has_more`, ask again after the last one."""
+
+    keys: tuple[str, ...]
+    has_more: bool
+
+
+class ListKeys(Message[KeyPage], wire=f"{BUILT_IN}ListKeys", idempotent=True):
+    """Asks a shard for the stored keys that begin with `prefix` and follow on `after`."""
+
+    prefix: str = ""
+    after: str = ""
+    limit: int = 1000
+
+
+class EraseEntity(Message[bool], wire=f"{BUILT_IN}EraseEntity"):
+    """Erases an entity without running its code. The answer is whether anything was stored."""
+
+
+class ShardCounts(msgspec.Struct, frozen=True, array_like=True):
+    """The numbers of one shard. `slots` are the first one and the one after the last."""
+
+    shard: int
+    shards: int
+    slots: tuple[int, int]
+    leader: str
+    active: int
+    stored: int
+    parked: int
+    unsent: int
+
+
+class CountShard(Message[ShardCounts], wire=f"{BUILT_IN}CountShard", idempotent=True):
+    """Asks a shard for its numbers. Tools go through all shards by their `slots`, beginning with `NODE#0`."""

@@ -1,0 +1,117 @@
+"""The boundary between the shards that run users' code, and the copies that keep their rows.
+
+A process of a keyed node is one cell, whose shell is the `ShardHost`. Its child `shards`, of the kind `PLACEMENT`,
+starts the copies. A copy that leads gives the host a `ShardStore`. Both sides call each other directly, in the turn of
+either: so a call only notes what is to be done, and `wake` gives its own actor a turn.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol, TypeAlias
+
+from zactor.actor import Actor
+from zactor.kernel.addresses import Sharding
+
+PLACEMENT = "entities.placement"
+"""The kind of the child that starts, moves and repairs the copies of a process. It has no settings and no links.
+
+Each message that it handles and whose wire name begins with `zactor.` can be asked of its parent, which passes it on.
+The parent shows its `status` and its `early_warnings`. It and its children are not recorded.
+"""
+
+PLACEMENT_NAME = "shards"
+
+HEARTBEAT_NS, ELECTION_TIMEOUT_NS = 200_000_000, 1_000_000_000
+
+ENTITY = b"e"
+"""The first byte of the rows of entities. A shard cannot run without its other rows, so a file has those twice."""
+
+RowChanges: TypeAlias = dict[bytes, bytes | None]
+"""New values by their keys. None removes a row, which need not exist."""
+
+
+class NotCached(Exception):
+    """The rows are on the disk. Its arguments are for `ShardStore.fetch`."""
+
+
+class ShardStore(Protocol):
+    """The rows of one shard, for one term in which this process leads it. After `ShardHost.end` no `done` is called."""
+
+    shard: int
+    term: int
+
+    @property
+    def trouble(self) -> str:
+        """The reason why records wait, such as a full disk; or ""."""
+
+    def scan(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bytes]]:
+        """Return the first `limit` committed rows from `start` up to before `end`, in order. It never waits.
+
+        Raises `NotCached`, and `Corrupt` if a block that it needs is damaged.
+        """
+
+    def fetch(self, miss: NotCached, done: Callable[[], None]) -> None:
+        """Read what a `scan` has missed, and keep it until `release`. The next `scan` may miss other blocks."""
+
+    def release(self) -> None:
+        """Free the blocks that were fetched."""
+
+    def keep(self, changes: RowChanges, done: Callable[[], None]) -> None:
+        """Commit a record of any size, wholly or not at all. `done` is called when `scan` shows it, in order.
+
+        No record is committed unless all before it are. One that cannot be committed ends the term.
+        """
+
+    def confirm(self, done: Callable[[], None]) -> None:
+        """Call `done` when a majority has confirmed, after now, that this process leads. A group of one: at once."""
+
+    def hand_over(self, because: str) -> None:
+        """End the term soon, and let another copy lead if there is one: the shard cannot run here."""
+
+
+class ShardHost(Protocol):
+    """The shell of one process of a keyed node, or of a node with copies."""
+
+    name: str
+    """Of its instance: `carts/1`, or `carts` without replicas."""
+    node: str
+    sharding: Sharding
+    version: int
+    """Of the users' class. A shard that has run with one version refuses a lower one, by `hand_over`."""
+    snapshot_bytes: int
+    """Bytes of a journal after which it is merged, at least."""
+    troubles: dict[int, str]
+    """By shard: why it has no leader, with the missing processes. The placement writes it, and callers get it."""
+
+    def instances(self) -> list[str]:
+        """Return the instances of the node by the newest address book, in the order of their numbers."""
+
+    def on_instances(self, function: Callable[[], None]) -> None:
+        """Have a function called whenever `instances` has changed."""
+
+    def begin(self, store: ShardStore) -> None:
+        """Run a shard: this process leads it, and has applied all that was committed before."""
+
+    def end(self, store: ShardStore, because: str) -> None:
+        """Discard a shard, with all that it has not committed. Call this before its rows change by another leader."""
+
+    def counts(self) -> dict[int, tuple[int, int]]:
+        """Return the active and the stored entities of each shard that runs here."""
+
+
+def host_of(actor: Actor) -> ShardHost:
+    """Return the host above a placement or a copy."""
+    cell = actor._cell
+    while cell.parent is not None:
+        cell = cell.parent
+    host: ShardHost = cell.durable
+    return host
+
+
+def wake(actor: Actor, function: Callable[[], None] | None = None) -> None:
+    """Give an actor a turn soon, from the turn of another one. It calls `function`, and then `on_turn_end`."""
+    cell = actor._cell
+    wait = cell.kernel.waits.wait(cell)
+    wait.notify = lambda _wait: None if function is None else function()
+    cell.kernel.settle(wait, None, None)
