@@ -27,6 +27,9 @@ from zactor.values.copying import copied
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
 
+SAME_TIME_NS = 1_000_000
+"""Asks that inherit a deadline so soon after their turn began send the same remaining time, and so share a letter."""
+
 
 def ask(
     kernel: Kernel,
@@ -49,6 +52,8 @@ def ask(
             flags |= parent.flags & SHIELDED
         if parent.deadline_ns < deadline_ns:
             deadline_ns = parent.deadline_ns
+            if now_ns - kernel.now_ns < SAME_TIME_NS:
+                now_ns = kernel.now_ns
     kernel.sequence = number = kernel.sequence + 1
     if promised is None:
         wait = Wait(cell, number, deadline_ns, target, parent, depth, message)

@@ -11,7 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from zactor.context import Later
-from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait, asking, without_ask
+from zactor.kernel.cell import SENT_FLAGS, Cell, Mail, RemoteAsk, Wait, asking, without_ask
 from zactor.kernel.link import OPEN, PeerLink
 from zactor.kernel.wire import CHAIN_LENGTH_MAX, FRAME_BYTES, LETTER_BYTES, PATIENT, SHIELDED, unwrap
 from zactor.message import Opaque, Ref
@@ -21,6 +21,9 @@ if TYPE_CHECKING:
 
 DAY_NS = 86_400_000_000_000
 """How long the target of a `forward` may take for a request that has no deadline."""
+
+FRAMES_MAX = 8
+"""Waiting frames up to which an answer takes the fast path. One turn closes a few, and they hold 2 MiB at most."""
 
 
 def forward(
@@ -75,7 +78,12 @@ def post_ask(kernel: Kernel, link: PeerLink, wait: Wait, cause: Mail, now_ns: in
     kind = message.name if message.layout is None else message.name + message.layout.mark
     if kind not in lane.kinds:
         return False
-    number, asked = wait.id, asking(wait, now_ns)
+    number, parent = wait.id, wait.parent
+    if wait.flags and (parent is None or parent.chain):  # `asking`, written out for speed
+        chain = () if parent is None else parent.chain
+        asked: Any = (wait.deadline_ns - now_ns, chain, message.is_idempotent, True, wait.flags & SENT_FLAGS, False)
+    else:
+        asked = asking(wait, now_ns)
     try:
         body = message.body if cause.size and message is cause.message else unwrap(message)[1]  # a frame was checked
         batch.add(kind, target.name, wait.cell.name, number, cause.id, cause.root or number, kernel.hlc, body, asked)
@@ -96,7 +104,9 @@ def post_answer(kernel: Kernel, cell: Cell, ask: RemoteAsk, answer: Opaque) -> b
         return False
     lane = link.lanes[0]
     kind = "$reply" if answer.layout is None else "$reply" + answer.layout.mark
-    if lane.frames or not (answer.layout is None or kind in lane.kinds):  # frames wait: the asker may not be reading
+    if answer.layout is not None and kind not in lane.kinds:
+        return False
+    if len(lane.frames) > FRAMES_MAX:  # the asker may not be reading
         return False
     batch, cause, load = lane.batch, kernel.current, cell.load() if ask.wants_load else None
     try:

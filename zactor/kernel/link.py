@@ -452,10 +452,10 @@ class PeerLink:
     ) -> None:
         """Post a part of a stream, as an answer travels."""
         control, _, bulk = self.lanes
-        before = control.size, bulk.size
+        control_size, bulk_size = control.size, bulk.size
         self.answer(PART, sender, numbers, body, blobs, None, layout)
-        for lane, size in zip((control, bulk), before, strict=True):
-            lane.streamed = min(min(lane.streamed, size) + lane.size - size, STREAMED_BYTES_MAX)
+        lane, size = (control, control_size) if bulk.size == bulk_size else (bulk, bulk_size)
+        lane.streamed = min(min(lane.streamed, size) + lane.size - size, STREAMED_BYTES_MAX)
 
     def explain(self, lane: Lane, kind: str, layout: Layout) -> None:
         """Send the fields of a kind, before its first message on a lane."""

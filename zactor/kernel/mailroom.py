@@ -387,7 +387,11 @@ class Mailroom:
             return
         size //= count or 1
         pieces = 0
+        replies = {index: name for index, name in enumerate(names) if name[:6] == "$reply"}
         for letter in letters:
+            if letter.kind in replies and not (letter.blobs or letter.count):
+                self._on_reply(link, replies[letter.kind], letter, ())
+                continue
             bulk = tuple(blobs[pieces : pieces + letter.blobs]) if letter.blobs else ()
             pieces += letter.blobs
             is_mail = self._take_letter(link, names, letter, size, bulk)
@@ -461,7 +465,12 @@ class Mailroom:
             return False
         try:
             if handler is None:
-                messages = [_opaque(link, kind, name, body, (), asked) for body in _bodies(letter.more)]
+                twice, is_stream = (False, False) if asked is None else (asked.is_idempotent, asked.is_stream)
+                layout = link.layouts.get(kind)
+                messages = [
+                    Opaque(name=name, body=body, is_idempotent=twice, layout=layout, is_stream=is_stream)
+                    for body in _bodies(letter.more)
+                ]
             else:
                 messages = decoder_of_several(handler.message)(letter.more)
         except Exception:  # each of them is checked again alone, where its sender can get the error
@@ -469,13 +478,18 @@ class Mailroom:
         if len(messages) != count:
             return False
         number, cause, root, stamp = letter.id, letter.cause, letter.root, letter.hlc
-        ask = None
-        for message in messages:
-            number += 1
-            if asked is not None:
-                ask = self._asked(link, sender, number, asked)
-                ask.message = None if handler is None else handler.message
-            mailbox.append(Mail(message, number, cause, root, stamp, sender, ask, size))
+        if asked is None:
+            for message in messages:
+                number += 1
+                mailbox.append(Mail(message, number, cause, root, stamp, sender, None, size))
+        else:
+            first, chain = self._asked(link, sender, number, asked), asked.chain
+            typed = None if handler is None else handler.message
+            process, deadline_ns, wants_load, flags = first.process, first.deadline_ns, first.wants_load, first.flags
+            for message in messages:
+                number += 1
+                ask = RemoteAsk(process, number, deadline_ns, (*chain, (sender, number)), wants_load, typed, flags)
+                mailbox.append(Mail(message, number, cause, root, stamp, sender, ask, size))
         cell.came += count
         kernel.received += count
         kernel.held_bytes += size * count
@@ -620,8 +634,8 @@ class Mailroom:
         link.learn(*_layout(letter.body))
 
     def _on_reply(self, link: PeerLink, name: str, letter: Letter, bulk: tuple[bytes, ...]) -> None:
-        wait = self._pending(link, letter)
-        if wait is None:
+        wait = self._kernel.pending.get(letter.id)  # this is `_pending`, written out for speed
+        if wait is None or wait.target is None or wait.target.peer is not link:
             return
         kind: Any = wait.message.__class__
         layout = link.layouts.get(name)

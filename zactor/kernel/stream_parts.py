@@ -46,7 +46,7 @@ class StreamPart(msgspec.Struct, gc=False):
     @property
     def size(self) -> int:
         """The bytes that count against the window."""
-        return len(self.items) + sum(map(len, self.blobs))
+        return len(self.items) + sum(map(len, self.blobs)) if self.blobs else len(self.items)
 
     @property
     def is_large(self) -> bool:

@@ -77,6 +77,12 @@ class StreamInflow:
             self.stop(Unhandled(f"{self.name}: part {part.number} came twice"))
             return
         self.deadline_ns = self._kernel.world.now_ns() + self._timeout_ns
+        if part.number == self._parts and not (self._early or part.is_large):  # the usual case of the rest
+            self._ready.append(part)
+            self._parts += 1
+            self._items += part.count
+            self.on_news()
+            return
         self._early[part.number] = part
         has_large = False
         while (part_in_order := self._early.pop(self._parts, None)) is not None:
