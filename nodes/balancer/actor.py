@@ -7,7 +7,7 @@ Messages pass undecoded. Clients link to the balancer as they would to a worker,
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Annotated, Any
 
 from msgspec import Meta, Raw
@@ -15,7 +15,7 @@ from msgspec import Meta, Raw
 from zactor.actor import Actor, Down, LinkChanged, NodeConfig, Up, link, on
 from zactor.context import Later
 from zactor.errors import Failure, Refused
-from zactor.message import UNDECODABLE, Message, Opaque, Refs, decoder
+from zactor.message import UNDECODABLE, Envelope, Message, Opaque, Refs, decoder
 from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.supervision import Supervision
 from zactor.units import ByteSize, Duration, LocalAddress
@@ -29,7 +29,7 @@ from .policies import PolicyName, policy
 from .policies.consistent_hashing import hash_of
 from .status import shown as shown
 from .status import status_of
-from .workers import Request
+from .workers import PoolWorker, Request
 
 LINKED = ""
 """The service of linked workers. They get each message that has no service of its own."""
@@ -86,14 +86,14 @@ class Broker(Actor):
     async def on_start(self) -> None:
         """Ask the linked workers for their capacity. Raises `Refused` if the balancer cannot listen."""
         self.services: dict[str, Balancer] = {}
-        self.queues: list[Balancer] = []  # those of all services, and of parallel handlers
-        self.requests: dict[int, Request] = {}  # all that have not ended
+        self.all_queues: list[Balancer] = []  # those of all services, and of parallel handlers
+        self.open_requests: dict[int, Request] = {}  # all that have not ended
         self.asked = self.answered = self.refused = self.given_up = 0
         self._drained: list[tuple[str, Later[None]]] = []
         self._is_ticking = False
         self._is_receiving = True
         self._gate = BalancerGateway(self)
-        self.linked = LinkedWorkers(self, self.new_queue(expiry_ns=0))
+        self.linked_workers = LinkedWorkers(self, self.new_queue(expiry_ns=0))
         self._follow()
         if self.listen:
             address = await self.zeromq.listen(self.listen)
@@ -120,8 +120,8 @@ class Broker(Actor):
     def new_queue(self, expiry_ns: int) -> Balancer:
         """Create a queue with this balancer's settings. `expiry_ns`: how long requests wait without any worker."""
         settings = BalancerSettings(self.queue, self.queue_bytes, self.target, self.patience, expiry_ns)
-        self.queues.append(Balancer(policy(self.policy)(), settings, self.rng, self.now_ns()))
-        return self.queues[-1]
+        self.all_queues.append(Balancer(policy(self.policy)(), settings, self.rng, self.now_ns()))
+        return self.all_queues[-1]
 
     def weight(self, name: str) -> float:
         """Return the weight of a worker, by its name or by its node's."""
@@ -132,12 +132,12 @@ class Broker(Actor):
         known = self.services.get(service)
         if known is not None:
             return bool(known.workers.all)
-        return _is_message(service) and LINKED in self.services and service not in self.linked.unhandled
+        return _is_message(service) and LINKED in self.services and service not in self.linked_workers.unhandled
 
     def _follow(self) -> None:
         if self.workers:
-            self.services[LINKED] = self.linked.rest
-        self.linked.follow(self.workers)
+            self.services[LINKED] = self.linked_workers.rest
+        self.linked_workers.follow(self.workers)
 
     @on
     def link_changed(self, message: LinkChanged) -> None:  # noqa: ARG002 - the attribute is new already
@@ -147,37 +147,45 @@ class Broker(Actor):
     @on
     def down(self, message: Down) -> None:
         """Remove a worker that has ended."""
-        self.linked.down(message)
+        self.linked_workers.down(message)
 
     @on
     def up(self, message: Up) -> None:
         """Add a worker again that is back."""
-        self.linked.up(message.ref.name)
+        self.linked_workers.up(message.ref.name)
 
     @on
     def query_again(self, message: QueryAgain) -> None:
         """Check again whether a worker is ready."""
-        self.linked.query_again(message)
+        self.linked_workers.query_again(message)
 
     # --- requests
     @on(batch=RUN_MAX)
-    def request(self, messages: list[Opaque], laters: list[Later[Opaque]]) -> None:
+    def request_run(self, messages: list[Opaque], laters: list[Later[Opaque]]) -> None:
         """Forward requests of actors to workers. A worker may refuse; other errors say why there is no answer."""
-        now_ns = self.now_ns()
+        now_ns, admit = self.now_ns(), self.admit
         for message, later in zip(messages, laters, strict=True):
             size = len(message.body) + sum(map(len, message.blobs)) if message.blobs else len(message.body)
-            request = Request(later.id, now_ns, later.deadline_ns, size, asker=later, message=message)
+            request = Request(later.id, now_ns, later.deadline_ns, size)
+            request.asker, request.message = later, message
             request.is_idempotent, request.is_stream = message.is_idempotent, message.is_stream
-            request.is_patient = request.is_task = later.is_patient
-            self.admit(message.name, request)
+            if later.is_patient:
+                request.is_patient = request.is_task = True
+            admit(message.name, request)
+
+    def request(self, message: Opaque, envelope: Envelope) -> Later[Opaque]:  # noqa: ARG002 - the `Later` has it
+        """Forward the current message. A subclass with its own handler for `Opaque` calls this."""
+        later: Later[Opaque] = self.later()
+        self.request_run([message], [later])
+        return later
 
     def admit(self, name: str, request: Request) -> None:
         """Queue a request for the service of that name, or tell its client why not."""
         self.asked += 1
-        self.requests[request.number] = request
+        self.open_requests[request.number] = request
         service = None if request.is_stream else self.services.get(name)
         if service is None and (request.asker.__class__ is Later or _is_message(name)):
-            service = self.linked.routes.get(name) or self.services.get(LINKED)
+            service = self.linked_workers.routes.get(name) or self.services.get(LINKED)
         if self.priorities:
             request.priority = self.priorities.get(name, 0)
         if name in self.idempotent:
@@ -192,29 +200,45 @@ class Broker(Actor):
             request.service = service
             service.admit(request, request.arrived_ns)
         except Failure as error:
-            self.fail(request, error)
+            self.fail_request(request, error)
 
     def on_given_up(self, message_id: int) -> None:
         """Drop the request of a client that no longer waits, and cancel it at its worker."""
-        request = self.requests.get(message_id)
-        if request is not None and request.service.withdraw(request):
-            del self.requests[message_id]
+        if type(self).give_up is not Broker.give_up:  # a subclass counts on the call
+            self.give_up(lambda request: request.number == message_id)
+        elif (request := self.open_requests.get(message_id)) is not None:
+            self._withdraw(request)
+
+    def give_up(self, is_meant: Callable[[Request], bool]) -> None:
+        """Search for requests whose clients no longer wait, and drop them."""
+        for request in list(filter(is_meant, self.open_requests.values())):
+            self._withdraw(request)
+
+    def _withdraw(self, request: Request) -> None:
+        if request.service.withdraw(request):
+            del self.open_requests[request.number]
             self.given_up += 1
 
-    def reply(self, request: Request, answer: Any) -> None:
-        """End a request with an answer: an `Opaque`, or the frames of a worker outside."""
+    def has_answered(self, service: Balancer, request: Request, worker: PoolWorker, answer: Any) -> None:
+        """Pass on a worker's answer, if it is the first one and somebody still waits.
+
+        The answer is an `Opaque`, or the frames of a worker outside.
+        """
+        is_opaque = answer.__class__ is Opaque
+        if not service.answered(request, worker, self.now_ns(), answer.load if is_opaque else None):
+            return
         self.answered += 1
-        del self.requests[request.number]
+        del self.open_requests[request.number]
         if request.asker.__class__ is Later:
-            request.asker.reply(answer if answer.__class__ is Opaque else opaque("", answer))
+            request.asker.reply(answer if is_opaque else opaque("", answer))
         else:
             self._gate.ended(request)
             self._gate.reply(request.asker, answer)
 
-    def fail(self, request: Request, error: Failure) -> None:
+    def fail_request(self, request: Request, error: Failure) -> None:
         """End a request with an error."""
         self.refused += 1
-        del self.requests[request.number]
+        del self.open_requests[request.number]
         if request.asker.__class__ is Later:
             request.asker.fail(error)
         else:
@@ -231,31 +255,31 @@ class Broker(Actor):
             if says_why:
                 self.log.debug("worker_chosen", worker=worker.name, because=service.why(worker, now_ns))
             if worker.host.__class__ is LinkedWorker:
-                self.linked.ask(request, worker)
+                self.linked_workers.ask(request, worker)
             else:
-                self._gate.ask(request, worker)
+                self._gate.ask(service, request, worker)
         for request, error in ready.ended:
-            self.fail(request, error)
+            self.fail_request(request, error)
         for note in ready.noted:
             self.log.info(note.event, worker=note.worker, because=note.because)
         for request, worker in ready.wanted_back:
             if worker.host.__class__ is LinkedWorker:
-                self.linked.take_back(request, worker)
+                self.linked_workers.take_back(request, worker)
 
     def on_turn_end(self) -> None:
         """Carry out the decisions of the cores, send the messages of the gateway, and receive more."""
         now_ns = self.now_ns()
-        for service in self.queues:
+        for service in self.all_queues:
             self._act(service, now_ns)
         for name in [name for name, service in self.services.items() if name != LINKED and service.is_deserted]:
-            self.queues.remove(self.services.pop(name))
+            self.all_queues.remove(self.services.pop(name))
         self._gate.flush()
         if not self._is_receiving:
             self._is_receiving = True
             self.then(self.zeromq.hear(), self._received)
         if self._drained:
             self._answer_drains()
-        if not self._is_ticking and any(service.is_busy for service in self.queues):
+        if not self._is_ticking and any(service.is_busy for service in self.all_queues):
             self._is_ticking = True
             self.after(TICK_NS / 1e9, Tick())
 
@@ -286,7 +310,7 @@ class Broker(Actor):
     def let_go(self, message: LetGo) -> ResizeVerdict:
         """Drain workers. They can be stopped when they hold no request and no stream."""
         self._set_draining(message.going, is_draining=True)
-        busy = [f"{name} holds {count}" for name in message.going if (count := self.linked.held_by(name))]
+        busy = [f"{name} holds {count}" for name in message.going if (count := self.linked_workers.held_by(name))]
         if busy:
             return ResizeVerdict("wait", f"requests and streams have to end first: {', '.join(busy)}")
         return ResizeVerdict("yes")
@@ -299,8 +323,8 @@ class Broker(Actor):
 
     def _set_draining(self, names: tuple[str, ...], *, is_draining: bool) -> None:
         for name in names:
-            if name in self.linked.all and self.linked.all[name].is_draining != is_draining:
-                self.linked.drain(name, is_draining=is_draining)
+            if name in self.linked_workers.all and self.linked_workers.all[name].is_draining != is_draining:
+                self.linked_workers.drain(name, is_draining=is_draining)
                 self.log.info("worker_drained" if is_draining else "worker_undrained", worker=name)
 
     # --- operators
@@ -311,14 +335,14 @@ class Broker(Actor):
         return BalancerReport(self.policy, self._waiting(), self.answered, self.refused, self._gate.strangers, workers)
 
     def _waiting(self) -> int:
-        return sum(service.waiting for service in self.queues)
+        return sum(service.waiting for service in self.all_queues)
 
     def _report(self) -> list[WorkerStatus]:
         found = [
             WorkerStatus(name, "gone" if linked.is_down else "starting")
             if linked.capacity is None
-            else status_of([queue.workers.all[name] for queue in self.linked.queues.values()])
-            for name, linked in self.linked.all.items()
+            else status_of([queue.workers.all[name] for queue in self.linked_workers.queues.values()])
+            for name, linked in self.linked_workers.all.items()
         ]
         for name, service in self.services.items():
             if name != LINKED:
@@ -332,10 +356,10 @@ class Broker(Actor):
         there = [each.name for each in self._report() if each.state != "gone"]
         if name not in there:
             raise Refused(f"{name} is no worker that is there; there are: {', '.join(there) or 'nobody'}")
-        if name in self.linked.all:
-            self.linked.drain(name, is_draining=is_draining)
+        if name in self.linked_workers.all:
+            self.linked_workers.drain(name, is_draining=is_draining)
         else:
-            next(each for each in self.queues if name in each.workers.all).drain(name, is_draining=is_draining)
+            next(each for each in self.all_queues if name in each.workers.all).drain(name, is_draining=is_draining)
         self.log.info("worker_drained" if is_draining else "worker_undrained", worker=name)
         later: Later[None] = self.later()
         self._drained.append((name if is_draining else "", later))
@@ -344,7 +368,7 @@ class Broker(Actor):
     def _answer_drains(self) -> None:
         drained, self._drained = self._drained, []
         for name, later in drained:
-            if any(service.held_by(name) for service in self.queues):
+            if any(service.held_by(name) for service in self.all_queues):
                 self._drained.append((name, later))
             else:
                 later.reply(None)

@@ -211,7 +211,7 @@ class Balancer:
 
     def answered(self, request: Request, worker: PoolWorker, now_ns: int, load: Load | None = None) -> bool:
         """Note a worker's answer. Return whether to pass it on: not if another answer came first, or nobody waits."""
-        if worker.answered_ns == now_ns and worker.answered & 7 and self._is_sampled(worker):
+        if worker.sampled_ns == now_ns and worker.answered & 7:
             # The answer came together with the one before, so it took no time. This is `_take` and `observe` inlined.
             worker.latencies[bucket(now_ns - worker.held.pop(request.number)[1])] += 1
             request.holders -= 1
@@ -226,6 +226,7 @@ class Balancer:
             sent_ns = self._take(request, worker)
             self._policy.on_reply(worker, request, now_ns, now_ns - sent_ns)
             worker.observe(sent_ns, now_ns)
+            worker.sampled_ns = now_ns if self._is_sampled(worker) else -1
             worker.errors_in_a_row = 0
             self._has_responded(worker)
         if request.has_ended:

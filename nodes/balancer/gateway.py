@@ -234,7 +234,7 @@ class BalancerGateway:
         if hired.dialect.heartbeat:
             self._keep_beating()
 
-    def ask(self, request: Request, worker: PoolWorker) -> None:
+    def ask(self, service: Balancer, request: Request, worker: PoolWorker) -> None:  # noqa: ARG002 - as in 0.1.0
         """Send a request to a worker."""
         tag = b"%b%x" % (self._tag_own, next(self._numbers))
         hired: ExternalWorker = worker.host
@@ -256,8 +256,7 @@ class BalancerGateway:
             failed = ActorFailed(f"{worker.name}: {text}")
             hired.service.failed(request, worker, self._broker.now_ns(), failed, is_begun=True)
             return
-        if hired.service.answered(request, worker, self._broker.now_ns()):
-            self._broker.reply(request, body if before is None else [*before, *body])
+        self._broker.has_answered(hired.service, request, worker, body if before is None else [*before, *body])
 
     def _on_part(self, hired: ExternalWorker, tag: bytes, body: Frames) -> None:
         found = self._tags.get(tag)

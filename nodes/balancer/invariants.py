@@ -50,9 +50,9 @@ class RequestsAddUp:
         """Name a balancer whose requests do not add up."""
         for name, actor in actors.items():
             if isinstance(actor, Broker):
-                here = sum(len({id(request) for request in _under_way(each)}) for each in actor.queues)
+                here = sum(len({id(request) for request in _under_way(each)}) for each in actor.all_queues)
                 ended = actor.answered + actor.refused + actor.given_up
-                if actor.asked != ended + here or here != len(actor.requests):
+                if actor.asked != ended + here or here != len(actor.open_requests):
                     return f"{name} was asked for {actor.asked}, of which {ended} have ended and {here} are here"
         return None
 
@@ -75,11 +75,11 @@ class PlacesAreKept:
             if not isinstance(actor, Broker):
                 continue
             names = {ref.name for ref in actor.workers}
-            for service in actor.queues:
+            for service in actor.all_queues:
                 for name, worker in service.workers.all.items():
                     if isinstance(worker.host, LinkedWorker) and name not in names:
                         return f"{name} can get requests, and the link no longer has it"
-            for name, linked in actor.linked.all.items():
+            for name, linked in actor.linked_workers.all.items():
                 if problem := self._too_many(actor, linked) or self._drained(linked):
                     return f"{name} {problem}"
         return None
@@ -88,7 +88,9 @@ class PlacesAreKept:
         """Count the asks that are in flight, whatever the cores believe."""
         if len(linked.asks) <= CONCURRENCY:
             return None
-        held = Counter(name_of(broker.requests[number]) for number in linked.asks if number in broker.requests)
+        held = Counter(
+            name_of(broker.open_requests[number]) for number in linked.asks if number in broker.open_requests
+        )
         lookups, scores = held[Lookup.wire] + held[Hold.wire], held[Score.wire]
         if lookups > (broker.concurrency or CONCURRENCY) or scores > (broker.concurrency or 2 * BATCH):
             return f"holds {lookups} lookups and {scores} scores"
@@ -122,10 +124,10 @@ def pool_is_at_rest(actors: Mapping[str, Actor]) -> str | None:
             return f"a handler of {name} runs"
         if not isinstance(actor, Broker):
             continue
-        if actor.requests or any(next(service.under_way(), None) for service in actor.queues):
+        if actor.open_requests or any(next(service.under_way(), None) for service in actor.all_queues):
             return f"{name} still has requests"
         expected = {ref.name for ref in actor.workers} & actors.keys()
-        for service in actor.linked.queues.values():
+        for service in actor.linked_workers.queues.values():
             well = {each.name for each in service.workers.all.values() if each.is_well}
             if well != expected:
                 return f"{name} uses {sorted(well)}, and the workers that run are {sorted(expected)}"

@@ -233,8 +233,7 @@ class LinkedWorkers:
         del worker.host.asks[request.number]
         broker, queue = self._broker, request.service
         if answer is not None:
-            if queue.answered(request, worker, broker.now_ns(), answer.load):
-                broker.reply(request, answer)
+            broker.has_answered(queue, request, worker, answer)
             return
         assert isinstance(error, Failure), error
         if isinstance(error, Refused | Unhandled):
@@ -243,7 +242,7 @@ class LinkedWorkers:
             self._refused(request, worker, error)
         elif isinstance(error, AskTimeout):  # the client has given up, too
             if queue.withdraw(request):
-                broker.fail(request, error)
+                broker.fail_request(request, error)
             queue.given_back(request, worker, broker.now_ns())
         elif isinstance(error, NotBegun) or request.has_ended:
             queue.given_back(request, worker, broker.now_ns())
@@ -252,7 +251,7 @@ class LinkedWorkers:
 
     def _refused(self, request: Request, worker: PoolWorker, error: Failure) -> None:
         if request.service.answered(request, worker, self._broker.now_ns()):
-            self._broker.fail(request, error)
+            self._broker.fail_request(request, error)
 
     def _failed(self, request: Request, worker: PoolWorker, error: Failure) -> None:
         is_begun = not isinstance(error, Overloaded)

@@ -59,6 +59,11 @@ class RequestQueue:
             self.count -= 1
             self.size -= request.size
 
+    def sweep(self) -> None:
+        """Remove the requests that were marked as ended while they waited here."""
+        for request in [each for each in self if each.has_ended]:
+            self.take(request)
+
     def take_run(self, priority: int, count: int, now_ns: int) -> list[Request]:
         """Remove and return at most `count` first requests of a priority, up to the first one past its deadline."""
         level, run, size = self._levels[priority], [], 0

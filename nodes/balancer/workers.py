@@ -43,7 +43,8 @@ BUCKETS = 32
 
 def bucket(took_ns: int) -> int:
     """Return the bucket of a latency: bucket `n` has those under 2 ** n µs, about."""
-    return min((took_ns >> 10).bit_length(), BUCKETS - 1)
+    number = (took_ns >> 10).bit_length()
+    return number if number < BUCKETS else BUCKETS - 1
 
 
 def percentile(latencies: Sequence[int], share: float) -> float:
@@ -134,6 +135,7 @@ class PoolWorker:
         "place",
         "rate",
         "rated",
+        "sampled_ns",
         "says_credit",
         "since",
         "waits_for_batch",
@@ -154,6 +156,8 @@ class PoolWorker:
         self.held: dict[int, tuple[Request, int]] = {}
         self.execution_ns = 0.0
         self.answered = self.answered_ns = self.errors = self.failed_ns = 0
+        self.sampled_ns = -1
+        """The time of its last answer, if most further answers at that time need no measurement."""
         self.since = 0
         """The value of `answered` when the worker joined, last."""
         self.errors_in_a_row = self.ejections = self.ejected_until_ns = 0
