@@ -120,26 +120,21 @@ class GatewayService:
             body = bounded_json(body)
         elif form == "msgpack":
             body = unpacked(body)
-        contract = route.contract
-        if route.decode_json is None:
-            if form == "json":
-                check_json(body)
-            made = await self._accepted_by_node(route, body if form == "json" else encoded(body), form)
-            wire, blobs, layout = made.body, made.blobs, made.layout and Layout(*made.layout)
-        else:
-            try:
-                fields = route.decode_json(body) if form == "json" else msgspec.convert(body, route.mirror)
-            except (msgspec.DecodeError, UnicodeError, RecursionError) as problem:
-                fields = _read_again(route, body, form, problem)
-            wire, blobs, layout = encoded(msgspec.structs.astuple(fields)), (), route.layout
-        return Opaque(
-            name=contract.wire,
-            body=msgspec.Raw(wire),
-            blobs=blobs,
-            is_idempotent=contract.is_idempotent,
-            layout=layout,
-            is_stream=contract.is_stream,
-        )
+        if route.decode_json is not None:
+            return self.message_here(route, body, form)
+        if form == "json":
+            check_json(body)
+        made = await self._accepted_by_node(route, body if form == "json" else encoded(body), form)
+        return _message_of(route, made.body, made.blobs, made.layout and Layout(*made.layout))
+
+    def message_here(self, route: MessageRoute, body: Any, form: str) -> Opaque:
+        """Do as `message` for a route with a mirror, whose node need not be asked. The body is bounded or unpacked."""
+        assert route.decode_json is not None
+        try:
+            fields = route.decode_json(body) if form == "json" else msgspec.convert(body, route.mirror)
+        except (msgspec.DecodeError, UnicodeError, RecursionError) as problem:
+            fields = _read_again(route, body, form, problem)
+        return _message_of(route, encoded(msgspec.structs.astuple(fields)), (), route.layout)
 
     async def _accepted_by_node(self, route: MessageRoute, content: bytes, form: str) -> WireValue:
         query = AcceptFields(node="", message=route.name, format="json" if form == "json" else "msgpack")
@@ -248,6 +243,18 @@ class GatewayService:
                 fields["traceback"] = "".join(traceback.format_exception(exception))
             sidecar.log("error" if "traceback" in fields else "warning", "request_refused", fields, message_id)
         return error
+
+
+def _message_of(route: MessageRoute, body: bytes, blobs: tuple[bytes, ...], layout: Layout | None) -> Opaque:
+    contract = route.contract
+    return Opaque(
+        name=contract.wire,
+        body=msgspec.Raw(body),
+        blobs=blobs,
+        is_idempotent=contract.is_idempotent,
+        layout=layout,
+        is_stream=contract.is_stream,
+    )
 
 
 NEEDS_NODE = object()

@@ -400,7 +400,8 @@ class AsyncClient:
     def _here(self) -> RunConnection:
         if self._joined is None:
             raise RuntimeError("the client is not connected; use it as: async with AsyncClient(...) as client")
-        check_usable(self._pid, self._closed)
+        if self._closed or self._place[1] != _forks:
+            check_usable(self._pid, self._closed)
         return self._joined
 
     def _here_and_now(self) -> RunConnection:
@@ -430,7 +431,7 @@ class AsyncClient:
     # --- the book
     async def _follow(self) -> None:
         while True:
-            await asyncio.sleep(LOOK_S)
+            await self._next_look()
             try:
                 self._look()
             except OSError:  # such as too many open files: the next look may fare better
@@ -438,6 +439,9 @@ class AsyncClient:
             except UserError as problem:
                 assert self._joined is not None, "only a client that has joined a run follows it"
                 self._joined.end(str(problem))
+
+    async def _next_look(self) -> None:
+        await asyncio.sleep(LOOK_S)
 
     def _look(self) -> None:
         """Follow the book: the run is over, there is another one, or the book is newer."""

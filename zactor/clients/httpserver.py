@@ -4,7 +4,7 @@ It limits size and time of a head, silence, and the number of connections. It sp
 the protocol (`Upgrade`) is passed over, as RFC 9110 7.8 allows, and the request is served with its body.
 
 A gateway gives `HttpServer` an ASGI application, and a function that words a `HttpFault` in its own protocol. The
-application reads and answers each request through an `HttpExchange`.
+application reads and answers each request through an `HttpExchange`. A small POST may take a `Shortcut` instead.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import resource
 import socket
 import ssl
 from asyncio.sslproto import SSLProtocol
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from typing import Any, Literal
 
 import httptools
@@ -41,10 +41,15 @@ DRAIN_S = 2.0
 
 SMALL_READS, LARGE_READS = 16 << 10, 1 << 20
 
+SHORT_BYTES = 16 << 10
+"""The largest body of a request that is offered to a `Shortcut`."""
+
 ACCEPTS_AT_ONCE = 64
 CONNECTIONS_MAX = 16_384
 FILES_SPARE = 512
 """Open files that connections leave to the rest of the process. ZeroMQ ends a process that has none."""
+
+NOT_HTTP = "this is no HTTP, or a body is longer than Content-Length"
 
 FaultKind = Literal["not_http", "head_too_large", "incomplete_body", "timeout"]
 
@@ -59,6 +64,14 @@ class HttpFault(Exception):
 
 Wording = Callable[[HttpFault], tuple[str, bytes]]
 """A function that returns the content type and the body of the answer 400 to a fault."""
+
+
+Shortcut = Callable[["HttpConnection", bytes], bool]
+"""A function that is offered a small POST with its whole body, and saves the cost of ASGI and of a task.
+
+It reads `url` and `headers` of the connection. Either it calls `take_request` and returns True, or the application gets
+the request.
+"""
 
 
 def in_plain_text(fault: HttpFault) -> tuple[str, bytes]:
@@ -79,6 +92,7 @@ class HttpServer(uvicorn.Server):
         wording: Wording = in_plain_text,
         *,
         has_many_clients: bool = False,
+        shortcut: Shortcut | None = None,
     ) -> None:
         config = uvicorn.Config(
             application,
@@ -99,7 +113,8 @@ class HttpServer(uvicorn.Server):
             wrapper = _LeanTlsConnection if has_many_clients else _TlsConnection
             config.http_protocol_class = lambda **given: wrapper(HttpConnection(**given), tls)  # type: ignore[assignment]
         super().__init__(config)
-        self._wording = wording
+        self._wording, self._shortcut = wording, shortcut
+        self._short: set[HttpConnection] = set()  # they wait for the rest of a small body
         self._idle: dict[HttpConnection, float] = {}
         self._unfinished: dict[HttpConnection | _TlsConnection, float] = {}
 
@@ -113,10 +128,8 @@ class HttpServer(uvicorn.Server):
             for server in getattr(self, "servers", ()):
                 server.close()
             try:
-                if finish_s and self.server_state.tasks:
-                    for connection in list(self.server_state.connections):
-                        connection.shutdown()
-                    await asyncio.wait(self.server_state.tasks, timeout=finish_s)
+                if finish_s:
+                    await self._finish(finish_s)
                 if ending is not None:
                     await ending()
             finally:
@@ -124,6 +137,18 @@ class HttpServer(uvicorn.Server):
                     each.drop()  # type: ignore[union-attr]
                 for task in self.server_state.tasks:
                     task.cancel()
+
+    async def _finish(self, finish_s: float) -> None:
+        state: Any = self.server_state
+        loop = asyncio.get_running_loop()
+        for waiting in list(self._short):
+            waiting.take_long_way()
+        busy = [each for each in state.connections if each.cycle and not each.cycle.response_complete]
+        for connection in list(state.connections):
+            connection.shutdown()
+        until_s = loop.time() + finish_s
+        while (state.tasks or not state.connections.isdisjoint(busy)) and loop.time() < until_s:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
 
     @contextlib.contextmanager
     def capture_signals(self) -> Iterator[None]:
@@ -135,6 +160,7 @@ class HttpServer(uvicorn.Server):
         files = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
         most = min(max(files // 4, files - FILES_SPARE), CONNECTIONS_MAX)
         self.lifespan.state.update(idle=self._idle, unfinished=self._unfinished, most=most, wording=self._wording)
+        self.lifespan.state.update(shortcut=self._shortcut, short=self._short)
         await super().startup(sockets)
         for each in sockets or ():  # asyncio has one number for the queue, and for what it accepts at once
             each.listen(BACKLOG)
@@ -142,6 +168,8 @@ class HttpServer(uvicorn.Server):
     async def on_tick(self, counter: int) -> bool:
         """End the connections that were idle for too long, or take too long for a head."""
         now_s = asyncio.get_running_loop().time()
+        for connection in list(self._short):  # the application has the limits for a slow body
+            connection.take_long_way()
         for waiting, limit_s in ((self._idle, SILENT_S), (self._unfinished, HEAD_S)):
             while waiting and next(iter(waiting.values())) < now_s - limit_s:
                 next(iter(waiting)).drop()
@@ -249,6 +277,21 @@ class DirectExchange(HttpExchange):
         self._is_chunked = scope["http_version"] != "1.0"
         self._is_head = scope["method"] == "HEAD"
 
+    @classmethod
+    def of_shortcut(cls, connection: HttpConnection) -> DirectExchange:
+        """Return the exchange of a request whose body a `Shortcut` has got. It has only the methods of this class."""
+        self = cls.__new__(cls)
+        self.transport, self._connection, self._cycle = connection.transport, connection, connection.cycle
+        self.has_body = self.has_begun = self.is_streaming = self._is_head = False
+        self._is_chunked = True
+        return self
+
+    def go_on_in_task(self, coroutine: Coroutine[Any, Any, None]) -> None:
+        """Run the rest of a shortcut's request as a task of the server."""
+        task = self._connection.loop.create_task(coroutine)
+        self._connection.tasks.add(task)
+        task.add_done_callback(self._connection.tasks.discard)
+
     @property
     def is_full(self) -> bool:
         """Whether the client has much to read, so that `drained` should be awaited."""
@@ -321,6 +364,16 @@ class DirectExchange(HttpExchange):
             self.transport.write(content)
 
 
+class _ShortCycle:
+    """The state of a request that a `Shortcut` has taken, as far as uvicorn's connection uses it."""
+
+    more_body = response_started = response_complete = disconnected = False
+    message_event = asyncio.Event()  # nobody waits for it
+
+    def __init__(self, default_headers: list[tuple[bytes, bytes]], keep_alive: bool) -> None:
+        self.default_headers, self.keep_alive = default_headers, keep_alive
+
+
 class HttpConnection(HttpToolsProtocol):
     """One connection. While it waits for a request it is idle: it ends after `SILENT_S`, or for a new one."""
 
@@ -336,6 +389,9 @@ class HttpConnection(HttpToolsProtocol):
         self._is_in_head = False
         self._plain_bytes = 0  # since the last sign of progress: a head, or some of a body
         self._is_offer = False  # the head that was just read offers another protocol
+        self._shortcut: Shortcut | None = self.app_state["shortcut"]
+        self._short: set[HttpConnection] = self.app_state["short"]
+        self._short_body: bytes | None = None  # of a request that neither shortcut nor application has yet
         if len(self.connections) > self.app_state["most"]:
             next(iter(self._idle)).drop()
 
@@ -354,6 +410,7 @@ class HttpConnection(HttpToolsProtocol):
         """Forget the connection."""
         self._idle.pop(self, None)
         self._unfinished.pop(self, None)
+        self._short.discard(self)
         super().connection_lost(exc)
         if self.on_lost is not None:
             self.on_lost()
@@ -367,7 +424,7 @@ class HttpConnection(HttpToolsProtocol):
                 break
             except httptools.HttpParserError:
                 # The request before these bytes is not done, if it has not been read yet.
-                self._refuse(HttpFault("not_http", "this is no HTTP, or a body is longer than Content-Length"))
+                self._refuse(HttpFault("not_http", NOT_HTTP))
                 return
             except httptools.HttpParserUpgrade as offer:
                 if all(name != b"upgrade" for name, _ in self.headers):
@@ -378,13 +435,15 @@ class HttpConnection(HttpToolsProtocol):
             self._refuse(HttpFault("head_too_large", f"a head has at most {HEAD_BYTES_MAX} bytes"))
         elif len(self.pipeline) > PIPELINE_MAX:
             self.drop()
+        elif self._short_body is not None:
+            self._short.add(self)
         elif self._is_in_head and (self.cycle is None or self.cycle.response_complete):
             _note_unfinished(self._unfinished, self, self.loop.time())
 
     def on_message_begin(self) -> None:
         """Begin a head."""
         self._is_in_head = True
-        super().on_message_begin()
+        self.url, self.headers, self.expect_100_continue = b"", [], False
 
     def _without_offer(self) -> bytes:
         """Return the last head without `Upgrade`, for a new parser. The old one takes the body for another protocol."""
@@ -394,10 +453,13 @@ class HttpConnection(HttpToolsProtocol):
 
     def eof_received(self) -> None:
         """Tell a client that has sent less than it announced."""
+        self.take_long_way()
         if self.cycle and self.cycle.more_body and not self.cycle.response_started:
             self._refuse(HttpFault("incomplete_body", "the body is shorter than Content-Length"))
 
     def _refuse(self, fault: HttpFault) -> None:
+        self._short_body = None
+        self._short.discard(self)
         if self.cycle and not self.cycle.response_complete:
             self.cycle.disconnected = True
             if self.cycle.response_started:
@@ -416,8 +478,36 @@ class HttpConnection(HttpToolsProtocol):
         self._plain_bytes, self._is_in_head = 0, False
         self._idle.pop(self, None)
         self._unfinished.pop(self, None)
-        self.scope["state"] = {"transport": self.transport, "connection": self}
-        super().on_headers_complete()
+        self._short_body = b""
+        is_free = self._shortcut is not None and (self.cycle is None or self.cycle.response_complete)
+        is_post = is_free and self.parser.get_method() == b"POST" and self.parser.get_http_version() == "1.1"
+        if not is_post or self.expect_100_continue:
+            self.take_long_way()
+
+    def take_long_way(self) -> None:
+        """Give the application the request whose head was read, if nobody has it yet."""
+        body, self._short_body = self._short_body, None
+        if body is None:
+            return
+        self._short.discard(self)
+        head = self.url, self.headers, self.expect_100_continue
+        super().on_message_begin()  # it makes the scope of ASGI
+        self.url, self.headers, self.expect_100_continue = head
+        self.scope["headers"], self.scope["state"] = self.headers, {"transport": self.transport, "connection": self}
+        try:
+            super().on_headers_complete()
+        except (httptools.HttpParserError, ValueError, AttributeError):  # the URL is none
+            self._refuse(HttpFault("not_http", NOT_HTTP))
+            return
+        if body:
+            super().on_body(body)
+
+    def take_request(self) -> DirectExchange:
+        """Let a `Shortcut` answer the request that it was offered."""
+        cycle: Any = _ShortCycle(self.server_state.default_headers, self.parser.should_keep_alive())
+        self.cycle, self._short_body = cycle, None
+        self._short.discard(self)
+        return DirectExchange.of_shortcut(self)
 
     def _start_asgi_task(self, cycle: Any, app: Any) -> None:
         """Do as uvicorn does, but without a callback at the end of the task, which costs a pass of the loop."""
@@ -434,11 +524,21 @@ class HttpConnection(HttpToolsProtocol):
     def on_body(self, body: bytes) -> None:
         """Take some of a body."""
         self._plain_bytes = 0
-        super().on_body(body)
+        if self._short_body is not None and len(self._short_body) + len(body) <= SHORT_BYTES:
+            self._short_body += body
+            return
+        self.take_long_way()
+        if not self.transport.is_closing():
+            super().on_body(body)
 
     def on_message_complete(self) -> None:
         """Note the end of a body."""
-        if not self._is_offer:
+        if self._is_offer or self.transport.is_closing():
+            return
+        if self._short_body is not None and self._shortcut is not None and self._shortcut(self, self._short_body):
+            return
+        self.take_long_way()
+        if not self.transport.is_closing():
             super().on_message_complete()
 
     def on_response_complete(self) -> None:

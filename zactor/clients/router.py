@@ -59,6 +59,9 @@ RETRY_S = (0.001, 0.05)
 READS_MAX = 256
 """Messages that are read before the loop does something else."""
 
+TOGETHER_BYTES = 64 << 10
+"""Bytes of messages that are collected before they are given to libzmq."""
+
 MESSAGE_BYTES = 200
 """Bytes that a waiting message costs besides its frames."""
 
@@ -122,7 +125,8 @@ class RouterServer:
         self._silent: dict[int, None] = {}  # those of them that never sent a message
         self._clients: dict[bytes, RouterClient] = {}
         self._blocked: dict[RouterClient, None] = {}
-        self._backlog_bytes = 0
+        self._backlog_bytes = self._unsent_bytes = 0
+        self._unsent: list[tuple[RouterClient, list[bytes]]] = []
         self._retry: asyncio.TimerHandle | None = None
         self._is_read_due = False
         self._resident_bytes = _resident_bytes()
@@ -164,6 +168,7 @@ class RouterServer:
 
     def close(self) -> None:
         """Stop serving. Messages that libzmq has get a moment to leave."""
+        self._send_all()
         for timer in (self._retry, self._check_timer):
             if timer is not None:
                 timer.cancel()
@@ -262,9 +267,12 @@ class RouterServer:
         if router.closed:
             return
         for _ in range(READS_MAX):
-            if not Bare.get(router, EVENTS) & POLLIN:
+            try:  # to ask for its events first would cost each message a system call
+                identity = Bare.recv(router, _NOBLOCK)
+            except zmq.Again:
+                if Bare.get(router, EVENTS) & POLLIN:
+                    continue
                 return
-            identity = Bare.recv(router, _NOBLOCK)
             client = clients.get(identity)
             if client is None or has_keys or identity[0]:  # libzmq's own identities begin with 0, and are unique
                 first = router.recv(copy=False)
@@ -305,9 +313,22 @@ class RouterServer:
 
     # --- out
     def send(self, client: RouterClient, frames: list[bytes]) -> None:
-        """Send a message, or add it to the client's `backlog`."""
-        if not client.is_open or (not client.backlog and self._offer(client, frames)):
-            return
+        """Send a message soon, or add it to the client's `backlog`."""
+        if not self._unsent:
+            self._loop.call_soon(self._send_all)
+        self._unsent.append((client, frames))
+        self._unsent_bytes += len(frames[-1]) + MESSAGE_BYTES
+        if self._unsent_bytes >= TOGETHER_BYTES:
+            self._send_all()
+
+    def _send_all(self) -> None:
+        """Send the messages of one pass of the loop together. Else each would wake the thread of libzmq."""
+        unsent, self._unsent, self._unsent_bytes = self._unsent, [], 0
+        for client, frames in unsent:
+            if client.is_open and (client.backlog or not self._offer(client, frames)):
+                self._hold(client, frames)
+
+    def _hold(self, client: RouterClient, frames: list[bytes]) -> None:
         size = sum(map(len, frames)) + MESSAGE_BYTES
         client.backlog.append(frames)
         client.backlog_bytes += size

@@ -5,6 +5,7 @@ Nothing that it does here passes the actor's mailbox or its recording.
 
 from __future__ import annotations
 
+import asyncio
 import socket
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
@@ -37,7 +38,7 @@ def is_possible() -> bool:
 
 def client() -> AsyncClient:
     """Return a new client of the actor's own topology, for `async with`."""
-    return AsyncClient(_OwnBooks(*_caller()))
+    return _SidecarClient(_OwnBooks(*_caller()))
 
 
 def gateway_client() -> GatewayClient:
@@ -67,7 +68,18 @@ def folder() -> Path:
     return _caller()[0].folder
 
 
-class GatewayClient(AsyncClient):
+class _SidecarClient(AsyncClient):
+    """A client in the process of a node. The process tells it of each new book, so it does not poll."""
+
+    def __init__(self, books: _OwnBooks) -> None:
+        super().__init__(books)
+        self._has_news = books.has_news
+
+    async def _next_look(self) -> None:
+        await self._has_news.wait()
+
+
+class GatewayClient(_SidecarClient):
     """The client of a gateway. It sends messages whose classes it does not have, and its bad ones end no node."""
 
     def __init__(self, books: _OwnBooks) -> None:
@@ -135,10 +147,13 @@ class _OwnBooks:
         self.name = node
         self._world = world
         self._seen: Book | None = None
+        self.has_news = asyncio.Event()
 
     def look(self) -> tuple[str, Book | None]:
+        self._world.book_readers.add(self.has_news)
+        self.has_news.clear()
         before, self._seen = self._seen, self._world.book
         return self.name, None if self._seen is before else self._seen
 
     def close(self) -> None:
-        pass
+        self._world.book_readers.discard(self.has_news)

@@ -79,6 +79,7 @@ class LiveWorld:
         self.loop = asyncio.get_running_loop()
         self.book: Book | None = None
         self.listeners, self.folder = "", Path()  # for `zactor.clients.sidecar`
+        self.book_readers: set[asyncio.Event] = set()  # the same; each is set by a new book
         self._timer: asyncio.TimerHandle | None = None
         self._calls = LibraryCalls(self._call_done)
         self._operations: set[int] = set()
@@ -153,6 +154,8 @@ class LiveWorld:
         self.kernel.peers.on_book(book.nodes, entries, book.links)
         self.sockets.admit(book.programs)
         self._book_server.use(book)
+        for reader in self.book_readers:
+            reader.set()
 
     def use_faults(self, faults: tuple[ProcessFault, ...], because: str) -> None:
         """Set the faults, in place of the ones before."""

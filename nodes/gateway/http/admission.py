@@ -63,6 +63,11 @@ class WebAdmission:
             raise GatewayError(401, "Unauthorized", because)
         return rights
 
+    def may_ask(self, key: str, node: str) -> bool:
+        """Return whether a caller whom `admit` has let in may ask a node. Raises `GatewayError`."""
+        rights = self.rights_of(key)
+        return rights is None or rights.allow("ask", node)
+
     def check_local(self, headers: Headers) -> None:
         """Refuse what a foreign page makes a browser of this computer send. Raises `GatewayError`."""
         if self._is_open:

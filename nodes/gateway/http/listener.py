@@ -10,7 +10,7 @@ from typing import Any
 
 from zactor.clients import sidecar
 from zactor.clients.httpaccess import WatchedFiles, cannot_listen, read_certificate, renewing, url_of
-from zactor.clients.httpserver import HttpServer
+from zactor.clients.httpserver import HttpServer, Shortcut
 from zactor.errors import UserError
 
 from ..running import Ready
@@ -28,6 +28,7 @@ async def serve_at(
     application: Callable[..., Any],
     ready: Ready,
     ending: Callable[[], Awaitable[None]] | None = None,
+    shortcut: Shortcut | None = None,
 ) -> None:
     """Serve an ASGI application until cancelled. `ending` ends requests after `FINISH_S`. Raises `UserError`."""
     host, port = settings.address()
@@ -43,7 +44,8 @@ async def serve_at(
         if tls is not None:
             stack.callback(asyncio.create_task(_reload(tls)).cancel)
         ready(url_of(host, listener.getsockname()[1], has_tls=tls is not None))
-        server = HttpServer(application, None if tls is None else renewing(tls), worded, has_many_clients=True)
+        context = None if tls is None else renewing(tls)
+        server = HttpServer(application, context, worded, has_many_clients=True, shortcut=shortcut)
         await server.run_at(listener, FINISH_S, ending)
 
 

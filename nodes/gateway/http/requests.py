@@ -52,10 +52,9 @@ class WebRequest:
 
     __slots__ = ("budget", "ended", "exchange", "headers", "id", "key", "lines", "scope", "size", "task")
 
-    def __init__(self, exchange: DirectExchange, scope: Any, budget: MemoryBudget) -> None:
-        self.exchange, self.scope, self.budget = exchange, scope, budget
-        self.headers: dict[bytes, bytes] = dict(scope["headers"])
-        self.task: Any = asyncio.current_task()
+    def __init__(self, exchange: DirectExchange, scope: Any, headers: dict[bytes, bytes], budget: MemoryBudget) -> None:
+        self.exchange, self.scope, self.headers, self.budget = exchange, scope, headers, budget
+        self.task: Any = None  # or the future of its answer, while it needs no task
         self.lines = b""
         self.id = self.size = 0  # of its message, and of its body
         self.key: str | None = None  # the hash of its token, once it was admitted

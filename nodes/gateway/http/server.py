@@ -1,6 +1,7 @@
 """The ASGI application of `gateway.http`. Read `WebGateway._serve` first.
 
-Each request has one task. It is cancelled when the connection ends, and that cancels the handler.
+A request has one task. It is cancelled when the connection ends, and that cancels the handler. The usual ask needs no
+task: see `WebGateway._shortcut`.
 """
 
 from __future__ import annotations
@@ -8,17 +9,19 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
+from functools import partial
 from typing import Any
 from urllib.parse import parse_qs
 
 from zactor.actor import Down
 from zactor.clients import sidecar
-from zactor.clients.httpserver import DirectExchange, HttpFault
+from zactor.clients.httpserver import DirectExchange, HttpConnection, HttpFault
 from zactor.clients.sidecar import Rights
 from zactor.message import Opaque
 from zactor.topics import PATTERN_LENGTH_MAX
 
+from ..bodies import bounded_json
 from ..catalog import MessageRoute
 from ..errors import GatewayError, invalid, unavailable
 from ..running import Ready
@@ -27,7 +30,7 @@ from .admission import WebAdmission
 from .listener import serve_at
 from .openapi import document
 from .problems import error_of_fault, to_json
-from .requests import EVENTS, MemoryBudget, WebRequest
+from .requests import EVENTS, SMALL_BYTES, MemoryBudget, WebRequest
 from .settings import WebSettings
 
 COMMENT_S = 15.0
@@ -65,20 +68,67 @@ class WebGateway:
         keeping = asyncio.create_task(self._keep_open())
         self._watch_linked()
         try:
-            await serve_at(self._settings, self._answer, ready, self._end_all)
+            await serve_at(self._settings, self._answer, ready, self._end_all, self._shortcut)
         finally:
             for task in (keeping, *self._watches.values()):
                 task.cancel()
 
     # --- requests
     async def _answer(self, scope: Any, receive: Any, send: Any) -> None:
-        request = WebRequest(DirectExchange(scope, receive, send), scope, self._budget)
-        request.exchange.on_lost(request.task.cancel)
+        request = WebRequest(DirectExchange(scope, receive, send), scope, dict(scope["headers"]), self._budget)
         self._service.report.requests += 1
         self._requests.add(request)
+        await self._in_task(request, self._serve(request))
+
+    def _shortcut(self, connection: HttpConnection, body: bytes) -> bool:
+        """Begin an ask without a task, if nothing is wrong or special. Else `_serve` begins again, and says what is."""
+        service, admission, headers = self._service, self._admission, dict(connection.headers)
+        path = connection.url.decode("latin-1")
+        node, _, name = path[4:].rpartition("/")
+        route = service.catalog.routes.get((node, name))
+        if route is None or route.decode_json is None or route.is_stream or path[:4] != "/v1/" or not path.isascii():
+            return False
+        if b"prefer" in headers or b"idempotency-key" in headers or not _is_json(headers, body):
+            return False
+        try:
+            key = admission.admit(headers)
+            if key and not admission.may_ask(key, node):
+                return False
+            message_id, answer = service.ask(route, service.message_here(route, bounded_json(body), "json"))
+        except Exception:  # nothing was sent
+            return False
+        scope = {"method": "POST", "path": path, "client": connection.client}
+        request = WebRequest(connection.take_request(), scope, headers, self._budget)
+        request.key, request.task = key, answer
+        if admission.origins:
+            request.lines = admission.cors(headers)
+        self._note_sent(request, message_id)
+        service.report.requests += 1
+        self._requests.add(request)
+        request.task.add_done_callback(partial(self._on_answer, request, route))
+        request.exchange.on_lost(request.task.cancel)
+        return True
+
+    def _on_answer(self, request: WebRequest, route: MessageRoute, answer: asyncio.Future[Opaque]) -> None:
+        """Send the answer of a shortcut, if that needs no wait. All other ends get a task."""
+        exchange = request.exchange
+        if not (request.ended or answer.cancelled() or answer.exception() or exchange.is_full):
+            output = answer.result()
+            is_small = route.contract.output is not None and not output.blobs and len(output.body) <= SMALL_BYTES
+            if is_small and (value := plain_here(route, output)) is not NEEDS_NODE:
+                exchange.send_head(200, request.lines + JSON, to_json(value))
+                exchange.finish()
+                self._requests.discard(request)
+                return
+        exchange.go_on_in_task(self._in_task(request, self._pass_on(request, route, answer)))
+
+    async def _in_task(self, request: WebRequest, work: Awaitable[None]) -> None:
+        """Do the work for a request, and give the caller its error."""
+        request.task, scope = asyncio.current_task(), request.scope
+        request.exchange.on_lost(request.task.cancel)
         try:
             try:
-                await self._serve(request)
+                await work
                 return
             except asyncio.CancelledError:
                 if request.ended is None:
@@ -134,9 +184,8 @@ class WebGateway:
         if is_tell and (known := service.catalog.routes.get((node, name))) is not None:
             is_tell = not known.is_stream  # a server may pass over a preference (RFC 7240)
         route = await service.route(node, name, "tell" if is_tell else "ask", rights)
-        kind = headers.get(b"content-type", b"")
         body = await request.body()
-        if body and kind != b"application/json" and not _JSON_TYPE.fullmatch(kind):
+        if not _is_json(headers, body):
             hint = "send the header Content-Type: application/json, as `curl --json` does"
             raise GatewayError(415, "UnsupportedMediaType", f"the body of a request is JSON: {hint}")
         key = _idempotency_key(headers[b"idempotency-key"], route, service) if b"idempotency-key" in headers else None
@@ -152,10 +201,15 @@ class WebGateway:
             return await request.answer(202, b"preference-applied: respond-async\r\n")
         message_id, answer = service.ask(route, message, key, owner, body)
         self._note_sent(request, message_id)
+        return await self._pass_on(request, route, answer)
+
+    async def _pass_on(self, request: WebRequest, route: MessageRoute, answer: Awaitable[Opaque]) -> None:
+        if request.ended is not None:
+            raise request.ended
         output = await answer
         if route.contract.output is None:
             return await request.answer(204, b"")
-        return await request.answer(200, JSON, to_json(await service.plain(route, output)))
+        return await request.answer(200, JSON, to_json(await self._service.plain(route, output)))
 
     def _note_sent(self, request: WebRequest, message_id: int) -> None:
         request.sent_as(message_id)
@@ -251,7 +305,7 @@ class WebGateway:
             request.end(
                 GatewayError(502, "GatewayStopped", "the gateway has stopped; the request may have been handled")
             )
-        await asyncio.sleep(0)
+        await asyncio.sleep(0.01)  # a few passes of the loop, in which the callers are told
 
     # --- about the gateway
     async def _document(self, rights: Rights | None) -> bytes:
@@ -296,6 +350,11 @@ class WebGateway:
 def _as_events(values: list[Any]) -> bytes:
     """Return an event for each value. JSON has no line break, so no text of a user can begin an event."""
     return b"".join([b"data: %b\n\n" % to_json(each) for each in values])
+
+
+def _is_json(headers: dict[bytes, bytes], body: bytes) -> bool:
+    kind = headers.get(b"content-type", b"")
+    return not body or kind == b"application/json" or _JSON_TYPE.fullmatch(kind) is not None
 
 
 def _check_method(request: WebRequest, allowed: Sequence[str]) -> None:

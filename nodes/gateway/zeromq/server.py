@@ -10,7 +10,7 @@ import contextlib
 import socket
 from collections.abc import Coroutine
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from zactor.clients import sidecar
 from zactor.clients.httpaccess import cannot_listen
@@ -26,8 +26,6 @@ from ..running import Ready
 from ..service import NEEDS_NODE, GatewayService, plain_here
 from . import protocol
 from .protocol import ZeroMQRequest
-
-A = TypeVar("A")
 
 IN_FLIGHT_MAX = 4096
 """Most requests of one connection that have no last reply yet."""
@@ -157,7 +155,7 @@ class ZeroMQServer:
             work.owner = "" if rights is None else rights.name
             route = self._service.catalog.routes.get((request.node, request.name))
             if route is not None and route.decode_json is not None:
-                self._begin(work, request, route, _at_once(self._service.message(route, request.fields, "plain")))
+                self._begin(work, request, route, self._service.message_here(route, request.fields, "plain"))
                 return
             if self._checked_bytes + len(body) > CHECKED_BYTES_MAX:
                 raise _overloaded("too many bytes of requests wait for their nodes")
@@ -280,12 +278,3 @@ class ZeroMQServer:
 
 def _overloaded(because: str) -> GatewayError:
     return GatewayError(503, "Overloaded", f"{because}; this one was not handled")
-
-
-def _at_once(coroutine: Coroutine[Any, Any, A]) -> A:
-    """Return the result of a coroutine that never waits."""
-    try:
-        coroutine.send(None)
-    except StopIteration as done:
-        return done.value  # type: ignore[no-any-return]
-    raise AssertionError("the coroutine has waited")
