@@ -34,8 +34,8 @@ class Later(Generic[A]):
 
     relay: Any  # set only for a stream that is forwarded
 
-    def __init__(self, cell: Any, mail: Any) -> None:
-        self._cell = cell
+    def __init__(self, cell: Cell | None, mail: Any) -> None:
+        self._cell = cell  # None once it is answered
         self.mail = mail  # the kernel's record of what is answered
 
     @property
@@ -78,10 +78,11 @@ class Later(Generic[A]):
         Raises:
             ReplyDropped: This `Later` was answered before.
         """
-        self._take().kernel.answer_later(self._cell, self.mail.ask, None, error)
+        cell = self._take()
+        cell.kernel.answer_later(cell, self.mail.ask, None, error)
         self._cell = None
 
-    def _take(self) -> Any:
+    def _take(self) -> Cell:
         if self._cell is None:
             raise ReplyDropped("this Later was answered before")
         return self._cell

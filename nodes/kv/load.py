@@ -66,17 +66,17 @@ class LoadResult(msgspec.Struct):
 
 
 async def run(
-    door: Caller, targets: Sequence[Ref[Any]], load: LoadSettings, history: History | None = None
+    caller: Caller, targets: Sequence[Ref[Any]], load: LoadSettings, history: History | None = None
 ) -> LoadResult:
     """Load the store for `load.seconds`, with keys of its own, which it deletes at the end."""
-    kv = KvClient(door, targets, load.give_up_s)
+    kv = KvClient(caller, targets, load.give_up_s)
     prefix = await _new_prefix(kv)
     measured = LoadResult()
-    begun_ns = door.now_ns()
+    begun_ns = caller.now_ns()
     until_ns = begun_ns + int(load.seconds * 1e9)
-    clients = [_Client(number, door, targets, load, prefix, measured, history) for number in range(load.clients)]
+    clients = [_Client(number, caller, targets, load, prefix, measured, history) for number in range(load.clients)]
     await asyncio.gather(*[client.run(until_ns) for client in clients])
-    measured.seconds = (door.now_ns() - begun_ns) / 1e9
+    measured.seconds = (caller.now_ns() - begun_ns) / 1e9
     with suppress(Failure):  # the results are shown even if the store is down by now
         await _delete(kv, prefix)
         await kv.close()
@@ -101,7 +101,7 @@ class _Client:
     def __init__(
         self,
         number: int,
-        door: Caller,
+        caller: Caller,
         targets: Sequence[Ref[Any]],
         load: LoadSettings,
         prefix: bytes,
@@ -109,13 +109,13 @@ class _Client:
         history: History | None,
     ) -> None:
         self._name = f"client-{number}"
-        self._door = door
+        self._caller = caller
         self._load = load
         self._prefix = prefix
         self._measured = measured
         self._history = history
-        self._chance = random.Random(f"{load.seed} {number}")  # noqa: S311 - which keys, no secret
-        self._kv = KvClient(door, targets, load.give_up_s)
+        self._rng = random.Random(f"{load.seed} {number}")  # noqa: S311 - which keys, no secret
+        self._kv = KvClient(caller, targets, load.give_up_s)
         self._seen: dict[int, str | None] = {}
         self._count = 0
 
@@ -124,23 +124,23 @@ class _Client:
 
     async def run(self, until_ns: int) -> None:
         """Make operations until that time."""
-        while self._door.now_ns() < until_ns:
-            drawn = self._chance.random()
+        while self._caller.now_ns() < until_ns:
+            drawn = self._rng.random()
             reads, swaps = self._load.reads, self._load.swaps
             await self._one("get" if drawn < reads else "cas" if drawn < reads + swaps else "put")
         await self._kv.close()
 
     async def _one(self, function: Function) -> None:
-        name = self._chance.randrange(self._load.keys)
+        name = self._rng.randrange(self._load.keys)
         self._count += 1
         operation = self._invoke(function, name)
-        begun_ns = self._door.now_ns()
+        begun_ns = self._caller.now_ns()
         try:
             result = await self._ask(function, name)
         except Failure as error:
             await self._failed(operation, error)
             return
-        self._measured.latencies_ns[function].append(self._door.now_ns() - begun_ns)
+        self._measured.latencies_ns[function].append(self._caller.now_ns() - begun_ns)
         if self._history is not None:
             self._history.complete(operation, result)
 
@@ -194,7 +194,7 @@ class _Client:
         if self._history is not None:
             (self._history.unknown if is_unknown else self._history.fail)(operation)
         # The request was retried for seconds. But a refusal comes at once, and must not lead to a busy loop.
-        await self._door.sleep(0.01)
+        await self._caller.sleep(0.01)
 
 
 # Names of 0.1.0.

@@ -41,7 +41,7 @@ class LockedCommand:
     def __init__(self, command: Sequence[str], environment: dict[str, str]) -> None:
         mark = f"{HOLDER}_{secrets.token_hex(8)}"
         self._mark = f"{mark}=".encode()
-        self._strangers = {pid for pid in _pids() if _parent(pid) == os.getpid()}  # as after `exec` in a shell
+        self._inherited = {pid for pid in _pids() if _parent(pid) == os.getpid()}  # as after `exec` in a shell
         _adopt_orphans(adopts=True)
         try:
             self._process = subprocess.Popen(command, env={**environment, mark: ""})  # noqa: S603 - as it was typed
@@ -88,7 +88,7 @@ class LockedCommand:
     def _ended(self) -> None:
         """Wait for the command itself. It stays a zombie until `code`, so that its id is not given to another."""
         while (found := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOWAIT)) is not None:
-            if found.si_pid == self._process.pid or found.si_pid in self._strangers:
+            if found.si_pid == self._process.pid or found.si_pid in self._inherited:
                 break
             _reap(found.si_pid)
         os.waitid(os.P_PID, self._process.pid, os.WEXITED | os.WNOWAIT)
@@ -98,7 +98,7 @@ class LockedCommand:
 
     def _belongs(self, pid: int) -> bool:
         ancestor = pid
-        while ancestor > 1 and ancestor not in self._strangers:
+        while ancestor > 1 and ancestor not in self._inherited:
             ancestor = _parent(ancestor)
             if ancestor == os.getpid():
                 return True

@@ -117,7 +117,7 @@ class NtpClient(Actor):
     rate: int = 100
 
     @classmethod
-    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
+    def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Report a client without servers, and a host that is no IP address and port: names are not looked up."""
         hosts = placed.settings["hosts"]
         if not placed.links.get("servers") and not hosts:

@@ -83,10 +83,10 @@ class NtpGateway:
         """Send the requests of this turn, and go on receiving."""
         if self._unsent:
             unsent, self._unsent = self._unsent, []
-            self._actor.udp.say(unsent)
+            self._actor.udp.send(unsent)
         if not self._is_receiving:
             self._is_receiving = True
-            self._actor.then(self._actor.udp.hear(), self._on_received)
+            self._actor.then(self._actor.udp.recv(), self._on_received)
 
     def _on_received(self, received: Any, error: Exception | None) -> None:
         if error is not None:
@@ -115,7 +115,7 @@ class NtpGateway:
     def _answer(self, address: str, request: Request, stamp_ns: int) -> None:
         response = self._response(address, request, stamp_ns, "")
         if response is not None:
-            self._actor.udp.say([(address, encode(response))])
+            self._actor.udp.send([(address, encode(response))])
 
 
 # Names of 0.1.0.

@@ -40,7 +40,7 @@ class NtpServer(Actor):
     leap: Literal["none", "insert", "delete"] = "none"
 
     @classmethod
-    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
+    def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Report a stratum that no server can have."""
         stratum = placed.settings["stratum"]
         if not 0 < stratum < STRATUM_MAX:

@@ -91,9 +91,9 @@ class PaxosMember(member.Member[MultiPaxos]):
     _reconfiguring: Reconfiguring
 
     @classmethod
-    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
+    def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Find quorums that need not intersect, and a member without acceptors."""
-        yield from super().misplaced(placed)
+        yield from super().check_config(placed)
         role = "acceptors" if "acceptors" in placed.links else "peers"
         acceptors = [*placed.links[role], *([placed.name] if cls.is_acceptor else [])]
         try:
@@ -306,7 +306,7 @@ class PaxosMember(member.Member[MultiPaxos]):
     # --- the leader
     def let_another_lead(self) -> None:
         """Hand over to another leader, if one can lead: this one has no free space on its disk."""
-        if self.core.quorums.has_phase1(self._acceptors_without(self.without_room)):
+        if self.core.quorums.has_phase1(self._acceptors_without(self.without_free_space)):
             self.core.resign(helps=False)
 
     def index_question(self) -> ReadIndex:

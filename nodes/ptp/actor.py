@@ -57,7 +57,7 @@ class PtpClock(Actor):
     servo: Literal["estimator", "pi"] = "estimator"
 
     @classmethod
-    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
+    def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """A clock of two ports would have to be a boundary clock; and numbers have to fit into their fields."""
         settings = placed.settings
         if settings["interface"] and placed.links.get("peers"):

@@ -50,10 +50,10 @@ class PtpGateway:
         port = EVENT_PORT if is_event else GENERAL_PORT
         content = encode(message)
         self._sent.append(content)
-        self._actor.udp.say([(f"{GROUP}:{port}", content)], is_urgent=is_event)
+        self._actor.udp.send([(f"{GROUP}:{port}", content)], is_urgent=is_event)
 
     def _receive(self) -> None:
-        self._actor.then(self._actor.udp.hear(), self._on_received)
+        self._actor.then(self._actor.udp.recv(), self._on_received)
 
     def _on_received(self, received: Any, error: Exception | None) -> None:
         if error is not None:

@@ -55,12 +55,12 @@ class PubSocket(Actor):
     async def open(self, message: Open) -> None:
         """Bind the socket. Raises `Refused`."""
         self.log.info("listening", socket="PUB", address=await self.zeromq.listen(message.address, "PUB"))
-        self.zeromq.hear()  # nothing comes; a port is closed when the actor ends that waits at it
+        self.zeromq.recv()  # nothing comes; a port is closed when the actor ends that waits at it
 
     @on
     def speak(self, message: Speak) -> None:
         """Send messages."""
-        self.zeromq.say(message.messages)
+        self.zeromq.send(message.messages)
 
 
 class PubSubGateway(Actor):
@@ -78,7 +78,7 @@ class PubSubGateway(Actor):
     needs_own_process = True
 
     @classmethod
-    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
+    def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Find a gateway without a socket."""
         if not placed.settings["pub"] and not placed.settings["sub"]:
             yield "pub", "expected an address in `pub`, in `sub` or in both"
@@ -93,7 +93,7 @@ class PubSubGateway(Actor):
             await self.ask(self._speaker, Open(address=self.pub))
         if self.sub:
             self.log.info("listening", socket="SUB", address=await self.zeromq.listen(self.sub, "SUB"))
-            self.then(self.zeromq.hear(), self._on_heard)
+            self.then(self.zeromq.recv(), self._on_heard)
 
     @on
     def pass_on(self, message: Opaque) -> Opaque:
@@ -122,7 +122,7 @@ class PubSubGateway(Actor):
                 self.count("heard")
             except Exception as problem:  # a client may send anything
                 self._refuse(problem)
-        self.then(self.zeromq.hear(), self._on_heard)
+        self.then(self.zeromq.recv(), self._on_heard)
 
     def _refuse(self, problem: Exception) -> None:
         """Count a message that does not fit. Log it each time that their number doubles."""

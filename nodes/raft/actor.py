@@ -345,7 +345,7 @@ class RaftPeer(ServingMember[Raft]):
     # --- the leader
     def let_another_lead(self) -> None:
         """Hand over to another leader, if one can lead: this one has no free space on its disk."""
-        if self.can_commit_without(self.without_room):
+        if self.can_commit_without(self.without_free_space):
             self.core.transfer(self.best_voter(self.nodes))
 
     def index_question(self) -> ReadIndex:
@@ -427,7 +427,7 @@ class RaftPeer(ServingMember[Raft]):
 
     def best_voter(self, nodes: set[str]) -> str:
         """Return the other voter with the longest log, of these nodes that have free space on their disks; else ""."""
-        raft, nodes = self.core, nodes.difference(self.without_room)
+        raft, nodes = self.core, nodes.difference(self.without_free_space)
         assert raft.leadership is not None, "it leads"
         known = raft.leadership.progress
         able = [name for name in known if name in raft.members.voters and self.node_of(name) in nodes]

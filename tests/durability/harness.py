@@ -11,7 +11,7 @@ import msgspec
 from zactor import Actor, Message, Ref, Session, Table, Topic, on
 from zactor import Refused as Refused
 from zactor.sim.disk import Machine
-from zactor.sim.heap import Chance
+from zactor.sim.heap import IntegerRng
 from zactor.sim.virtual import Outside, Virtual
 from zactor.storage.statefolder import DURABLE
 from zactor.world import List, Read, Sync, SyncFolder
@@ -105,7 +105,7 @@ class Ground:
 
     def __init__(self, seed: int = 1, **processes: Any) -> None:
         self.virtual = virtual = Virtual(seed)
-        self.disk = virtual.disk = SharedDisk(Chance(virtual.stream("disk")), Counter())
+        self.disk = virtual.disk = SharedDisk(IntegerRng(virtual.stream("disk")), Counter())
         self.processes: dict[str, Any] = {"p": {"a": Doer}, "asker": {"asker": Asker}, **processes}
         self.given: dict[str, Any] = {}
         self.deaths = 0

@@ -72,8 +72,8 @@ MUTANTS = (
     Mutant(
         "a record without room is given up",
         JOURNALS,
-        "await self.wait_for_room(problem, cut)\n",
-        "await self.wait_for_room(problem, cut)\n                break\n",
+        "await self.wait_for_free_space(problem, cut)\n",
+        "await self.wait_for_free_space(problem, cut)\n                break\n",
     ),
     Mutant(
         "leaving an outbox needs no record",

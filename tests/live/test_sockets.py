@@ -227,7 +227,7 @@ def test_whoever_came_and_went_while_nobody_looked_does_not_keep_the_sockets_ope
 def test_those_who_came_at_once_are_heard_before_anybody_is_shut_out_for_his_silence(
     runtime: Path, way: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("zactor.live.net.transport.STRANGERS_MAX", 10)
+    monkeypatch.setattr("zactor.live.net.transport.UNAUTHENTICATED_MAX", 10)
     count = 100
 
     async def main() -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from zactor.errors import DiskFailed, DiskFull
 from zactor.sim.disk import Machine
-from zactor.sim.heap import Chance, Heap
+from zactor.sim.heap import Heap, IntegerRng
 from zactor.storage.statefolder import replacing
 from zactor.world import Append, Operation, Read, Remove, Rename, Sync, SyncFolder, Truncate, Write
 
@@ -16,7 +16,7 @@ FOLDER = "node"
 
 
 def machine(seed: int = 1) -> Machine:
-    return Machine(Chance(Heap(seed).stream("disk")), Counter())
+    return Machine(IntegerRng(Heap(seed).stream("disk")), Counter())
 
 
 def append(file: str, data: bytes) -> Append:

@@ -107,12 +107,15 @@ def table(rows: Sequence[str], width: int) -> Iterator[str]:
     cells = [[_cell(cell) for cell in _CELLS.split(row.strip())[1:-1]] for row in rows if not set(row) <= set("|- :")]
     widths = widths_for([max(map(len, column)) for column in zip(*cells, strict=True)], width)
     for number, row in enumerate(cells):
-        parts = [textwrap.wrap(cell, room, break_on_hyphens=False) for cell, room in zip(row, widths, strict=True)]
+        parts = [
+            textwrap.wrap(cell, column_width, break_on_hyphens=False)
+            for cell, column_width in zip(row, widths, strict=True)
+        ]
         for index in range(max(1, *map(len, parts))):
             line = [part[index] if index < len(part) else "" for part in parts]
-            yield "  ".join(cell.ljust(room) for cell, room in zip(line, widths, strict=True)).rstrip()
+            yield "  ".join(cell.ljust(column_width) for cell, column_width in zip(line, widths, strict=True)).rstrip()
         if number == 0:
-            yield "  ".join("-" * room for room in widths)
+            yield "  ".join("-" * column_width for column_width in widths)
 
 
 def _cell(text: str) -> str:

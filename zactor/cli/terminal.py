@@ -89,4 +89,6 @@ def _widths(wanted: Sequence[int], columns: int) -> list[int]:
 def _row(cells: Sequence[str], widths: Sequence[int], colours: Sequence[str | None]) -> Iterator[str]:
     for parts in zip_longest(*map(wrapped, cells, widths), fillvalue=""):
         padded = zip(parts, widths, colours, strict=True)
-        yield GAP.join(painted(part, colour) + " " * (room - len(part)) for part, room, colour in padded).rstrip()
+        yield GAP.join(
+            painted(part, colour) + " " * (column_width - len(part)) for part, column_width, colour in padded
+        ).rstrip()

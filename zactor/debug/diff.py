@@ -106,7 +106,7 @@ def _streams(run: RunFolder) -> dict[tuple[int, str], Sequence[Any]]:
         rows = np.flatnonzero(times)
         rows = rows[np.lexsort((messages.came[rows], times[rows], messages.target[rows]))]
         for part in np.split(rows, np.flatnonzero(np.diff(messages.target[rows])) + 1) if len(rows) else ():
-            if run.lane(name := messages.names[messages.target[part[0]]]) != PROGRAMS:
+            if run.track(name := messages.names[messages.target[part[0]]]) != PROGRAMS:
                 found[sort, name] = part.tolist()
     for line in run.lines:
         if line.event not in OF_LOAD:

@@ -253,7 +253,7 @@ class Replay:
         try:
             if self._unread:
                 raise self._missed(f"{self._unread} cannot be read")
-            self._restore_chance(self._story.chance)
+            self._restore_rng(self._story.rng_state)
             if self._story.start is not None:
                 self._begin_at_checkpoint()
             for index, turn in enumerate(turns):
@@ -323,9 +323,9 @@ class Replay:
         actor.from_checkpoint(with_cell(thaw(start.state), cell))
         cell.actor, cell.generation, cell.spawned = actor, start.generation, start.spawned
         cell.state, cell.held = "ready", False
-        self._restore_chance(start.chance)
+        self._restore_rng(start.rng_state)
 
-    def _restore_chance(self, state: Any) -> None:
+    def _restore_rng(self, state: Any) -> None:
         if state is not None:
             version, words, gauss = state
             self._cell.stream = random.Random(0)  # noqa: S311

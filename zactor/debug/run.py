@@ -89,7 +89,7 @@ class RunFolder:
         self.first_ns, self.last_ns = min(times, default=time.time_ns()), max(times, default=time.time_ns())
         self.gaps.sort()
 
-    def lane(self, actor: str) -> str:
+    def track(self, actor: str) -> str:
         """Return the node to which an actor belongs, as itself or as a child, or `PROGRAMS`."""
         name = actor
         while name and name not in self.nodes:
@@ -192,7 +192,7 @@ class RunFolder:
         messages = self.messages
         missing = np.flatnonzero(messages.came == 0)
         for target in set(messages.target[missing].tolist()):
-            node = self.nodes.get(self.lane(messages.names[target]))
+            node = self.nodes.get(self.track(messages.names[target]))
             rows = missing[messages.target[missing] == target]
             for first_ns, last_ns in self._watched.get(node.process, ()) if node is not None else ():
                 sent = messages.sent[rows]

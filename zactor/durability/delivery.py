@@ -133,7 +133,11 @@ class Delivery:
             outbox.remove(number)
             self.troubles.pop(target, None)
             self._due[target] = None
-        elif isinstance(asked.error, Unhandled) and number == outbox.messages[0].number and self._shell.parked.has_room:
+        elif (
+            isinstance(asked.error, Unhandled)
+            and number == outbox.messages[0].number
+            and self._shell.parked.has_capacity
+        ):
             self._shell.parked.add(outbox.messages[0].kept, self._shell.cell.name, target, str(asked.error))
             outbox.remove(number)
             self.troubles.pop(target, None)

@@ -112,11 +112,11 @@ class Journals:
                 break
             except DiskFull as problem:
                 cut = journal.cut(size)
-                await self.wait_for_room(problem, cut)
+                await self.wait_for_free_space(problem, cut)
         await synced
-        self.has_room()
+        self.on_free_space()
 
-    async def wait_for_room(self, problem: DiskFull, before: Awaitable[None] | None = None) -> None:
+    async def wait_for_free_space(self, problem: DiskFull, before: Awaitable[None] | None = None) -> None:
         """Report that the disk is full, and let some time pass."""
         if not self.trouble:
             self._store.log.warning("journal_full", because=str(problem))
@@ -126,7 +126,7 @@ class Journals:
                 await before
         await self._store.sleep(FULL_S)
 
-    def has_room(self) -> None:
+    def on_free_space(self) -> None:
         """Report that the disk is no longer full, if it was."""
         if self.trouble:
             self.trouble = ""

@@ -50,7 +50,7 @@ class ParkedMessages:
         self.numbers = sorted(int(number) for number, _ in entries.of(PARKED))
 
     @property
-    def has_room(self) -> bool:
+    def has_capacity(self) -> bool:
         """Whether another one may be added."""
         return len(self.numbers) < PARKED_MAX
 

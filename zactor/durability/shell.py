@@ -359,7 +359,7 @@ class DurableShell:
         """Write a message on the crash marker, unless it has killed the process too often."""
         checksum = crc32c(source.encode())
         strikes = self._strikes.get((checksum, number), 0)
-        if strikes and (strikes < STRIKES_MAX or self.parked.has_room):  # they end if this turn does
+        if strikes and (strikes < STRIKES_MAX or self.parked.has_capacity):  # they end if this turn does
             del self._strikes[checksum, number]
             self.entries.put(STRIKES, [(*message, count) for message, count in self._strikes.items()])
             self.must_write = True
@@ -372,7 +372,7 @@ class DurableShell:
         """Park a message that has failed, or without `error` one that kills. Return the error for its asker."""
         name = self.cell.name
         because = "it killed its process twice" if error is None else str(error).removeprefix(f"{name}: ")
-        if not self.parked.has_room:
+        if not self.parked.has_capacity:
             return NoRoom(f"{name} has parked {PARKED_MAX} messages already, see `zactor lost`; this one: {because}")
         known_as = self.parked.add(kept, sender_name(self._kernel.current) or "", name, because)
         self.must_write = True

@@ -102,8 +102,8 @@ class DurableStore(Actor):
                 )
                 break
             except DiskFull as problem:
-                await self.journals.wait_for_room(problem)
-        self.journals.has_room()
+                await self.journals.wait_for_free_space(problem)
+        self.journals.on_free_space()
         await self._ownership.recover()
         await self.journals.recover()
         checksum, source, number, strikes = CRASH_MARKER.unpack_from(self.crash_marker)

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
 RUNS_KEPT = 10
 
-ROOM_BYTES = 1 << 20
+FREE_BYTES_MIN = 1 << 20
 """The free space below which a disk counts as full. Each node needs some for its first files."""
 
 SOCKETS = "sockets"
@@ -156,7 +156,7 @@ class Home:
         """Return whether the disk has free space for another file."""
         try:
             with tempfile.TemporaryFile(dir=self.folder) as file:
-                os.posix_fallocate(file.fileno(), 0, ROOM_BYTES)
+                os.posix_fallocate(file.fileno(), 0, FREE_BYTES_MIN)
         except OSError as problem:
             return problem.errno not in (errno.ENOSPC, errno.EDQUOT)
         return True
@@ -323,10 +323,11 @@ class Home:
                     known.setdefault(instance.node, []).append(instance.name)
         if not known:
             raise UserError(f"{self.name} has no {what}: no node {mark}")
-        names = ", ".join(known)
+        names, chosen = ", ".join(known), next(iter(known)) if node is None else node
         if node is None and len(known) > 1:
-            raise UserError(f"{self.name} has more than one {what}: {names}; say which: -n {next(iter(known))}")
-        chosen = node if node is not None else next(iter(known))
+            raise UserError(
+                f"{self.name} has more than one {what}: {names}; say which: -n {chosen}, or node={chosen!r}"
+            )
         if chosen not in known:
             raise UserError(f"no {what} is called {chosen!r}.{did_you_mean(chosen, known)} There are: {names}")
         return known[chosen]
@@ -453,5 +454,6 @@ def _read_lock(handle: int) -> LockFile | None:
 
 
 # Names of 0.1.0.
+ROOM_BYTES = FREE_BYTES_MIN
 HandHome = AgentHome
 Lock = LockFile

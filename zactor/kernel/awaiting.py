@@ -28,7 +28,7 @@ class DirectAwait(TypeError):
     """A handler has awaited something of asyncio without `self.call`."""
 
 
-def misplaced(cell: Cell, wait: Any, coroutine: Any) -> TypeError:
+def wrong_await(cell: Cell, wait: Any, coroutine: Any) -> TypeError:
     """Return the error for a handler that awaits an object that the kernel does not know."""
     if wait.__class__ is Wait:
         return TypeError(f"{cell.name} awaited what {wait.cell.name} waits for")

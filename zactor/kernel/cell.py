@@ -210,7 +210,7 @@ class DiskState(msgspec.Struct, eq=False):
 
     dirty: dict[str, bool]
     wanted: list[int | Wait]  # write ids to report, waits to settle
-    under_way: bool = False
+    in_flight: bool = False
     replacing: set[int] = msgspec.field(default_factory=set)
     # The message during which the last commit was requested, and the same for the sync that is in progress or just
     # done.
@@ -229,6 +229,7 @@ class Cell:
         "came",
         "capacity",
         "children",
+        "commands",
         "disk",
         "dispatcher",
         "due",
@@ -243,7 +244,6 @@ class Cell:
         "is_closed",
         "kernel",
         "kind",
-        "lane",
         "last_error",
         "laters",
         "limit",
@@ -304,7 +304,7 @@ class Cell:
         self.held = True  # mail waits: not ready yet, or a handler awaits
         self.is_closed = False  # it stops, and takes no more mail
         self.tasks: dict[Task, None] | None = None  # in the order in which they began
-        self.lane: deque[tuple[str, Any]] | None = None  # start, stop, cancel
+        self.commands: deque[tuple[str, Any]] | None = None  # start, stop, cancel
         self.inputs: deque[tuple[Wait | None, Any, BaseException | None]] | None = None
         self.due: deque[Mail] | None = None  # timers and notices
         self.soon: deque[Soon] | None = None
@@ -347,7 +347,7 @@ class Cell:
     def empty(self) -> None:
         """Drop all queues, tasks and promises of its actor."""
         self.mailbox, self.dispatcher = (), None
-        self.tasks = self.inputs = self.laters = self.lane = self.waiters = self.due = self.soon = self.disk = None
+        self.tasks = self.inputs = self.laters = self.commands = self.waiters = self.due = self.soon = self.disk = None
 
     def load(self) -> Load:
         """The load of the actor, for a balancer: waiting mail, handled messages, busy time."""

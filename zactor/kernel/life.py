@@ -469,7 +469,7 @@ class Lifecycle:
         cell.state = "restarting"
         cell.held = True
         cell.spawned = 0
-        cell.lane = deque(entry for entry in cell.lane or () if entry[0] == "stop")
+        cell.commands = deque(entry for entry in cell.commands or () if entry[0] == "stop")
         if cell.actor is not None:
             cell.actor._cell = None  # type: ignore[assignment]
         cell.actor = None

@@ -36,7 +36,7 @@ class Measures:
         """Add to a counter. Raises ValueError."""
         if not 0 <= by < math.inf:
             raise ValueError(f"the counter {name!r} cannot grow by {by}: expected 0 or more")
-        if name in self._counts or self._has_room(name, len(self._counts)):
+        if name in self._counts or self._has_capacity(name, len(self._counts)):
             self._counts[name] = self._counts.get(name, 0.0) + float(by)
 
     def observe(self, name: str, value: float) -> None:
@@ -44,13 +44,13 @@ class Measures:
         if not math.isfinite(value):
             raise ValueError(f"{name!r} cannot observe {value}: expected a finite number")
         if name not in self._sums:
-            if not self._has_room(name, len(self._sums)):
+            if not self._has_capacity(name, len(self._sums)):
                 return
             self._buckets[name], self._sums[name] = [0] * len(BOUNDS), 0.0
         self._buckets[name][bisect.bisect_left(BOUNDS, value)] += 1
         self._sums[name] += float(value)
 
-    def _has_room(self, name: str, count: int) -> bool:
+    def _has_capacity(self, name: str, count: int) -> bool:
         if _NAME.fullmatch(name) is None:
             raise ValueError(
                 f"{name!r} is no name for a measure: use up to 64 letters, digits, _ and ., a letter first"

@@ -193,9 +193,9 @@ class Kernel:
 
     def direct(self, cell: Cell, what: str, argument: Any) -> None:
         """Put a command into an actor's system lane, which is handled before everything else."""
-        if cell.lane is None:
-            cell.lane = deque()
-        cell.lane.append((what, argument))
+        if cell.commands is None:
+            cell.commands = deque()
+        cell.commands.append((what, argument))
         self.schedule(cell)
 
     def push_due(self, cell: Cell, mail: Mail) -> None:
@@ -326,7 +326,7 @@ class Kernel:
         self.hlc += 1
         self.fresh = True
         handled = cell.handled
-        if cell.lane:
+        if cell.commands:
             self._drain_lane(cell)
         budget = cell.turn_messages
         if cell.inputs:
@@ -354,7 +354,7 @@ class Kernel:
         if (cell.waiters or cell.paused) and len(cell.mailbox) <= cell.capacity >> 1:
             self.mailroom.resume(cell)
         has_mail = cell.mailbox if dispatcher is None else dispatcher.has_work()
-        if cell.lane or cell.inputs or ((has_mail or cell.due) and not cell.held):
+        if cell.commands or cell.inputs or ((has_mail or cell.due) and not cell.held):
             self.queue.append(cell)
         else:
             cell.queued = False
@@ -540,8 +540,8 @@ class Kernel:
         return budget
 
     def _drain_lane(self, cell: Cell) -> None:
-        while cell.lane:
-            what, argument = cell.lane.popleft()
+        while cell.commands:
+            what, argument = cell.commands.popleft()
             if what == "stop":
                 self.life.stop_now(cell, argument)
             elif what == "leave":

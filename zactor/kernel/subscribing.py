@@ -146,21 +146,21 @@ class Subscribing:
             if form not in feed.cell.handlers:
                 self._miss(feed, "unhandled", kind, publisher, letter.id, count)
                 continue
-            room = min(count, self._room(feed.cell, size))
-            if room > 0:
+            capacity = min(count, self._capacity(feed.cell, size))
+            if capacity > 0:
                 if form not in decoded or may_change(form):
                     decoded[form] = _as_mail(_decoded(handler, kind, layout, letter, bulk), publisher, letter, size)
                 mail = decoded[form]
-                if room < count or len(mail) < count:
-                    mail = [each for each in mail if each.id < letter.id + room]
-                    for number in sorted({*range(letter.id, letter.id + room)} - {each.id for each in mail}):
+                if capacity < count or len(mail) < count:
+                    mail = [each for each in mail if each.id < letter.id + capacity]
+                    for number in sorted({*range(letter.id, letter.id + capacity)} - {each.id for each in mail}):
                         self._miss(feed, "undecodable", kind, publisher, number, 1)
                 self._deliver(feed, mail, size)
-            if room < count:
-                self._miss(feed, "full", kind, publisher, letter.id + room, count - room)
+            if capacity < count:
+                self._miss(feed, "full", kind, publisher, letter.id + capacity, count - capacity)
         self._report_soon()
 
-    def _room(self, cell: Cell, size: int) -> int:
+    def _capacity(self, cell: Cell, size: int) -> int:
         if cell.waiters or (cell.bytes and self._kernel.held_bytes >= HELD_BYTES):
             return 0
         return max(0, min(cell.capacity - len(cell.mailbox), (MAILBOX_BYTES - cell.bytes) // size))

@@ -13,7 +13,7 @@ from zactor import moved
 from zactor.actor import ASYNC, SYNC, WITH_ENVELOPE
 from zactor.context import Later
 from zactor.errors import Cancelled
-from zactor.kernel.awaiting import misplaced
+from zactor.kernel.awaiting import wrong_await
 from zactor.kernel.cell import FAILURES, NOTHING, ON_STOP, Cell, Mail, Task, Wait, without_ask
 from zactor.kernel.cycles import PROBE_NS
 from zactor.message import Envelope, Ref
@@ -127,7 +127,7 @@ def begin(kernel: Kernel, cell: Cell, coroutine: Any, mail: Mail, busy: bool) ->
     if wait.__class__ is Wait and wait.cell is cell:
         go_on(kernel, cell, task, wait=wait)
     else:
-        go_on(kernel, cell, task, misplaced(cell, wait, coroutine))
+        go_on(kernel, cell, task, wrong_await(cell, wait, coroutine))
 
 
 def go_on(
@@ -143,7 +143,7 @@ def go_on(
         if wait is None:
             wait = coroutine.send(None) if thrown is None else coroutine.throw(thrown)
         while wait.__class__ is not Wait or wait.cell is not cell:
-            wait = coroutine.throw(misplaced(cell, wait, coroutine))
+            wait = coroutine.throw(wrong_await(cell, wait, coroutine))
         task.wait = wait
         if wait.task is None:
             wait.task = task

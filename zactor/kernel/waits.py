@@ -265,7 +265,7 @@ class Waits:
         disk = self._disk(cell)
         disk.wanted.append(write_id if wait is None else wait)
         disk.cause = self._kernel.current
-        if not disk.under_way and cell not in self.commits:
+        if not disk.in_flight and cell not in self.commits:
             self.commits.append(cell)
             if not self._kernel.armed:
                 self._kernel.arm()
@@ -279,14 +279,14 @@ class Waits:
     def sync(self, cell: Cell) -> None:
         """Begin the sync that an actor requested."""
         disk = self._disk(cell)
-        if disk.under_way or cell.actor is None:
+        if disk.in_flight or cell.actor is None:
             return
         wanted, disk.wanted = disk.wanted, []
         numbers = [each for each in wanted if isinstance(each, int)]
         waits = [each for each in wanted if isinstance(each, Wait)]
         files = tuple(disk.dirty)
         disk.dirty = {}
-        disk.under_way = True
+        disk.in_flight = True
         disk.synced_cause, disk.cause = disk.cause, NOTHING
         self.token = token = self.token + 1
         self.syncs[token] = (cell, cell.generation, numbers[-1] if numbers else None, waits)
@@ -309,7 +309,7 @@ class Waits:
     def _synced(self, sync: tuple[Cell, int, int | None, list[Wait]], error: BaseException | None) -> None:
         cell, generation, write_id, waits = sync
         disk = self._disk(cell)
-        disk.under_way = False
+        disk.in_flight = False
         if cell.generation == generation and cell.actor is not None:
             for wait in waits:
                 self._kernel.settle(wait, None, error)

@@ -38,23 +38,23 @@ ROUTE_NS = 30_000_000_000
 class Window:
     """Measures the round trip of one frame at a time, and sets how many `bytes` may be in flight."""
 
-    __slots__ = ("_began_ns", "_frame", "_left_ns", "_near_ns", "_shortest_ns", "_under_way", "bytes")
+    __slots__ = ("_began_ns", "_frame", "_in_flight", "_left_ns", "_near_ns", "_shortest_ns", "bytes")
 
     def __init__(self, first_bytes: int = BLOCKS_BYTES) -> None:
         self.bytes = first_bytes
         self._frame = 0  # the frame that is measured now; 0: none
         self._left_ns = 0
-        self._under_way = 0  # the most bytes since that frame was sent
+        self._in_flight = 0  # the most bytes since that frame was sent
         self._shortest_ns = 0  # shortest round trip since the window began; 0: none was measured
         self._near_ns = 0  # the part of it that is not due to distance
         self._began_ns = 0
 
-    def sent(self, frame: int, under_way: int, now_ns: int) -> None:
+    def sent(self, frame: int, in_flight: int, now_ns: int) -> None:
         """Note that a frame was sent, with so many bytes in flight."""
         if not self._frame:
-            self._frame, self._under_way, self._left_ns = frame, under_way, now_ns
-        elif under_way > self._under_way:
-            self._under_way = under_way
+            self._frame, self._in_flight, self._left_ns = frame, in_flight, now_ns
+        elif in_flight > self._in_flight:
+            self._in_flight = in_flight
 
     def acknowledged(self, frame: int, now_ns: int) -> None:
         """Note that all frames up to this one have arrived."""
@@ -67,7 +67,7 @@ class Window:
             return
         if not self._shortest_ns:
             self._shortest_ns, self._began_ns = trip_ns, now_ns
-            self._near_ns = NEAR_NS * max(self._under_way, BLOCKS_BYTES) // BLOCKS_BYTES
+            self._near_ns = NEAR_NS * max(self._in_flight, BLOCKS_BYTES) // BLOCKS_BYTES
         elif self.bytes > BLOCKS_BYTES and now_ns - self._began_ns > ROUTE_NS:
             self.bytes, self._shortest_ns = BLOCKS_BYTES, 0
             return
@@ -78,8 +78,8 @@ class Window:
         """Adapt the window to the route: it had room for the bytes in flight if the trip took no longer."""
         distance_ns = max(0, self._shortest_ns - self._near_ns)
         distance_ns += distance_ns // SLACK
-        wanted = min(BLOCKS_BYTES + self._under_way * distance_ns // trip_ns, WINDOW_BYTES_MAX)
+        wanted = min(BLOCKS_BYTES + self._in_flight * distance_ns // trip_ns, WINDOW_BYTES_MAX)
         if wanted > self.bytes:
             self.bytes = wanted
-        elif self._under_way >= self.bytes:  # else there was nothing more to send
+        elif self._in_flight >= self.bytes:  # else there was nothing more to send
             self.bytes = max(wanted, self.bytes - self.bytes // EASE)

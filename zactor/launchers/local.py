@@ -295,10 +295,10 @@ class Child(SignalledProcess):
         self._rest = b""
         self._has_ended = False
         os.set_blocking(reports.fileno(), False)
-        asyncio.get_running_loop().add_reader(reports, self._hear)
+        asyncio.get_running_loop().add_reader(reports, self._receive)
         self._watcher = asyncio.get_running_loop().create_task(self._watch())
 
-    def _hear(self) -> bool:
+    def _receive(self) -> bool:
         """Handle some of its reports. Return whether there may be more."""
         part = self._reports.read(1 << 16)
         if not part:
@@ -314,7 +314,7 @@ class Child(SignalledProcess):
         """Wait for its end. The end of its reports is not enough: a subprocess that it forked may keep them open."""
         code = await self._wait()
         try:
-            while self._hear():
+            while self._receive():
                 pass
         finally:  # its end must be noticed, whatever it wrote
             asyncio.get_running_loop().remove_reader(self._reports)

@@ -175,7 +175,7 @@ class Lines:
 
     def _write(self, whole: bytes) -> int:
         """Write to the file. Return the number of bytes written."""
-        if self._unseen >= LOOK_BYTES and not self._has_room():
+        if self._unseen >= LOOK_BYTES and not self._has_free_space():
             return 0
         done = 0
         try:
@@ -186,7 +186,7 @@ class Lines:
             pass  # the caller counts the missing bytes
         return done
 
-    def _has_room(self) -> bool:
+    def _has_free_space(self) -> bool:
         status = os.fstatvfs(self._handle)
         # Special files such as /dev/null have no free space of their own.
         if status.f_blocks and status.f_bavail * status.f_frsize < FREE_BYTES_MIN:

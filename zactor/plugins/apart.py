@@ -195,7 +195,7 @@ def _in_a_fork(work: Callable[[], object], *, is_offline: bool) -> _Outcome:
         _work(work, outcome_end, printed_end, alive_end, is_offline=is_offline)
     try:
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
-        line, last_words = _hear(child, outcome, printed)
+        line, last_words = _receive(child, outcome, printed)
     finally:
         for kill in (os.kill, os.killpg):  # it is not reaped yet, so the number is still its own
             with contextlib.suppress(ProcessLookupError, PermissionError):
@@ -210,7 +210,7 @@ def _in_a_fork(work: Callable[[], object], *, is_offline: bool) -> _Outcome:
     return msgspec.json.decode(line, type=_Outcome)
 
 
-def _hear(child: int, outcome: int, printed: int) -> tuple[bytes, bytes]:
+def _receive(child: int, outcome: int, printed: int) -> tuple[bytes, bytes]:
     """Return the line with the outcome of a throwaway process, as far as it came, and the end of its output."""
     line, last_words = bytearray(), b""
     pipes = select.poll()

@@ -110,7 +110,7 @@ class Start(msgspec.Struct):
     generation: int
     spawned: int
     state: Any
-    chance: Any
+    rng_state: Any
 
 
 class ActorExtract:
@@ -127,7 +127,7 @@ class ActorExtract:
         """Answers from other processes, by the id of the ask: letter, mark of its layout, and pieces of bulk."""
         self.outputs: list[tuple[str, int]] = []
         self.given: list[Any] | None = None
-        self.chance: Any = None
+        self.rng_state: Any = None
         """The state of its rng when it begins with a start that is not its first."""
         self.overwritten = not recording.from_start
         """Whether what came before its first turn here is gone, and no checkpoint stands for it."""
@@ -201,14 +201,14 @@ class ActorExtract:
             raise ValueError(f"of kind {kind}")
 
     def _checkpoint(
-        self, module: str, kind: str, generation: int, spawned: int, state: Any, chance: Any, rows: list[Any]
+        self, module: str, kind: str, generation: int, spawned: int, state: Any, rng_state: Any, rows: list[Any]
     ) -> None:
         self.seen = True
         self._deal()
         self._box = deque(_fed(row) for row in rows)
         if self.overwritten:  # else it goes on from where we are
             self._begin_here()
-            self.start = Start(module, kind, generation, spawned, state, chance)
+            self.start = Start(module, kind, generation, spawned, state, rng_state)
 
     def _begin_here(self) -> None:
         self.overwritten = False
@@ -288,13 +288,13 @@ class ActorExtract:
         turn.inputs.append((kind, values))
 
     def _boot(self, turn: Turn, values: list[Any]) -> None:
-        *self.given, chance, rows = values
+        *self.given, rng_state, rows = values
         if rows is not None:
             self._box = deque(_fed(row) for row in rows)
             if self.overwritten:
                 self._begin_here()
                 self.turns.append(turn)
-                self.chance = chance
+                self.rng_state = rng_state
 
     def _settled(self, name: str, when: list[int] | None, rows: list[Any]) -> None:
         turn = self._turn(name, when, False)

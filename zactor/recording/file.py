@@ -402,8 +402,8 @@ def _read(path: Path, content: bytes, starts: list[_Start], *, head_only: bool) 
 
 
 def _other_format(path: Path, found: int, version: str = "") -> UserError:
-    mend = f"use the one that wrote it{version and f': {version}'}"
-    return UserError(f"{path}: has format {found}, this zactor reads {FORMAT}; {mend}")
+    hint = f"use the one that wrote it{version and f': {version}'}"
+    return UserError(f"{path}: has format {found}, this zactor reads {FORMAT}; {hint}")
 
 
 class _Start(NamedTuple):

@@ -125,7 +125,7 @@ class Recorder:
         self._tellers: dict[str, Callable[..., Any]] = {
             "boot": self._boot,
             "timer": self._timer,
-            "chance": self._chance,
+            "chance": self._rng_state,
         }
         sink.on_segment = self._begin_segment
         kernel.tap = self
@@ -529,7 +529,7 @@ class Recorder:
             given: Any = freeze(cell.given)
         except NotRecordable as problem:
             given = unkept(problem)
-        kind, stream = cell.kind, None if cell.stream is None else chance(cell.stream)
+        kind, stream = cell.kind, None if cell.stream is None else rng_state(cell.stream)
         return kind.__module__, kind.__qualname__, cell.generation, given, stream, self._mailbox(cell)
 
     def _mailbox(self, cell: Cell) -> list[Any] | None:
@@ -594,9 +594,9 @@ class Recorder:
         cause = cell.disk.synced_cause
         return None, write_id, freeze(error), cause.id, cause.cause, cause.root
 
-    def _chance(self, _cell: Cell, stream: random.Random) -> list[Any]:
+    def _rng_state(self, _cell: Cell, stream: random.Random) -> list[Any]:
         """The state of an actor's random stream, before its first use."""
-        return chance(stream)
+        return rng_state(stream)
 
     # --- segments
     def _head(self) -> bytes:
@@ -625,7 +625,7 @@ class Recorder:
         actor, disk = cell.actor, cell.disk
         if actor is None or cell.state != "ready" or cell.tasks or cell.laters or cell.outstanding or cell.inputs:
             return
-        if len(cell.mailbox) > CHECKPOINT_MAIL_MAX or (disk is not None and (disk.under_way or disk.wanted)):
+        if len(cell.mailbox) > CHECKPOINT_MAIL_MAX or (disk is not None and (disk.in_flight or disk.wanted)):
             return
         if cell.waiting_count() > len(cell.mailbox):  # some messages wait in the queues of handlers
             return
@@ -642,7 +642,7 @@ class Recorder:
         # that shares its keys with others, as `vars` makes it, is the slowest: it cost a message 0.08 µs.
         actor.__dict__ = dict(vars(actor))
         kind, seen = cell.kind, track.seen
-        stream = None if cell.stream is None else chance(cell.stream)
+        stream = None if cell.stream is None else rng_state(cell.stream)
         place = (CHECKPOINT, cell.name, kind.__module__, kind.__qualname__, cell.generation, cell.spawned)
         entry = (*place, state, stream, self._mailbox(cell))
         size = len(encode(entry))
@@ -673,7 +673,11 @@ def _measured(row: tuple[Any, ...]) -> tuple[tuple[Any, ...], int]:
         return row, len(encode(row))
 
 
-def chance(stream: random.Random) -> list[Any]:
+def rng_state(stream: random.Random) -> list[Any]:
     """The state of a random stream, small and fast to write."""
     version, words, gauss = stream.getstate()
     return [version, array("I", words).tobytes(), gauss]
+
+
+# Names of 0.1.0.
+chance = rng_state

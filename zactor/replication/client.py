@@ -125,7 +125,7 @@ class _Session:
         self.unanswered: set[int] = set()
         self.left: deque[_Submit] = deque()  # once for each of its changes that nobody will await
 
-    def has_room(self) -> bool:
+    def has_capacity(self) -> bool:
         """Return whether one more submit fits into the window. One that nobody awaits leaves it when its answer has
         come.
         """
@@ -157,7 +157,7 @@ class SessionClient:
     """
 
     def __init__(self, door: Caller, targets: Ref[Any] | Sequence[Ref[Any]], give_up_s: TimeSpan = GIVE_UP_S) -> None:
-        self._door = door
+        self._door = door  # recorded checkpoints have this name
         self._route = Route(targets if isinstance(targets, Sequence) else (targets,))
         self._give_up_s = to_seconds(give_up_s)
         self._session: _Session | None = None
@@ -201,7 +201,7 @@ class SessionClient:
         """
         wait_s = to_seconds(wait_s)
         message = Watch(body=body, at_least=at_least, wait_ns=int(wait_s * 1e9))
-        route, patience, failures = self._route, None, 0
+        route, backoff, failures = self._route, None, 0
         while True:
             target = route.watched(self._door.now_ns())
             try:
@@ -210,8 +210,8 @@ class SessionClient:
                 route.avoid(target, self._door.now_ns())
                 failures += 1
                 if failures >= len(route):
-                    patience = patience or self._patience()
-                    await patience.pause(self._end(error))
+                    backoff = backoff or self._new_backoff()
+                    await backoff.pause(self._end(error))
 
     async def ask(
         self,
@@ -224,7 +224,7 @@ class SessionClient:
 
         `attempt_s`: how long an attempt may take, if that is known. `first`: the first one, which is in progress.
         """
-        patience = self._patience()
+        backoff = self._new_backoff()
         number = 0
         while True:
             target = target or self._route.current
@@ -233,7 +233,7 @@ class SessionClient:
                 first = None
                 return await answer
             except RETRIED as error:
-                await self._failed(target, error, patience)
+                await self._failed(target, error, backoff)
             target, number = None, number + 1
 
     async def open(self) -> None:
@@ -284,18 +284,16 @@ class SessionClient:
             gathering = self._gathering = _Submit(self._door, self._route, session)
         return gathering
 
-    def _patience(self) -> Backoff:
+    def _new_backoff(self) -> Backoff:
         return Backoff(self._door, self._give_up_s, self._route.pause_s_max)
 
-    async def _failed(
-        self, target: Ref[Any], error: Failure, patience: Backoff, outcome: Failure | None = None
-    ) -> None:
+    async def _failed(self, target: Ref[Any], error: Failure, backoff: Backoff, outcome: Failure | None = None) -> None:
         """An attempt failed: find out where the next one goes, and wait unless it is known to be the right place.
 
         Raises `outcome` at the end of all patience; without one the error, or of several replicas `Unavailable`.
         """
         if not self._route.failed(target, error):
-            await patience.pause(outcome or self._end(error))
+            await backoff.pause(outcome or self._end(error))
 
     def _end(self, error: Failure) -> Failure:
         if not self._route.is_of_many or isinstance(error, Unavailable):
@@ -403,7 +401,7 @@ class _Change:
         self._body = body
         self._submit: _Submit | None = None
         self._place = 0
-        if client._session is not None and client._session.has_room():
+        if client._session is not None and client._session.has_capacity():
             self._join(client._session)
 
     def __del__(self) -> None:
@@ -422,7 +420,7 @@ class _Change:
     def __await__(self) -> Generator[Any, None, bytes]:
         # Not by a coroutine: that would be one more object for each change, and most end at their first attempt.
         client = self._client
-        patience: Backoff | None = None
+        backoff: Backoff | None = None
         try:
             while True:
                 submit = self._submit or self._join((yield from self._session().__await__()))
@@ -438,8 +436,8 @@ class _Change:
                     self._let_go()
                 except RETRIED as error:
                     outcome = submit.failed(error)
-                    patience = patience or client._patience()
-                    yield from client._failed(attempt.target, error, patience, outcome).__await__()
+                    backoff = backoff or client._new_backoff()
+                    yield from client._failed(attempt.target, error, backoff, outcome).__await__()
                     submit.again(attempt)
                 except Refused as error:
                     if submit.may_be_done:  # it was refused now; an earlier attempt was perhaps not
@@ -456,12 +454,12 @@ class _Change:
     async def _session(self) -> _Session:
         """A session with room in its window. Raises `Overloaded` when that has not moved for too long."""
         client, first = self._client, (0, 0)
-        patience = client._patience()
-        while not (session := await client._opened()).has_room():
+        backoff = client._new_backoff()
+        while not (session := await client._opened()).has_capacity():
             if (session.number, session.low) != first:
                 first = session.number, session.low
-                patience.progress()
-            elif not patience.left_s:
+                backoff.progress()
+            elif not backoff.left_s:
                 raise Overloaded(
                     f"{WINDOW} changes of this session were begun after one that has no answer yet, and none came in "
                     f"{client._give_up_s:g} s: await each change that is begun"

@@ -54,10 +54,10 @@ def doubt_of(
 ) -> ElectionDoubt:
     """Return the doubt of a member after these answers. `voters` are the nodes that count in quorums, by its log."""
     formed = {name: here for name, here in heard.items() if here is not None and here.genesis}
-    strangers = [name for name, here in formed.items() if name in voters and not is_related(me, here)]
-    if strangers:
+    unrelated = [name for name, here in formed.items() if name in voters and not is_related(me, here)]
+    if unrelated:
         return ElectionDoubt(
-            because=f"its folder and that of {strangers[0]} are of different groups; remove the folder that is wrong"
+            because=f"its folder and that of {unrelated[0]} are of different groups; remove the folder that is wrong"
         )
     alike = {name: here for name, here in formed.items() if here.lineage == me.lineage and is_related(me, here)}
     leaders = {name: here for name, here in alike.items() if here.leads}

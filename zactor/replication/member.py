@@ -72,7 +72,7 @@ class Member(Actor, Generic[C]):
     """A member of a group. In `on_start` it calls `set_up`, and awaits `find_group`."""
 
     turn_messages: ClassVar[int] = 1_024
-    inherits = True
+    inherits_state = True
     repairs_itself: ClassVar[bool] = True
     is_proposer: ClassVar[bool] = True
 
@@ -102,7 +102,7 @@ class Member(Actor, Generic[C]):
     _is_late: bool
 
     @classmethod
-    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
+    def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Find times and sizes with which no group can work."""
         yield from wrong_settings(lambda name: placed.settings.get(name, 1))
 
@@ -449,7 +449,7 @@ class Member(Actor, Generic[C]):
             self._full[envelope.sender.name] = self.now_ns() + FULL_NS
 
     @property
-    def without_room(self) -> list[str]:
+    def without_free_space(self) -> list[str]:
         """Return the members whose disks are full, as far as is known."""
         full = [name for name, until_ns in self._full.items() if until_ns > self.now_ns()]
         return [*full, self.ref.name] if self._saving.is_full else full
@@ -461,7 +461,7 @@ class Member(Actor, Generic[C]):
     @property
     def no_space(self) -> NoSpace | None:
         """Return the reason why nothing can be changed, if so many disks are full that no quorum has free space."""
-        full = self.without_room
+        full = self.without_free_space
         if not full or self.can_commit_without(full):
             return None
         return NoSpace(

@@ -119,7 +119,7 @@ class Regrouping(Generic[A]):
             for node, heard_ns, has_answered in self._heard()
             if (has_answered or timeouts > 1) and heard_ns > max(since_ns, self._down_ns.get(node, since_ns))
         }
-        return {*found, actor.own_name}.difference(actor.without_room)
+        return {*found, actor.own_name}.difference(actor.without_free_space)
 
     # --- the topology
     @property

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from zactor.errors import Refused, UserError
-from zactor.sim.heap import Chance
+from zactor.sim.heap import IntegerRng
 from zactor.units import split_udp_address
 from zactor.world import Hear, Listen, Say
 
@@ -45,7 +45,7 @@ class Datagrams:
 
     def __init__(self, sim: Simulation) -> None:
         self._sim = sim
-        self._chance = Chance(sim.stream("datagrams"))
+        self._rng = IntegerRng(sim.stream("datagrams"))
         self._ports: dict[bytes, SimUdpPort] = {}
         self._groups: dict[bytes, dict[str, SimUdpPort]] = {}  # by the folder of their owner
         self._next = FIRST_PORT
@@ -97,15 +97,15 @@ class Datagrams:
         self._tell(port)
 
     def _send(self, source: SimUdpPort, target: SimUdpPort, address: bytes, content: bytes) -> None:
-        sim, chance = self._sim, self._chance
+        sim, rng = self._sim, self._rng
         way = sim.network.way(source.world.process, target.world.process)
-        if way.shut or (way.loses and chance.percent(way.loses)):
+        if way.shut or (way.loses and rng.percent(way.loses)):
             sim.acted["partition" if way.shut else "lose"] += 1
             return
         if way.extra_ns:
             sim.acted["slow"] += 1
-        for _ in range(1 + (way.doubles > 0 and chance.percent(way.doubles))):
-            delay_ns = way.base_ns + way.extra_ns + chance.below(way.jitter_ns + 1)
+        for _ in range(1 + (way.doubles > 0 and rng.percent(way.doubles))):
+            delay_ns = way.base_ns + way.extra_ns + rng.below(way.jitter_ns + 1)
             sim.push(sim.now_ns + delay_ns, self._arrive, source.source(address), target, content)
 
     def _arrive(self, source: bytes, port: SimUdpPort, content: bytes) -> None:

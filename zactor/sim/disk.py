@@ -16,7 +16,7 @@ from collections import Counter
 from typing import Any
 
 from zactor.errors import DiskFailed, DiskFull
-from zactor.sim.heap import Chance
+from zactor.sim.heap import IntegerRng
 from zactor.world import (
     Append,
     FreeBytes,
@@ -158,14 +158,14 @@ class CachedFile(bytearray):
                 self._apply(offset, data)  # file systems have their own journal for sizes and names
         self.settled += len(done)
 
-    def lose(self, chance: Chance) -> int:
+    def lose(self, rng: IntegerRng) -> int:
         """Lose power: keep some of the oldest changes and a part of the next one. Return the number of lost bytes."""
         if self.changes:
-            kept = chance.below(len(self.changes) + 1)
+            kept = rng.below(len(self.changes) + 1)
             torn = self.changes[kept] if kept < len(self.changes) else None
             self.settle(self.settled + kept)
             if torn is not None and torn[1]:
-                self._apply(torn[0], torn[1][: chance.below(len(torn[1]))])
+                self._apply(torn[0], torn[1][: rng.below(len(torn[1]))])
         lost = sum(len(data or b"") for _, data in self.changes)
         self.changes = []
         self[:] = self.durable
@@ -219,9 +219,9 @@ def _is_of_a_node(key: Key) -> bool:
 class Machine(MemoryDisk):
     """The disk of one computer, for all its processes. `acted` counts the effects of its faults, by their class."""
 
-    def __init__(self, chance: Chance, acted: Counter[str]) -> None:
+    def __init__(self, rng: IntegerRng, acted: Counter[str]) -> None:
         super().__init__()
-        self.chance = chance
+        self.rng = rng
         self._acted = acted
         self._folders: dict[Key, SimFolder] = {}
         self.failing_syncs = 0  # the number of syncs to fail next
@@ -270,7 +270,7 @@ class Machine(MemoryDisk):
 
     def span_ns(self, usual_ns: int) -> int:
         """Return how long an operation takes that usually takes `usual_ns`."""
-        span_ns = usual_ns + self.chance.below(usual_ns + 1)
+        span_ns = usual_ns + self.rng.below(usual_ns + 1)
         if self.slowness > 1:
             self._acted["slow_disk"] += 1
             span_ns *= self.slowness
@@ -286,13 +286,13 @@ class Machine(MemoryDisk):
         names = 0
         survivors: dict[Key, bytearray] = {}
         for folder in self._folders.values():
-            folder.settle(folder.settled + self.chance.below(len(folder.changes) + 1))
+            folder.settle(folder.settled + self.rng.below(len(folder.changes) + 1))
         for folder in self._folders.values():
             names += len(folder.changes)
             folder.changes, folder.moves = [], {}
             survivors |= folder.durable
         self.files = survivors
-        size = sum(file.lose(self.chance) for file in survivors.values() if isinstance(file, CachedFile))
+        size = sum(file.lose(self.rng) for file in survivors.values() if isinstance(file, CachedFile))
         if size:
             self._acted["unsynced_bytes_lost"] += 1
         if names:
@@ -303,9 +303,9 @@ class Machine(MemoryDisk):
         found = [key for key, file in self.files.items() if file and pattern in key[1] and _is_of_a_node(key)]
         if not found:
             return None
-        key = self.chance.pick(sorted(found))
+        key = self.rng.pick(sorted(found))
         file = self.files[key]
-        bit = self.chance.below(8 * len(file))
+        bit = self.rng.below(8 * len(file))
         for copy in (file, file.durable if isinstance(file, CachedFile) else bytearray()):
             if bit >> 3 < len(copy):
                 copy[bit >> 3] ^= 1 << (bit & 7)
@@ -392,8 +392,8 @@ class Machine(MemoryDisk):
                 for key, file in self.files.items()
                 if key[0] == operation.folder and len(file) >= len(found) and _is_of_a_node(key)
             ]
-            other = self.chance.pick(others)
-            offset = self.chance.below(len(other) - len(found) + 1)
+            other = self.rng.pick(others)
+            offset = self.rng.below(len(other) - len(found) + 1)
             self._acted["misdirect"] += 1
             return bytes(other[offset : offset + len(found)])
         return found

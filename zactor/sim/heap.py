@@ -61,7 +61,7 @@ class Heap:
         return random.Random(int.from_bytes(digest, "big"))  # noqa: S311 - it must repeat, not be secret
 
 
-class Chance:
+class IntegerRng:
     """Draws random values from a stream with integers only: machines may round floats differently."""
 
     def __init__(self, stream: random.Random) -> None:
@@ -97,3 +97,7 @@ class Chance:
         while span_ns < mean_ns << 2 and self.bits(1):
             span_ns <<= 1
         return 1 + self.below(span_ns + 1)
+
+
+# Names of 0.1.0.
+Chance = IntegerRng

@@ -15,7 +15,7 @@ from zactor.errors import ZactorError
 from zactor.kernel.following import FollowedLinks
 from zactor.kernel.peers import ProcessEntry
 from zactor.kernel.scheduler import Kernel
-from zactor.sim.heap import MILLISECOND_NS, Chance
+from zactor.sim.heap import MILLISECOND_NS, IntegerRng
 from zactor.sim.world import ProcessWorld, Simulation
 from zactor.storage.statefolder import STATE_FORMAT, StateNote
 from zactor.supervision import Restarts, Supervision
@@ -29,7 +29,7 @@ STOPPED = "it was stopped"
 CLIENT_LOOK_NS = 100 * MILLISECOND_NS
 """How often a client reads the book."""
 
-ROOM_NS = 1000 * MILLISECOND_NS
+FREE_SPACE_NS = 1000 * MILLISECOND_NS
 """Time between two checks of a full disk, for a process that failed too often because of it."""
 
 Fill = Callable[[Kernel, Process], None]
@@ -72,7 +72,7 @@ class SimLauncher:
         self.topology = topology
         self._fill = fill
         self._held: dict[str, bool] = {}  # processes that stay away; True: their next incarnation is due
-        self._chance = Chance(sim.stream("launcher"))
+        self._rng = IntegerRng(sim.stream("launcher"))
         self._policy_stream = sim.stream("supervision")
         self.members = {process.name: SimulatedProcess(process) for process in topology.processes} if topology else {}
         self._retired: dict[str, SimulatedProcess] = {}  # processes that the topology no longer has
@@ -158,7 +158,7 @@ class SimLauncher:
         member.incarnation += 1
         member.bound = False
         span_ns = self._sim.knobs.boot_ns
-        self._sim.push(self._sim.now_ns + span_ns + self._chance.below(span_ns + 1), self._bind, member)
+        self._sim.push(self._sim.now_ns + span_ns + self._rng.below(span_ns + 1), self._bind, member)
 
     def _is_held(self, member: SimulatedProcess) -> bool:
         """Return whether the next incarnation of a process has to wait for `let`."""
@@ -212,7 +212,7 @@ class SimLauncher:
         if decision.directive == "restart":
             self._sim.push(now_ns + decision.delay_ns, self._boot, member)
         elif decision.directive == "escalate" and self._is_full(member):
-            self._wait_for_room(member)
+            self._wait_for_free_space(member)
         else:
             member.gone = f"{because}; {decision.because}"
         self.publish()
@@ -220,10 +220,10 @@ class SimLauncher:
     def _is_full(self, member: SimulatedProcess) -> bool:
         return self._sim.machines[member.process.name].free_bytes() <= 0
 
-    def _wait_for_room(self, member: SimulatedProcess) -> None:
+    def _wait_for_free_space(self, member: SimulatedProcess) -> None:
         """Restart a process when its disk has free space, as the real launcher does."""
         if self._is_full(member):
-            self._sim.push(self._sim.now_ns + ROOM_NS, self._wait_for_room, member)
+            self._sim.push(self._sim.now_ns + FREE_SPACE_NS, self._wait_for_free_space, member)
         else:
             member.restarts = Restarts()
             self._boot(member)
@@ -239,7 +239,7 @@ class SimLauncher:
         for process, world in self._sim.processes.items():
             if world.up:
                 most_ns = CLIENT_LOOK_NS if process[:1] == "@" else MILLISECOND_NS
-                at_ns = self._sim.now_ns + self._chance.between(1, most_ns)
+                at_ns = self._sim.now_ns + self._rng.between(1, most_ns)
                 self._pushed_ns[process] = at_ns = max(at_ns, self._pushed_ns.get(process, 0))
                 self._sim.push(at_ns, world.use_book, nodes, entries, self._links)
 
@@ -256,4 +256,5 @@ Member = SimulatedProcess  # the former name, which programs may import
 
 
 # Names of 0.1.0.
+ROOM_NS = FREE_SPACE_NS
 Launcher = SimLauncher

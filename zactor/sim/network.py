@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.kernel.layouts import MARK
 from zactor.kernel.wire import CONTROL, LANES, ConnectionRoute, decode_frame
-from zactor.sim.heap import Chance
+from zactor.sim.heap import IntegerRng
 
 if TYPE_CHECKING:
     from zactor.sim.world import ProcessWorld, Simulation
@@ -105,8 +105,8 @@ class Network:
         self._jitter_ns = jitter_ns
         self._acted = acted
         self._ways: dict[tuple[str, str], NetworkPath] = {}
-        self._chance = Chance(sim.stream("network"))
-        self._bits = self._chance.bits
+        self._rng = IntegerRng(sim.stream("network"))
+        self._bits = self._rng.bits
         self._tokens = 0
 
     def way(self, source: str, target: str) -> NetworkPath:
@@ -289,7 +289,7 @@ class Network:
             way.judge()
 
     def _send_badly(self, direction: Direction, lane: int, frame: bytes, blobs: Sequence[bytes]) -> None:
-        way, chance = direction.way, self._chance
+        way, rng = direction.way, self._rng
         if way.refused and not _kinds_in(frame).isdisjoint(way.refused):
             self._acted["refuse"] += 1
             self.cut(direction.connection.opener.process, direction.connection.forth.target.process)
@@ -298,12 +298,12 @@ class Network:
             self._acted["partition"] += 1
             way.held.append((direction, lane, frame, blobs))
             return
-        if way.loses and chance.percent(way.loses):
+        if way.loses and rng.percent(way.loses):
             self._acted["lose"] += 1
             way.has_lost = True
             return
         self._pass(direction, lane, frame, blobs)
-        if way.doubles and chance.percent(way.doubles):
+        if way.doubles and rng.percent(way.doubles):
             self._acted["double"] += 1
             self._pass(direction, lane, frame, blobs)
 
@@ -312,9 +312,9 @@ class Network:
         if way.extra_ns:
             self._acted["slow"] += 1
         at_ns = self._sim.now_ns + way.base_ns + way.extra_ns + (self._bits(16) * way.jitter_ns >> 16)
-        if way.reorders and self._chance.percent(way.reorders):
+        if way.reorders and self._rng.percent(way.reorders):
             self._acted["reorder"] += 1
-            at_ns += self._chance.below(4 * (way.base_ns + way.jitter_ns) + 1)
+            at_ns += self._rng.below(4 * (way.base_ns + way.jitter_ns) + 1)
         else:
             at_ns = max(at_ns, way.last_ns[lane])
             way.last_ns[lane] = at_ns

@@ -17,7 +17,7 @@ from zactor.kernel.inspection import early_warnings
 from zactor.message import CLIENT_NUMBER, Message, Ref
 from zactor.replication.member import Member
 from zactor.replication.resizing import ROUND_S, ResizeVerdict, decide
-from zactor.sim.heap import MILLISECOND_NS, SECOND_NS, Chance
+from zactor.sim.heap import MILLISECOND_NS, SECOND_NS, IntegerRng
 from zactor.sim.launcher import SimLauncher
 from zactor.sim.nemesis import Nemesis
 from zactor.sim.trace import FAULT
@@ -52,7 +52,7 @@ class SimOperator:
 
     def __init__(self, sim: Simulation, launcher: SimLauncher, nemesis: Nemesis, patience_ns: int) -> None:
         self.sim, self.launcher, self.nemesis = sim, launcher, nemesis
-        self.chance = Chance(sim.stream("operator"))
+        self.rng = IntegerRng(sim.stream("operator"))
         self.stuck = ""
         self._patience_ns = patience_ns
         self._steps: Steps[None] | None = None
@@ -164,13 +164,13 @@ class SimOperator:
 
     def pause(self, least_ms: int, most_ms: int) -> Steps[None]:
         """Let a random time pass."""
-        yield self.chance.between(least_ms, most_ms) * MILLISECOND_NS
+        yield self.rng.between(least_ms, most_ms) * MILLISECOND_NS
 
     def ask(self, names: Iterable[str], message: Message[T], timeout_s: float) -> Steps[dict[str, T | BaseException]]:
         """Ask several nodes at once. Return the answer or the failure of each."""
-        door = self.sim.processes[OPERATOR].kernel.cells[OPERATOR].actor
-        assert door is not None, "it has had its book since it began"
-        waits = {name: cast("Wait", door.ask(Ref(name), message, timeout_s)) for name in names}
+        caller = self.sim.processes[OPERATOR].kernel.cells[OPERATOR].actor
+        assert caller is not None, "it has had its book since it began"
+        waits = {name: cast("Wait", caller.ask(Ref(name), message, timeout_s)) for name in names}
         for wait in waits.values():
             wait.notify = wait.notify or (lambda _wait: None)
         while not all(wait.done for wait in waits.values()):

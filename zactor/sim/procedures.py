@@ -46,7 +46,7 @@ class Procedures:
     def __init__(self, operator: SimOperator, answered: Callable[[], int]) -> None:
         self._operator = operator
         self._sim, self._launcher, self._nemesis = operator.sim, operator.launcher, operator.nemesis
-        self._chance = operator.chance
+        self._rng = operator.rng
         self._answered = answered
         self._copies: dict[str, Files] = {}
         self._save: SimSave | None = None
@@ -58,9 +58,9 @@ class Procedures:
         if not names or self._nemesis.damaged:
             return False
         for name in self._instances():
-            if name not in self._copies or self._chance.percent(30):
+            if name not in self._copies or self._rng.percent(30):
                 self._copies[name] = self._machine(name).copy(name)
-        steps: Steps[bool] = getattr(self, f"_{fault.do}")(self._chance.pick(names), fault)
+        steps: Steps[bool] = getattr(self, f"_{fault.do}")(self._rng.pick(names), fault)
         return (yield from steps)
 
     # --- the topology
@@ -115,7 +115,7 @@ class Procedures:
         yield from self._operator.until_healthy()
         yield from self._operator.stop([name])
         self._machine(name).put_back(self._copies[name], name)
-        if self._chance.bits(1):  # the launcher knows starts and stops only
+        if self._rng.bits(1):  # the launcher knows starts and stops only
             self._mark(name, Setback("older", WALL_NS + self._sim.now_ns))
         yield from self._operator.pause(0, 500)
         self._operator.start([name])
@@ -128,7 +128,7 @@ class Procedures:
         others = [each for each in self._replicas_of(name) if each != name]
         if not asked or not others:
             return False
-        down = [self._chance.pick(others)] if len(others) + 1 >= LEAST and self._chance.bits(1) else []
+        down = [self._rng.pick(others)] if len(others) + 1 >= LEAST and self._rng.bits(1) else []
         if down:
             self._nemesis.calm()
             yield from operator.until_healthy()
@@ -157,7 +157,7 @@ class Procedures:
         counts = [count for count in counts if count != len(before)]
         if self._topology.nodes[node].replicas is None or not counts:
             return False
-        wanted = with_replicas(self._topology, {node: self._chance.pick(counts)})
+        wanted = with_replicas(self._topology, {node: self._rng.pick(counts)})
         after = wanted.nodes[node].instances()
         going, coming = tuple(before[len(after) :]), tuple(after[len(before) :])
         asked = self._asked_about(name)
@@ -170,7 +170,7 @@ class Procedures:
         yield from operator.pause(20, 100)
         for process in changed:
             self._launcher.let(process)
-        if coming and self._chance.bits(1):  # else as in Kubernetes, where only the links say it
+        if coming and self._rng.bits(1):  # else as in Kubernetes, where only the links say it
             yield from operator.agree(self._asked_about(name.partition("/")[0]), Welcome(coming=coming))
         return True
 
@@ -195,12 +195,12 @@ class Procedures:
         yield from operator.stop([name])
         yield from operator.pause(0, 1200)
         # One may only be out of reach. It never starts, and so asks nobody whether its log still counts.
-        cut_off = [others.pop()] if len(survivor.voters) >= LEAST and self._chance.bits(1) else []
+        cut_off = [others.pop()] if len(survivor.voters) >= LEAST and self._rng.bits(1) else []
         everybody = [process for process in sim.processes if process != OPERATOR]
         shut = self._shut(cut_off, everybody)
         yield from operator.stop(others)
         for each in others:
-            if self._chance.percent(30):
+            if self._rng.percent(30):
                 self._machine(each).put_back({}, each)
         operator.start([name])
         yield from operator.until(lambda: "" if operator.actor(name) else f"{name} is not ready", SECOND_NS // 2)
@@ -214,7 +214,7 @@ class Procedures:
     def _return(self, name: str, stopped: list[str], cut_off: list[str], shut: list[tuple[str, str]]) -> Steps[None]:
         """Let the peers return that were given up. Until they have heard of it, they answer from their old state."""
         operator, clients = self._operator, [each for each in self._sim.processes if each[:1] == "@"]
-        if self._chance.bits(1):
+        if self._rng.bits(1):
             yield from operator.pause(200, 1000)
         hidden = self._shut([*stopped, *cut_off], [each for each in clients if each != OPERATOR])
         self._open(shut)
@@ -243,7 +243,7 @@ class Procedures:
         """Restore a save of all nodes. Half of the time it is one that was restored before."""
         operator, sim = self._operator, self._sim
         save = self._save
-        if save is None or save.topology is not self._topology or self._chance.bits(1):
+        if save is None or save.topology is not self._topology or self._rng.bits(1):
             files = {machine: machine.copy() for machine in sim.machines.values()}
             save = self._save = SimSave(sim.now_ns, self._topology, files, self._losses)
             yield from operator.pause(200, 1500)

@@ -27,7 +27,7 @@ from zactor.message import CLIENT_NUMBER
 from zactor.plugins import registry
 from zactor.sim import swarm
 from zactor.sim.escapes import guarded
-from zactor.sim.heap import SECOND_NS, Chance
+from zactor.sim.heap import SECOND_NS, IntegerRng
 from zactor.sim.launcher import SimLauncher, fill
 from zactor.sim.nemesis import Nemesis
 from zactor.sim.operator import SimOperator
@@ -92,10 +92,10 @@ class SeedResult(msgspec.Struct, kw_only=True):
 def plan_of(topology: Topology, seed: int) -> SeedPlan:
     """Draw the plan of a seed for a topology. A `nemesis` in the topology's file replaces the drawn faults."""
     trial = trial_of(topology)
-    ground = Simulation(seed, Knobs(), 0)
-    chance = Chance(ground.stream("swarm"))
-    clients = chance.between(max(2, trial.clients - 1), trial.clients + 2)
-    replicas = {name: chance.between(*bounds) for name, bounds in trial.replicas.items()}
+    streams = Simulation(seed, Knobs(), 0)
+    rng = IntegerRng(streams.stream("swarm"))
+    clients = rng.between(max(2, trial.clients - 1), trial.clients + 2)
+    replicas = {name: rng.between(*bounds) for name, bounds in trial.replicas.items()}
     topology = with_replicas(topology, replicas)
     nodes = [instance.name for process in topology.processes for instance in process.instances]
     steady = {_computer(process) for process in topology.processes if _has_any(process, trial.steady)}
@@ -110,7 +110,7 @@ def plan_of(topology: Topology, seed: int) -> SeedPlan:
     kinds = [kind for kind in FAULTS if kind not in spared]
     clocks = swarm.Clocks(unsteady, trial.ppm)
     faults = topology.nemesis or swarm.draw_faults(
-        ground.stream("faults"),
+        streams.stream("faults"),
         [*nodes, *places(topology)],
         names,
         trial.for_ns,
@@ -120,14 +120,14 @@ def plan_of(topology: Topology, seed: int) -> SeedPlan:
     )
     if trial.away and not topology.nemesis:
         away = _away(topology, trial.away)
-        faults = (*faults, *swarm.draw_stop(ground.stream("away"), away, trial.for_ns))
+        faults = (*faults, *swarm.draw_stop(streams.stream("away"), away, trial.for_ns))
     if not topology.nemesis:
-        faults = (*faults, *swarm.draw_operations(ground.stream("operators"), trial.operators, trial.for_ns))
+        faults = (*faults, *swarm.draw_operations(streams.stream("operators"), trial.operators, trial.for_ns))
     if trial.steady:
-        faults = (*swarm.draw_clocks(ground.stream("clocks"), clocks), *faults)
+        faults = (*swarm.draw_clocks(streams.stream("clocks"), clocks), *faults)
     return SeedPlan(
         seed=seed,
-        knobs=swarm.draw_knobs(ground.stream("knobs")),
+        knobs=swarm.draw_knobs(streams.stream("knobs")),
         clients=tuple(range(clients)),
         replicas=replicas,
         faults=faults,

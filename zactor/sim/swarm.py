@@ -10,7 +10,7 @@ import random
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from zactor.sim.heap import MILLISECOND_NS, SECOND_NS, Chance
+from zactor.sim.heap import MILLISECOND_NS, SECOND_NS, IntegerRng
 from zactor.sim.world import Knobs
 from zactor.topology.trials import FAULTS, Fault
 
@@ -33,14 +33,14 @@ TURNS_NS = (2_000, 20_000, 200_000)
 
 def draw_knobs(stream: random.Random) -> Knobs:
     """Draw the delays of network, disks and processes."""
-    chance = Chance(stream)
-    latency_ns = chance.pick(LATENCIES_NS)
+    rng = IntegerRng(stream)
+    latency_ns = rng.pick(LATENCIES_NS)
     return Knobs(
         latency_ns=latency_ns,
-        jitter_ns=chance.pick((1, latency_ns >> 1, 2 * latency_ns)),
-        turn_ns=chance.pick(TURNS_NS),
-        sync_ns=chance.pick(SYNCS_NS),
-        boot_ns=chance.pick((20, 100, 400)) * MILLISECOND_NS,
+        jitter_ns=rng.pick((1, latency_ns >> 1, 2 * latency_ns)),
+        turn_ns=rng.pick(TURNS_NS),
+        sync_ns=rng.pick(SYNCS_NS),
+        boot_ns=rng.pick((20, 100, 400)) * MILLISECOND_NS,
     )
 
 
@@ -53,9 +53,9 @@ class Clocks(NamedTuple):
 
 def draw_clocks(stream: random.Random, clocks: Clocks) -> tuple[Fault, ...]:
     """Draw an offset and a drift for each clock, from the beginning on."""
-    chance = Chance(stream)
+    rng = IntegerRng(stream)
     return tuple(
-        _fault(chance, kind, 0, [node], [], clocks._replace(nodes=[node]))
+        _fault(rng, kind, 0, [node], [], clocks._replace(nodes=[node]))
         for node in clocks.nodes
         for kind in ("step", "drift")
     )
@@ -74,72 +74,72 @@ def draw_faults(
 
     For `more_ns` behind it faults are rare. With too many, no operation succeeds; with too few, nothing is tested.
     """
-    chance = Chance(stream)
-    count = chance.between(min(CLASSES_MIN, len(kinds)), len(kinds))
-    chosen = chance.some(sorted(kinds), count)
-    gap_ns = chance.pick(GAPS_NS)
+    rng = IntegerRng(stream)
+    count = rng.between(min(CLASSES_MIN, len(kinds)), len(kinds))
+    chosen = rng.some(sorted(kinds), count)
+    gap_ns = rng.pick(GAPS_NS)
     faults: list[Fault] = []
     at_ns = FIRST_NS
     while len(faults) < FAULTS_MAX:
-        at_ns += chance.waiting(gap_ns if at_ns < span_ns else max(GAPS_NS))
+        at_ns += rng.waiting(gap_ns if at_ns < span_ns else max(GAPS_NS))
         if at_ns >= span_ns + more_ns:
             break
-        faults.append(_fault(chance, chance.pick(chosen), at_ns, nodes, clients, clocks or Clocks(nodes)))
+        faults.append(_fault(rng, rng.pick(chosen), at_ns, nodes, clients, clocks or Clocks(nodes)))
     return tuple(faults)
 
 
 def draw_stop(stream: random.Random, nodes: list[str], span_ns: int) -> tuple[Fault, ...]:
     """In half of the seeds, stop one of these nodes at a random time, until the clients have succeeded without it."""
-    chance = Chance(stream)
-    if not chance.bits(1):
+    rng = IntegerRng(stream)
+    if not rng.bits(1):
         return ()
-    return (Fault(at_ns=chance.between(FIRST_NS, span_ns), do="stop", nodes=(chance.pick(nodes),)),)
+    return (Fault(at_ns=rng.between(FIRST_NS, span_ns), do="stop", nodes=(rng.pick(nodes),)),)
 
 
 def draw_operations(stream: random.Random, operators: Mapping[str, Sequence[str]], span_ns: int) -> tuple[Fault, ...]:
     """Draw what operators do in `span_ns`. `operators` has the kinds of faults for each node."""
-    chance = Chance(stream)
+    rng = IntegerRng(stream)
     known = [(kind, node) for node, kinds in operators.items() for kind in kinds]
-    chosen = chance.some(known, chance.between(min(2, len(known)), len(known))) if known else []
+    chosen = rng.some(known, rng.between(min(2, len(known)), len(known))) if known else []
     faults = []
     for begin_ns in range(0, span_ns if chosen else 0, OPERATION_NS):
-        kind, node = chance.pick(chosen)
-        faults.append(Fault(at_ns=begin_ns + chance.between(FIRST_NS, OPERATION_NS // 2), do=kind, nodes=(node,)))
+        kind, node = rng.pick(chosen)
+        faults.append(Fault(at_ns=begin_ns + rng.between(FIRST_NS, OPERATION_NS // 2), do=kind, nodes=(node,)))
     return tuple(faults)
 
 
-def _fault(chance: Chance, kind: str, at_ns: int, nodes: list[str], clients: list[str], clocks: Clocks) -> Fault:
+def _fault(rng: IntegerRng, kind: str, at_ns: int, nodes: list[str], clients: list[str], clocks: Clocks) -> Fault:
     about = FAULTS[kind]
-    for_ns = chance.pick((100, 400, 1500, 4000)) * MILLISECOND_NS if "for" in about.needs else 0
-    for_ns += chance.below(for_ns + 1)
+    for_ns = rng.pick((100, 400, 1500, 4000)) * MILLISECOND_NS if "for" in about.needs else 0
+    for_ns += rng.below(for_ns + 1)
     if about.aim == "between":
-        return _between(chance, kind, at_ns, for_ns, nodes, clients)
+        return _between(rng, kind, at_ns, for_ns, nodes, clients)
     if kind == "blink":
-        victims = chance.some(nodes, chance.between(1, len(nodes)))
+        victims = rng.some(nodes, rng.between(1, len(nodes)))
     else:
-        victims = [chance.pick(clocks.nodes if kind in ("step", "drift") else nodes)]
+        victims = [rng.pick(clocks.nodes if kind in ("step", "drift") else nodes)]
     return Fault(
         at_ns=at_ns,
         do=kind,
         nodes=tuple(victims),
         for_ns=for_ns,
-        writing="writing" in about.takes and chance.percent(60),
-        times=chance.between(1, 3) if "times" in about.takes else 1,
-        by_ns=chance.between(-2 * SECOND_NS, 2 * SECOND_NS) if kind == "step" else 0,
-        ppm=chance.between(-clocks.ppm, clocks.ppm) if kind == "drift" else 0,
+        writing="writing" in about.takes and rng.percent(60),
+        times=rng.between(1, 3) if "times" in about.takes else 1,
+        by_ns=rng.between(-2 * SECOND_NS, 2 * SECOND_NS) if kind == "step" else 0,
+        ppm=rng.between(-clocks.ppm, clocks.ppm) if kind == "drift" else 0,
     )
 
 
-def _between(chance: Chance, kind: str, at_ns: int, for_ns: int, nodes: list[str], clients: list[str]) -> Fault:
-    side = chance.some(nodes, chance.between(1, max(1, len(nodes) // 2)))
-    others = ["*"] if chance.bits(1) else [chance.pick([name for name in nodes + clients if name not in side] or ["*"])]
+def _between(rng: IntegerRng, kind: str, at_ns: int, for_ns: int, nodes: list[str], clients: list[str]) -> Fault:
+    side = rng.some(nodes, rng.between(1, max(1, len(nodes) // 2)))
+    others = ["*"] if rng.bits(1) else [rng.pick([name for name in nodes + clients if name not in side] or ["*"])]
     return Fault(
         at_ns=at_ns,
         do=kind,
         nodes=tuple(side),
         others=tuple(others),
         for_ns=for_ns,
-        one_way="one_way" in FAULTS[kind].takes and chance.percent(40),
-        by_ns=chance.pick((5, 50, 400)) * MILLISECOND_NS if kind == "slow" else 0,
-        rate=chance.pick((2, 10, 30)) if "rate" in FAULTS[kind].needs else 0,
+        one_way="one_way" in FAULTS[kind].takes and rng.percent(40),
+        by_ns=rng.pick((5, 50, 400)) * MILLISECOND_NS if kind == "slow" else 0,
+        rate=rng.pick((2, 10, 30)) if "rate" in FAULTS[kind].needs else 0,
     )

@@ -29,7 +29,7 @@ from zactor.sim.clock import SimClock
 from zactor.sim.datagrams import Datagrams, SimUdpPort
 from zactor.sim.disk import Machine
 from zactor.sim.escapes import StandIns, stand_in
-from zactor.sim.heap import Chance, Heap
+from zactor.sim.heap import Heap, IntegerRng
 from zactor.sim.network import Network
 from zactor.sim.trace import BOOK, DISK, PASS, TIMER, Trace
 from zactor.storage.statefolder import StateNote, carry_out, noting
@@ -97,7 +97,7 @@ class Simulation(Heap):
         if process not in self.machines:
             computer = host or process
             if computer not in self._computers:
-                machine = Machine(Chance(self.stream(f"disk/{computer}")), self.acted)
+                machine = Machine(IntegerRng(self.stream(f"disk/{computer}")), self.acted)
                 self._computers[computer] = machine, SimClock(acted=self.acted)
             self.machines[process], self.clocks[process] = self._computers[computer]
         world = ProcessWorld(self, process, number, incarnation)
@@ -384,7 +384,7 @@ class ProcessWorld:
         """Take the fast path of `QuickDisk` now and then, if the disk is fast and no fault waits for a sync."""
         machine = self._machine
         is_well = self.up and self.strike is None and not machine.failing_syncs and machine.slowness == 1
-        if not is_well or self.sim.knobs.sync_ns > QUICK_SYNC_NS or machine.chance.bits(1):
+        if not is_well or self.sim.knobs.sync_ns > QUICK_SYNC_NS or machine.rng.bits(1):
             return False
         self._trace.value(self.sim.now_ns, self.number, DISK, write)
         machine.do(write)
@@ -424,7 +424,7 @@ class ProcessWorld:
         """End the process at a random moment of a sync, or soon after it."""
         strike, self.strike = self.strike, None
         if strike is not None:
-            self.sim.push(self.sim.now_ns + self._machine.chance.below(3 * span_ns // 2), strike)
+            self.sim.push(self.sim.now_ns + self._machine.rng.below(3 * span_ns // 2), strike)
 
     def _start_next(self, operation: Any) -> None:
         knobs, mark = self.sim.knobs, None

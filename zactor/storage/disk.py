@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from zactor.storage.statefolder import replacing
 from zactor.world import (
@@ -20,6 +20,9 @@ from zactor.world import (
     check_file_name,
 )
 
+if TYPE_CHECKING:
+    from zactor.kernel.cell import Cell
+
 
 class Disk:
     """The files of one node, below its own state folder; names are relative and cannot leave it (else ValueError).
@@ -30,13 +33,12 @@ class Disk:
 
     __slots__ = ("_cell",)
 
-    def __init__(self, cell: Any) -> None:
+    def __init__(self, cell: Cell) -> None:
         self._cell = cell
 
     def _begin(self, operation: Any, dirty: str | None = None) -> Awaitable[Any]:
         check_file_name(operation)
-        wait: Awaitable[Any] = self._cell.kernel.waits.operate(self._cell, operation, dirty)
-        return wait
+        return self._cell.kernel.waits.operate(self._cell, operation, dirty)
 
     def append(self, file: str, data: bytes) -> Awaitable[int]:
         """Write at the end; the answer is the offset in bytes at which the data stands."""
@@ -91,8 +93,7 @@ class Disk:
 
     def synced(self) -> Awaitable[None]:
         """Wait until all that was written so far is durable, each file under the name that it has."""
-        wait: Awaitable[None] = self._cell.kernel.waits.synced(self._cell)
-        return wait
+        return self._cell.kernel.waits.synced(self._cell)
 
     async def replace(self, file: str, data: bytes) -> None:
         """Give a file this content, in the place of any other. It is durable when this returns.

@@ -33,7 +33,7 @@ from zactor.sim.launcher import SimLauncher, fill
 from zactor.sim.world import Knobs, Simulation
 from zactor.testing.probe import Answer, Listener, Probe, StageStream, name_of
 from zactor.testing.story import StageStory
-from zactor.testing.worlds import Ground, SimulatedGround, VirtualGround
+from zactor.testing.worlds import SimulatedBackend, StageBackend, VirtualBackend
 from zactor.topics import Interest, Interests
 from zactor.topology.model import PEER_TIMEOUT_NS, Instance, Process
 from zactor.topology.read import load
@@ -70,7 +70,7 @@ class Stage:
 
     seed: int | None = None
 
-    def __init__(self, ground: Callable[[Stage, StageStory], Ground]) -> None:
+    def __init__(self, backend: Callable[[Stage, StageStory], StageBackend]) -> None:
         self._story = StageStory()
         self._kinds: dict[str, tuple[type[Actor], dict[str, Any], dict[str, Any]]] = {}
         self._waiting: dict[str, list[Instance]] = {}
@@ -79,18 +79,18 @@ class Stage:
         self._libraries = InTurns(is_simulated=True, echoes=True)
         self._is_running = False
         self._escapes: list[str] = []
-        self._ground = ground(self, self._story)
+        self._backend = backend(self, self._story)
         self._outside = self.client(OUTSIDE)
 
     @property
     def stand_ins(self) -> StandIns:
         """Plain functions that run in place of the coroutines that actors `call`, and take the same values."""
-        return self._ground.stand_ins
+        return self._backend.stand_ins
 
     @property
     def now_ns(self) -> int:
         """The true time."""
-        return self._ground.heap.now_ns
+        return self._backend.heap.now_ns
 
     # --- who is there
     def add(self, name: str, kind: type[Actor], *, process: str = "", **given: Any) -> Ref[Any]:
@@ -128,7 +128,7 @@ class Stage:
         """Add a probe that acts as a client. Its name begins with `@`, and `*` in a fault means it, too."""
         if name[:1] != "@":
             raise ValueError(f"the name of a client begins with @: @{name}")
-        kernel = self._ground.client(name)
+        kernel = self._backend.client(name)
         kernel.tap = self._story
         kernel.life.spawn(Listener, name)
         return Probe(self, name, lambda: kernel.cells[name])
@@ -138,7 +138,7 @@ class Stage:
         name, (publisher, _, topic) = name_of(subscriber), name_of(source).partition(".")
         wanted = self._subscriptions.setdefault(name, {})
         wanted[publisher] = (*wanted.get(publisher, ()), Interest(topic, key))
-        for kernel in self._ground.kernels().values():
+        for kernel in self._backend.kernels().values():
             if name in kernel.cells:
                 kernel.subscribing.subscribe(kernel.cells[name], publisher, wanted[publisher])
 
@@ -164,8 +164,8 @@ class Stage:
         ]
         self._processes += added
         names = {process.name for process in added}
-        self._go_on(PATIENCE_S, partial(self._ground.begun, names), lambda: self._ground.begin(added))
-        if not self._ground.begun(names):
+        self._go_on(PATIENCE_S, partial(self._backend.begun, names), lambda: self._backend.begin(added))
+        if not self._backend.begun(names):
             raise AssertionError(f"{', '.join(sorted(names))} did not come up in {PATIENCE_S:g} s")
 
     def fill(self, kernel: Kernel, process: Process) -> None:
@@ -231,13 +231,13 @@ class Stage:
             raise AssertionError(f"no rest in {to_seconds(within):g} s; busiest: {self._busiest()}")
 
     def _is_settled(self) -> bool:
-        return self._ground.heap.every(self._ground.is_timer) and not self._is_greeting()
+        return self._backend.heap.every(self._backend.is_timer) and not self._is_greeting()
 
     def _is_greeting(self) -> bool:
         """Whether mail waits for a process that can be greeted: the next HELLO waits for a timer."""
-        kernels = self._ground.kernels()
+        kernels = self._backend.kernels()
         return any(
-            link.ours == "greeting" and link.outbox_messages and to in kernels and self._ground.can_talk(process, to)
+            link.ours == "greeting" and link.outbox_messages and to in kernels and self._backend.can_talk(process, to)
             for process, kernel in kernels.items()
             for to, link in kernel.peers.links.items()
         )
@@ -246,7 +246,7 @@ class Stage:
         self, span_s: TimeSpan | None, enough: Callable[[], bool], first: Callable[[], None] = lambda: None
     ) -> None:
         __tracebackhide__ = True
-        heap = self._ground.heap
+        heap = self._backend.heap
         end_ns = None if span_s is None else heap.now_ns + to_ns(span_s)
         storm = self._storm()
         with self._running():
@@ -276,7 +276,7 @@ class Stage:
         return look
 
     def _handled(self) -> int:
-        return sum(cell.handled for kernel in self._ground.kernels().values() for cell in kernel.cells.values())
+        return sum(cell.handled for kernel in self._backend.kernels().values() for cell in kernel.cells.values())
 
     @contextmanager
     def _running(self) -> Iterator[None]:
@@ -300,7 +300,7 @@ class Stage:
     def kernel(self, process: str) -> Kernel:
         """The kernel of a process that is up. Raises ValueError for one that is not."""
         self.begin()
-        kernels = self._ground.kernels()
+        kernels = self._backend.kernels()
         if process not in kernels:
             raise ValueError(f"no process {process!r} is up.{did_you_mean(process, kernels)}")
         return kernels[process]
@@ -326,13 +326,13 @@ class Stage:
         return self._story.text(whole=whole)
 
     def _cell(self, name: str) -> Cell:
-        cells = {name: cell for kernel in self._ground.kernels().values() for name, cell in kernel.cells.items()}
+        cells = {name: cell for kernel in self._backend.kernels().values() for name, cell in kernel.cells.items()}
         if name not in cells:
             raise ValueError(f"there is no actor {name!r} now.{did_you_mean(name, cells)}")
         return cells[name]
 
     def _busiest(self) -> str:
-        cells = [cell for kernel in self._ground.kernels().values() for cell in kernel.cells.values()]
+        cells = [cell for kernel in self._backend.kernels().values() for cell in kernel.cells.values()]
         cells.sort(key=lambda cell: (-cell.handled, cell.name))
         return ", ".join(f"{cell.name} ({cell.handled})" for cell in cells[:3])
 
@@ -358,7 +358,7 @@ class Stage:
 
 def in_virtual_time() -> Stage:
     """A stage without faults; every run of it is the same."""
-    return Stage(lambda stage, story: VirtualGround(stage.fill, story.heard))
+    return Stage(lambda stage, story: VirtualBackend(stage.fill, story.heard))
 
 
 class Simulated(Stage):
@@ -368,7 +368,7 @@ class Simulated(Stage):
     no end last until `heal`. `knobs` fixes what is no fault, such as latency.
     """
 
-    _ground: SimulatedGround
+    _backend: SimulatedBackend
 
     def __init__(
         self, seed: int, peer_timeout_s: TimeSpan = PEER_TIMEOUT_NS / SECOND_NS, knobs: Knobs | None = None
@@ -377,13 +377,13 @@ class Simulated(Stage):
         knobs = knobs or swarm.draw_knobs(Heap(seed).stream("knobs"))
         timeout_ns = to_ns(peer_timeout_s)
         super().__init__(
-            lambda stage, story: SimulatedGround(Simulation(seed, knobs, timeout_ns), stage.fill, story.heard)
+            lambda stage, story: SimulatedBackend(Simulation(seed, knobs, timeout_ns), stage.fill, story.heard)
         )
-        self._ground.nemesis.did = self._did
-        self._ground.nemesis.struck = self._struck
+        self._backend.nemesis.did = self._did
+        self._backend.nemesis.struck = self._struck
         self._drawn: list[Fault] | None = None
         self._happened: list[Fault] = []
-        self._rng = self._ground.heap.stream("test")
+        self._rng = self._backend.heap.stream("test")
 
     @property
     def rng(self) -> random.Random:
@@ -393,12 +393,12 @@ class Simulated(Stage):
     @property
     def sim(self) -> Simulation:
         """The simulated world itself."""
-        return self._ground.sim
+        return self._backend.sim
 
     @property
     def launcher(self) -> SimLauncher:
         """The launcher, which starts processes, and starts them again."""
-        return self._ground.launcher
+        return self._backend.launcher
 
     @property
     def faults(self) -> Counter[str]:
@@ -461,12 +461,12 @@ class Simulated(Stage):
         self.begin()
         fault = self._fault(kind, nodes, others, for_s, more)
         news: list[str] = []
-        self._ground.nemesis.did = lambda _fault, what: news.append(what)
+        self._backend.nemesis.did = lambda _fault, what: news.append(what)
         try:
-            self._ground.nemesis.schedule([fault])
+            self._backend.nemesis.schedule([fault])
             self._go_on(0.0, lambda: bool(news))
         finally:
-            self._ground.nemesis.did = self._did
+            self._backend.nemesis.did = self._did
         self._did(fault, news[0])
         if news[0] != "done":
             text = "it is not running, or its launcher would give it up, or there is nothing to do it to"
@@ -485,14 +485,14 @@ class Simulated(Stage):
         stream = self.sim.stream(f"trouble/{self.now_ns}")
         drawn = swarm.draw_faults(stream, nodes, [OUTSIDE], to_ns(seconds), chosen)
         self._drawn = [*(self._drawn or ()), *drawn]
-        self._ground.nemesis.schedule(drawn)
+        self._backend.nemesis.schedule(drawn)
 
     def heal(self) -> None:
         """End all faults, and cancel those that have not begun. Killed processes are started again."""
         with self._running():
-            self._ground.nemesis.disarm()
-            self._ground.nemesis.heal()
-            self._ground.nemesis.bring_back()
+            self._backend.nemesis.disarm()
+            self._backend.nemesis.heal()
+            self._backend.nemesis.bring_back()
 
     def _fault(
         self, kind: str, nodes: tuple[Any, ...], others: tuple[Any, ...], for_s: TimeSpan | None, more: dict[str, Any]

@@ -21,7 +21,7 @@ DAMAGE = None
 """Limit of nodes that may lose durable data: none, since a test decides that."""
 
 
-class Ground(Protocol):
+class StageBackend(Protocol):
     """The world below a stage."""
 
     @property
@@ -51,7 +51,7 @@ class Ground(Protocol):
         """Whether an event only waits for its time: an alarm, or a fault that is to come or to end."""
 
 
-class VirtualGround:
+class VirtualBackend:
     """The virtual world."""
 
     def __init__(self, fill: Fill, listen: Callable[[Log], None]) -> None:
@@ -82,7 +82,7 @@ class VirtualGround:
         return isinstance(happening, partial) and getattr(happening.func, "__func__", None) is VirtualWorld.ring
 
 
-class SimulatedGround:
+class SimulatedBackend:
     """The simulated world."""
 
     def __init__(self, sim: Simulation, fill: Fill, listen: Callable[[Log], None]) -> None:
@@ -134,3 +134,9 @@ _TIMERS = frozenset(
         Nemesis._strike,
     }
 )
+
+
+# Names of 0.1.0.
+Ground = StageBackend
+VirtualGround = VirtualBackend
+SimulatedGround = SimulatedBackend

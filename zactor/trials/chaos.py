@@ -209,7 +209,7 @@ class _Client(LiveWorld):
     """The process of a workload's client, logged and recorded beside the others. `hear` gets its log events."""
 
     def __init__(self, instance: Instance, book: Book, folder: Path, hear: Callable[..., None]) -> None:
-        self._hear = hear
+        self._receive = hear
         super().__init__(
             instance.name,
             number=CLIENT_NUMBER,
@@ -234,7 +234,7 @@ class _Client(LiveWorld):
 
     def log(self, level: str, node: str, event: str, fields: dict[str, Any]) -> None:
         super().log(level, node, event, fields)
-        self._hear(level, node, event, fields)
+        self._receive(level, node, event, fields)
 
 
 class ChaosTrial:

@@ -57,7 +57,7 @@ def steps_of(run: RunFolder, rows: Iterable[int]) -> list[DiagramStep]:
     messages, steps = run.messages, []
 
     def add(at_ns: int, sort: str, ends: list[str], text: str, number: str = "", *, is_bad: bool = False) -> None:
-        sender, target = (PROGRAMS if run.lane(name) == PROGRAMS else _line(name) for name in ends)
+        sender, target = (PROGRAMS if run.track(name) == PROGRAMS else _line(name) for name in ends)
         text = _line(text if len(text) <= LABEL_LENGTH_MAX else f"{text[: LABEL_LENGTH_MAX - 3]}...")
         steps.append(DiagramStep(at_ns, run.clock(at_ns), sort, sender, target, text, number, is_bad))
 

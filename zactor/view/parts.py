@@ -83,7 +83,7 @@ class Parts:
         run, messages = self._run, self._run.messages
         is_actor = np.zeros(len(messages.names), bool)
         is_actor[messages.sender] = is_actor[messages.target] = True
-        homes = [run.lane(name) if used else "" for name, used in zip(messages.names, is_actor, strict=True)]
+        homes = [run.track(name) if used else "" for name, used in zip(messages.names, is_actor, strict=True)]
         nodes = [*run.nodes.values(), *(RunNode(name, name) for name in sorted({*homes} - {"", *run.nodes}))]
         nodes.sort(key=lambda node: (node.name != PROGRAMS, node.name[:1] != "@"))
         lanes = {node.name: index for index, node in enumerate(nodes)}
@@ -131,7 +131,7 @@ class Parts:
 
     def _of_line(self, line: LogMark, lanes: dict[str, int]) -> dict[str, Any]:
         node = line.node if line.node in lanes else self._run.members.get(line.node, [line.node])[0]
-        home = self._run.lane(node)
+        home = self._run.track(node)
         texts = {key: value if isinstance(value, str) else to_json(value) for key, value in line.fields.items()}
         return {
             "at": line.at_ns - self._origin_ns,

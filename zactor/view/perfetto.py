@@ -33,7 +33,7 @@ def trace(run: RunFolder, span: tuple[int, int]) -> Iterator[bytes]:
             fields = {key: value if isinstance(value, str) else to_json(value) for key, value in line.fields.items()}
             about = _about("log", line.event, fields | {"level": line.level, "message_id": line.message})
             yield tracks.event(
-                (line.node if line.node[:1] == "@" else run.lane(line.node), "log"), line.at_ns, INSTANT, about
+                (line.node if line.node[:1] == "@" else run.track(line.node), "log"), line.at_ns, INSTANT, about
             )
     busy_ns: dict[tuple[str, ...], int] = {}
     for each in run.spans:
@@ -52,7 +52,7 @@ def _message(run: RunFolder, row: int, tracks: _Tracks) -> Iterator[bytes]:
     sender, target, kind = (
         messages.names[each.item(row)] for each in (messages.sender, messages.target, messages.kind)
     )
-    source, sink, name = (run.lane(sender),), (run.lane(target),), short_name(kind)
+    source, sink, name = (run.track(sender),), (run.track(target),), short_name(kind)
     number, cause, is_timer = (
         {"id": format_id(messages.id.item(row))},
         messages.cause.item(row),

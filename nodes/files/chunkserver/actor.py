@@ -144,12 +144,12 @@ class FileServer(Actor):
     _scrub_offset: int
 
     @classmethod
-    def room_on_disk(cls, placed: NodeConfig) -> int:
+    def disk_bytes(cls, placed: NodeConfig) -> int:
         """Return its capacity, and an eighth more for checksums and the file system below."""
         return int(placed.settings["capacity"]) * 9 // 8
 
     @classmethod
-    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
+    def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Refuse sizes with which it cannot work."""
         return _wrong_settings(placed.settings["capacity"], placed.settings["segment_size"])
 

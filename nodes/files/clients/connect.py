@@ -69,7 +69,7 @@ class AsyncFiles:
     async def __aenter__(self) -> FilesClient:
         await self._client.__aenter__()
         try:
-            self._session = _Session(self._client, self._home, *self._how)
+            self._session = _Session(self._client, *self._how)
         except BaseException:
             await self._client.close()
             raise
@@ -118,7 +118,7 @@ class Files:
         self._client = Client(home, may_block=may_block)
 
         async def connect(client: AsyncClient) -> _Session:
-            return _Session(client, home, node, level, bound_s)
+            return _Session(client, node, level, bound_s)
 
         try:
             self._session = self._client.run(connect)
@@ -366,8 +366,11 @@ async def keep_renewing(files: FilesClient) -> None:
 class _Session:
     """A `FilesClient`, with the tasks that renew its session and follow the replicas. Raises `UserError`."""
 
-    def __init__(self, client: AsyncClient, home: Home, node: str | None, level: Level, bound_s: float) -> None:
-        self._client, self._node = client, _metadata_node(client, home, node)
+    def __init__(self, client: AsyncClient, node: str | None, level: Level, bound_s: float) -> None:
+        # A node that is named may be of a user's own kind, or one replica.
+        named, mark = node and node.partition("/")[0], f"of kind {KIND}; add one, and file servers"
+        first, *_ = client.replicas("file system", mark, lambda each: each.kind == KIND or each.node == named, named)
+        self._client, self._node = client, node or first.name.partition("/")[0]
         self.files = FilesClient(client, self._replicas(), level=level, bound_s=bound_s)
         self._tasks = [asyncio.create_task(each) for each in (keep_renewing(self.files), self._follow())]
 
@@ -387,19 +390,6 @@ class _Session:
         for task in self._tasks:
             task.cancel()
         await self.files.close()
-
-
-def _metadata_node(client: AsyncClient, home: Home, node: str | None) -> str:
-    """Return `node`, or the only metadata server of the topology. Raises `UserError`."""
-    instances = [each for process in home.read_run(client.book.run).processes for each in process.instances]
-    found = list(dict.fromkeys(each.node for each in instances if each.kind == KIND))
-    if node is not None and not any(node in (each.node, each.name) for each in instances):
-        raise UserError(f"{home.name} has no node {node}; its nodes of kind {KIND}: {', '.join(found) or 'none'}")
-    if node is None and not found:
-        raise UserError(f"{home.name} has no node of kind {KIND}, so it has no files; add one, and file servers")
-    if node is None and len(found) > 1:
-        raise UserError(f"{home.name} has {len(found)} nodes of kind {KIND}; choose one: node={found[0]!r}")
-    return node or found[0]
 
 
 def _home(topology: str | os.PathLike[str] | Home | None) -> Home:

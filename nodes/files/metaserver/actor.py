@@ -83,9 +83,9 @@ class Metadata(RaftPeer):
             yield Need(placed.links["servers"], 1, "file servers", "takes all copies of each file")
 
     @classmethod
-    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
+    def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Refuse settings beyond their limits."""
-        yield from super().misplaced(placed)
+        yield from super().check_config(placed)
         yield from _wrong_settings(placed.settings)
 
     async def on_start(self) -> None:

@@ -54,7 +54,7 @@ class S3Actor(Actor):
     secret_files: ClassVar[tuple[str, ...]] = ("keys", "certificate", "private_key")
 
     @classmethod
-    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
+    def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Refuse an address that is not safe, and other settings with which the gateway would not start."""
         return S3Settings(**placed.settings).errors()
 

@@ -36,7 +36,7 @@ class LessonAcceptor(Actor):
     pace: Duration = 0
 
     @classmethod
-    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
+    def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Find an acceptor without learners."""
         return _alone(placed, "learners", "nobody else finds out what is chosen")
 
@@ -97,7 +97,7 @@ class LessonProposer(Actor):
     pace: Duration = 0
 
     @classmethod
-    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
+    def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Find quorums that need not intersect, and a proposer without acceptors."""
         return _wrong_quorums(placed)
 
@@ -168,7 +168,7 @@ class LessonLearner(Actor):
     phase2: int = 0
 
     @classmethod
-    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
+    def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Find wrong quorums, as for proposers, which must have the same quorums of the same acceptors."""
         yield from _wrong_quorums(placed)
         yield from _alone(placed, "proposers", "they go on until they are told what is chosen")

@@ -245,11 +245,11 @@ def test_without_files_or_with_several_it_says_what_to_do(tmp_path: Path) -> Non
     (tmp_path / "b").mkdir()
     with Launched(tmp_path / "a", WITHOUT) as running:
         running.ready()
-        with pytest.raises(UserError, match=r"without has no node of kind files\.metadata"):
+        with pytest.raises(UserError, match=r"without has no file system: no node of kind files\.metadata"):
             Files("without")
     with Launched(tmp_path / "b", TWICE) as running:
         running.ready()
-        with pytest.raises(UserError, match=r"twice has 2 nodes of kind files\.metadata; choose one: node='one'"):
+        with pytest.raises(UserError, match=r"twice has more than one file system: one, two; .* node='one'"):
             Files("twice")
         with Files("twice", node="two") as files:
             eventually(lambda: len(files.space().servers) == 1)

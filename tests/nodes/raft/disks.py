@@ -8,7 +8,7 @@ from random import Random
 from typing import Any, TypeVar
 
 from zactor.sim.disk import Machine
-from zactor.sim.heap import Chance
+from zactor.sim.heap import IntegerRng
 from zactor.storage.disk import Disk
 from zactor.world import Append, Sync, SyncFolder, Write, check_file_name
 
@@ -42,7 +42,7 @@ class StepDisk(Disk):
 
     def __init__(self, seed: int = 0) -> None:
         super().__init__(self)
-        self.machine = Machine(Chance(Random(seed)), Counter())
+        self.machine = Machine(IntegerRng(Random(seed)), Counter())
         self.steps: int | None = None
         self.done = 0
 

@@ -322,9 +322,9 @@ def _draw(title: str, before: RunSample, now: RunSample, pattern: str | None) ->
     head = f"{title}  {time.strftime('%H:%M:%S')}  q ends it"
     above = [*terminal.wrapped(head, columns), *terminal.wrapped(picture.sums, columns)]
     lines = list(terminal.fitted(COLUMNS, [[*map(harmless, row)] for row in _cells(picture.rows)], columns))
-    room = max(size.lines - len(above) - 1, 2)
-    if len(lines) > room:
-        lines[room - 1 :] = [f"... {len(lines) - room + 1} more; choose some with -n PATTERN"[:columns]]
+    available = max(size.lines - len(above) - 1, 2)
+    if len(lines) > available:
+        lines[available - 1 :] = [f"... {len(lines) - available + 1} more; choose some with -n PATTERN"[:columns]]
     shown = [*above, *lines]
     sys.stdout.write(HOME + "".join(f"{line}{REST_OF_LINE}\r\n" for line in shown) + REST_OF_SCREEN)
     sys.stdout.flush()

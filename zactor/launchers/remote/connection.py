@@ -274,7 +274,7 @@ class AgentConnection:
         self._hurried = asyncio.Event()
         self._is_closed = self._has_ended = False
         self._greet = greet
-        self._hear = hear
+        self._receive = hear
         self._changed = changed
         self._session = ReliableStream()
         self._stream: Stream | None = None
@@ -377,7 +377,7 @@ class AgentConnection:
                     if event.ended:
                         self._has_ended = self._is_closed = True  # another connection would start a new agent
                         return
-                    self._hear(self, event)
+                    self._receive(self, event)
         finally:
             beating.cancel()
 

@@ -229,7 +229,7 @@ class Hosts(Engine):
             if name not in self._connections:
                 self._places[name] = _place(host)
                 words = route_to(host, topology.name, self._own)
-                self._connections[name] = AgentConnection(name, words, self._greet, self._hear, self._on_connection)
+                self._connections[name] = AgentConnection(name, words, self._greet, self._receive, self._on_connection)
             else:
                 self._connections[name].hurry()
         self._about = AgentCommand(topology=encode(topology).decode())
@@ -360,7 +360,7 @@ class Hosts(Engine):
             connection.say(AgentCommand(book=book, readers=tuple(readers)))
 
     # --- lines from the agents
-    def _hear(self, connection: AgentConnection, event: AgentEvent) -> None:
+    def _receive(self, connection: AgentConnection, event: AgentEvent) -> None:
         if event.reached is not None:
             self._reached[connection.name].set_result(event.reached)
         elif event.process in self._remotes:

@@ -164,7 +164,7 @@ class UnixConnection(ABC):
         """End the connection of an unauthenticated peer, and count it."""
         if self._socket is not None:
             pid, _, _ = struct.unpack("3i", self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
-            self._ipc.owner.stranger(f"pid {pid}", reason, detail)
+            self._ipc.owner.note_rejection(f"pid {pid}", reason, detail)
             self._end()
 
     def _hang_up(self) -> None:
@@ -253,7 +253,7 @@ class InboundConnection(UnixConnection):
                 self._refused += 1
                 if self._refused >= transport.REFUSED_MAX:
                     self.shut("shut out", f"{self._refused} frames of {self.source[:100]} were refused")
-        if self in ipc.strangers:
+        if self in ipc.unauthenticated:
             self._received += size
             if self._received > transport.UNKNOWN_BYTES_MAX:
                 self.shut("too much", f"{transport.UNKNOWN_BYTES_MAX:,} bytes and nothing of use in them")
@@ -263,11 +263,11 @@ class InboundConnection(UnixConnection):
         self.source = self._ipc.owner.meet(self._decoder.identity or b"?", self)
         is_welcome = self._ipc.owner.take_first(self.source, frame, blobs)
         if is_welcome:
-            del self._ipc.strangers[self]
+            del self._ipc.unauthenticated[self]
         return is_welcome
 
     def _end(self) -> None:
-        self._ipc.strangers.pop(self, None)
+        self._ipc.unauthenticated.pop(self, None)
         if self.source and not self._is_closed:
             self._ipc.endings.append(partial(self._ipc.owner.ended, self.source))
         self.close(0)
@@ -281,7 +281,7 @@ class Ipc:
         self.loop = asyncio.get_running_loop()
         self.epoll = select.epoll()
         self.connections: set[UnixConnection] = set()
-        self.strangers: dict[
+        self.unauthenticated: dict[
             InboundConnection, int
         ] = {}  # those not introduced, oldest first: `_looks` when each one came
         self.endings: deque[Callable[[], None]] = deque()  # they wait for the last frames of other lanes
@@ -342,7 +342,7 @@ class Ipc:
         """Accept waiting connections. While open files are scarce, leave them in the system's queue."""
         for _ in range(ACCEPTS_MAX):
             try:
-                if self._files_max < PLENTY and (len(self.strangers) > AT_ONCE * self._files_max or is_full()):
+                if self._files_max < PLENTY and (len(self.unauthenticated) > AT_ONCE * self._files_max or is_full()):
                     break
                 accepted = InboundConnection(self, listener.accept()[0])
             except BlockingIOError:
@@ -350,7 +350,7 @@ class Ipc:
             except OSError:
                 break
             self.connections.add(accepted)
-            self.strangers[accepted] = self._looks
+            self.unauthenticated[accepted] = self._looks
             self._later(transport.LOOK_S, self._look)
         else:
             return
@@ -366,14 +366,14 @@ class Ipc:
         """Close connections that were silent for too long. Time in which a handler here was busy does not count."""
         del self._timers[self._look]
         self._looks += 1
-        most, patience_s = transport.STRANGERS_MAX, transport.INTRODUCED_S
-        for stranger, since in list(self.strangers.items()):
-            if len(self.strangers) > most and self._looks - since > 1:
-                stranger.shut("too many strangers", f"{most} others came, and it said nothing of use")
+        most, patience_s = transport.UNAUTHENTICATED_MAX, transport.INTRODUCED_S
+        for accepted, since in list(self.unauthenticated.items()):
+            if len(self.unauthenticated) > most and self._looks - since > 1:
+                accepted.shut("too many strangers", f"{most} others came, and it said nothing of use")
             elif (self._looks - since) * transport.LOOK_S > patience_s:
-                stranger.shut("not introduced in time", f"it said nothing of use in {patience_s:g} s")
+                accepted.shut("not introduced in time", f"it said nothing of use in {patience_s:g} s")
         self.report_endings()
-        if self.strangers:
+        if self.unauthenticated:
             self._later(transport.LOOK_S, self._look)
 
     def _later(self, delay_s: float, deed: Callable[[], None]) -> None:

@@ -43,7 +43,7 @@ class Sockets:
         incarnation: int,
         receive: Receive,
         disconnected: Callable[[str, str], None],
-        stranger: Callable[[str, str, str], None],
+        note_rejection: Callable[[str, str, str], None],
         writable: Callable[[str], None],
         take_in: Callable[..., None],
         silence_ms: int,
@@ -57,7 +57,7 @@ class Sockets:
         self._incarnation = incarnation
         self.receive = receive
         self.disconnected = disconnected
-        self.stranger = stranger
+        self.note_rejection = note_rejection
         self._writable = writable
         self.take_in = take_in
         self.refused: Callable[[str, str], None] = lambda _process, _because: None
@@ -190,7 +190,7 @@ class Sockets:
         """Give the kernel a message of the inbox. Return whether it was accepted."""
         if len(blobs) <= PARTS_MAX:
             return self.receive(source, frame, blobs)
-        self.stranger(source, "wrong parts", f"a message of {len(blobs) + 1} parts or more")
+        self.note_rejection(source, "wrong parts", f"a message of {len(blobs) + 1} parts or more")
         return False
 
     def ended(self, source: str) -> None:

@@ -151,7 +151,7 @@ class Tcp:
 
     def __init__(self, owner: Owner, silence_ms: int, keys: KeyPair | None, server: str, *, is_client: bool) -> None:
         self._owner = owner
-        self._stranger, self._take_in = owner.stranger, owner.take_in
+        self._note_rejection, self._take_in = owner.note_rejection, owner.take_in
         self._silence_ms, self._keys, self._server = silence_ms, keys, server
         self._programs: dict[str, str] = {}  # public keys of clients with their own key, by source
         self._admission: Admission | None = None
@@ -185,7 +185,7 @@ class Tcp:
                 raise OSError(addresses.trouble(wanted, problem.errno or 0)) from None
             bound.append(bytes(inbox.getsockopt(zmq.LAST_ENDPOINT)).rstrip(b"\0").decode())
         self._monitor = TcpMonitor(
-            inbox, bound, self._ended, self._stranger, lambda: self._is_behind, has_keys=self._keys is not None
+            inbox, bound, self._ended, self._note_rejection, lambda: self._is_behind, has_keys=self._keys is not None
         )
         self._inbox = inbox
         self._read(inbox, self._drain_inbox)
@@ -195,9 +195,9 @@ class Tcp:
         assert self._admission is not None
         revoked = self._admission.programs.get(key)
         if revoked is None:
-            self._stranger(address, "unknown key", f"the public key {key} is not that of this run")
+            self._note_rejection(address, "unknown key", f"the public key {key} is not that of this run")
         else:
-            self._stranger(address, "revoked key", f"key {revoked.name} was revoked")
+            self._note_rejection(address, "revoked key", f"key {revoked.name} was revoked")
 
     def admit(self, programs: Mapping[str, Rights]) -> None:
         """Admit clients with these public keys, and close the connections of those whose rights were revoked."""
@@ -249,7 +249,7 @@ class Tcp:
             refusal = refusals.hear(event, code)
             if refusal is not None:
                 reason, detail = refusal
-                self._stranger(f"{to.process} at {address}", reason, detail)
+                self._note_rejection(f"{to.process} at {address}", reason, detail)
                 self._owner.barred(to.process, f"{to.process} does not let us in at {address}: {detail}")
 
         return Monitor(dealer, zmq.EVENT_DISCONNECTED | zmq.EVENT_HANDSHAKE_SUCCEEDED | FAILED, on_event)
@@ -333,7 +333,7 @@ class Tcp:
         """Count a message of a sender whose connection was closed, and skip it."""
         while Bare.get(inbox, MORE):
             Bare.recv(inbox)
-        self._stranger(identity.decode("ascii", "backslashreplace"), "poured on", "it was shut out")
+        self._note_rejection(identity.decode("ascii", "backslashreplace"), "poured on", "it was shut out")
 
     def _refused(self, identity: bytes, source: str) -> None:
         """Count a refused message. If its connection was closed for that, drop its further messages."""

@@ -82,14 +82,14 @@ class TcpMonitor:
         inbox: zmq.Socket[bytes],
         endpoints: Sequence[str],
         ended: Callable[[bytes], None],
-        stranger: Callable[[str, str, str], None],
+        note_rejection: Callable[[str, str, str], None],
         is_behind: Callable[[], bool],
         *,
         has_keys: bool,
     ) -> None:
         self._ended = ended
         self._is_behind = is_behind
-        self._stranger = stranger
+        self._note_rejection = note_rejection
         self._loop = asyncio.get_running_loop()
         self._addresses = endpoints
         self._family = socket.AF_INET6 if addresses.is_ipv6(endpoints[0]) else socket.AF_INET
@@ -110,7 +110,7 @@ class TcpMonitor:
             _since_s, name = self._waiting.pop(value, (0.0, "an unknown connection"))
             failed = self._failed.pop(address, None)
             if failed is not None:
-                self._stranger(name, *explain(*failed, has_keys=self._has_keys))
+                self._note_rejection(name, *explain(*failed, has_keys=self._has_keys))
             identity = self._identities.pop(value, None)
             if identity is not None:
                 del self._descriptors[identity]
@@ -128,14 +128,14 @@ class TcpMonitor:
         self._monitor.drain()
         now_s, is_behind = self._loop.time(), self._is_behind()
         patience_s = BEHIND_S if is_behind else transport.INTRODUCED_S
-        surplus = 0 if is_behind else len(self._waiting) - transport.STRANGERS_MAX
+        surplus = 0 if is_behind else len(self._waiting) - transport.UNAUTHENTICATED_MAX
         for index, (descriptor, (since_s, _name)) in enumerate(list(self._waiting.items())):
             if index < surplus:  # a new member says HELLO in time; the oldest unauthenticated peers did not
                 del self._waiting[descriptor]
                 self._shut(
                     descriptor,
                     "too many strangers",
-                    f"{transport.STRANGERS_MAX} others came, and it said nothing of use",
+                    f"{transport.UNAUTHENTICATED_MAX} others came, and it said nothing of use",
                 )
             elif now_s - since_s >= patience_s:
                 del self._waiting[descriptor]
@@ -235,7 +235,7 @@ class TcpMonitor:
             for _ in range(DISCARDS_MAX):  # libzmq would read the data that has arrived already
                 if not connection.recv(DISCARDED_BYTES, socket.MSG_DONTWAIT):
                     break
-        self._stranger(name, reason, detail)
+        self._note_rejection(name, reason, detail)
 
     def close(self) -> None:
         """Stop watching. Call this before the inbox is closed."""

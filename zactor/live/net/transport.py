@@ -26,7 +26,7 @@ still listen."""
 INTRODUCED_S = 5.0
 """Seconds for a new connection to send a message that is not refused."""
 
-STRANGERS_MAX = 500
+UNAUTHENTICATED_MAX = 500
 """Most connections that are not introduced. A topology that starts has fewer: of 1,000 processes with 3 lanes each, not
 all connect at once."""
 
@@ -78,7 +78,7 @@ class Owner(Protocol):
     """The part of `Sockets` to which a transport reports. Its methods are described there."""
 
     receive: Receive
-    stranger: Callable[[str, str, str], None]
+    note_rejection: Callable[[str, str, str], None]
     take_in: Callable[..., None]
     is_bound: bool
 
@@ -88,3 +88,7 @@ class Owner(Protocol):
     def ended(self, source: str) -> None: ...
     def hung_up(self, to: ConnectionRoute) -> None: ...
     def barred(self, process: str, because: str) -> None: ...
+
+
+# Names of 0.1.0.
+STRANGERS_MAX = UNAUTHENTICATED_MAX

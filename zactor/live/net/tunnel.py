@@ -39,7 +39,7 @@ class _Stream:
 
     def __init__(self, local: socket.socket, send: Callable[[bytes, bytes], None]) -> None:
         local.setblocking(False)
-        self.room = asyncio.Semaphore(PIECES_MAX)
+        self.capacity = asyncio.Semaphore(PIECES_MAX)
         self.pieces: asyncio.Queue[bytes] = asyncio.Queue()
         self._local = local
         self._send = send
@@ -56,7 +56,7 @@ class _Stream:
 
     async def _outwards(self) -> None:
         while piece := await asyncio.get_running_loop().sock_recv(self._local, PIECE_BYTES):
-            await self.room.acquire()
+            await self.capacity.acquire()
             self._send(BYTES, piece)
         self._send(BYTES, b"")
 
@@ -94,7 +94,7 @@ class Tunnel:
         if stream is None:
             return
         if kind == TAKEN:
-            stream.room.release()
+            stream.capacity.release()
         elif kind == BYTES and stream.pieces.qsize() <= PIECES_MAX:
             stream.pieces.put_nowait(content)
         else:
@@ -113,7 +113,7 @@ class _Socket:
         secure(raw, keys, is_bound=raw.type == zmq.ROUTER)
         raw.sndhwm, raw.maxmsgsize = 0, 2 * PIECE_BYTES  # `PIECES_MAX` bounds what waits
         self.raw = raw
-        self._hear = hear
+        self._receive = hear
         self._loop = asyncio.get_running_loop()
         self._loop.add_reader(raw.fileno(), self._drain)
         self._loop.call_soon(self._drain)
@@ -126,7 +126,7 @@ class _Socket:
 
     def _drain(self) -> None:
         while not self.raw.closed and int(self.raw.get(zmq.EVENTS)) & zmq.POLLIN:
-            self._hear(self.raw.recv_multipart())
+            self._receive(self.raw.recv_multipart())
 
     def close(self, linger_ms: int = 0) -> None:
         self._loop.remove_reader(self.raw.fileno())
@@ -152,15 +152,15 @@ class TunnelExchange:
         self._greet, self._part = greet, part
         self._tunnels: dict[bytes, Tunnel] = {}
         self._context: zmq.Context[Any] = zmq.Context()
-        self._admission = Admission(self._context, keys, lambda stranger, _key: refused(stranger))
-        self._socket = _Socket(self._context.socket(zmq.ROUTER), keys, self._hear)
+        self._admission = Admission(self._context, keys, lambda address, _key: refused(address))
+        self._socket = _Socket(self._context.socket(zmq.ROUTER), keys, self._receive)
         self._socket.raw.ipv6 = is_ipv6(address)
         self._socket.raw.tcp_keepalive = 1  # frees the connections of computers that were switched off
         self._socket.raw.bind(address)
         self.address: str = self._socket.raw.get_string(zmq.LAST_ENDPOINT)
         self._look()
 
-    def _hear(self, frames: list[bytes]) -> None:
+    def _receive(self, frames: list[bytes]) -> None:
         if len(frames) != 4:
             return
         caller, kind, name, content = frames
@@ -218,7 +218,7 @@ class TunnelCaller:
         self._beat()
 
     def _call(self) -> None:
-        self._socket = _Socket(self._context.socket(zmq.DEALER), self._keys, self._hear)
+        self._socket = _Socket(self._context.socket(zmq.DEALER), self._keys, self._receive)
         self._socket.raw.ipv6 = self._ipv6
         self._socket.raw.connect_timeout = 500  # a Service without a launcher may swallow the first packet
         self._socket.raw.connect(self._address)
@@ -232,7 +232,7 @@ class TunnelCaller:
             self._call()
         self._socket.send(BEAT, b"", self._card())
 
-    def _hear(self, frames: list[bytes]) -> None:
+    def _receive(self, frames: list[bytes]) -> None:
         if len(frames) != 3:
             return
         kind, name, content = frames
