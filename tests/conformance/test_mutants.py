@@ -220,7 +220,7 @@ def what_is_lost_with_a_process_is_not_counted(patch: Patch) -> None:
     end = PeerLink._end
 
     def mutated(self: PeerLink, *arguments: Any, **options: Any) -> SessionLost:
-        return end(self, *arguments, **options)._replace(waiting=0, under_way=0)
+        return end(self, *arguments, **options)._replace(waiting=0, in_flight=0)
 
     patch.setattr(PeerLink, "_end", mutated)
 
@@ -233,7 +233,7 @@ def the_next_incarnation_gets_the_mail_of_the_last(patch: Patch) -> None:
         batch = self.mail.batch
         lost = end(self, *arguments, **options)
         self.mail.batch = batch
-        return lost._replace(waiting=0, under_way=0)
+        return lost._replace(waiting=0, in_flight=0)
 
     patch.setattr(PeerLink, "_end", mutated)
 

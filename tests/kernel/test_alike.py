@@ -110,7 +110,7 @@ def _taken(data: bytes) -> tuple[list[object], dict[str, int], dict[str, int]]:
     virtual.run()
     taker = back.cells["taker"].actor
     assert isinstance(taker, Taker)
-    return taker.took, dict(back.dead), dict(back.peers.strangers)
+    return taker.took, dict(back.dead), dict(back.peers.rejections)
 
 
 def test_a_bad_message_costs_none_of_those_beside_it() -> None:

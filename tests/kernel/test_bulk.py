@@ -318,7 +318,7 @@ def test_a_letter_with_the_wrong_number_of_pieces_costs_itself_alone(
     virtual.run()
 
     assert got(back) == [Small(number=1), Small(number=2)]
-    assert back.dead + back.peers.strangers == {counted: 1}
+    assert back.dead + back.peers.rejections == {counted: 1}
     assert virtual.result(outside.ask(outside.to("store"), Small(number=3))) == 3
 
 
@@ -344,7 +344,7 @@ def test_pieces_that_no_letter_claims_are_counted() -> None:
     virtual.run()
 
     assert got(back) == [Small(number=1)]
-    assert back.peers.strangers == {"wrong parts": 1}
+    assert back.peers.rejections == {"wrong parts": 1}
 
 
 @pytest.mark.parametrize("pieces", [(), (b"1",), (b"1", b"2", b"3")])
@@ -443,7 +443,7 @@ def test_inspection_overtakes_all() -> None:
 
     assert seen.index(CONTROL) < 64 + 16  # what was in progress already: a window of mail, and of bulk
     assert len(seen) > 115 + 15
-    assert back.peers.strangers == {}
+    assert back.peers.rejections == {}
 
 
 # --- the tap
@@ -487,4 +487,4 @@ def test_an_actor_that_is_fed_bulk_is_re_executed_to_the_last_digest() -> None:
 
     assert outcome.difference is None
     assert outcome.outputs == 15
-    assert front.peers.strangers == {}
+    assert front.peers.rejections == {}

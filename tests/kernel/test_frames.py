@@ -161,12 +161,12 @@ def test_mutated_frames_are_refused_or_taken_but_never_raise(frames: list[tuple[
 @given(st.binary(max_size=300), st.sampled_from([*SOURCES, "nobody#1#mail#x"]))
 def test_arbitrary_bytes_are_counted_and_dropped(data: bytes, source: str) -> None:
     virtual, _, back, _ = two()
-    before = back.peers.strangers.total()
+    before = back.peers.rejections.total()
 
     back.receive(source, data)
     virtual.run(seconds=0.05)
 
-    assert back.peers.strangers.total() == before + 1
+    assert back.peers.rejections.total() == before + 1
     assert_still_answers(virtual, "back")
 
 
@@ -253,7 +253,7 @@ def test_frames_before_hello_are_counted_and_dropped() -> None:
     client.letter(Greet.wire, "server", ("x",))
     virtual.run(seconds=0.01)
 
-    assert back.peers.strangers == {"not introduced": 1}
+    assert back.peers.rejections == {"not introduced": 1}
     assert [each.names[0] for each in client.frames] == ["$forgotten"]  # if it knew us once, it greets us again
 
 
@@ -264,7 +264,7 @@ def test_a_hello_of_another_run_is_refused_and_a_client_is_told_why() -> None:
     client.hello(run="another")
     virtual.run(seconds=0.01)
 
-    assert back.peers.strangers == {"wrong HELLO": 1}
+    assert back.peers.rejections == {"wrong HELLO": 1}
     because = "this is back of run virtual; the HELLO was for 'back' of run 'another', not it"
     assert client.letters() == [("$goaway", 0, [because, False])]
     assert "@raw" not in back.peers.links
@@ -277,7 +277,7 @@ def test_a_hello_for_somebody_else_is_refused() -> None:
     client.hello(expected="front")
     virtual.run(seconds=0.01)
 
-    assert back.peers.strangers == {"wrong HELLO": 1}
+    assert back.peers.rejections == {"wrong HELLO": 1}
 
 
 def test_a_process_that_is_not_in_the_next_book_either_is_refused() -> None:
@@ -286,11 +286,11 @@ def test_a_process_that_is_not_in_the_next_book_either_is_refused() -> None:
 
     client.hello()
     client.letter(Greet.wire, "server", ("x",))
-    assert back.peers.strangers == {"not introduced": 1}
+    assert back.peers.rejections == {"not introduced": 1}
     del virtual.processes["intruder"]
     virtual.publish()
 
-    assert back.peers.strangers == {"not introduced": 1, "unknown process": 1}
+    assert back.peers.rejections == {"not introduced": 1, "unknown process": 1}
     assert "intruder" not in back.peers.links
 
 
@@ -300,13 +300,13 @@ def test_frames_of_an_older_incarnation_are_refused() -> None:
     virtual.restart("front").life.add("passing", Passing, links={"server": "server"})
     virtual.start()
     virtual.run(seconds=0.01)
-    before, received = back.peers.strangers.total(), back.received
+    before, received = back.peers.rejections.total(), back.received
 
     for source, data in captured:
         back.receive(source, data)
     virtual.run(seconds=0.01)
 
-    assert back.peers.strangers.total() == before + len(captured)
+    assert back.peers.rejections.total() == before + len(captured)
     assert back.received == received
     outside = virtual.outside("front")
     assert virtual.result(outside.ask(outside.to("server"), Greet(name="x"))) == "Hello, x!"
@@ -320,7 +320,7 @@ def test_a_repeated_frame_is_not_delivered_again() -> None:
     back.receive(source, data)
     virtual.run(seconds=0.01)
 
-    assert back.peers.strangers == {"frame out of place": 1}
+    assert back.peers.rejections == {"frame out of place": 1}
     assert back.handled == handled
     assert_still_answers(virtual, "back")
 
@@ -333,7 +333,7 @@ def test_a_sequence_that_cannot_be_ends_the_session_and_does_not_shut_out_those_
     outside = virtual.outside("front")
 
     assert virtual.result(outside.ask(outside.to("server"), Greet(name="x"))) == "Hello, x!"
-    assert back.peers.strangers == {"frame out of place": 1}
+    assert back.peers.rejections == {"frame out of place": 1}
     assert back.peers.links["front"].session == front.peers.links["back"].session == 2
 
 
@@ -344,7 +344,7 @@ def test_a_frame_from_another_connection_than_the_one_that_greeted_is_refused() 
         back.receive(source, frame(1, 3, (0, 0, 0), EMPTY))
     virtual.run(seconds=0.01)
 
-    assert back.peers.strangers == {"not introduced": 4}
+    assert back.peers.rejections == {"not introduced": 4}
     assert_still_answers(virtual, "back")
 
 
@@ -354,7 +354,7 @@ def test_another_version_of_the_protocol_is_refused() -> None:
     back.receive("front#1#mail#virtual", encode((PROTOCOL_VERSION + 1, 1, 3, (0, 0, 0), [], [])))
     virtual.run(seconds=0.01)
 
-    assert back.peers.strangers == {"wrong version": 1}
+    assert back.peers.rejections == {"wrong version": 1}
 
 
 def test_a_stamp_far_ahead_is_delivered_counted_and_does_not_move_our_clock() -> None:
@@ -443,7 +443,7 @@ def test_a_letter_that_points_beyond_its_names_costs_itself_alone() -> None:
     back.receive("front#1#mail#virtual", data)
     virtual.run(seconds=0.01)
 
-    assert back.peers.strangers == {"bad letter": 1}
+    assert back.peers.rejections == {"bad letter": 1}
     assert back.handled == handled + 2
 
 
@@ -457,7 +457,7 @@ def test_clients_are_bounded() -> None:
         back.receive(f"{name}#1#control#x", frame(1, 0, (0, 0, 0), batch.close()))
 
     assert sum(name.startswith("@") for name in back.peers.links) == CLIENTS_MAX
-    assert back.peers.strangers == {"no room for a client": 100}
+    assert back.peers.rejections == {"no room for a client": 100}
 
 
 def test_refused_frames_are_logged_with_their_source_until_they_are_a_flood() -> None:
@@ -482,7 +482,7 @@ def test_many_messages_that_cannot_be_sent_do_not_spoil_the_frame_of_those_that_
     outside.say("server", Greet(name="good"))
     virtual.run(seconds=0.01)
 
-    assert back.peers.strangers == {}
+    assert back.peers.rejections == {}
     assert back.handled == handled + 1
     assert_all_balanced(virtual)
     assert front.unsent == 1000
@@ -498,6 +498,6 @@ def test_a_name_that_is_too_long_to_travel_is_unknown_and_does_not_spoil_a_frame
     virtual.run(seconds=0.01)
 
     assert front.dead == {"unknown": 1}
-    assert back.peers.strangers == {}
+    assert back.peers.rejections == {}
     assert back.handled == handled + 1
     assert_all_balanced(virtual)

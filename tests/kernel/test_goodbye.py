@@ -136,7 +136,7 @@ def assert_nothing_lost(virtual: Virtual) -> None:
         books = kernel.books()
         assert (books["queued"], books["outbox"]) == (0, 0)
         assert kernel.peers.lost_messages == {}
-        assert set(kernel.peers.strangers) <= {"old session"}  # a word of the kernels that crossed a goodbye
+        assert set(kernel.peers.rejections) <= {"old session"}  # a word of the kernels that crossed a goodbye
 
 
 # --- one leaves
@@ -578,5 +578,5 @@ def test_a_goodbye_that_is_none_is_refused(body: Any) -> None:
     client.letter("$bye", "", body)
     virtual.run()
 
-    assert front.peers.strangers == {"bad control": 1}
+    assert front.peers.rejections == {"bad control": 1}
     assert "@raw" in front.peers.links

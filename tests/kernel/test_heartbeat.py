@@ -125,7 +125,7 @@ def test_processes_that_have_nothing_to_say_to_each_other_stay_connected() -> No
 
     assert losses(virtual, "back") == losses(virtual, "front") == []
     assert front.peers.links["back"].session == back.peers.links["front"].session == 1
-    assert front.peers.strangers == back.peers.strangers == {}
+    assert front.peers.rejections == back.peers.rejections == {}
     assert about(front, "back")["silent_ms"] <= INTERVAL_NS // 1_000_000
     assert_all_balanced(virtual)
 
@@ -179,7 +179,7 @@ def test_a_heartbeat_that_is_no_number_is_refused() -> None:
     client.letter("$beat", "", "late")
     client.letter("$beat", "", 7)
 
-    assert front.peers.strangers == {"bad control": 1}
+    assert front.peers.rejections == {"bad control": 1}
     assert front.peers.links["@raw"].late_ns == 7
 
 
@@ -232,7 +232,7 @@ def test_greetings_that_were_said_again_and_again_are_no_strangers() -> None:
     virtual.run(seconds=5.0)
 
     # Beside what came for the session that was.
-    assert set(front.peers.strangers + back.peers.strangers) <= {"old session", "not introduced"}
+    assert set(front.peers.rejections + back.peers.rejections) <= {"old session", "not introduced"}
 
 
 def test_a_greeting_that_was_lost_is_said_again() -> None:
@@ -269,7 +269,7 @@ def test_a_greeting_that_vanished_without_a_word_is_said_again_with_the_next_hea
     del front.world.send
 
     assert virtual.result(wait) == "Hello, x!"
-    assert front.peers.strangers == back.peers.strangers == {}
+    assert front.peers.rejections == back.peers.rejections == {}
 
 
 # --- how late a loop is

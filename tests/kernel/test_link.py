@@ -71,11 +71,11 @@ def take(
     size: int = 10,
     *,
     acknowledged: tuple[int, int, int] = (0, 0, 0),
-    has_room: bool = True,
+    has_capacity: bool = True,
 ) -> str | None:
     """A frame came; without a number it only acknowledges."""
     came = Frame(PROTOCOL_VERSION, link.session, sequence, acknowledged, [], [])
-    return link.take(link.lanes[lane], came, size, 0, has_room=has_room)
+    return link.take(link.lanes[lane], came, size, 0, has_capacity=has_capacity)
 
 
 def post(link: PeerLink, count: int = 1, body: bytes = b"", lane: int = MAIL, blobs: tuple[bytes, ...] = ()) -> None:
@@ -268,7 +268,7 @@ def test_an_acknowledgement_that_finds_no_room_is_still_owed() -> None:
 
 def test_what_was_taken_but_not_granted_is_not_acknowledged() -> None:
     link, wire = greeted(), Wire()
-    take(link, MAIL, 1, has_room=False)
+    take(link, MAIL, 1, has_capacity=False)
     post(link)
 
     link.flush(wire.send)
@@ -300,7 +300,7 @@ def test_a_session_that_is_lost_forgets_the_connection_and_says_how_much_waited_
 
     assert link.outbox_messages == 0
     assert all(lane.empty() for lane in link.lanes)
-    assert [(lane.received, lane.granted, lane.sequence, lane.under_way) for lane in link.lanes] == [(0, 0, 0, 0)] * 3
+    assert [(lane.received, lane.granted, lane.sequence, lane.in_flight) for lane in link.lanes] == [(0, 0, 0, 0)] * 3
     assert [*link.sources, link.owed] == [0]
 
 
@@ -308,7 +308,7 @@ def lost(link: PeerLink) -> tuple[int, int]:
     """Lose a link. Returns how many messages waited, and how many were in flight."""
     ended = link.lose("the cable broke")
     assert isinstance(ended, SessionLost)
-    return ended.waiting, ended.under_way
+    return ended.waiting, ended.in_flight
 
 
 def test_what_was_acknowledged_is_not_under_way() -> None:

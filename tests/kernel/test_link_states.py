@@ -207,7 +207,7 @@ class End:
             return
         if str(route._replace(lane=CONTROL)) not in self.link.sources:
             return
-        problem = self.link.take(self.link.lanes[lane], frame, len(data), self.now_ns, has_room=True)
+        problem = self.link.take(self.link.lanes[lane], frame, len(data), self.now_ns, has_capacity=True)
         if problem == GAP:
             self.lose("frames were lost on the way")
         if problem is None:
@@ -246,7 +246,7 @@ class End:
         return lost is not None and lost.stays
 
     def _count(self, lost: SessionLost) -> None:
-        self.lost += lost.waiting + lost.under_way
+        self.lost += lost.waiting + lost.in_flight
         self.token += 1
 
 
@@ -395,7 +395,7 @@ def taking(because: str) -> Mutant:
 
 def what_is_lost_is_not_counted(patch: pytest.MonkeyPatch) -> None:
     end = PeerLink._end
-    patch.setattr(PeerLink, "_end", lambda *values, **options: end(*values, **options)._replace(waiting=0, under_way=0))
+    patch.setattr(PeerLink, "_end", lambda *values, **options: end(*values, **options)._replace(waiting=0, in_flight=0))
 
 
 def the_next_incarnation_gets_the_mail_of_the_last(patch: pytest.MonkeyPatch) -> None:
@@ -423,7 +423,7 @@ def a_lost_session_is_not_counted_up(patch: pytest.MonkeyPatch) -> None:
 
 def an_acknowledgement_is_never_said(patch: pytest.MonkeyPatch) -> None:
     take = PeerLink.take
-    patch.setattr(PeerLink, "take", lambda self, *values, **_options: take(self, *values, has_room=False))
+    patch.setattr(PeerLink, "take", lambda self, *values, **_options: take(self, *values, has_capacity=False))
 
 
 MUTANTS: dict[str, Mutant] = {

@@ -354,7 +354,7 @@ def test_an_opaque_of_a_name_that_no_message_has_harms_nobody(placement: str, na
 
     assert virtual.result(outside.ask(outside.to("relay0"), Work(name="x"))) == "worked on x"
     for world in virtual.processes.values():
-        assert world.kernel.peers.strangers == {}
+        assert world.kernel.peers.rejections == {}
         assert all(peer.session == 1 for peer in world.kernel.peers.links.values())
 
 

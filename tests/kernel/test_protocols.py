@@ -49,7 +49,7 @@ def test_two_versions_speak_the_highest_that_both_know(
 
     assert ask() == "Hello, you!"
     assert front.peers.links["back"].protocol == back.peers.links["front"].protocol == spoken
-    assert front.peers.strangers == back.peers.strangers == {}
+    assert front.peers.rejections == back.peers.rejections == {}
 
 
 @pytest.mark.parametrize(("near", "far"), [((3, 4), (2, 2)), ((2, 2), (3, 4))])

@@ -114,7 +114,7 @@ def test_who_may_not_watch_a_node_is_told_that_it_is_down_for_good_and_why() -> 
     heard = [(kind, body) for kind, _, body in program.letters() if kind in ("$up", "$down")]
     refusal = "key report does not let you watch shut; it is for: watch open"
     assert sorted(heard) == [("$down", [refusal, True]), ("$up", None)]
-    assert back.peers.strangers == {"forbidden": 1}
+    assert back.peers.rejections == {"forbidden": 1}
     assert list(back.watching.watchers) == ["open"]
 
 
@@ -124,7 +124,7 @@ def test_what_only_processes_say_is_refused() -> None:
     for kind in ("$break", "$probe", "$down", "$up", "$of a later version"):
         program.letter(kind, "open", (OWN, "a ring"))
 
-    assert back.peers.strangers == {"forbidden": 5}
+    assert back.peers.rejections == {"forbidden": 5}
 
 
 @pytest.mark.parametrize(
@@ -150,7 +150,7 @@ def test_a_program_cannot_greet_as_a_process_or_as_another_program() -> None:
 
     assert not program.hello()
     assert not RawClient(virtual, back, "kv/0").hello()
-    assert back.peers.strangers == {"false name": 2}
+    assert back.peers.rejections == {"false name": 2}
 
 
 def test_a_report_tells_of_the_nodes_that_a_program_may_watch_and_of_nothing_else() -> None:
@@ -178,7 +178,7 @@ def test_a_frame_of_which_a_part_is_forbidden_brings_the_rest_with_its_bulk() ->
     virtual.run(seconds=0.01)
 
     assert getattr(back.cells["open"].actor, "loads", None) == [b"b", b"d"]
-    assert (back.dead, back.peers.strangers) == ({"forbidden": 2}, {})
+    assert (back.dead, back.peers.rejections) == ({"forbidden": 2}, {})
     assert_balanced(back)
 
 
@@ -199,7 +199,7 @@ def test_letters_of_a_program_that_make_no_sense_are_counted_and_harm_nobody() -
         data = encode((PROTOCOL_VERSION, 1, number, (0, 0, 0), names, letters))
         assert back.receive(program.source(MAIL), data)
 
-    assert back.peers.strangers == {"bad letter": 4}
+    assert back.peers.rejections == {"bad letter": 4}
     assert not back.dead
 
 

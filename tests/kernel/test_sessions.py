@@ -137,7 +137,7 @@ def test_a_gap_is_never_delivered_and_ends_the_session(ahead: int) -> None:
     inject(back, 1, follows - 1 + ahead, 7)
     virtual.run()
 
-    assert back.peers.strangers == {"frame out of place": 1}
+    assert back.peers.rejections == {"frame out of place": 1}
     assert received(back) == []
     assert agree(front, back) == 2
     assert virtual.result(outside.ask(outside.to("far"), Item(number=8))) == 8
@@ -153,7 +153,7 @@ def test_a_replayed_frame_is_counted_and_the_session_goes_on() -> None:
         inject(back, 1, sequence, 7)
     virtual.run()
 
-    assert back.peers.strangers == {"frame out of place": last}
+    assert back.peers.rejections == {"frame out of place": last}
     assert received(back) == []
     assert agree(front, back) == 1
     assert virtual.result(outside.ask(outside.to("far"), Item(number=8))) == 8
@@ -173,7 +173,7 @@ def test_a_frame_of_an_old_session_is_counted_and_not_delivered(lane: str) -> No
     )
     virtual.run()
 
-    assert back.peers.strangers == {"old session": 1}
+    assert back.peers.rejections == {"old session": 1}
     assert received(back) == []
     assert agree(front, back) == 2
 
@@ -184,7 +184,7 @@ def test_a_frame_of_a_session_that_is_not_there_yet_is_not_delivered() -> None:
     inject(back, 9, 1, 7)
     virtual.run()
 
-    assert back.peers.strangers == {"old session": 1}
+    assert back.peers.rejections == {"old session": 1}
     assert received(back) == []
     assert agree(front, back) == 1
 
@@ -198,7 +198,7 @@ def test_an_acknowledgement_of_an_old_session_opens_no_window() -> None:
 
     front.receive("back#1#control#virtual", frame(1, 0, (100, 100, 100), EMPTY))
 
-    assert peer(front).mail.under_way == 1
+    assert peer(front).mail.in_flight == 1
 
 
 def test_frames_of_an_old_incarnation_are_counted_and_not_delivered() -> None:
@@ -214,7 +214,7 @@ def test_frames_of_an_old_incarnation_are_counted_and_not_delivered() -> None:
         inject(back, 1, 2, 7, f"front#1#{lane}#virtual")
     virtual.run()
 
-    assert back.peers.strangers == {"not introduced": 3}
+    assert back.peers.rejections == {"not introduced": 3}
     assert received(back) == []
 
 
@@ -228,7 +228,7 @@ def test_one_side_loses_the_other_and_both_go_on_in_a_new_session() -> None:
 
         assert agree(front, back) == 2
         assert virtual.result(outside.ask(outside.to("far"), Item(number=8))) == 8
-        assert front.peers.strangers == back.peers.strangers == {}
+        assert front.peers.rejections == back.peers.rejections == {}
 
 
 def test_both_sides_lose_each_other_at_once() -> None:
@@ -517,7 +517,7 @@ def test_a_superseded_process_ends_when_another_refuses_it() -> None:
     virtual.run(seconds=0.1)
 
     assert (before, front.fatal) == (None, "back says: incarnation 2 of front runs; this is 1")
-    assert back.peers.strangers["old incarnation"] == 1
+    assert back.peers.rejections["old incarnation"] == 1
     assert received(back) == []
 
 
@@ -594,7 +594,7 @@ def test_a_hello_with_something_wrong_is_refused_with_a_text_that_says_what(
 
     assert answers.goaways() == [(because, False)]
     assert [to for to, _ in answers.frames] == [client.source()]
-    assert back.peers.strangers[reason] == 1
+    assert back.peers.rejections[reason] == 1
     assert "@raw" not in back.peers.links
 
 
@@ -609,7 +609,7 @@ def test_a_process_that_the_next_book_does_not_have_either_is_told_so() -> None:
     virtual.publish()
 
     assert answers.goaways() == [("intruder is not in the book of back", False)]
-    assert back.peers.strangers["unknown process"] == 1
+    assert back.peers.rejections["unknown process"] == 1
     assert "intruder" not in back.peers.links
 
 
@@ -623,7 +623,7 @@ def test_an_old_incarnation_is_told_that_another_one_runs() -> None:
     assert not old.hello()
 
     assert answers.goaways() == [("incarnation 5 of front runs", True)]
-    assert back.peers.strangers["old incarnation"] == 1
+    assert back.peers.rejections["old incarnation"] == 1
 
 
 @pytest.mark.parametrize("name", ["front", "back", "@other", ""])
@@ -632,7 +632,7 @@ def test_who_calls_itself_otherwise_than_its_connection_is_refused(name: str) ->
 
     assert not RawClient(virtual, back).hello(calls_itself=name)
 
-    assert back.peers.strangers["false name"] == 1
+    assert back.peers.rejections["false name"] == 1
     assert "@raw" not in back.peers.links
 
 
@@ -704,8 +704,8 @@ def test_nobody_takes_the_place_of_a_member_by_another_connection() -> None:
         assert not inject(back, 1, peer(back).lanes[lane].received + 1, 7, stranger(lane=lane))
     virtual.run()
 
-    assert back.peers.strangers["false name"] == 1
-    assert back.peers.strangers["not introduced"] == 3
+    assert back.peers.rejections["false name"] == 1
+    assert back.peers.rejections["not introduced"] == 3
     assert received(back) == []
     assert agree(front, back) == 1
     assert virtual.result(outside.ask(outside.to("far"), Item(number=8))) == 8
@@ -717,7 +717,7 @@ def test_without_the_key_nobody_begins_a_new_session_for_a_member() -> None:
     assert not back.receive(stranger(), hello(2, key="guessed"))
     virtual.run()
 
-    assert back.peers.strangers["wrong HELLO"] == 1
+    assert back.peers.rejections["wrong HELLO"] == 1
     assert agree(front, back) == 1
     assert virtual.result(outside.ask(outside.to("far"), Item(number=8))) == 8
 
@@ -767,7 +767,7 @@ def test_nobody_forges_a_welcome_without_the_key(body: Any) -> None:
     assert not back.receive(stranger(), frame(peer(back).session, 0, (0, 0, 0), batch.close()))
 
     assert peer(back).ours == "greeting"
-    assert back.peers.strangers.total() == 1
+    assert back.peers.rejections.total() == 1
     virtual.run()
     assert agree(front, back) == 2
 
@@ -791,7 +791,7 @@ def test_greetings_out_of_place_are_counted_and_change_nothing(kind: str) -> Non
             assert not back.receive(source, frame(session, 0, (0, 0, 0), greeting))
     virtual.run()
 
-    assert back.peers.strangers == {"frame out of place": 3 * len(sources)}
+    assert back.peers.rejections == {"frame out of place": 3 * len(sources)}
     assert agree(front, back) == 1
     assert virtual.result(outside.ask(outside.to("far"), Item(number=8))) == 8
 

@@ -194,7 +194,7 @@ def test_credit_counts_only_from_the_reader_and_only_for_items_that_left() -> No
     for body in ((-1, 0, 0), "much", None):
         client.letter("$credit", "source", body, OWN + 1)
     virtual.run(seconds=0.1)
-    assert (back.cells["source"].actor.yielded, back.peers.strangers) == (WINDOW_ITEMS, {"bad control": 3})
+    assert (back.cells["source"].actor.yielded, back.peers.rejections) == (WINDOW_ITEMS, {"bad control": 3})
 
     client.letter("$credit", "source", (1 << 60, 1 << 60, 0), OWN + 1)
     virtual.run(seconds=0.1)

@@ -380,7 +380,7 @@ def test_a_program_needs_the_right_to_watch(may: Any, count: int) -> None:
     world.virtual.run(seconds=1)
 
     assert sum(kind.startswith(Reading.wire) for kind, _, _ in program.letters()) == count
-    assert kernel.peers.strangers == ({"bad control": 1} if count else {"forbidden": 2})
+    assert kernel.peers.rejections == ({"bad control": 1} if count else {"forbidden": 2})
     assert world.heard("ear") == [0]
 
 

@@ -119,7 +119,7 @@ def test_a_hello_that_comes_before_the_first_book_is_answered_when_the_book_come
         assert greeting.ours == "greeting"
         pair.begin(pair.b)
         came = await asyncio.wait_for(Sink.came, 20)
-        assert not pair.b.kernel.peers.strangers
+        assert not pair.b.kernel.peers.rejections
         await pair.close()
         return came
 

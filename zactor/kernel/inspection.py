@@ -45,7 +45,7 @@ def inspect(kernel: Kernel) -> dict[str, Any]:
         "incarnation": kernel.incarnation,
         "books": kernel.books(),
         "dead_letters": dict(kernel.dead),
-        "strangers": dict(kernel.peers.strangers),
+        "strangers": dict(kernel.peers.rejections),
         "stamps_ahead": dict(kernel.peers.stamps_ahead),
         "lost": dict(kernel.peers.lost_messages),
         "now_ns": kernel.world.now_ns(),

@@ -195,6 +195,7 @@ class Lane:
         "asked",
         "batch",
         "controls",
+        "fast_limit",
         "frames",
         "granted",
         "kinds",
@@ -203,7 +204,6 @@ class Lane:
         "number",
         "received",
         "renewed_ns",
-        "room",
         "sequence",
         "streamed",
         "unacknowledged",
@@ -222,7 +222,7 @@ class Lane:
         self.batch = FrameBuilder()
         self.controls = 0  # letters of the open batch that are not messages
         self.kinds: set[str] = set()  # kinds of messages already sent on this lane in this session
-        self.room = 0  # the number of letters up to which `Link.tell` fills the open batch; 0: each uses `post`
+        self.fast_limit = 0  # the number of letters up to which `Link.tell` fills the open batch; 0: each uses `post`
         self.frames: deque[Closed] = deque()  # closed frames that wait
         self._closed_messages = 0
         self._closed_bytes = 0
@@ -248,7 +248,7 @@ class Lane:
         return self._closed_bytes + self.batch.size
 
     @property
-    def under_way(self) -> int:
+    def in_flight(self) -> int:
         """Messages that were sent and not acknowledged when `acknowledge` was last called."""
         return sum(entry[2] for entry in self.unacknowledged)
 
@@ -260,7 +260,7 @@ class Lane:
         """Return whether no further message is accepted. Answers and system letters always are."""
         return self.messages >= OUTBOX_MESSAGES or self.size >= OUTBOX_BYTES
 
-    def roomy(self) -> bool:
+    def has_capacity(self) -> bool:
         """Return whether there is room for another whole frame."""
         return (
             self.messages <= OUTBOX_MESSAGES - FRAME_LETTERS
@@ -296,7 +296,7 @@ class Lane:
     def close(self) -> None:
         """Close the open batch as a whole frame."""
         self.keep(self._sealed(), is_last=True)
-        self.room = 0
+        self.fast_limit = 0
         if self.letters_max < FRAME_LETTERS:
             self.letters_max *= 2
 
@@ -330,8 +330,8 @@ class Lane:
             return closed
         if whole_frames or not self.batch.letters:
             return None
-        if self.room:
-            self.room = LETTERS_FIRST - 1
+        if self.fast_limit:
+            self.fast_limit = LETTERS_FIRST - 1
         # Closed only when it can be sent: while the window is full, letters collect in one frame.
         return self._sealed()
 

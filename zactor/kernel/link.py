@@ -110,7 +110,7 @@ class SessionLost(NamedTuple):
 
     `stays`: the process never greeted, so nothing was sent, and its messages are still here. `lanes` show which asks
     had been sent. `waiters` are senders that waited for room. `waiting` counts messages that were not sent, and
-    `under_way` those that may have arrived or not.
+    `in_flight` those that may have arrived or not.
     """
 
     because: str
@@ -119,7 +119,7 @@ class SessionLost(NamedTuple):
     sources: set[str]
     waiters: list[Any]
     waiting: int
-    under_way: int
+    in_flight: int
 
 
 Event: TypeAlias = ControlFrame | SessionBegun | SessionLost
@@ -313,17 +313,17 @@ class PeerLink:
         """End the session by that event. Messages for a process that never greeted stay, unless `stays` is False."""
         stays = self.theirs == NEW if stays is None else stays
         lanes, sources, waiters = self._counted(), self.sources, []
-        waiting = under_way = 0
+        waiting = in_flight = 0
         if not stays:
-            waiting, under_way = self.outbox_messages, sum(lane.under_way for lane in lanes)
+            waiting, in_flight = self.outbox_messages, sum(lane.in_flight for lane in lanes)
             if self.ours == PARTING and self.theirs == LEAVING:
-                under_way = 0  # all messages have arrived; only the last acknowledgements are missing
+                in_flight = 0  # all messages have arrived; only the last acknowledgements are missing
             waiters = self.turn_away()
             self._begin()
         self.session += 1
         self.because = because
         self._step(event)
-        return SessionLost(because, stays, lanes, sources, waiters, waiting, under_way)
+        return SessionLost(because, stays, lanes, sources, waiters, waiting, in_flight)
 
     def lose(self, because: str) -> SessionLost | None:
         """Handle the loss of the connection. The next greeting begins a new session. None: nothing was lost."""
@@ -471,13 +471,19 @@ class PeerLink:
     def post(self, lane: Lane, *letter: Any) -> None:
         """Add a message's letter to a lane; see `Lane.post`."""
         lane.post(*letter, is_message=True)
-        if lane is self.mail and not lane.room and lane.batch.letters and not self._is_held() and lane.roomy():
-            lane.room = lane.letters_max - 1
+        if (
+            lane is self.mail
+            and not lane.fast_limit
+            and lane.batch.letters
+            and not self._is_held()
+            and lane.has_capacity()
+        ):
+            lane.fast_limit = lane.letters_max - 1
 
     def hold(self) -> None:
         """Close the fast path of `tell`: from here on it has to check before it adds a message."""
         for lane in self.lanes:
-            lane.room = 0
+            lane.fast_limit = 0
 
     def _is_held(self) -> bool:
         return bool(
@@ -491,8 +497,8 @@ class PeerLink:
     def _reopen(self) -> None:
         """Let `tell` begin the next frame, if all letters were sent."""
         mail = self.mail
-        if not (mail.room or mail.batch.letters or mail.frames or self.ours == PARTING or self._is_held()):
-            mail.room = LETTERS_FIRST - 1
+        if not (mail.fast_limit or mail.batch.letters or mail.frames or self.ours == PARTING or self._is_held()):
+            mail.fast_limit = LETTERS_FIRST - 1
 
     def tell(
         self,
@@ -514,7 +520,7 @@ class PeerLink:
         lane = self.mail
         batch = lane.batch
         count = batch.count
-        if count >= lane.room:
+        if count >= lane.fast_limit:
             return 0
         names, wire = batch.names, message.signed
         if id == batch.next and (hlc, cause, root, wire, target, sender, ask) == batch.like:
@@ -617,7 +623,7 @@ class PeerLink:
                     bulk.window.sent(sequence, bulk.unacknowledged_bytes, now_ns)
                 shipped += messages
                 self.owed = 0
-        if not (mail.room or whole_frames):
+        if not (mail.fast_limit or whole_frames):
             self._reopen()
         if self.owed and (self.owed >= OWED_MAX or self.ours == PARTING or self.theirs == LEAVING):
             self.acknowledge(send)
@@ -640,7 +646,7 @@ class PeerLink:
         return True
 
     # --- frames in
-    def take(self, lane: Lane, frame: Frame, size: int, now_ns: int, *, has_room: bool) -> str | None:
+    def take(self, lane: Lane, frame: Frame, size: int, now_ns: int, *, has_capacity: bool) -> str | None:
         """Receive a frame of `size` bytes on a lane. Returns why its letters must not be delivered, or None.
 
         Without room it is accepted, but acknowledged only at the next `grant`: this slows down the other side.
@@ -665,7 +671,7 @@ class PeerLink:
         if sequence != lane.received + 1:
             return REPEATED if sequence <= lane.received else GAP
         lane.received = sequence
-        if has_room or lane.number == CONTROL:
+        if has_capacity or lane.number == CONTROL:
             lane.granted = sequence
         size *= lane.weight
         self.owed += size if size > OWED_FRAME else OWED_FRAME

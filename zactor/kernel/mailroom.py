@@ -383,7 +383,7 @@ class Mailroom:
             return
         count = len(letters) + sum([letter.count for letter in letters])
         if count > FRAME_LETTERS:
-            self._kernel.peers.stranger(link.name, "bad letter", f"{count} messages in a frame")
+            self._kernel.peers.note_rejection(link.name, "bad letter", f"{count} messages in a frame")
             return
         size //= count or 1
         pieces = 0
@@ -398,13 +398,13 @@ class Mailroom:
             if letter.count and not (is_mail and self._take_alike(link, names, letter, size)):
                 self._take_each(link, names, letter, size)
         if pieces < len(blobs):
-            self._kernel.peers.stranger(link.name, "wrong parts", f"{len(blobs) - pieces} are no letter's")
+            self._kernel.peers.note_rejection(link.name, "wrong parts", f"{len(blobs) - pieces} are no letter's")
 
     def take_allowed(self, link: PeerLink, rights: Rights, frame: Frame, size: int, blobs: Sequence[bytes]) -> None:
         """Deliver the letters of a client that its rights allow, and refuse all others."""
         names, allowed, pieces = frame.names, [], list(blobs)
         if len(frame.letters) + sum(letter.count for letter in frame.letters) > FRAME_LETTERS:
-            self._kernel.peers.stranger(f"key {rights.name}", "bad letter", "too many messages in a frame")
+            self._kernel.peers.note_rejection(f"key {rights.name}", "bad letter", "too many messages in a frame")
             return
         first = 0
         for letter in frame.letters:
@@ -429,7 +429,7 @@ class Mailroom:
         """Refuse a letter beyond its client's rights: tell the client, and count the letter by its reason."""
         kernel, (kind, target, sender), key = self._kernel, names, f"key {rights.name}"
         if kind[:1] == "$":
-            kernel.peers.stranger(key, "forbidden", because)
+            kernel.peers.note_rejection(key, "forbidden", because)
             if kind == "$watch":
                 self.post_control(link, "$down", sender, target, (because, True))
             elif kind == "$subscribe":
@@ -438,7 +438,7 @@ class Mailroom:
         try:
             letters = list(unfolded([letter]))
         except UNDECODABLE as problem:
-            kernel.peers.stranger(key, "bad letter", str(problem))
+            kernel.peers.note_rejection(key, "bad letter", str(problem))
             return
         for each in letters:
             kernel.received += 1
@@ -500,7 +500,7 @@ class Mailroom:
         try:
             alike = list(unfolded([letter]))[1:]
         except UNDECODABLE as problem:
-            self._kernel.peers.stranger(link.name, "bad letter", str(problem))
+            self._kernel.peers.note_rejection(link.name, "bad letter", str(problem))
             return
         for each in alike:
             self._take_letter(link, names, each, size, ())
@@ -516,12 +516,12 @@ class Mailroom:
             return
         control = self._controls.get(kind)
         if control is None:
-            self._kernel.peers.stranger(link.name, "unknown control", kind)
+            self._kernel.peers.note_rejection(link.name, "unknown control", kind)
             return
         try:
             control(link, target, sender, letter)
         except UNDECODABLE as problem:
-            self._kernel.peers.stranger(link.name, "bad control", f"{kind}: {problem}")
+            self._kernel.peers.note_rejection(link.name, "bad control", f"{kind}: {problem}")
 
     def _take_letter(
         self, link: PeerLink, names: list[str], letter: Letter, size: int, bulk: tuple[bytes, ...]
@@ -533,7 +533,9 @@ class Mailroom:
             if letter.blobs != len(bulk):
                 raise IndexError
         except IndexError:
-            self._kernel.peers.stranger(link.name, "bad letter", "an index beyond the names or pieces of its frame")
+            self._kernel.peers.note_rejection(
+                link.name, "bad letter", "an index beyond the names or pieces of its frame"
+            )
             return False
         if kind[:1] == "$":
             self._take_control(link, kind, target, sender, letter, bulk)

@@ -57,7 +57,7 @@ EARLY_MAX = 1000
 
 GREETING_SIZE_MAX = 4096
 
-LOUD_STRANGERS = 10
+LOUD_REJECTIONS = 10
 """Refused frames of one kind that are logged one by one; after that, each time their number doubles."""
 
 PROGRAM = "a program"
@@ -103,7 +103,7 @@ class Peers:
         self.rights_of: Callable[[str], Rights | None] = lambda _source: None  # of a client with its own key
         self.tell_book: Callable[[str], bool] = lambda _source: False  # answers a client that asks for the book
         self.lost_messages: Counter[str] = Counter()  # the most that may be lost, by process
-        self.strangers: Counter[str] = Counter()  # refused frames, by reason
+        self.rejections: Counter[str] = Counter()  # refused frames, by reason
         self.stamps_ahead: Counter[str] = Counter()  # processes whose clock is too far ahead to follow
         self._timeout_ns = timeout_ns
         self._interval_ns = timeout_ns // BEATS
@@ -183,29 +183,29 @@ class Peers:
             size += sum(map(len, blobs))
         entry = self.sources.get(source)
         if size > FRAME_SIZE_MAX:
-            self.stranger(source, "too large", f"{size} bytes; a frame has at most {FRAME_SIZE_MAX}")
+            self.note_rejection(source, "too large", f"{size} bytes; a frame has at most {FRAME_SIZE_MAX}")
             return entry is not None
         try:
             frame = decode_frame(data)
         except UNDECODABLE as error:
-            self.stranger(source, "undecodable frame", str(error))
+            self.note_rejection(source, "undecodable frame", str(error))
             return entry is not None
         if frame.sequence == 0 and frame.letters:
             return self._on_greeting(source, frame, size)
         entry = entry or self._further_lane(source)
         if frame.version != (self.us.protocols[1] if entry is None else entry[0].protocol):
-            self.stranger(source, "wrong version", f"speaks version {frame.version} of the protocol")
+            self.note_rejection(source, "wrong version", f"speaks version {frame.version} of the protocol")
             return False
         if entry is None:
             if frame.letters or frame.sequence:  # else it is an acknowledgement that crossed a goodbye
-                self.stranger(source, "not introduced", "there was no HELLO")
+                self.note_rejection(source, "not introduced", "there was no HELLO")
                 if source[:1] == "@":  # a client that was lost for a while, and forgotten, must greet again
                     self._say(source, greeting(0, "$forgotten", None))
             return False
         link, lane = entry
         kernel = self._kernel
-        has_room = kernel.held_bytes < PROCESS_BYTES
-        problem = link.take(lane, frame, size, kernel.world.now_ns(), has_room=has_room)
+        has_capacity = kernel.held_bytes < PROCESS_BYTES
+        problem = link.take(lane, frame, size, kernel.world.now_ns(), has_capacity=has_capacity)
         if link.stirs:
             self.touch(link)
         if problem is not None:
@@ -230,18 +230,18 @@ class Peers:
     def _not_taken(self, link: PeerLink, lane: Lane, frame: Frame, problem: str) -> None:
         if problem == OLD:
             if frame.letters:
-                self.stranger(link.name, problem, f"session {frame.session}, this is {link.session}")
+                self.note_rejection(link.name, problem, f"session {frame.session}, this is {link.session}")
             return
         known = f"frame {frame.sequence} on {LANES[lane.number]} does not follow {lane.received}"
-        self.stranger(link.name, "frame out of place", known)
+        self.note_rejection(link.name, "frame out of place", known)
         if problem == GAP:
             self.lose(link, f"frames from {link.process} were lost on the way")
 
-    def stranger(self, source: str, reason: str, detail: str) -> None:
+    def note_rejection(self, source: str, reason: str, detail: str) -> None:
         """Count a refused frame. Log it with its source, unless there are too many."""
-        self.strangers[reason] += 1
-        count = self.strangers[reason]
-        if count <= LOUD_STRANGERS or count & (count - 1) == 0:
+        self.rejections[reason] += 1
+        count = self.rejections[reason]
+        if count <= LOUD_REJECTIONS or count & (count - 1) == 0:
             fields = {"source": source[:100], "reason": reason, "detail": detail[:200], "count": count}
             self._kernel.world.log("warning", "", "frame_refused", fields)
 
@@ -262,7 +262,7 @@ class Peers:
         due, self.due = self.due, {}
         for link in due:
             kernel.shipped += link.flush(send, kernel.now_ns)
-            if self.leaving or not link.mail.room:  # else the fast path is open: no sender waits or stops
+            if self.leaving or not link.mail.fast_limit:  # else the fast path is open: no sender waits or stops
                 kernel.mailroom.let_in(link)
                 if self.leaving or link.is_leaving:
                     self._part(link)
@@ -302,7 +302,7 @@ class Peers:
         """Handle a frame that greets, welcomes or refuses. Return whether its sender is allowed."""
         letter = frame.letters[0]
         if len(frame.letters) > 1 or size > GREETING_SIZE_MAX:
-            self.stranger(source, "bad HELLO", f"{len(frame.letters)} letters in {size} bytes")
+            self.note_rejection(source, "bad HELLO", f"{len(frame.letters)} letters in {size} bytes")
             return False
         kind = frame.names[letter.kind] if letter.kind < len(frame.names) else ""
         if kind == "$hello":
@@ -319,7 +319,7 @@ class Peers:
             if superseded and events:
                 self._kernel.life.end(None, f"{link.process} says: {because}; this is {self.us.incarnation}")
         if events is None or link is None:
-            self.stranger(source, "frame out of place", f"{kind}, which nobody awaits")
+            self.note_rejection(source, "frame out of place", f"{kind}, which nobody awaits")
             return False
         self._follow(source, link, events, again=kind != "$goaway")
         return True
@@ -336,23 +336,23 @@ class Peers:
         try:
             hello: Hello = _hello(frame.letters[0].body)
         except UNDECODABLE as problem:
-            self.stranger(source, "bad HELLO", str(problem))
+            self.note_rejection(source, "bad HELLO", str(problem))
             return False
         process, incarnation, expected = hello.process, hello.incarnation, hello.expected
         route = ConnectionRoute.parse(source)
         if route is None or (process, incarnation, CONTROL) != route[:3] or not route.token:
-            self.stranger(source, "false name", f"calls itself {process!r} {incarnation}")
+            self.note_rejection(source, "false name", f"calls itself {process!r} {incarnation}")
             return False
         us, link, rights = self.us, self.links.get(process), self.rights_of(source)
         if rights is not None and (process[:1] != "@" or (link is not None and link.rights != rights)):
-            self.stranger(source, "false name", f"key {rights.name} calls itself {process!r}")
+            self.note_rejection(source, "false name", f"key {rights.name} calls itself {process!r}")
             return False
         if self.leaving and (link is None or not _remains(link)):
             self._refuse(source, frame, f"{us.process} stops")
             return False
         key = us.key if rights is None else ""  # a client has its own key, and not that of the run
         if (hello.run, hello.key, expected) != (us.run, key, us.process):
-            self.stranger(source, "wrong HELLO", f"{process!r} looks for {expected!r} of run {hello.run!r}")
+            self.note_rejection(source, "wrong HELLO", f"{process!r} looks for {expected!r} of run {hello.run!r}")
             is_key = hello.run == us.run and expected == us.process
             what = "another key than" if is_key else f"{expected!r} of run {hello.run!r}, not"
             self._refuse(source, frame, f"this is {us.process} of run {us.run}; the HELLO was for {what} it")
@@ -368,16 +368,16 @@ class Peers:
             if process in self._entries or (not is_late and len(self._early) < EARLY_MAX):
                 self._early[process] = (source, frame)  # it was (re)started or added, and the new book has not come yet
                 return True
-            self.stranger(source, "unknown process", repr(process))
+            self.note_rejection(source, "unknown process", repr(process))
             self._refuse(source, frame, f"{process} is not in the book of {us.process}")
             return False
         if link.incarnation != incarnation:
-            self.stranger(source, "old incarnation", f"{process!r} {incarnation}")
+            self.note_rejection(source, "old incarnation", f"{process!r} {incarnation}")
             self._refuse(source, frame, f"incarnation {link.incarnation} of {process} runs", superseded=True)
             return False
         events = link.hear_hello(source, frame.session, self._kernel.world.now_ns(), protocol, hello.reads_objects)
         if events is None:
-            self.stranger(source, "false name", f"{process!r} has another connection")
+            self.note_rejection(source, "false name", f"{process!r} has another connection")
             self._refuse(source, frame, f"{process} has another connection")
             return False
         self._follow(source, link, events, again=False)
@@ -390,7 +390,7 @@ class Peers:
         if protocol >= max(low, its_low):
             return protocol
         theirs = f"{its_low} to {its_high}"
-        self.stranger(source, "wrong version", f"{hello.process!r} speaks {theirs}")
+        self.note_rejection(source, "wrong version", f"{hello.process!r} speaks {theirs}")
         known = f"{self.us.process} speaks versions {low} to {high} of zactor's protocol, and {hello.process} {theirs}"
         self._refuse(source, frame, f"{known}: upgrade the older one")
         return 0
@@ -403,7 +403,7 @@ class Peers:
         if not because and clients >= CLIENTS_MAX:
             because = f"it has {CLIENTS_MAX:,} clients"
         if because:
-            self.stranger(source, "no room for a client", because)
+            self.note_rejection(source, "no room for a client", because)
             self._refuse(source, frame, f"it takes no more clients now: {because}")
             return None
         self._lives += 1
@@ -482,7 +482,7 @@ class Peers:
         asks = self._asks_of(link)
         if not lost.stays:
             unsure = self._forget(link, lost, "peer lost", ConnectionLost(because, "not sent"))
-            at_most = max(0, lost.under_way - sent_again(asks, lost.lanes)) + sum(unsure.values())
+            at_most = max(0, lost.in_flight - sent_again(asks, lost.lanes)) + sum(unsure.values())
             peer = PROGRAM if link.is_client else process
             if at_most:
                 self.lost_messages[peer] += at_most
@@ -648,4 +648,5 @@ def _remains(link: PeerLink) -> bool:
 
 
 # Names of 0.1.0.
+LOUD_STRANGERS = LOUD_REJECTIONS
 Entry = ProcessEntry

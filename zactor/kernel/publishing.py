@@ -323,7 +323,7 @@ class Publishing:
         kernel = self._kernel
         interests, after = _subscribe(letter.body)
         if AND in name or len(name) >= NAME_LENGTH_MAX or not self._may_speak(link, name):
-            kernel.peers.stranger(link.name, "false name", f"subscribes for {name!r}")
+            kernel.peers.note_rejection(link.name, "false name", f"subscribes for {name!r}")
             return
         known = self._outlets[publisher].subscribers if publisher in self._outlets else {}
         if not interests:

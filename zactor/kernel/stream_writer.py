@@ -246,7 +246,7 @@ class StreamWriter:
             if credit.parts >= self._large_parts:
                 kernel.streams.settle(wait, None, None)
         elif self._items < items_max and self._bytes < bytes_max:
-            if kernel.streams.has_room(self._mail):
+            if kernel.streams.has_capacity(self._mail):
                 kernel.streams.settle(wait, [items_max, bytes_max, self._next_run_max], None)
             else:
                 kernel.waits.at(kernel.world.now_ns() + OUTBOX_POLL_NS, self._grant)

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from zactor.kernel.link import PeerLink
     from zactor.kernel.scheduler import Kernel
 
-ROOM_BYTES = OUTBOX_BYTES // 4
+CAPACITY_BYTES = OUTBOX_BYTES // 4
 """Bytes in the outbox of a lane from which on writers wait. So streams leave room for other messages."""
 
 CHECK_NS = 1_000_000
@@ -184,10 +184,10 @@ class Streams:
         elif kernel.peers.due:
             kernel.peers.flush()
 
-    def has_room(self, mail: Mail) -> bool:
+    def has_capacity(self, mail: Mail) -> bool:
         """Return whether the outbox for the asker of a message takes more parts."""
         link = None if mail.ask is None else self._kernel.peers.links.get(mail.ask.process)
-        return link is None or all(lane.size < ROOM_BYTES for lane in link.lanes if lane is not link.mail)
+        return link is None or all(lane.size < CAPACITY_BYTES for lane in link.lanes if lane is not link.mail)
 
     # --- letters from other processes
     def on_part(self, link: PeerLink, kind: str, letter: Letter, blobs: tuple[bytes, ...]) -> None:
@@ -199,7 +199,7 @@ class Streams:
         try:
             part = decode_part(letter.body, blobs, link.layouts.get(kind, Layout(mark, b"")) if mark else None)
         except UNDECODABLE as problem:
-            self._kernel.peers.stranger(link.name, "bad control", f"{PART}: {problem}")
+            self._kernel.peers.note_rejection(link.name, "bad control", f"{PART}: {problem}")
             self.cancel(wait, Unhandled(f"a part of the stream of {wait.target.name}: {problem}"))
         else:
             wait.reader.on_part(part)

@@ -110,7 +110,7 @@ class LiveWorld:
             incarnation,
             self.kernel.receive,
             self.kernel.disconnected,
-            self.kernel.peers.stranger,
+            self.kernel.peers.note_rejection,
             self.kernel.writable,
             self._take_in,
             peer_timeout_ns // 1_000_000,
