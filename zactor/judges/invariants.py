@@ -7,7 +7,8 @@ A kind defines them in `nodes/KIND/invariants.py` and names them in its package:
 and a topology lists them in its `sim.judges`. The simulator calls `broken` after each event. An invariant reads the
 actors' fields, changes nothing, and returns a sentence if something is wrong. An invariant that compares a moment with
 earlier ones is a class: each run has its own object, whose `__call__` is the invariant. With `is_local = True` it
-checks each process by itself, and gets the actors of the process in which something happened.
+checks each process by itself, and gets the actors of the process in which something happened. Its method `hear`, if
+it has one, gets each log event as (time, level, node, event, fields).
 """
 
 from __future__ import annotations

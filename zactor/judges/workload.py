@@ -17,6 +17,9 @@ __wire__ = "zactor"
 INVOKED, ANSWERED, FAILED, UNKNOWN = "operation_invoked", "operation_answered", "operation_failed", "operation_unknown"
 """The log events of a history."""
 
+FINISHED = "workload_finished"
+"""The log event of a client whose `run` has ended."""
+
 BAD_ANSWER = "bad_answer"
 """The log event of an answer that is wrong by itself, whatever else happened."""
 
@@ -43,6 +46,10 @@ class Workload(Actor):
     beside_group: ClassVar[tuple[str, ...]] = ()
     """Functions that a node outside of the replicated group answers. A simulated `recover` loses none of them."""
 
+    last_client: ClassVar[str] = ""
+    """The kind of another workload, which runs alone when the faults are over and these clients have gone. Its `run`
+    has to end within the time of healing. It can read all that is left, for a judge."""
+
     _operations = 0
 
     def on_start(self) -> None:
@@ -53,6 +60,7 @@ class Workload(Actor):
     async def work(self, message: Work) -> None:  # noqa: ARG002 - it has no fields
         """Work until the end."""
         await self.run()
+        self.log.info(FINISHED)
 
     async def run(self) -> None:
         """Make the client's operations, one after another, for ever."""

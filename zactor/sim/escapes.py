@@ -68,6 +68,9 @@ DATES: list[tuple[type, tuple[str, ...]]] = [
 StandIns = dict[Callable[..., Any], Callable[..., Any]]
 """Replacements for coroutines of libraries in simulations: plain functions with the same arguments."""
 
+_slept_s: list[float] = []
+"""Has one entry while `timed_stand_in` runs."""
+
 
 def stand_in(operation: Call | InThread, stand_ins: StandIns) -> tuple[Any, BaseException | None]:
     """Return what `self.call` or `self.in_thread` gives. Functions run at once; coroutines need a stand-in."""
@@ -79,6 +82,16 @@ def stand_in(operation: Call | InThread, stand_ins: StandIns) -> tuple[Any, Base
         return _instead_of(value, stand_ins) if inspect.isawaitable(value) else value, None
     except (Exception, SystemExit) as error:
         return None, as_result(error)
+
+
+def timed_stand_in(operation: Call | InThread, stand_ins: StandIns) -> tuple[int, Any, BaseException | None]:
+    """Do `stand_in`, in which `time.sleep` only counts. Return the nanoseconds that it has slept, and its outcome."""
+    _slept_s.append(0.0)
+    try:
+        value, error = stand_in(operation, stand_ins)
+    finally:
+        slept_s = _slept_s.pop()
+    return int(slept_s * 1e9), value, error
 
 
 def _iterated(operation: Iterate, function: Callable[..., Any], stand_ins: StandIns) -> list[Any] | None:
@@ -157,6 +170,9 @@ def guarded(is_on: Callable[[], bool] = _always) -> Iterator[list[str]]:
 
 def _guard(name: str, original: Callable[..., Any], instead: str, escapes: list[str], is_on: Callable[[], bool]) -> Any:
     def guard(*values: Any, **named: Any) -> Any:
+        if _slept_s and name == "time.sleep" and is_on():
+            _slept_s[-1] += max(0, *values)
+            return None
         place = _culprit(sys._getframe(1)) if is_on() else None
         if place is not None:
             escapes.append(f"{place}: {name}: an actor cannot use it in a simulation; use {instead}")

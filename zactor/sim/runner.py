@@ -176,6 +176,7 @@ def check(topology: Topology) -> None:
     trial = trial_of(topology)
     kind = workload_kind(topology)
     links_of(kind, topology)
+    last_client_of(topology, 0)
     try:
         model_named(kind.model, Path(topology.folder))
     except UserError as problem:
@@ -254,9 +255,11 @@ class _Run:
         sim.listen.append(lambda log: self._seen.hear(*log[1:]))
         if listen is not None:
             sim.listen.append(listen)
+        sim.listen += [each.hear for each in self._invariants.values() if hasattr(each, "hear")]
         self._listener = listen
         self._escapes: list[str] = []
         self._clients = [client_of(topology, number) for number in plan.clients]
+        self._last_client = last_client_of(topology, max(plan.clients, default=0) + 1)
         self._marks: Counter[str] = Counter(dict.fromkeys(self._trial.sometimes, 0))
         if self._marks:
             sim.listen.append(self._mark)
@@ -298,15 +301,27 @@ class _Run:
         if late:
             raise _Over("stuck", self._stuck(late), "progress")
         self._nemesis.bring_back()
-        self._settle(names)
+        if self._settles or self._last_client:
+            for name in names:
+                self._sim.end(self._sim.processes[name])
+        if self._last_client:
+            self._run_last(self._last_client)
+        self._settle()
         self._judge()
 
-    def _settle(self, clients: Sequence[str]) -> None:
+    def _run_last(self, client: Instance) -> None:
+        """Run the workload's `last_client` to its end."""
+        name, finished = self._add_client(client), self._seen.finished_clients
+        self._launcher.publish()
+        self._go_on(self._trial.heal_ns, lambda: name in finished)
+        if name not in finished:
+            raise _Over("stuck", self._stuck([client.kind]), "progress")
+        self._sim.end(self._sim.processes[name])
+
+    def _settle(self) -> None:
         """Check the `settles` invariants, which must hold when the clients have gone and all is at rest."""
         if not self._settles:
             return
-        for name in clients:
-            self._sim.end(self._sim.processes[name])
         self._go_on(self._trial.heal_ns, lambda: broken(self._settles, self._actors()) is None)
         found = broken(self._settles, self._actors())
         if found is not None:
@@ -476,6 +491,15 @@ def client_of(topology: Topology, number: int) -> Instance:
         links=links_of(kind, topology),
         restart=None,
     )
+
+
+def last_client_of(topology: Topology, number: int) -> Instance | None:
+    """Return the `last_client` of a topology's workload, if it names one. Raises `UserError`."""
+    name = workload_kind(topology).last_client
+    if not name or not isinstance(name, str):  # a workload may have a method of this name
+        return None
+    trial = msgspec.structs.replace(trial_of(topology), workload=name, settings={})
+    return client_of(msgspec.structs.replace(topology, sim=trial), number)
 
 
 def invariants_of(topology: Topology, names: Sequence[str]) -> dict[str, Invariant]:

@@ -15,7 +15,7 @@ from typing import Any
 from zactor.judges.history import History, Operation
 from zactor.judges.judge import judge_named, model_named
 from zactor.judges.verdict import Verdict
-from zactor.judges.workload import ANSWERED, BAD_ANSWER, FAILED, INVOKED, UNKNOWN
+from zactor.judges.workload import ANSWERED, BAD_ANSWER, FAILED, FINISHED, INVOKED, UNKNOWN
 from zactor.plugins import registry
 
 ENOUGH_AFTER = 3
@@ -55,6 +55,7 @@ class ClientHistory:
     ) -> None:
         self.history = History(now_ns, model, write)
         self._accuse = accuse
+        self.finished_clients: set[str] = set()
         self._open: dict[tuple[str, int], tuple[int, str]] = {}
         self._answered: Counter[str] = Counter()
         self._functions: set[str] = set()  # functions that were asked and answered
@@ -72,6 +73,8 @@ class ClientHistory:
             self._open[node, fields["operation"]] = (call, fields["function"])
         elif event in (ANSWERED, FAILED, UNKNOWN):
             self._end(node, event, fields)
+        elif event == FINISHED:
+            self.finished_clients.add(node)
         elif event == BAD_ANSWER:
             self._accuse(f"{node}: {fields['because']}", "answer")
         elif event == "handler_failed" and level == "error":

@@ -28,7 +28,7 @@ from zactor.kernel.scheduler import Kernel
 from zactor.sim.clock import SimClock
 from zactor.sim.datagrams import Datagrams, SimUdpPort
 from zactor.sim.disk import Machine
-from zactor.sim.escapes import StandIns, stand_in
+from zactor.sim.escapes import StandIns, timed_stand_in
 from zactor.sim.heap import Heap, IntegerRng
 from zactor.sim.network import Network
 from zactor.sim.trace import BOOK, DISK, PASS, TIMER, Trace
@@ -356,7 +356,8 @@ class ProcessWorld:
             return
         machine, sim = self._machine, self.sim
         if isinstance(operation, Call | InThread):
-            sim.push(sim.now_ns + sim.knobs.disk_ns, self.complete, token, *stand_in(operation, sim.stand_ins))
+            slept_ns, *outcome = timed_stand_in(operation, sim.stand_ins)
+            sim.push(sim.now_ns + sim.knobs.disk_ns + slept_ns, self.complete, token, *outcome)
             return
         if isinstance(operation, PortOperation):
             self._use_port(token, operation)

@@ -275,7 +275,7 @@ class ChaosTrial:
 
     async def _course(self) -> None:
         trial, loop = self._trial, asyncio.get_running_loop()
-        names = [self._add_client(number) for number in range(trial.clients)]
+        names = [self._add_client(runner.client_of(self._topology, number)) for number in range(trial.clients)]
         count = len(self._processes.nodes)
         self._say(f"ready: {count} nodes; {len(names)} clients of {trial.workload} begin")
         self._began_s = loop.time()
@@ -295,11 +295,23 @@ class ChaosTrial:
         self._read_logs()
         if late := self._seen.late(names):
             raise _Over("stuck", f"{span_s} s after the healing {', '.join(late)} did not get on", "progress")
+        if last := runner.last_client_of(self._topology, trial.clients):
+            await self._run_last(last)
         self._judge()
 
-    def _add_client(self, number: int) -> str:
+    async def _run_last(self, instance: Instance) -> None:
+        """End the clients, and run the workload's `last_client` to its end."""
+        while self._clients:
+            await self._clients.pop().close()
+        self._say(f"the clients have gone: {instance.kind} begins")
+        name, finished = self._add_client(instance), self._seen.finished_clients
+        await self._go_on(self._trial.heal_ns, lambda: name in finished)
+        self._read_logs()
+        if name not in finished:
+            raise _Over("stuck", f"{instance.kind} did not end in {self._trial.heal_ns // 10**9} s", "progress")
+
+    def _add_client(self, instance: Instance) -> str:
         book = self._book()
-        instance = runner.client_of(self._topology, number)
         client = _Client(instance, book, self._folder, self._seen.hear)
         self._clients.append(client)
         client.use_book(book)
