@@ -80,6 +80,8 @@ class GatewayActor(ServerActor):
     expose: str | tuple[str, ...] = ()
     timeout: Duration = Nanoseconds(60 * 10**9)
 
+    addresses_entities: ClassVar[tuple[str, ...]] = ("nodes",)  # requests bring the keys, so this link needs none
+
     @classmethod
     def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Refuse a gateway that would serve nothing, and patterns of nodes to which it has no link."""

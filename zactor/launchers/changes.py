@@ -151,7 +151,7 @@ def renumbered(topology: Topology, numbers: Mapping[str, int]) -> Topology:
 
 def _code(instance: Instance) -> tuple[object, ...]:
     """Return the facts of an instance that come from its class, and that the launcher relies on."""
-    return instance.durable, instance.follows
+    return instance.durable or instance.version, instance.follows, bool(instance.keyed)
 
 
 def _of_processes(before: Process, after: Process, running: Topology, wanted: Topology) -> tuple[list[str], list[str]]:
@@ -201,8 +201,9 @@ def _of_instance(before: Instance, after: Instance, secrets: Collection[str]) ->
         yield f"kind {before.kind} -> {after.kind}"
     elif before.kind.startswith(".") and before.folder != after.folder:
         yield f"kind {before.kind} in {before.folder} -> {after.folder}"
-    if before.durable != after.durable:
-        yield " -> ".join(f"durable version {each.durable}" if each.durable else "plain" for each in (before, after))
+    if _sort(before) != _sort(after):
+        yield f"{_sort(before)} -> {_sort(after)}"
+    yield from _of_sharding(before, after)
     for name in sorted(before.settings.keys() | after.settings.keys()):
         old, new = _setting(before, name), _setting(after, name)
         if old != new:
@@ -224,6 +225,23 @@ def _of_instance(before: Instance, after: Instance, secrets: Collection[str]) ->
     if before.mailbox != after.mailbox:
         yield f"mailbox {before.mailbox or 'default'} -> {after.mailbox or 'default'}"
     yield from _of_overflow(before, after)
+
+
+def _sort(instance: Instance) -> str:
+    version = instance.durable or instance.version
+    return f"{'keyed' if instance.keyed else 'durable'} version {version}" if version else "plain"
+
+
+def _of_sharding(before: Instance, after: Instance) -> Iterator[str]:
+    old, new = before.sharding, after.sharding
+    if old and new:
+        for name in ("copies", "shards", "active", "zone"):
+            if getattr(old, name) != getattr(new, name):
+                yield f"{name} {getattr(old, name) or 'none'} -> {getattr(new, name) or 'none'}"
+        if old.repair_after_ns != new.repair_after_ns:
+            yield f"repair_after {' -> '.join(format_duration(each.repair_after_ns) for each in (old, new))}"
+    elif (old or new) and before.keyed is not True and after.keyed is not True:
+        yield f"copies {old.copies if old else 'none'} -> {new.copies if new else 'none'}"
 
 
 def _of_overflow(before: Instance, after: Instance) -> Iterator[str]:

@@ -340,7 +340,8 @@ class Processes:
         for name, member in self._homes(names).items():
             if name not in ready:
                 node = member.nodes[name]
-                links = sorted({each for targets in node.instance.links.values() for each in targets} - ready)
+                targets = {each for targets in node.instance.links.values() for each in targets}
+                links = sorted({each for target in targets for each in self._topology.behind(target)} - ready - {name})
                 why = f"its links {', '.join(links)}" if links else "its on_start"
                 missing[name] = f"{name} waits for {why} ({member.because or node.state})"
         return missing
@@ -574,6 +575,7 @@ class Processes:
             dead_letters=dict(self._dead_letters),
             lost=dict(self._lost),
             durable=tuple(name for name, node in self.nodes.items() if node.instance.durable),
+            sharded={name: bool(node.keyed) for name, node in self._topology.nodes.items() if node.sharding},
             links=followed_links(self._topology),
             gateway_curve=(self.curve or self._home.curve()) if self.programs else "",
         )

@@ -56,3 +56,5 @@ class Book(msgspec.Struct, frozen=True):
     """The targets of the links that follow replicas, by node and role: see `zactor.topology.following`."""
     gateway_curve: str = ""
     """The topology's secret key for its gateways, while clients have keys. A run without hosts has no `curve`."""
+    sharded: dict[str, bool] = {}
+    """The nodes with keys or copies, each with whether it is keyed. Their instances are not among the `durable`."""

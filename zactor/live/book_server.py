@@ -71,6 +71,7 @@ def excerpt(book: Book, rights: Rights) -> Book:
         kinds={node: kind for node, kind in book.kinds.items() if node in groups},
         errors={node: error for node, error in book.errors.items() if rights.allow("watch", node)},
         durable=tuple(node for node in book.durable if node in nodes),
+        sharded={node: is_keyed for node, is_keyed in book.sharded.items() if node in groups},
         dead_letters={},
         lost={},
         key="",

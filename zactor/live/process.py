@@ -297,7 +297,7 @@ class NodeProcess:
 
     def _check_state(self, instance: Instance) -> None:
         state = Path(self._assignment.state)
-        if self._kind_of(instance).inherits:
+        if self._kind_of(instance).inherits or instance.sharding:
             inherit(state, instance.name, instance.kind, self._assignment.cluster)
         folder = state / instance.name
         check_note(folder, instance.name, instance.kind, self._assignment.cluster)

@@ -47,6 +47,10 @@ class Node(msgspec.Struct, frozen=True, omit_defaults=True):
     env: Mapping[str, str | int] = {}
     env_file: str | Sequence[str] = ()
     was: str | None = None
+    copies: int | None = None
+    shards: int | None = None
+    active: int | None = None
+    repair_after: str | None = None
 
 
 class Topology(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, rename={"try_": "try"}):

@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from zactor.actor import Actor, NodeConfig, describe
+from zactor.actor import Actor, ActorLink, NodeConfig, describe
 from zactor.errors import UserError
 from zactor.plugins import registry
 from zactor.topology.diagnostics import Diagnostics, join
@@ -78,9 +78,10 @@ def check_nodes(
     links of a kind to its own replicas.
     """
     for name, kind in kinds.items():
-        own = {role: (name,) for role, link in describe(kind).links.items() if link.own}
+        node = nodes[name]
+        own = {role: (name,) for role, link in describe(kind).links.items() if link.own and _has_others(node, link)}
         for known in (nodes, counted):
-            if own and name in known and known[name].replicas is not None:
+            if own and name in known:
                 known[name] = msgspec.structs.replace(known[name], links=own | known[name].links)
     before = report.count
     links = Links(counted, kinds, tree, report)
@@ -93,6 +94,11 @@ def check_nodes(
     placed = placed_nodes({name: nodes[name] for name in kinds if name in counted}, kinds)
     _check_placed(placed, kinds, tree, report)
     return placed
+
+
+def _has_others(node: NodeSpec, link: ActorLink) -> bool:
+    """Return whether a link of a node to itself leads anywhere: to its other entities, or to its other replicas."""
+    return bool(link.keyed and node.keyed) if node.sharding else node.replicas is not None
 
 
 def check_settings(

@@ -24,7 +24,9 @@ def with_facts(
     """Return correct nodes with the facts of their kinds. Raises `UserError` if a method of a kind fails."""
     of_kind = {kind: _of_kind(kind) for kind in set(kinds.values())}
     return {
-        name: msgspec.structs.replace(node, **of_kind[kinds[name]], **_of_node(kinds[name], placed[name]))
+        name: msgspec.structs.replace(
+            node, **of_kind[kinds[name]] | _of_node(kinds[name], placed[name]) | _of_sharding(node)
+        )
         for name, node in nodes.items()
     }
 
@@ -72,6 +74,14 @@ def _of_node(kind: type[Actor], node: NodeConfig) -> dict[str, Any]:
         "room_bytes": asked_of(kind, "room_on_disk", node, int),
         "needs": asked_of(kind, "needs", node, tuple),
     }
+
+
+def _of_sharding(node: NodeSpec) -> dict[str, Any]:
+    """Return the facts in which a sharded node differs from its class: for launchers it is a node with a folder."""
+    if not node.sharding:
+        return {}
+    repairs = node.sharding.copies > 1
+    return {"durable": msgspec.UNSET, "asked": True, "inherits": True, "repairs": repairs, "only_drains": False}
 
 
 def _holds_path(annotation: Any) -> bool:

@@ -210,7 +210,10 @@ def _line(source: Box, target: Box, edge: Edge) -> str:
 
 
 def _label(node: NodeSpec) -> str:
-    return node.name if node.replicas is None else f"{node.name} x{node.replicas}"
+    name = f"{node.name}:*" if node.keyed else node.name
+    copies = f", {node.sharding.copies} copies" if node.sharding and node.sharding.copies > 1 else ""
+    is_counted = node.replicas is not None and (node.keyed or not node.sharding)
+    return f"{name} x{node.replicas}{copies}" if is_counted else f"{name}{copies}"
 
 
 def _kinds(topology: Topology) -> dict[str, str]:

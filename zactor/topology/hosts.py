@@ -182,6 +182,8 @@ def _wanted(process: Process, nodes: Mapping[str, NodeSpec], said: Mapping[str, 
 
 def in_zone(instance: Instance, zone: str, nodes: Mapping[str, NodeSpec]) -> Instance:
     """Return an instance whose settings of the type `Zone` have this value, unless they are written."""
+    if instance.sharding:
+        instance = msgspec.structs.replace(instance, sharding=msgspec.structs.replace(instance.sharding, zone=zone))
     zoned = nodes[instance.node].zoned if instance.node in nodes else ()  # a process's clock is no node
     missing = [name for name in zoned if name not in instance.settings]
     if not missing:

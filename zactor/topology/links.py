@@ -2,6 +2,7 @@
 
 `store` means all instances of a node, `store/1` one of them. The name of the node itself means all its other instances:
 replicas usually know each other, and none needs a link to itself.
+A link to a node with keys or copies leads to the name of that node.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
 from zactor.actor import Actor, ActorLink, describe
+from zactor.kernel.descriptions import passes_on
 from zactor.message import Message, Opaque
 from zactor.plugins.registry import did_you_mean
 from zactor.topology.diagnostics import Diagnostics, join, word
@@ -54,10 +56,12 @@ def complaint(
 
 
 def expand(targets: tuple[str, ...], owner: NodeSpec, instance: str, nodes: dict[str, NodeSpec]) -> tuple[str, ...]:
-    """Return the instances that correct names mean for one instance of `owner`."""
+    """Return the instances and the sharded nodes that correct names mean for one instance of `owner`."""
     found: list[str] = []
     for target in targets:
-        if target == owner.name:
+        if target in nodes and nodes[target].sharding:
+            found.append(target)
+        elif target == owner.name:
             found += [other for other in owner.instances() if other != instance]
         elif target in nodes:
             found += nodes[target].instances()
@@ -125,6 +129,10 @@ class Links:
             if wrong is not None or kind is None or name not in self._nodes:
                 all_known = False
                 continue
+            if misfit := self._misfit(node, link, target):
+                self._complain(node, link.name, *misfit, index=index)
+                all_known = False
+                continue
             # `Opaque` messages are checked at the node from which they come.
             sent = tuple(message for message in link.messages if message is not Opaque)
             for end, unhandled in self._unhandled(name, sent, {name}):
@@ -134,6 +142,26 @@ class Links:
                 handled = ", ".join(describe(self._kinds[end]).messages) or "nothing"
                 self._complain(node, link.name, text, f"; it handles {handled}", index=index)
         return all_known
+
+    def _misfit(self, node: NodeSpec, link: ActorLink, target: str) -> tuple[str, str] | None:
+        """Return the error of a link whose sort does not fit the keys or copies of its target, and a hint."""
+        other, kind = self._nodes[target.partition("/")[0]], self._kinds[node.name]
+        sends = " | ".join(message.__name__ for message in link.messages) or "Any"
+        if link.keyed and not other.keyed:
+            hint = f"; write durable=True, keyed=True at {other.kind}, or `{link.name}: Ref[{sends}]`"
+            return f"this link is Keyed, and {other.name} has no keys", hint
+        if not other.sharding:
+            return None
+        what = "is keyed" if other.keyed else "has copies"
+        if target != other.name:
+            return f"{other.name} {what}, so a link leads to the whole node", f"; write {other.name!r}"
+        if link.name in passes_on(kind) and not link.keyed:
+            text = f"{other.name} {what}, so {node.kind} cannot pass messages on to it"
+            return text, f"; send them to {other.name}{':KEY' if other.keyed else ''}, which finds its process itself"
+        if other.keyed and not link.keyed and link.name not in getattr(kind, "addresses_entities", ()):
+            hint = f"; write `{link.name}: Keyed[{sends}]` in {kind.__name__}, and send to `self.{link.name}[key]`"
+            return f"{other.name} is keyed, and this link has no key", hint
+        return None
 
     def _unhandled(self, name: str, messages: Messages, seen: set[str]) -> Iterator[tuple[str, Messages]]:
         """Yield the nodes that do not handle some of these messages: this node, or those to which it passes them on."""

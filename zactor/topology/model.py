@@ -12,6 +12,7 @@ from typing import Any, Literal
 import msgspec
 
 from zactor.actor import Need
+from zactor.kernel.addresses import Sharding
 from zactor.supervision import SECOND_NS, Supervision
 from zactor.topics import Interests, Keep
 from zactor.topology.trials import Fault, Trial
@@ -147,6 +148,15 @@ class NodeSpec(msgspec.Struct, frozen=True):
     """The origins of the secrets in `settings` that are not in the topology."""
     only_drains: bool = False
     """Whether its `LetGo` only waits for work in flight, so that a pod may ask it whenever the pod ends."""
+    sharding: Sharding | msgspec.UnsetType = msgspec.UNSET
+    """Set for a keyed node, and for one with copies. `durable` is unset then: each instance has a folder of its own."""
+    keyed: bool | msgspec.UnsetType = msgspec.UNSET
+    version: int | msgspec.UnsetType = msgspec.UNSET
+    """The version of its class. This and `keyed` are set together with `sharding`."""
+
+    def addresses(self) -> list[str]:
+        """Return the names to which a link to this node leads: its instances, or its own name if it is sharded."""
+        return [self.name] if self.sharding else self.instances()
 
     def instances(self) -> list[str]:
         """Return the names of its instances: `store/0`, `store/1`, or only `greeter`."""
@@ -188,6 +198,10 @@ class Instance(msgspec.Struct, frozen=True):
     """Unset for the default, as `pubsub` is. Read `stop_timeout_ns`."""
     follows: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     """The roles whose links follow the replicas of their targets. Unset without any."""
+    sharding: Sharding | msgspec.UnsetType = msgspec.UNSET
+    """As in `NodeSpec`, like the next two, and with the zone of its host. A link to such a node has the node's name."""
+    keyed: bool | msgspec.UnsetType = msgspec.UNSET
+    version: int | msgspec.UnsetType = msgspec.UNSET
 
     @property
     def stop_timeout_ns(self) -> int:
@@ -282,6 +296,11 @@ class Topology(msgspec.Struct, frozen=True):
         """The absolute paths of the files from which secrets came."""
         files = {each.file: None for node in self.nodes.values() for each in node.sources if each.file}
         return tuple(str(path_in(self.folder, file)) for file in files)
+
+    def behind(self, target: str) -> list[str]:
+        """Return the instances that serve the target of a link: itself, or all those of a sharded node."""
+        node = self.nodes.get(target)
+        return node.instances() if node is not None and node.sharding else [target]
 
     def recorded(self, record: Record) -> Topology:
         """Return the same topology with all its nodes recorded in that way."""

@@ -212,5 +212,17 @@ def _instances(nodes: dict[str, NodeSpec], folder: str) -> Iterator[Instance]:
             pubsub = msgspec.UNSET if topics == Topics() else topics
             how = (node.restart, node.record, node.mailbox)
             within_ns = msgspec.UNSET if node.stop_timeout_ns == STOP_TIMEOUT_NS else node.stop_timeout_ns
-            later = (node.durable, within_ns, node.follows or msgspec.UNSET)
-            yield Instance(*place, node.settings, links, *how, overflow, pubsub, *later)
+            yield Instance(
+                *place,
+                node.settings,
+                links,
+                *how,
+                overflow=overflow,
+                pubsub=pubsub,
+                durable=node.durable,
+                stop_within_ns=within_ns,
+                follows=node.follows or msgspec.UNSET,
+                sharding=node.sharding,
+                keyed=node.keyed,
+                version=node.version,
+            )

@@ -16,6 +16,7 @@ import msgspec
 
 from zactor.actor import Actor, describe
 from zactor.errors import UserError
+from zactor.kernel.addresses import Sharding
 from zactor.plugins import registry
 from zactor.topology import check, placement
 from zactor.topology.compose import Composer, Overrides, as_one, overrides_from, read_text
@@ -48,6 +49,7 @@ from zactor.topology.model import (
 from zactor.topology.placement import Group
 from zactor.topology.resources import read_resources
 from zactor.topology.secrets import SecretReader
+from zactor.topology.sharding import SHARDING_KEYS, read_sharding, with_sharding
 from zactor.topology.source import SourceTree
 from zactor.topology.subscriptions import read_keep, read_subscribe
 from zactor.topology.trial_reader import TrialReader
@@ -71,7 +73,7 @@ KEYS = (
 PROCESS_KEYS = ("nodes", "transport", "host", "env", "env_file")
 NODE_KEYS = (
     "kind", "replicas", "links", "settings", "mailbox", "overflow", "restart", "record", "host", "hosts", "resources",
-    "subscribe", "keep", "stop_timeout", "env", "env_file", "was",
+    "subscribe", "keep", "stop_timeout", "env", "env_file", "was", *SHARDING_KEYS,
 )  # fmt: skip
 
 _LIMIT = re.compile(r"([0-9]{1,9}) in (\S+)")
@@ -104,6 +106,9 @@ def read(
     kinds = check.find_kinds(nodes, environments, homes, node_tree, folder, report)
     secrets = SecretReader(report, written.environments, overrides or {}, piped)
     for name, kind in kinds.items():
+        nodes[name] = with_sharding(nodes[name], kind, node_tree, report)
+        if name in counted:
+            counted[name] = nodes[name]
         settings = (nodes[name].settings, node_tree.follow(name, "settings"), join("nodes", name, "settings"))
         if sources := secrets.fill(kind, *settings, environments[name]):
             nodes[name] = msgspec.structs.replace(nodes[name], sources=sources)
@@ -344,11 +349,12 @@ class _Reader:
         path = join("nodes", name)
         entries = self._values.mapping(tree, path, NODE_KEYS, ["kind"], key_at)
         kind = self._values.string(entries["kind"], join(path, "kind")) if "kind" in entries else None
-        replicas = None
+        sharding = read_sharding(entries, path, self._report)
+        replicas, is_one = sharding.get("copies"), entries.keys().isdisjoint(("replicas", "copies"))
         if "replicas" in entries:
             replicas = self._values.count(entries["replicas"], join(path, "replicas"), REPLICA_COUNT_MAX)
-            if replicas is None:
-                self._uncounted.add(name)
+        if replicas is None and not is_one:
+            self._uncounted.add(name)
         settings: dict[str, Any] = {}
         if "settings" in entries and self._values.mapping(entries["settings"], join(path, "settings")):
             settings = entries["settings"].plain()
@@ -364,7 +370,7 @@ class _Reader:
         mailbox = None
         if "mailbox" in entries:
             mailbox = self._values.count(entries["mailbox"], join(path, "mailbox"), MAILBOX_MAX)
-        hosts = self._hosts.of_node(entries, path, is_one="replicas" not in entries)
+        hosts = self._hosts.of_node(entries, path, is_one=is_one)
         resources = Resources()
         if "resources" in entries:
             resources = read_resources(entries["resources"], join(path, "resources"), self._report)
@@ -388,6 +394,7 @@ class _Reader:
             stop_timeout_ns=stop_timeout_ns or STOP_TIMEOUT_NS,
             env=env,
             was=was or "",
+            sharding=msgspec.convert(sharding, Sharding),
         )
 
     def _links(self, tree: SourceTree, path: str) -> dict[str, tuple[str, ...]]:

@@ -1,6 +1,7 @@
 """The actors that come and go between two topologies, for the kinds that are asked about them.
 
-Pure. The *circle* of a node is its replicas and the targets of their links.
+Pure. The *circle* of a node is its replicas and the targets of their links. That of a sharded node has only its
+replicas.
 """
 
 from __future__ import annotations
@@ -90,9 +91,13 @@ def _circles(topology: Topology, nodes: Collection[str]) -> dict[str, dict[str, 
     for _, instance in placed(topology).values():
         if instance.node in circles:
             circles[instance.node][instance.name] = None
-            for targets in instance.links.values():
-                circles[instance.node] |= dict.fromkeys(targets)
+            for targets in () if instance.sharding else instance.links.values():
+                circles[instance.node] |= {each: None for each in targets if not _is_sharded(each, topology)}
     return circles
+
+
+def _is_sharded(name: str, topology: Topology) -> bool:
+    return name in topology.nodes and bool(topology.nodes[name].sharding)
 
 
 def circles_of(topology: Topology) -> Topology:
@@ -115,13 +120,15 @@ def widened(base: Topology, other: Topology, guests: Collection[str], asked: Col
     The links of the nodes `asked` lead to their targets in both. Nothing else of `base` changes.
     """
     there = placed(base).keys() | set(guests)
+    present = {name.partition("/")[0] for name in there}
+    there |= {name for name in present if _is_sharded(name, base if name in base.nodes else other)}
     guest_nodes = {name.partition("/")[0] for name in guests} - {CLOCK}
     nodes = dict(base.nodes)
     for name in guest_nodes:
         # A name without a number must go on meaning that one actor.
         if name not in nodes or other.nodes[name].replicas is None:
             nodes[name] = replace(other.nodes[name], links=_targets(name, there, other), was="")
-    joined = {name: _targets(name, there, base, other) for name in asked}
+    joined = {name: _targets(name, there, base, other) for name in asked if not _is_sharded(name, base)}
     nodes |= {name: replace(nodes[name], links=links) for name, links in joined.items()}
 
     def linked(instance: Instance) -> Instance:

@@ -16,6 +16,7 @@ from typing import Any
 import msgspec
 
 from zactor.actor import Actor, Setting, describe
+from zactor.kernel.addresses import SLOTS
 from zactor.topics import EACH_KEY, KEPT_MAX
 from zactor.topology.hosts import ADDRESS_FORMS
 from zactor.topology.model import (
@@ -27,6 +28,7 @@ from zactor.topology.model import (
     TRANSPORTS,
     WHENS,
 )
+from zactor.topology.sharding import ACTIVE_MAX, COPIES_MAX
 from zactor.topology.trials import FAULTS, OPERATIONS, PLACES
 from zactor.units import DURATION_FORMS, Unit
 from zactor.values.secret import is_secret
@@ -114,6 +116,10 @@ def _node(kinds: Mapping[str, type[Actor]], types_: dict[Any, Schema]) -> Schema
         "stop_timeout": _DURATION | {"title": "How long it may work off its mail and run on_stop."},
         **_ENV,
         "was": _TEXT | {"description": "The name that the node had before. It gets the state of that name."},
+        "copies": _count(COPIES_MAX, "The copies of the state of a durable node. A majority has to run."),
+        "shards": _count(SLOTS, "The shards of a keyed node. The first start fixes their number."),
+        "active": _count(ACTIVE_MAX, "The most entities in the memory of each process of a keyed node."),
+        "repair_after": _DURATION | {"title": "How long a copy may be missing before it is made anew elsewhere."},
     }
     cases = [
         # `properties` alone holds for a node that has no kind yet.

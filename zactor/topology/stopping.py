@@ -17,7 +17,7 @@ ENDING_S = 2.5
 def waves_of(processes: Iterable[Process]) -> list[list[Process]]:
     """Return processes in the groups in which they are told to stop, one group after the other."""
     known = {process.name: process for process in processes}
-    homes = {each.name: name for name, process in known.items() for each in process.instances}
+    homes = _homes((each, name) for name, process in known.items() for each in process.instances)
     receivers = {name: _among(process.instances, homes) - {name} for name, process in known.items()}
     return [[known[name] for name in wave] for wave in waves(receivers)]
 
@@ -30,18 +30,29 @@ def stop_seconds(processes: Iterable[Process]) -> float:
 def _seconds(process: Process) -> float:
     """Return the longest stop of one process, whose nodes stop in waves, too."""
     known = {each.name: each for each in process.instances}
-    names = {name: name for name in known}
+    names = _homes((each, name) for name, each in known.items())
     receivers = {name: _among([each], names) for name, each in known.items()}
     timeouts_ns = (max((known[name].stop_timeout_ns for name in wave), default=0) for wave in waves(receivers))
     return ENDING_S + sum(timeouts_ns) / 1e9
 
 
-def _among(senders: Iterable[Instance], homes: Mapping[str, str]) -> set[str]:
+def _homes(instances: Iterable[tuple[Instance, str]]) -> dict[str, set[str]]:
+    """Return the homes for each name that a link may have: of an instance, or of a sharded node."""
+    homes: dict[str, set[str]] = {}
+    for instance, home in instances:
+        for name in (instance.name, instance.node) if instance.sharding else (instance.name,):
+            homes.setdefault(name, set()).add(home)
+    return homes
+
+
+def _among(senders: Iterable[Instance], homes: Mapping[str, set[str]]) -> set[str]:
     """Return the homes of the actors to which some instances send."""
-    return {homes[name] for each in senders for name in _receivers(each) if name in homes}
+    return {home for each in senders for name in _receivers(each) for home in homes.get(name, ())}
 
 
 def _receivers(instance: Instance) -> Iterator[str]:
     for targets in instance.links.values():
         yield from targets
     yield from instance.topics.subscribers
+    if instance.sharding:  # its processes need each other
+        yield instance.node

@@ -12,7 +12,7 @@ from zactor.message import Opaque
 from zactor.plugins.registry import did_you_mean
 from zactor.topics import EACH_KEY, INTERESTS_MAX, KEPT_MAX, PATTERN_LENGTH_MAX, Interest, Interests, Keep
 from zactor.topology.diagnostics import Diagnostics, join, word
-from zactor.topology.links import complaint, expand
+from zactor.topology.links import complaint
 from zactor.topology.model import NodeSpec, Topology
 from zactor.topology.source import SourceTree
 from zactor.topology.values import Values
@@ -109,6 +109,7 @@ def subscriptions_of(node: NodeSpec, instance: str, nodes: dict[str, NodeSpec]) 
     found: dict[str, Interests] = {}
     for source, patterns in node.subscribe.items():
         publisher, _, topic = source.partition(".")
-        for name in expand((publisher,), node, instance, nodes):
+        names = nodes[publisher].instances() if publisher in nodes else [publisher]
+        for name in (each for each in names if each != instance or publisher != node.name):
             found[name] = (*found.get(name, ()), *(Interest(topic, pattern) for pattern in patterns))
     return found

@@ -426,11 +426,12 @@ class Hosts(Engine):
         processes = self._topology.processes
         homes = {instance.name: process.name for process in processes for instance in process.instances}
         pairs = {
-            (process.name, homes[target])
+            (process.name, homes[name])
             for process in processes
             for instance in process.instances
-            for targets in instance.links.values()
+            for targets in (*instance.links.values(), [instance.node] if instance.sharding else [])
             for target in targets
+            for name in self._topology.behind(target)
         }
         return pairs | {(other, one) for one, other in pairs}
 

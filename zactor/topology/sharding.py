@@ -1,0 +1,96 @@
+"""The keys `copies`, `shards`, `active` and `repair_after` of a node: how they are read, and checked against its kind.
+
+A node is *sharded* if its class is keyed, or if it has `copies`. Its instances are the processes that host its shards.
+Links and clients know only the name of the node.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+import msgspec
+
+from zactor.actor import Actor
+from zactor.kernel.addresses import NODE_LENGTH_MAX, SLOTS, Sharding
+from zactor.topology.diagnostics import Diagnostics, join
+from zactor.topology.model import NodeSpec
+from zactor.topology.source import SourceTree
+from zactor.topology.values import Values
+from zactor.units import parse_duration
+
+COPIES_MAX = 7
+"""Most copies of a shard. Seven outlive three losses, and each further copy slows every write."""
+
+ACTIVE_MAX = 10_000_000
+
+REPAIR_AFTER_MIN_NS, REPAIR_AFTER_MAX_NS = parse_duration("1s"), parse_duration("720h")
+"""Limits of `repair_after`. Below the first, each election would start a repair."""
+
+_COUNTS = {"copies": COPIES_MAX, "shards": SLOTS, "active": ACTIVE_MAX}
+SHARDING_KEYS = (*_COUNTS, "repair_after")
+
+
+class _Misfit(NamedTuple):
+    key: str
+    text: str
+    hint: str
+
+
+def read_sharding(entries: Mapping[str, SourceTree], path: str, report: Diagnostics) -> dict[str, int]:
+    """Return those of these keys that a node has, as fields of `Sharding`. A wrong one is reported and left out."""
+    values = Values(report)
+    found = {key: values.count(entries[key], join(path, key), most) for key, most in _COUNTS.items() if key in entries}
+    if "repair_after" in entries:
+        limits = (REPAIR_AFTER_MIN_NS, REPAIR_AFTER_MAX_NS)
+        found["repair_after_ns"] = values.duration(entries["repair_after"], join(path, "repair_after"), *limits)
+    return {key: value for key, value in found.items() if value is not None}
+
+
+def with_sharding(node: NodeSpec, kind: type[Actor], tree: SourceTree, report: Diagnostics) -> NodeSpec:
+    """Return a node with the sharding that its kind gives it, and report keys that do not fit. `tree` is `nodes`."""
+    written = {key for key in (*SHARDING_KEYS, "replicas", "subscribe") if tree.follow(node.name, key) is not None}
+    durability = kind._durability
+    is_keyed = durability is not None and durability.is_keyed
+    for key, text, hint in _misfits(node, kind, written):
+        path = (node.name, key) if key else (node.name,)
+        report.add(tree.place(*path, of_key=True), join("nodes", *path), text, hint)
+    if durability is None or not (is_keyed or "copies" in written):
+        return msgspec.structs.replace(node, sharding=msgspec.UNSET)
+    sharding = node.sharding or Sharding()
+    if not is_keyed:
+        sharding = msgspec.structs.replace(sharding, shards=1)
+    return msgspec.structs.replace(node, sharding=sharding, keyed=is_keyed, version=durability.version)
+
+
+def _misfits(node: NodeSpec, kind: type[Actor], written: set[str]) -> Iterator[_Misfit]:
+    name, is_durable = kind.__name__, kind._durability is not None
+    is_keyed = is_durable and kind._durability.is_keyed
+    for key in ("shards", "active"):
+        if key in written and not is_keyed:
+            hint = f"; write `class {name}(Actor, durable=True, keyed=True)`, or leave it out"
+            yield _Misfit(key, f"{key} is for keyed nodes, and {name} is not keyed", hint)
+    if not is_durable:
+        for key in ("copies", "repair_after"):
+            if key in written:
+                hint = f"; write `class {name}(Actor, durable=True)`, or `replicas` for several actors"
+                yield _Misfit(key, f"{key} is for durable nodes, and {name} is not durable", hint)
+        return
+    if not is_keyed and "copies" not in written:
+        if "repair_after" in written:
+            yield _Misfit("repair_after", "there are no other copies to repair from", "; add `copies: 3`")
+        return
+    copies = (node.sharding or Sharding()).copies
+    if not is_keyed and "replicas" in written:
+        text = f"{name} has no keys, so this is one actor, with a process for each copy"
+        yield _Misfit("replicas", text, "; leave out `replicas`, or write keyed=True at the class")
+    elif node.replicas is not None and node.replicas < copies:
+        text = f"{copies} copies need {copies} processes, and `replicas` is {node.replicas}"
+        yield _Misfit("copies", text, f"; write `replicas: {copies}` or more, or fewer copies")
+    if "subscribe" in written:
+        what = "a keyed node" if is_keyed else "a node with copies"
+        hint = f"; let a plain actor subscribe, and pass the messages on by a link to {node.name}"
+        yield _Misfit("subscribe", f"{what} cannot subscribe", hint)
+    if len(node.name) > NODE_LENGTH_MAX:
+        text = f"this name has {len(node.name)} characters, and a node with keys or copies may have {NODE_LENGTH_MAX}"
+        yield _Misfit("", text, "; shorten it")
