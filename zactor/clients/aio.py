@@ -15,28 +15,30 @@ import threading
 import time
 import weakref
 from collections import deque
-from collections.abc import AsyncIterable, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable
 from pathlib import Path
 from typing import Any, Literal, Self, TypeVar, overload
 
 from zactor.actor import Down, Up
 from zactor.clients.connection import AskFuture, RunConnection, SessionAskFuture, SharedAskFuture
+from zactor.clients.entities import check_keyed, is_routed, key_batches, node_of, without_key
 from zactor.clients.mapping import ClientTransport
 from zactor.clients.streams import AsyncStream
 from zactor.clients.subscriptions import AsyncSubscription
 from zactor.durability.idempotency import IdempotencyKey
-from zactor.durability.session import NumberedAsks, calls_with_key
+from zactor.durability.session import NumberedAsk, NumberedAsks, calls_with_key
 from zactor.errors import ActorStopped, ConnectionLost, Failure, Forbidden, UserError
 from zactor.home.address_books import BOOK, BookFile, Books
 from zactor.home.discovery import find_running
 from zactor.home.folders import FILE_SUFFIXES, KEY_SUFFIX, Home, NotRunning
 from zactor.kernel.cell import Wait
 from zactor.kernel.mapping import AsyncMap, MapOptions, TaskWindow
+from zactor.kernel.numbered import ask_numbered
 from zactor.kernel.retries import check_repeatable, is_passing, pauses_ns
 from zactor.kernel.rights import Right
 from zactor.kernel.wire import Inspect, Layouts, Taken
 from zactor.live.world import Book
-from zactor.message import BUILT_IN, Message, Opaque, Ref, Stream
+from zactor.message import BUILT_IN, Keyed, Message, Opaque, Ref, Stream
 from zactor.plugins.registry import did_you_mean
 from zactor.topology.model import Instance
 from zactor.units import TimeSpan, to_ns, to_seconds
@@ -154,6 +156,8 @@ class AsyncClient:
         `ConnectionLost`, `Unhandled`, `Overloaded`, or what the node refused with. After `ConnectionLost` and
         `AskTimeout` the message may have been handled all the same.
 
+        An entity is written `NODE:KEY`, and is asked as a durable node is. A wrong key raises UserError.
+
         `retry`: ask again within that time while the node restarts or moves; only for an `idempotent` message. A
         durable node is always asked again, and does it at most once; no answer in time is `OutcomeUnknown`.
 
@@ -161,11 +165,16 @@ class AsyncClient:
         crash. With another message the ask fails with `IdempotencyKeyReused`. For a node that is not durable this
         raises UserError, unless the message is `idempotent`.
         """
-        joined, target = self._aim(node, message, "ask")
-        is_durable, calls = target.name in joined.durable and not message.wire.startswith(BUILT_IN), None
+        joined, target, routed = self._aim(node, message, "ask")
+        is_durable, calls = (routed or target.name in joined.durable) and not message.wire.startswith(BUILT_IN), None
         if idempotency_key is not None:
             owner = "" if joined.book.rights is None else joined.book.rights.name
             calls = calls_with_key(target.name, idempotency_key, message, is_durable=is_durable, owner=owner)
+        if routed:  # the kernel has the sessions, and repeats
+            if calls is None:
+                return self._answer(joined, joined.kernel.ask(joined.cell, target, message, to_ns(timeout_s)))
+            numbers = NumberedAsk(calls, 0).numbers()
+            return self._answer(joined, ask_numbered(joined.cell, target, message, numbers, to_ns(timeout_s)))
         if is_durable:
             calls = calls or self._sessions.get(target.name)
             if calls is None:
@@ -210,7 +219,9 @@ class AsyncClient:
         does not limit the whole stream. Raises TypeError for a message that is no `Stream`, and else what `ask`
         raises: in the loop, after the items that came before.
         """
-        joined, target = self._aim(node, message, "ask")
+        joined, target, routed = self._aim(node, message, "ask")
+        if routed:
+            raise UserError(f"{node_of(target.name)} is durable, so it has no streams: ask for one page after another")
         assert self._loop is not None, "it is entered"
         return AsyncStream(joined.kernel.streams.open(joined.cell, target, message, to_ns(timeout_s)), self._loop)
 
@@ -294,8 +305,8 @@ class AsyncClient:
             Overloaded: The mailbox or the connection stayed full.
             ConnectionLost: The node's process is gone.
         """
-        joined, target = self._aim(node, message, "tell")
-        gone = joined.gone(target.name)
+        joined, target, routed = self._aim(node, message, "tell")
+        gone = joined.all_gone(node_of(target.name)) if routed else joined.gone(target.name)
         if gone is None:
             return self._answer(joined, joined.kernel.send(joined.cell, target, message, to_ns(timeout_s)))
         return self._answer(joined, Wait(joined.cell, 0, done=True, error=ConnectionLost(f"{target.name}: {gone}")))
@@ -309,6 +320,9 @@ class AsyncClient:
         """
         joined, name = self._here_and_now(), self._name(node)
         joined.check("watch", name)
+        if (whole := node_of(name)) in joined.book.sharded and name not in joined.book.nodes:
+            processes = ", ".join(self.names(whole))
+            raise UserError(f"{name[:80]!r} does not go down with one process; watch the processes: {processes}")
         watch = AsyncWatch()
         self._watches.setdefault(name, []).append(weakref.ref(watch, lambda _watch: self._let_go(name)))
         joined.watch(name, is_down=False)
@@ -323,12 +337,43 @@ class AsyncClient:
         """
         joined = self._here_and_now()
         names = [name for name in joined.book.nodes if _is_of(name, node)] or [self._name(node)]
+        if (whole := node_of(node)) != node:
+            raise UserError(f"the entities of {whole} publish together: subscribe to {whole}, and choose by `key`")
         for name in names:
             joined.check("watch", name)
         subscription = AsyncSubscription(names, kind, key, node)
         subscription._join(joined.kernel)
         self._subscriptions.add(subscription)
         return subscription
+
+    async def keys(
+        self, node: str, *, prefix: str = "", after: str = "", timeout_s: TimeSpan = 30.0
+    ) -> AsyncIterator[str]:
+        """Yield the keys of the stored entities of a node, sorted: `async for key in client.keys("carts")`.
+
+        The keys are read in pages while the loop runs. So the listing is no snapshot: it may or may not have a key that
+        was stored or erased meanwhile.
+
+        Args:
+            prefix: Only the keys that begin with this text.
+            after: Only the keys that follow on this one, to go on with an earlier listing.
+            timeout_s: The time for each page.
+
+        Raises:
+            UserError: The node is not keyed.
+            Forbidden: The client has joined by a key file.
+            Failure: A shard did not answer.
+        """
+        async for batch in self._key_batches(node, prefix, after, timeout_s):
+            for key in batch:
+                yield key
+
+    def _key_batches(self, node: str, prefix: str, after: str, timeout_s: TimeSpan) -> AsyncIterator[list[str]]:
+        check_keyed(self.book, node)
+        for name, text in (("prefix", prefix), ("after", after)):
+            if not isinstance(text, str):
+                raise UserError(f"`{name}` is a text, not a {type(text).__name__}: write str({name})")
+        return key_batches(lambda shard, message: self.ask(shard, message, timeout_s), node, prefix, after)
 
     def sleep(self, seconds: TimeSpan) -> Awaitable[None]:
         """Wait for some seconds. It is named as in `Actor`, so that the same code runs in an actor and in a client."""
@@ -357,17 +402,24 @@ class AsyncClient:
         return [self.ref(name) for name in self._topology.replicas(self.book.run, what, mark, is_one, node)]
 
     def ref(self, node: str) -> Ref[Any]:
-        """Return a ref to a node, or to one of its children. Raises UserError if the topology has no such node."""
+        """Return a ref to a node, a child or an entity. Raises UserError if the topology has no such node.
+
+        That of a keyed node is a `Keyed`: `client.ref("carts")["ada"]` equals `client.ref("carts:ada")`.
+        """
         joined = self._here()
-        if joined.kernel.peers.process_of(node):
+        if joined.book.sharded.get(node):
+            return Keyed(node)
+        if is_routed(joined.book, node) or joined.kernel.peers.process_of(node):
             return Ref(node)
+        node = node_of(node)
         replicas = [name for name in joined.book.nodes if _is_of(name, node)]
         if replicas:
             raise UserError(f"{node!r} is {len(replicas)} nodes: {', '.join(replicas)}; say which one")
         rights = joined.book.rights
         if rights is not None and not rights.concern(node):
             raise Forbidden(f"key {rights.name} is not for {node}; it is for: {rights}")
-        nodes = sorted(joined.book.nodes)
+        nodes = sorted({name for name in joined.book.nodes if name.partition("/")[0] not in joined.book.sharded})
+        nodes = sorted((*nodes, *joined.book.sharded))
         raise UserError(f"there is no node {node!r}.{did_you_mean(node, nodes)} The nodes are {', '.join(nodes)}")
 
     def inspect(self, process: str, timeout_s: TimeSpan = 1.0) -> Awaitable[dict[str, Any]]:
@@ -413,14 +465,22 @@ class AsyncClient:
             raise RuntimeError("an AsyncClient is used in the loop in which it was entered; other threads use a Client")
         return joined
 
-    def _aim(self, node: str | Ref[Any], message: object, what: Right) -> tuple[RunConnection, Ref[Any]]:
+    def _aim(self, node: str | Ref[Any], message: object, what: Right) -> tuple[RunConnection, Ref[Any], bool]:
+        """Return the run, its ref for a message, and whether the kernel routes to it. Raises what `ask` does."""
         joined = self._here_and_now()
         if not isinstance(message, Message):
             raise TypeError(f"{message!r} is no message; make one, such as Greet(name='world')")
-        name = self._name(node)
-        if joined.book.rights is not None:
+        book, name = joined.book, node if isinstance(node, str) else node.name
+        routed = name not in book.nodes and is_routed(book, name)
+        if not routed and isinstance(node, str) and name not in book.nodes:
+            self.ref(name)
+        if book.rights is not None:
             joined.check(what, name)
-        return joined, joined.ref(name)
+        if routed:
+            return joined, Ref(name), True
+        if name in book.sharded and not (name in book.nodes and message.wire.startswith(("zactor.", "$"))):
+            raise without_key(name)
+        return joined, joined.ref(name), False
 
     def _name(self, node: str | Ref[Any]) -> str:
         return self.ref(node).name if isinstance(node, str) else node.name

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import os
 import threading
 from collections import deque
@@ -114,14 +115,14 @@ class Client:
         """Ask a node, and wait for its answer: `client.ask("greeter", Greet(name="world"))`.
 
         Args:
-            node: The name of a node, such as `store/0`, or a ref.
+            node: The name of a node, such as `store/0`; an entity, such as `carts:ada`; or a ref.
             message: The message. Its class says what type the answer has.
             timeout_s: How long to wait for the answer.
             retry: Ask again within that time while the node restarts or moves. The message must be `idempotent`.
             idempotency_key: A durable node gives all asks with this key the first answer, for 24 hours.
 
         Raises:
-            UserError: The topology has no such node.
+            UserError: The topology has no such node, or the key is missing or wrong.
             Refused: The handler has refused the message. `Forbidden` means that the client's key does not allow it.
             ActorFailed: The handler has raised an exception.
             AskTimeout: No answer came in time. The node may have handled the message.
@@ -261,6 +262,18 @@ class Client:
 
         return Subscription(self._wait, self._wait(subscribe), timeout_s)
 
+    def keys(self, node: str, *, prefix: str = "", after: str = "", timeout_s: TimeSpan = 30.0) -> Iterator[str]:
+        """Return the keys of the stored entities of a node, sorted: `for key in client.keys("carts", prefix="a")`.
+
+        The keys are read in pages while the loop runs. Arguments and errors are those of `AsyncClient.keys`.
+        """
+        batches = self._client._key_batches(node, prefix, after, timeout_s)
+
+        async def batch() -> list[str]:
+            return await anext(batches, [])
+
+        return itertools.chain.from_iterable(iter(lambda: self._wait(batch), []))
+
     def names(self, nodes: str | None = None) -> list[str]:
         """Return the names of all nodes, of the replicas of one (`store`), or of those that match (`store/*`).
 
@@ -269,7 +282,10 @@ class Client:
         return self._client.names(nodes)
 
     def ref(self, node: str) -> Ref[Any]:
-        """Return a ref to a node, or to one of its children. Raises UserError if the topology has no such node."""
+        """Return a ref to a node, a child or an entity. Raises UserError if the topology has no such node.
+
+        That of a keyed node is a `Keyed`: `client.ref("carts")["ada"]` equals `client.ref("carts:ada")`.
+        """
         return self._client.ref(node)
 
     def inspect(self, process: str, timeout_s: TimeSpan = 1.0) -> dict[str, Any]:

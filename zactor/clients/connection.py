@@ -14,8 +14,10 @@ from typing import Any, Self
 import msgspec
 
 from zactor.actor import Actor, Down, Up, on
+from zactor.clients.entities import node_of
 from zactor.durability.session import NumberedAsk, NumberedAsks
 from zactor.errors import Forbidden
+from zactor.kernel.addresses import instances_of
 from zactor.kernel.cell import GATEWAY, Cell, Wait
 from zactor.kernel.numbered import ask_numbered
 from zactor.kernel.rights import Right
@@ -238,7 +240,7 @@ class RunConnection:
     def check(self, what: Right, name: str) -> None:
         """Raise `Forbidden` for what our key does not let us do. Processes refuse it, too, but a tell has no answer."""
         rights = self.book.rights
-        if rights is not None and not rights.allow(what, name):
+        if rights is not None and not rights.allow(what, node_of(name)):
             raise Forbidden(rights.refusal(what, name))
 
     def use(self, book: Book) -> None:
@@ -265,6 +267,13 @@ class RunConnection:
         """Return why the process of an actor will not come back, or None."""
         link = self.kernel.peers.link_to(name)
         return link.because if link is not None and link.is_over else None
+
+    def all_gone(self, node: str) -> str | None:
+        """Return why no process of a sharded node will come back, or None."""
+        if not self.is_over and not any(entry.gone for entry in self.book.processes.values()):
+            return None
+        reasons = [self.gone(name) for name in instances_of(node, list(self.book.nodes))]
+        return reasons[0] if reasons and None not in reasons else None
 
     def unwatch(self, name: str) -> None:
         """Be told no more."""

@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from zactor.clients.entities import is_routed, without_key
 from zactor.kernel.cell import Wait
 from zactor.kernel.mapping import Ended, MapTask, TaskWindow
 from zactor.kernel.wire import PATIENT
@@ -30,12 +31,16 @@ class ClientTransport:
         self._loop = asyncio.get_running_loop()
         self._news: Wait | None = None
         self.now_ns = time.monotonic_ns
-        client._here_and_now().check("ask", node)
+        joined = client._here_and_now()
+        joined.check("ask", node)
+        if joined.book.sharded.get(node):
+            raise without_key(node)
+        self._is_routed = is_routed(joined.book, node)
 
     def ask(self, message: Message[Any], timeout_ns: int, ended: Ended) -> Callable[[], object]:
         """Send a task, and return the function that cancels it."""
         joined = self._client._here_and_now()
-        if self._node in joined.durable:  # it needs a session, which repeats an ask by itself
+        if self._is_routed or self._node in joined.durable:  # it needs a session, which repeats an ask by itself
             future = asyncio.ensure_future(self._client.ask(self._node, message, timeout_ns / 1e9))
             future.add_done_callback(partial(_session_ended, joined.cell, ended))
             return future.cancel
