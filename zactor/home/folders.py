@@ -152,7 +152,7 @@ class Home:
         if (self.state / UNFINISHED).exists():
             raise UserError(f"{self.folder}: only some hosts of {self.name} have what was restored; restore it again")
 
-    def has_room(self) -> bool:
+    def has_free_space(self) -> bool:
         """Return whether the disk has free space for another file."""
         try:
             with tempfile.TemporaryFile(dir=self.folder) as file:

@@ -46,7 +46,7 @@ STARTUP_S = 30.0
 HEARD_S = 2.0
 """Seconds for hosts to confirm a change that concerns all of them. A slower host still gets it later."""
 
-ROOM_S = 1.0
+FREE_SPACE_S = 1.0
 """Seconds between two checks of a full disk, for processes that failed too often because of it."""
 
 SLOW_LOOK_S = 0.001
@@ -82,7 +82,7 @@ class Processes:
         self._topology = topology
         self._home = home
         self._engine = engine
-        self._hear = tell
+        self._receive = tell
         self._lines = Lines(home.run_folder(run) / LOG)
         self._files = RunFiles(home.run_folder(run), self._on_files)
         self._reporter = Reporter(home.run_folder(run), self._on_unreported)
@@ -524,20 +524,20 @@ class Processes:
         if decision.directive == "restart" and not starting:
             self.say("process", name, "restarting", because, delay_ns=decision.delay_ns)
             member.timer = loop.call_later(decision.delay_ns / 1e9, self._launch, member)
-        elif decision.directive == "escalate" and not starting and not self._home.has_room():
+        elif decision.directive == "escalate" and not starting and not self._home.has_free_space():
             self.say("process", name, "waiting", f"{because}; {decision.because}, and the disk is full")
-            self._wait_for_room(member)
+            self._wait_for_free_space(member)
         else:
             member.gone = because if starting else f"{because}; {decision.because}"
             self.say("process", name, "gone", member.gone)
 
-    def _wait_for_room(self, member: LaunchedProcess) -> None:
+    def _wait_for_free_space(self, member: LaunchedProcess) -> None:
         """Restart a process as soon as the disk has free space. Its failures are counted from 0 again."""
-        if self._home.has_room():
+        if self._home.has_free_space():
             member.restarts = Restarts()
             self._launch(member)
         else:
-            member.timer = asyncio.get_running_loop().call_later(ROOM_S, self._wait_for_room, member)
+            member.timer = asyncio.get_running_loop().call_later(FREE_SPACE_S, self._wait_for_free_space, member)
 
     def _publish(self) -> None:
         self._version += 1
@@ -583,7 +583,7 @@ class Processes:
     def _tell(self, event: str, name: str, state: str, because: str) -> None:
         """Report a change on the terminal. If that cannot be written, processes still get what they need."""
         with contextlib.suppress(OSError):  # the disk is full; the log says how many lines are missing
-            self._hear(event, name, state, because)
+            self._receive(event, name, state, because)
 
     def _report_crash(self) -> None:
         topology, away, home = self._topology, self._engine.away(), self._home
@@ -617,3 +617,7 @@ class Processes:
 def file_stem(process: str) -> str:
     """Return the stem of a process's file names: `store/0` gives `store.0`."""
     return process.replace("/", ".")
+
+
+# Names of 0.1.0.
+ROOM_S = FREE_SPACE_S

@@ -42,7 +42,8 @@ def asked_of(kind: type[Actor], method: str, node: NodeConfig, convert: Callable
         return convert(getattr(kind, method)(node))
     except Exception as error:
         text = f"{registry.place_of(error)}{type(error).__name__}: {error}"
-        raise UserError(f"{kind.__name__}.{method} failed for {node.name!r}: {text}") from error
+        written = getattr(getattr(kind, method), "__name__", method)  # a renamed hook has two names
+        raise UserError(f"{kind.__name__}.{written} failed for {node.name!r}: {text}") from error
 
 
 def _of_kind(kind: type[Actor]) -> dict[str, Any]:

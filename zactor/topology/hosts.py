@@ -213,10 +213,12 @@ def check_hosts(
             report.add(transport.at, join(*path, "transport"), "ipc reaches nobody on another host; leave it out")
     counts = Counter(process.host for process in processes)
     for name, host in hosts.items():
-        room = host.ports[1] - host.ports[0] + 1 if host.ports else PORT_MAX
+        available = host.ports[1] - host.ports[0] + 1 if host.ports else PORT_MAX
         needed = PORTS_EACH * counts[name]
-        if needed > room:
-            text = f"{counts[name]} processes run here, with {PORTS_EACH} ports each: expected {needed}, found {room}"
+        if needed > available:
+            text = (
+                f"{counts[name]} processes run here, with {PORTS_EACH} ports each: expected {needed}, found {available}"
+            )
             report.add(tree.place("hosts", name, "ports"), join("hosts", name, "ports"), text)
 
 

@@ -132,7 +132,7 @@ class NodeSpec(msgspec.Struct, frozen=True):
     repairs: bool = False
     """Whether a replica that has lost its state gets it back from its peers."""
     inherits: bool = False
-    """`Actor.inherits` of its kind."""
+    """`Actor.inherits_state` of its kind."""
     paths: tuple[str, ...] = ()
     """The settings whose types hold a `pathlib` path."""
     secret_files: tuple[str, ...] = ()
@@ -142,7 +142,7 @@ class NodeSpec(msgspec.Struct, frozen=True):
     listen: str = ""
     """The value of its setting `listen`, if it has one."""
     room_bytes: int = 0
-    """`Actor.room_on_disk` of each replica."""
+    """`Actor.disk_bytes` of each replica."""
     needs: tuple[Need, ...] = ()
     sources: tuple[SecretSource, ...] = ()
     """The origins of the secrets in `settings` that are not in the topology."""
