@@ -83,7 +83,7 @@ class GatewayActor(ServerActor):
     addresses_entities: ClassVar[tuple[str, ...]] = ("nodes",)  # requests bring the keys, so this link needs none
 
     @classmethod
-    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
+    def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Refuse a gateway that would serve nothing, and patterns of nodes to which it has no link."""
         for error in Exposure(placed.settings["expose"]).errors(placed.links["nodes"]):
             yield "expose", error
