@@ -111,7 +111,8 @@ def test_the_state_of_another_kind_is_refused_with_the_mend(tmp_path: Path, runt
 
     assert "the state belongs to node" in said
     assert "Writer" in said
-    assert "zactor down --delete-state" in said
+    assert "another topology" not in said
+    assert "zactor up --discard-state node" in said
 
 
 def test_the_state_of_another_cluster_is_refused_with_the_mend(tmp_path: Path, runtime: Path) -> None:

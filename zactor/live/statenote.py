@@ -10,7 +10,7 @@ from zactor.errors import UserError
 from zactor.live.disk import LiveFolder
 from zactor.storage.atomic import make_folders, sync, write_whole
 from zactor.storage.setbacks import SETBACK, Setback
-from zactor.storage.statefolder import STATE_FORMAT, STATE_NOTE, StateNote, carry_out, noting, parse_note
+from zactor.storage.statefolder import DURABLE, STATE_FORMAT, STATE_NOTE, StateNote, carry_out, noting, parse_note
 
 
 def read_note(folder: Path) -> StateNote | None:
@@ -28,10 +28,9 @@ def check_note(folder: Path, node: str, kind: str, cluster: str) -> None:
     """Raise `UserError` when a state folder belongs to another node or topology."""
     note = read_note(folder)
     if note is not None and (note.node, note.kind, note.cluster) != (node, kind, cluster):
-        hint = "move it away, or remove the state with: zactor down --delete-state"
-        raise UserError(
-            f"{folder / STATE_NOTE}: the state belongs to {note.node} ({note.kind}) of another topology; {hint}"
-        )
+        owner = f"{note.node} ({note.kind})" + (" of another topology" if note.cluster != cluster else "")
+        hint = "move it away" + ("" if kind == DURABLE else f", or remove it with: zactor up --discard-state {node}")
+        raise UserError(f"{folder / STATE_NOTE}: the state belongs to {owner}; {hint}")
 
 
 MOVING = "@moving"
