@@ -8,7 +8,8 @@ and a topology lists them in its `sim.judges`. The simulator calls `broken` afte
 actors' fields, changes nothing, and returns a sentence if something is wrong. An invariant that compares a moment with
 earlier ones is a class: each run has its own object, whose `__call__` is the invariant. With `is_local = True` it
 checks each process by itself, and gets the actors of the process in which something happened. Its method `hear`, if
-it has one, gets each log event as (time, level, node, event, fields).
+it has one, gets each log event as (time, level, node, event, fields). Its method `see_files`, if it has one, is given
+a function that returns the bytes of a file, by an actor and the file's name.
 """
 
 from __future__ import annotations

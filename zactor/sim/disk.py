@@ -216,6 +216,11 @@ def _is_of_a_node(key: Key) -> bool:
     return key[1][:1] != "@"
 
 
+def _is_in(key: Key, folder: str | None) -> bool:
+    """Return whether a file is in the folder of a node, or of one of its children. All files are in None."""
+    return folder in (None, key[0]) or key[0].startswith(f"{folder}/@")
+
+
 class Machine(MemoryDisk):
     """The disk of one computer, for all its processes. `acted` counts the effects of its faults, by their class."""
 
@@ -314,12 +319,12 @@ class Machine(MemoryDisk):
 
     def copy(self, folder: str | None = None) -> Files:
         """Return the files of a node's folder, or all, as a program that copies them sees them now."""
-        return {key: bytes(file) for key, file in self.files.items() if folder in (None, key[0])}
+        return {key: bytes(file) for key, file in self.files.items() if _is_in(key, folder)}
 
     def put_back(self, files: Files, folder: str | None = None) -> None:
         """Replace a node's folder, or all, by these files, durably."""
-        self.files = {key: file for key, file in self.files.items() if folder not in (None, key[0])}
-        self._folders = {key: names for key, names in self._folders.items() if folder not in (None, key[0])}
+        self.files = {key: file for key, file in self.files.items() if not _is_in(key, folder)}
+        self._folders = {key: names for key, names in self._folders.items() if not _is_in(key, folder)}
         for key, data in files.items():
             self.files[key] = content = CachedFile()
             content += data

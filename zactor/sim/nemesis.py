@@ -95,6 +95,12 @@ class Nemesis:
         for process in list(self._stopped):
             self._start(process)
 
+    def silence(self, names: Sequence[str]) -> None:
+        """Pause the processes of these names without an end, as their peers see a computer that has died."""
+        for process in self.processes(names):
+            if (world := self._launcher.members[process].world) is not None:
+                self._pause(world)
+
     def processes(self, names: Sequence[str]) -> list[str]:
         """Return the processes of these names, each once. A name may be of a node, an instance, a client or a place, or
         `*`.
@@ -213,9 +219,12 @@ class Nemesis:
             if fault.writing:
                 world.strike = partial(self._strike, fault, worlds)
                 continue
-            world.pause()
-            self._sim.push(self._sim.now_ns + self._sim.peer_timeout_ns, self._silenced, world, world.paused_ns)
+            self._pause(world)
             self._later(fault, self._resume, world)
+
+    def _pause(self, world: ProcessWorld) -> None:
+        world.pause()
+        self._sim.push(self._sim.now_ns + self._sim.peer_timeout_ns, self._silenced, world, world.paused_ns)
 
     def _stop(self, fault: Fault, crew: tuple[str, ...]) -> None:
         for process in crew:

@@ -101,12 +101,13 @@ class SimOperator:
 
     # --- what it sees
     def cells(self) -> dict[str, Cell]:
-        """Return the nodes that are ready, by name."""
+        """Return the nodes that are ready, by name. A node with shards speaks for its copies."""
         return {
             name: member.world.kernel.cells[name]
             for member in self.launcher.members.values()
             if member.world is not None
             for name in sorted(member.ready)
+            if not any(each.sharding and name.startswith(f"{each.name}/") for each in member.process.instances)
         }
 
     def actor(self, name: str) -> Actor | None:

@@ -17,7 +17,7 @@ from zactor.sim.heap import SECOND_NS, WALL_NS
 from zactor.sim.operator import OPERATOR, SimOperator, Steps
 from zactor.sim.timelines import LostSpan
 from zactor.storage.setbacks import Setback, marking
-from zactor.topology.model import Topology
+from zactor.topology.model import NodeSpec, Topology
 from zactor.topology.placement import with_replicas
 from zactor.topology.trials import Fault
 
@@ -26,6 +26,9 @@ LEAST = 3
 
 REMOVAL_NS = 4 * SECOND_NS
 """The time after which the operator takes back a removal that has not ended."""
+
+HOST_GONE_MS = 6000
+"""The longest time until a computer that has died is replaced. With a shorter `repair_after`, a trial sees repairs."""
 
 
 class SimSave(NamedTuple):
@@ -78,12 +81,11 @@ class Procedures:
     def _asked_about(self, name: str) -> list[str]:
         """Return the actors that `up` asks when the replicas of a node change."""
         node = name.partition("/")[0]
+        is_sharded = bool(self._topology.nodes[node].sharding)
         return [
             instance
             for each in self._topology.nodes.values()
-            if each.asked
-            and node
-            in {each.name, *[target.partition("/")[0] for targets in each.links.values() for target in targets]}
+            if each.asked and (node == each.name or (node in _targets(each) and not is_sharded and not each.sharding))
             for instance in each.instances()
         ]
 
@@ -119,6 +121,23 @@ class Procedures:
             self._mark(name, Setback("older", WALL_NS + self._sim.now_ns))
         yield from self._operator.pause(0, 500)
         self._operator.start([name])
+        return True
+
+    def _lose_host(self, name: str, _fault: Fault) -> Steps[bool]:
+        """Let the computer of a replica die with its disk. After a while an empty one takes its place."""
+        operator, machine = self._operator, self._machine(name)
+        names = [each for each in self._instances() if self._machine(each) is machine]
+        nodes = {each.partition("/")[0] for each in names}
+        if len(nodes) < len(names) or not all(map(self._can_repair, names)):
+            return False
+        gone_ms = self._rng.between(0, HOST_GONE_MS)
+        silent_ms = self._rng.below(gone_ms + 1)
+        self._nemesis.silence(names)
+        yield from operator.pause(silent_ms, silent_ms)
+        yield from operator.stop(names)
+        machine.put_back({})
+        yield from operator.pause(gone_ms - silent_ms, gone_ms - silent_ms)
+        operator.start(names)
         return True
 
     # --- members
@@ -259,3 +278,8 @@ class Procedures:
         operator.start(names)
         self._nemesis.spare_data()
         return True
+
+
+def _targets(node: NodeSpec) -> set[str]:
+    """Return the nodes to which the links of a node lead."""
+    return {target.partition("/")[0] for targets in node.links.values() for target in targets}

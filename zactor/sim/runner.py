@@ -256,6 +256,9 @@ class _Run:
         if listen is not None:
             sim.listen.append(listen)
         sim.listen += [each.hear for each in self._invariants.values() if hasattr(each, "hear")]
+        for each in (*self._invariants.values(), *self._settles.values()):
+            if hasattr(each, "see_files"):
+                each.see_files(self._file_of)
         self._listener = listen
         self._escapes: list[str] = []
         self._clients = [client_of(topology, number) for number in plan.clients]
@@ -400,6 +403,11 @@ class _Run:
             if cell.state == "ready" and cell.actor is not None
         }
 
+    def _file_of(self, actor: Actor, file: str) -> bytes:
+        """Return a file in the folder of an actor, as the page cache has it."""
+        cell = actor._cell
+        return bytes(self._sim.machines[cell.kernel.process].files.get((cell.folder, file), b""))
+
     def _accuse(self, because: str, rule: str) -> None:
         if self._wrong is None:
             self._wrong = _Over("violation", because, rule)
@@ -516,7 +524,7 @@ def links_of(kind: type[Actor], topology: Topology) -> dict[str, tuple[str, ...]
     for role, link in describe(kind).links.items():
         wanted, targets = set(link.messages), given.get(role)
         names = [
-            instance.name
+            instance.node if instance.sharding else instance.name
             for process in topology.processes
             for instance in process.instances
             if (
@@ -529,7 +537,7 @@ def links_of(kind: type[Actor], topology: Topology) -> dict[str, tuple[str, ...]
             sent = ", ".join(message.__name__ for message in link.messages)
             raise UserError(f"sim.workload: nothing in this topology handles {sent}, which {kind.__name__} sends")
         if names:
-            found[role] = tuple(names)
+            found[role] = tuple(dict.fromkeys(names))
     return found
 
 

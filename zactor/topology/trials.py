@@ -58,6 +58,7 @@ succeeded without it."""
 OPERATIONS: dict[str, FaultType] = {
     "lose_folder": FaultType("node"),
     "old_folder": FaultType("node"),
+    "lose_host": FaultType("node"),
     "remove": FaultType("node"),
     "replicas": FaultType("node", (), ("to",)),
     "recover": FaultType("node"),
