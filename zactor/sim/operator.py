@@ -47,13 +47,15 @@ class Stuck(Exception):
 class SimOperator:
     """Does the procedures of a schedule. `do` returns the steps of one; they return whether it was done.
 
-    `stuck` is the reason why it has given up, or "". `patience_ns`: how long it waits for anything.
+    `stuck` is the reason why it has given up, or "". `patience_ns`: how long it waits for anything. `added`: the
+    replicas that the present procedure has added. The topology is not healthy until they count in quorums.
     """
 
     def __init__(self, sim: Simulation, launcher: SimLauncher, nemesis: Nemesis, patience_ns: int) -> None:
         self.sim, self.launcher, self.nemesis = sim, launcher, nemesis
         self.rng = IntegerRng(sim.stream("operator"))
         self.stuck = ""
+        self.added: set[str] = set()
         self._patience_ns = patience_ns
         self._steps: Steps[None] | None = None
 
@@ -88,6 +90,7 @@ class SimOperator:
                 yield from self.until_healthy()
             except Stuck as error:
                 raise Stuck(f"{fault}: {error}") from None
+            self.added.clear()
             self.nemesis.spare_nothing()
 
     def _go_on(self) -> None:
@@ -149,6 +152,9 @@ class SimOperator:
                 return f"{name} has no leader"
             if isinstance(actor, Member) and actor.applied < applied.get(name.partition("/")[0], 0):
                 return f"{name} does not catch up: {actor.status()}"
+            if isinstance(actor, Member) and actor.is_serving:
+                for late in sorted((self.added & actor.regrouping.eligible) - actor.voters):
+                    return f"{late} does not count in the quorums of {name}"
         return ""
 
     # --- what it does

@@ -159,6 +159,7 @@ class Procedures:
         yield from operator.stop(gone)
         yield from self._until_answered()
         operator.start(down + gone)
+        operator.added.update(gone)
         yield from operator.agree(asked, Welcome(coming=(name,)))
         return True
 
@@ -186,6 +187,7 @@ class Procedures:
             yield from operator.agree(asked, Welcome(coming=going))
             return False
         changed = self._launcher.change(wanted)
+        operator.added.update(coming)
         yield from operator.pause(20, 100)
         for process in changed:
             self._launcher.let(process)
