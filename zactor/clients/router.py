@@ -1,4 +1,6 @@
-"""A ZeroMQ ROUTER for clients that nobody trusts, with limits on connections and on memory. Gateways use it.
+"""A ZeroMQ ROUTER for clients that nobody trusts, with limits on connections and on memory.
+
+Gateways with keys use it; the others use `plainrouter.py`.
 
 libzmq limits messages, and not bytes: it collects the frames of an endless message, and queues large answers for a
 client that does not read. Both show in the counters that Linux keeps of each TCP connection. So this module reads
@@ -30,6 +32,9 @@ CONNECTIONS_MAX = 2000
 """Most connections. A further one takes the place of the one that has been idle for longest."""
 
 HANDSHAKE_MS = 10_000
+
+KEEPALIVE = (30, 10, 3)
+"""Seconds of silence before TCP probes a connection, seconds between probes, and their number."""
 
 FRAME_BYTES_MAX = 2 * MESSAGE_SIZE_MAX
 """libzmq ends a connection that announces a longer frame. A shorter one that is too large gets an error."""
@@ -143,9 +148,7 @@ class RouterServer:
             (zmq.RCVHWM, 64),
             (zmq.HANDSHAKE_IVL, HANDSHAKE_MS),
             (zmq.TCP_KEEPALIVE, 1),
-            (zmq.TCP_KEEPALIVE_IDLE, 30),
-            (zmq.TCP_KEEPALIVE_INTVL, 10),
-            (zmq.TCP_KEEPALIVE_CNT, 3),
+            *zip((zmq.TCP_KEEPALIVE_IDLE, zmq.TCP_KEEPALIVE_INTVL, zmq.TCP_KEEPALIVE_CNT), KEEPALIVE, strict=True),
             (zmq.LINGER, 100),
             (zmq.USE_FD, os.dup(listener.fileno())),
         ):

@@ -15,6 +15,7 @@ from typing import Any
 from zactor.clients import sidecar
 from zactor.clients.httpaccess import cannot_listen
 from zactor.clients.httptokens import is_token
+from zactor.clients.plainrouter import PlainRouterServer
 from zactor.clients.router import RouterClient, RouterServer, new_secret
 from zactor.clients.sidecar import Rights
 from zactor.message import Opaque
@@ -57,7 +58,7 @@ class ZeroMQServer:
 
     def __init__(self, service: GatewayService, keys: bool | None) -> None:
         self._service, self._keys = service, keys
-        self._router: RouterServer | None = None
+        self._router: RouterServer | PlainRouterServer | None = None
         self._secret = ""  # of the router
         self._rooms: dict[RouterClient, asyncio.Event] = {}  # of the clients for which streams wait
         self._checked_bytes = self._in_flight = self._refused = 0
@@ -110,7 +111,9 @@ class ZeroMQServer:
         secret = (sidecar.server_key() or self._secret or new_secret()) if self._keys else ""
         if self._router is None or secret != self._secret:
             self._close(GatewayError(401, "Unauthorized", "this gateway needs CURVE and a key from now on"))
-            router = self._router = RouterServer(listener, secret, self._on_refused)
+            refused = self._on_refused
+            router = RouterServer(listener, secret, refused) if secret else PlainRouterServer(listener, refused)
+            self._router = router
             router.on_message, router.on_room, router.on_end = self._on_message, self._on_room, self._on_end
             self._secret = secret
             if self._keys and not keys:

@@ -63,14 +63,21 @@ class Decoder:
     def __init__(self, kind: bytes, size_max: int, parts_max: int) -> None:
         self._kind, self._size_max, self._parts_max = kind, size_max, parts_max
         self.identity: bytes | None = None  # of the other side, from its READY on
+        self.partner = b""  # the socket type of the other side, too
+        self.has_lost_parts = False  # a message had more than `parts_max`
         self.pong = b""  # the answer to its last PING, which the caller sends and clears
         self.missing = 0  # bytes of the frame that has begun
         self._is_greeted = False
         self._is_between = False  # the last bytes ended with a whole message
         self._rest = b""  # the start of the greeting, or of a header
-        self._flags = 0
+        self._flags = self._size = 0
         self._pieces: list[bytes] = []
         self._parts: list[bytes] = []
+
+    @property
+    def held_bytes(self) -> int:
+        """The bytes that have come of the message that has begun."""
+        return sum(map(len, self._parts)) + (self._size - self.missing if self.missing else 0)
 
     def feed(self, data: bytes) -> list[list[bytes]]:
         """Take the next bytes, and return the messages that they complete. Raises `Broken`."""
@@ -102,7 +109,7 @@ class Decoder:
                 self._check(flags, size)
             at = start + size
             if at > end:
-                self._flags, self._pieces, self.missing = flags, [data[start:]], at - end
+                self._flags, self._size, self._pieces, self.missing = flags, size, [data[start:]], at - end
             elif flags & (MORE | COMMAND) or self._parts:
                 self._frame(flags, data[start:at], messages)
             else:
@@ -134,6 +141,8 @@ class Decoder:
             return
         if len(self._parts) < self._parts_max:
             self._parts.append(content)
+        else:
+            self.has_lost_parts = True
         if not flags & MORE:
             messages.append(self._parts)
             self._parts = []
@@ -155,7 +164,7 @@ class Decoder:
             raise Broken("no handshake", f"its socket type {kind[:20]!r} cannot talk to a {self._kind.decode()}")
         if len(identity) > IDENTITY_SIZE_MAX:
             raise Broken("no handshake", f"its identity has more than {IDENTITY_SIZE_MAX} bytes")
-        self.identity = identity
+        self.identity, self.partner = identity, kind
 
 
 def _field(body: bytes, at: int, width: int) -> tuple[bytes, int]:

@@ -1,0 +1,240 @@
+"""A ROUTER without encryption that speaks ZMTP itself, with the interface and the limits of `router.RouterServer`.
+
+libzmq's thread and its calls for each frame cost a small request more than all the rest. Here the event loop reads the
+sockets, and the replies of one pass to a client leave by one system call. CURVE needs libzmq, and so `RouterServer`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+from collections.abc import Callable, Mapping
+
+from zactor.clients.router import (
+    BACKLOG_BYTES_MAX,
+    CONNECTIONS_MAX,
+    FRAME_BYTES_MAX,
+    FRAMES_MAX,
+    HANDSHAKE_MS,
+    HELD_BYTES_MAX,
+    KEEPALIVE,
+    MESSAGE_BYTES,
+    TOGETHER_BYTES,
+    UNREAD_BYTES_MAX,
+    RouterClient,
+)
+from zactor.kernel.rights import Rights
+from zactor.live.net import zmtp
+from zactor.live.net.openfiles import raise_limit
+
+READ_BYTES, LARGE_READ_BYTES = 16 << 10, 1 << 20
+"""Bytes that are read from one connection before the others have their turn; the second within a large frame."""
+
+ACCEPTS_MAX = 64
+ACCEPT_PAUSE_S = 0.1
+"""Seconds without new connections after the system has had no file or memory for one."""
+
+
+class _PlainClient(RouterClient):
+    """One connection. Each item of its `backlog` has bytes that the system has not taken yet."""
+
+    __slots__ = ("decoder", "handshake", "host", "pieces", "socket", "unread_bytes", "written")
+
+    def __init__(self, connection: socket.socket, host: str, handshake: Callable[..., asyncio.TimerHandle]) -> None:
+        super().__init__(b"", connection.fileno(), "", is_req=False)
+        self.socket, self.host, self.handshake = connection, host, handshake(self)
+        self.decoder = zmtp.Decoder(zmtp.ROUTER, FRAME_BYTES_MAX, FRAMES_MAX + 1)
+        self.pieces: list[bytes] = []  # of the messages of this pass
+        self.unread_bytes = 0  # received since its last whole message
+        self.written = 0  # of the first item of the backlog
+
+
+class PlainRouterServer:
+    """Serves a listening TCP socket until `close`. `RouterServer` describes the functions that it calls."""
+
+    on_message: Callable[[RouterClient, list[bytes]], None]
+    on_room: Callable[[RouterClient], None]
+    on_end: Callable[[RouterClient], None]
+
+    def __init__(self, listener: socket.socket, on_refused: Callable[[str, str], None]) -> None:
+        self._loop, self._listener, self._on_refused = asyncio.get_running_loop(), listener, on_refused
+        self._connections_max = min(CONNECTIONS_MAX, raise_limit() // 2)
+        self._clients: dict[_PlainClient, None] = {}  # the one that was idle for longest comes first
+        self._silent: dict[_PlainClient, None] = {}  # those of them that never sent a message
+        self._due: list[_PlainClient] = []  # those with `pieces`
+        self._unread_bytes = self._backlog_bytes = 0
+        self._pause: asyncio.TimerHandle | None = None
+        listener.setblocking(False)
+        self._loop.add_reader(listener, self._accept)
+
+    def admit(self, keys: Mapping[str, Rights]) -> None:
+        """Do nothing: this server knows no keys."""
+
+    @property
+    def clients(self) -> list[RouterClient]:
+        """The clients that are connected."""
+        return list(self._clients)
+
+    def close(self) -> None:
+        """Stop serving. Messages leave as far as the system takes them now."""
+        if self._pause is not None:
+            self._pause.cancel()
+        self._loop.remove_reader(self._listener)
+        self._flush_all()
+        for client in list(self._clients):
+            self._end(client)
+
+    # --- connections
+    def _accept(self) -> None:
+        for _ in range(ACCEPTS_MAX):
+            try:
+                connection, address = self._listener.accept()
+            except BlockingIOError:
+                return
+            except OSError:
+                self._loop.remove_reader(self._listener)
+                self._pause = self._loop.call_later(ACCEPT_PAUSE_S, self._loop.add_reader, self._listener, self._accept)
+                return
+            self._begin(connection, address[0])
+
+    def _begin(self, connection: socket.socket, host: str) -> None:
+        connection.setblocking(False)
+        with contextlib.suppress(OSError):  # reading shows its end
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            options = (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT, socket.TCP_NODELAY)
+            for option, value in zip(options, (*KEEPALIVE, 1), strict=True):
+                connection.setsockopt(socket.IPPROTO_TCP, option, value)
+            connection.send(zmtp.opening(zmtp.ROUTER), socket.MSG_NOSIGNAL)
+        client = _PlainClient(connection, host, lambda own: self._loop.call_later(HANDSHAKE_MS / 1000, self._end, own))
+        self._clients[client] = self._silent[client] = None
+        self._loop.add_reader(client.descriptor, self._read, client)
+        if len(self._clients) > self._connections_max:
+            oldest = next(iter(self._silent))
+            idle = (each for each in self._clients if not each.work)
+            self._shut(next(idle) if oldest is client else oldest, "too many connections")
+
+    def _shut(self, client: _PlainClient, reason: str) -> None:
+        self._end(client)
+        self._on_refused(reason, client.host)
+
+    def _end(self, client: _PlainClient) -> None:
+        if not client.is_open:
+            return
+        client.is_open = False
+        client.handshake.cancel()
+        del self._clients[client], client.decoder
+        self._silent.pop(client, None)
+        self._unread_bytes -= client.unread_bytes
+        self._backlog_bytes -= client.backlog_bytes
+        client.backlog.clear()
+        self._loop.remove_reader(client.descriptor)
+        self._loop.remove_writer(client.descriptor)
+        client.socket.close()
+        self.on_end(client)
+
+    # --- in
+    def _read(self, client: _PlainClient) -> None:
+        decoder = client.decoder
+        is_new = decoder.identity is None
+        try:
+            received = client.socket.recv(min(max(decoder.missing, READ_BYTES), LARGE_READ_BYTES))
+            messages = decoder.feed(received)
+        except BlockingIOError:
+            return
+        except OSError:
+            received = b""
+        except zmtp.Broken as broken:
+            self._shut(client, broken.args[0])
+            return
+        if not received:
+            self._end(client)
+            return
+        if is_new and decoder.identity is not None:
+            client.handshake.cancel()
+            client.is_req = decoder.partner == b"REQ"
+        if decoder.pong:
+            self._post(client, [decoder.pong], len(decoder.pong))
+            decoder.pong = b""
+        if messages and client.is_open:
+            self._take(client, messages)
+        if client.is_open and decoder.has_lost_parts:
+            self._shut(client, "too many frames")
+        if client.is_open and (client.unread_bytes or decoder.held_bytes):
+            self._count_unread(client)
+
+    def _take(self, client: _PlainClient, messages: list[list[bytes]]) -> None:
+        self._silent.pop(client, None)
+        self._clients[client] = self._clients.pop(client)
+        for frames in messages:
+            if len(frames) > FRAMES_MAX:
+                self._shut(client, "too many frames")
+            if not client.is_open:
+                return
+            self.on_message(client, frames)
+
+    def _count_unread(self, client: _PlainClient) -> None:
+        """Count the bytes of a message that is not whole yet, and end the connections that hold too many."""
+        before, client.unread_bytes = client.unread_bytes, client.decoder.held_bytes
+        self._unread_bytes += client.unread_bytes - before
+        if client.unread_bytes > UNREAD_BYTES_MAX:
+            self._shut(client, "incomplete message")
+        while self._unread_bytes > HELD_BYTES_MAX:
+            self._shut(max(self._clients, key=lambda each: each.unread_bytes), "incomplete message")
+
+    # --- out
+    def send(self, client: RouterClient, frames: list[bytes]) -> None:
+        """Send a message soon, or add it to the client's `backlog`."""
+        assert isinstance(client, _PlainClient)
+        if client.is_open:
+            self._post(client, zmtp.message(frames), sum(map(len, frames)) + 2)
+
+    def _post(self, client: _PlainClient, pieces: list[bytes], size: int) -> None:
+        if not client.pieces:
+            if not self._due:
+                self._loop.call_soon(self._flush_all)
+            self._due.append(client)
+        client.pieces += pieces
+        client.unsent += size
+        if client.unsent >= TOGETHER_BYTES:
+            self._flush(client)
+
+    def _flush_all(self) -> None:
+        due, self._due = self._due, []
+        for client in due:
+            if client.pieces and client.is_open:
+                self._flush(client)
+
+    def _flush(self, client: _PlainClient) -> None:
+        content, client.pieces, client.unsent = b"".join(client.pieces), [], 0
+        client.backlog.append([content])
+        client.backlog_bytes += len(content) + MESSAGE_BYTES
+        self._backlog_bytes += len(content) + MESSAGE_BYTES
+        if len(client.backlog) == 1 and not self._write(client) and client.is_open:
+            self._loop.add_writer(client.descriptor, self._on_writable, client)
+        if client.is_open and (client.backlog_bytes > BACKLOG_BYTES_MAX or self._backlog_bytes > HELD_BYTES_MAX):
+            self._shut(max(self._clients, key=lambda each: each.backlog_bytes), "answers are not read")
+
+    def _on_writable(self, client: _PlainClient) -> None:
+        if self._write(client):
+            self._loop.remove_writer(client.descriptor)
+            self.on_room(client)
+
+    def _write(self, client: _PlainClient) -> bool:
+        """Give the system as much of a backlog as it takes. Return whether that was all."""
+        while client.backlog:
+            content = client.backlog[0][0]
+            try:
+                client.written += client.socket.send(memoryview(content)[client.written :], socket.MSG_NOSIGNAL)
+            except BlockingIOError:
+                return False
+            except OSError:
+                self._end(client)
+                return False
+            if client.written < len(content):
+                return False
+            client.backlog.popleft()
+            client.written = 0
+            client.backlog_bytes -= len(content) + MESSAGE_BYTES
+            self._backlog_bytes -= len(content) + MESSAGE_BYTES
+        return True
