@@ -78,7 +78,7 @@ class Broker(Actor):
     only_drains = True  # so a pod that stops asks by `LetGo` first
 
     @classmethod
-    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
+    def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Find a balancer that has neither workers nor an address where they could come."""
         if not placed.links.get("workers") and "listen" not in placed.settings:
             yield "workers", "there is nobody to do anything: expected workers, or `listen` for those outside"
@@ -276,7 +276,7 @@ class Broker(Actor):
         self._gate.flush()
         if not self._is_receiving:
             self._is_receiving = True
-            self.then(self.zeromq.hear(), self._received)
+            self.then(self.zeromq.recv(), self._received)
         if self._drained:
             self._answer_drains()
         if not self._is_ticking and any(service.is_busy for service in self.all_queues):

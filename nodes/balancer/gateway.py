@@ -316,7 +316,7 @@ class BalancerGateway:
         """Send all messages of this turn."""
         if self._said:
             said, self._said = self._said, []
-            self._broker.zeromq.say(said)
+            self._broker.zeromq.send(said)
 
 
 def _is_loud(count: int) -> bool:

@@ -39,7 +39,7 @@ class AsgiGateway(ServerActor):
     secret_files: ClassVar[tuple[str, ...]] = SECRET_FILES
 
     @classmethod
-    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
+    def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Refuse an app that cannot be imported, and an address that is not safe."""
         try:
             application_of(placed.settings["app"])

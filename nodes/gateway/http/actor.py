@@ -32,9 +32,9 @@ class HttpGateway(GatewayActor):
     secret_files: ClassVar[tuple[str, ...]] = SECRET_FILES
 
     @classmethod
-    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
+    def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Refuse wrong patterns, and an address that is not safe."""
-        yield from super().misplaced(placed)
+        yield from super().check_config(placed)
         yield from WebSettings.among(placed.settings).errors(checks_own_rights=False)
 
     def server(self) -> Serve:

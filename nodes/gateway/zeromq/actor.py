@@ -27,9 +27,9 @@ class ZeroMQGateway(GatewayActor):
     keys: bool | None = None
 
     @classmethod
-    def misplaced(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
+    def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
         """Refuse wrong patterns, and an address that is not safe."""
-        yield from super().misplaced(placed)
+        yield from super().check_config(placed)
         try:
             host, _ = host_and_port(placed.settings["listen"])
         except UserError as problem:
