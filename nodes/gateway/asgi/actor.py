@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import TYPE_CHECKING, Any
 
 from zactor.actor import NodeConfig, link
 from zactor.errors import UserError
@@ -13,13 +12,13 @@ from zactor.plugins import registry
 
 from ..actor import ServerActor
 from ..http.actor import needing_http
-from ..http.settings import LISTEN, SECRET_FILES, WebSettings
+from ..http.settings import WebSettings
 
 if TYPE_CHECKING:
     from ..running import Ready, ServerReport
 
 
-class AsgiGateway(ServerActor):
+class AsgiGateway(WebSettings, ServerActor):
     """Runs the ASGI application `app`, such as `./web.py:app`, at `listen`. Its client is `request.state.zactor`.
 
     `nodes`: the nodes that start before it and stop after it. `certificate` and `private_key`: files for TLS. `tokens`:
@@ -29,14 +28,6 @@ class AsgiGateway(ServerActor):
 
     app: str
     nodes: Refs[Opaque] = link(follow=True)
-    listen: str = LISTEN
-    certificate: Path | None = None
-    private_key: Path | None = None
-    tokens: bool | None = None
-    origins: str | tuple[str, ...] = ()
-    domains: str | tuple[str, ...] = ()
-
-    secret_files: ClassVar[tuple[str, ...]] = SECRET_FILES
 
     @classmethod
     def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
@@ -52,7 +43,7 @@ class AsgiGateway(ServerActor):
         with needing_http():
             from .server import serve_application
 
-        await serve_application(application_of(self.app), WebSettings.among(self), report, ready)
+        await serve_application(application_of(self.app), self, report, ready)
 
 
 def application_of(name: str) -> Any:

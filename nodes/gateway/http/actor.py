@@ -4,32 +4,21 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
-from pathlib import Path
-from typing import ClassVar
 
 from zactor.actor import NodeConfig
 from zactor.errors import UserError
 
 from ..actor import GatewayActor, Serve
-from .settings import LISTEN, SECRET_FILES, WebSettings
+from .settings import WebSettings
 
 
-class HttpGateway(GatewayActor):
+class HttpGateway(WebSettings, GatewayActor):
     """Serves by HTTP, at `listen`, the messages that `expose` names, of its linked `nodes`.
 
     `timeout`: the time for an answer, and for each item of a stream. `certificate` and `private_key`: files for TLS.
     `tokens`: whether callers need one; by default they do beyond loopback, and once the topology has had a token.
     `origins`: pages in browsers that may call it. `domains`: names of the gateway beside `localhost`.
     """
-
-    listen: str = LISTEN
-    certificate: Path | None = None
-    private_key: Path | None = None
-    tokens: bool | None = None
-    origins: str | tuple[str, ...] = ()
-    domains: str | tuple[str, ...] = ()
-
-    secret_files: ClassVar[tuple[str, ...]] = SECRET_FILES
 
     @classmethod
     def check_config(cls, placed: NodeConfig) -> Iterator[tuple[str, str]]:
@@ -42,8 +31,7 @@ class HttpGateway(GatewayActor):
         with needing_http():
             from .server import WebGateway
 
-        settings = WebSettings.among(self)
-        return lambda service, ready: WebGateway(settings, service).run(ready)
+        return lambda service, ready: WebGateway(self, service).run(ready)
 
 
 @contextlib.contextmanager

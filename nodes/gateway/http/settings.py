@@ -2,22 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any, Self
-
-import msgspec
+from typing import Any, ClassVar
 
 from zactor.clients.httpaccess import AllowedOrigins, domain_of, host_and_port, listed
 from zactor.errors import UserError
 from zactor.units import is_loopback
 
 LISTEN = "127.0.0.1:8000"
-SECRET_FILES = ("certificate", "private_key")
 
 
-class WebSettings(msgspec.Struct, frozen=True):
-    """Where a gateway listens, and who may call it."""
+class WebSettings:
+    """The settings for where a gateway listens, and who may call it. The actors of both kinds inherit them."""
 
     listen: str = LISTEN
     certificate: Path | None = None
@@ -26,15 +23,14 @@ class WebSettings(msgspec.Struct, frozen=True):
     origins: str | tuple[str, ...] = ()
     domains: str | tuple[str, ...] = ()
 
-    @classmethod
-    def among(cls, settings: Any) -> Self:
-        """Take these settings from a mapping of all settings, or from an actor."""
-        given = (
-            settings
-            if isinstance(settings, dict)
-            else {name: getattr(settings, name) for name in cls.__struct_fields__}
-        )
-        return cls(*(given[name] for name in cls.__struct_fields__))
+    secret_files: ClassVar[tuple[str, ...]] = ("certificate", "private_key")
+
+    @staticmethod
+    def among(settings: Mapping[str, Any]) -> WebSettings:
+        """Take these settings from all settings of a node that has no actor yet."""
+        taken = WebSettings()
+        vars(taken).update(settings)
+        return taken
 
     def errors(self, *, checks_own_rights: bool) -> Iterator[tuple[str, str]]:
         """Yield the name of each setting that is wrong, and what is expected."""
