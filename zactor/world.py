@@ -299,6 +299,14 @@ class QuickDisk(Protocol):
         """Overwrite bytes of a synced file, and sync them, before returning. False: use `begin` for both instead."""
 
 
+@runtime_checkable
+class QuickReads(Protocol):
+    """An optional part of a world: a fast path for reading a file that does not change any more."""
+
+    def read_cached(self, read: Read) -> bytes | None:
+        """Return the bytes if they are in memory, such as in the page cache. None: use `begin` instead."""
+
+
 class Driven(Protocol):
     """Up: what a world may call on a kernel."""
 

@@ -66,6 +66,7 @@ UNSYNCED_FILES = 256
 used first. Of more than 256, the least recently used one is synced and closed."""
 
 READ = os.O_RDONLY | os.O_CLOEXEC
+NO_WAIT = getattr(os, "RWF_NOWAIT", 0)
 THREADS = 4
 
 Complete = Callable[[int, Any, BaseException | None], None]
@@ -94,6 +95,8 @@ class LiveDisk:
         self._closed = False
         self.late_s = 0.0  # a fault: each sync takes this much longer
         self._wary_until_s = float("inf")  # until then every sync goes to a thread, as the first one does
+        self._knows_cache = bool(NO_WAIT)
+        self._reads_wary_until_s = 0.0
         # No executor: its futures and locks cost a sync more than twice as much as a bare queue.
         self._jobs: SimpleQueue[Job | None] = SimpleQueue()
         self._in_flight = 0
@@ -129,6 +132,29 @@ class LiveDisk:
         is_done = folder.write_synced(write)
         self._timed(began_s)
         return is_done
+
+    def read_cached(self, read: Read) -> bytes | None:
+        """Read at once from the page cache, if the folder has nothing else to do. See `QuickReads`."""
+        folder = self._folders[read.folder]
+        if folder.busy or folder.queue:
+            return None
+        if self._knows_cache:
+            try:
+                return folder.read_open(read, NO_WAIT)
+            except OSError as error:
+                self._knows_cache = error.errno not in (errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL)
+                return None
+        # This system does not say what it has cached. So reads are done here while they are fast, as syncs are.
+        began_s = monotonic()
+        if began_s < self._reads_wary_until_s:
+            return None
+        try:
+            return folder.read_open(read, 0)
+        except OSError:
+            return None
+        finally:
+            ended_s = monotonic()
+            self._reads_wary_until_s = ended_s + WARY * (ended_s - began_s) ** 2
 
     def forget(self, node: str) -> None:
         """Close the files of a node that does not run, and of its children, where the folder has been replaced."""
@@ -403,6 +429,14 @@ class LiveFolder:
             parts.append(part)
             offset, left = offset + len(part), left - len(part)
         return parts[0] if len(parts) == 1 else b"".join(parts)
+
+    def read_open(self, read: Read, flags: int) -> bytes | None:
+        """Return all the bytes by one call, if the file is open; else None. Raises OSError."""
+        handle = self._files.get(read.file)
+        if handle is None:
+            return None
+        buffer = bytearray(read.size)
+        return bytes(buffer) if os.preadv(handle, (buffer,), read.offset, flags) == read.size else None
 
     def write_synced(self, write: Write) -> bool:
         """Write and sync. After False the same `Write` meets the error again, or else the next `Sync` raises it."""

@@ -29,7 +29,7 @@ from zactor.live.logs import Lines
 from zactor.live.net.sockets import Sockets
 from zactor.live.ports import Ports
 from zactor.live.rawclock import clocks, raw_ns
-from zactor.world import Call, InThread, Operation, PortOperation, Write
+from zactor.world import Call, InThread, Operation, PortOperation, Read, Write
 
 LEAVE_S = 0.5
 
@@ -250,6 +250,9 @@ class LiveWorld:
 
     def write_synced(self, write: Write) -> bool:
         return self.disk is not None and self.disk.write_synced(write)
+
+    def read_cached(self, read: Read) -> bytes | None:
+        return None if self.disk is None else self.disk.read_cached(read)
 
     def _call_done(self, token: int, value: Any, error: BaseException | None) -> None:
         if not self._closed:

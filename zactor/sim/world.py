@@ -33,7 +33,7 @@ from zactor.sim.heap import Heap, IntegerRng
 from zactor.sim.network import Network
 from zactor.sim.trace import BOOK, DISK, PASS, TIMER, Trace
 from zactor.storage.statefolder import StateNote, carry_out, noting
-from zactor.world import Append, Call, InThread, Listen, Operation, PortOperation, Say, Sync, SyncFolder, Write
+from zactor.world import Append, Call, InThread, Listen, Operation, PortOperation, Read, Say, Sync, SyncFolder, Write
 
 INLINE_BYTES = 64 << 10
 """The largest write that happens at once, as in the live world. Larger ones wait their turn."""
@@ -391,6 +391,15 @@ class ProcessWorld:
         machine.do(write)
         machine.do(Sync(write.folder, (write.file,)))
         return True
+
+    def read_cached(self, read: Read) -> bytes | None:
+        """Take the fast path of `QuickReads` for three reads of four, if the folder has nothing else to do."""
+        machine = self._machine
+        if not self.up or self._queues.get(read.folder) or machine.slowness > 1 or not machine.rng.bits(2):
+            return None
+        self._trace.value(self.sim.now_ns, self.number, DISK, read)
+        content: bytes | None = machine.attempt(read)[0]
+        return content
 
     def _prepare(self, folder: str) -> Exception | None:
         """Write the note of a state folder before its first use, as the live world does. Return the error, if any."""
