@@ -4,6 +4,7 @@ them.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from zactor.errors import Corrupt, Refused
@@ -86,11 +87,15 @@ class RaftSnapshots:
             async with actor.saving.hold():
                 await storage.adopt()
                 raft.install(head.members, head.index, head.term)
-                actor.sessions.restore(parts)
+                self.restore(parts)
                 actor.restored(head)
                 await storage.switch(head, raft.hard_state, ())
             actor.log.info("snapshot_installed", index=head.index, by=source, rule=self.rule)
         actor.send_to(source, SnapshotTaken(term=raft.term, last_index=head.index))
+
+    def restore(self, parts: Iterator[bytes]) -> None:
+        """Take over the state of the snapshot that was adopted."""
+        self._actor.sessions.restore(parts)
 
 
 # Names of 0.1.0.

@@ -71,6 +71,7 @@ class LogFiles(Generic[H]):
     format: ClassVar[int]
     writer: ClassVar[str]
     decode_head: ClassVar[Callable[[Any], Any]]
+    ahead = AHEAD
 
     def __init__(self, disk: Disk, machine: str) -> None:
         self._disk = disk
@@ -99,7 +100,7 @@ class LogFiles(Generic[H]):
         """The next journal to be read."""
         if self.number >= (self.snapshot_number or 1):
             self._older_size += self._journal.size
-        self.number, self._journal = number, Journal(self._disk, f"{JOURNAL}{number}", ahead=AHEAD)
+        self.number, self._journal = number, Journal(self._disk, f"{JOURNAL}{number}", ahead=self.ahead)
         return self._journal
 
     def _restored(self, number: int, size: int) -> None:
@@ -158,7 +159,7 @@ class LogFiles(Generic[H]):
         return self._older_size + self._journal.size
 
     async def _make_journal(self, number: int) -> Journal:
-        journal = Journal(self._disk, f"{JOURNAL}{number}", ahead=AHEAD)
+        journal = Journal(self._disk, f"{JOURNAL}{number}", ahead=self.ahead)
         await self._disk.remove(journal.file)  # of an attempt before this one
         await self._append_first(journal, number)
         return journal

@@ -1,0 +1,273 @@
+"""The sorted file: rows in checksummed blocks, with an index at its end. Pure; DESIGN.md has the format.
+
+The index has the checksum of each block. So a block is copied to the next file as it is, and a read of another place
+is found out. Only the rows of entities are written once: all else has a *twin* at another place of the file.
+
+`BlockMerge` makes the next file from the one before and the changes since; start there.
+"""
+
+from __future__ import annotations
+
+import struct
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from itertools import accumulate
+from operator import add
+from typing import TypeAlias
+
+import msgspec
+from crc32c import crc32c
+
+from zactor.entities.store import ENTITY
+from zactor.errors import Corrupt
+from zactor.message import UNDECODABLE
+
+BLOCK_SIZE = 8 << 10
+"""Bytes of a full block, about. A larger row has a block of its own."""
+
+PIECE_BLOCKS = 16
+"""Blocks that a merge makes before it lets other work run. They take about half a millisecond."""
+
+STEP_ROWS = 512
+"""Most changes that a merge takes in one step."""
+
+ROW_OVERHEAD = 4
+MAGIC = b"zrows\0\0\1"
+"""The first bytes of a locator. The last of them is the format of the file."""
+
+_LOCATOR = struct.Struct("<8sQQII")
+LOCATOR_SIZE = _LOCATOR.size + 4
+_BEHIND_ENTITIES = bytes([ENTITY[0] + 1])
+
+BlockRows: TypeAlias = tuple[list[bytes], list[bytes]]
+"""Keys in order, and their values."""
+
+ReadAt: TypeAlias = Callable[[int, int], bytes]
+"""A function that returns the bytes of a file for an offset and a size."""
+
+
+class RowBlock(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A block with `count` rows, from the key `first` to `last`. `twin`: the offset of its second copy, or 0.
+
+    `is_lost`: a merge has found it damaged, and has carried on what it read.
+    """
+
+    first: bytes
+    last: bytes
+    count: int
+    size: int
+    checksum: int
+    offset: int
+    twin: int = 0
+    is_lost: bool = False
+
+    @property
+    def offsets(self) -> tuple[int, ...]:
+        """The places of its copies."""
+        return (self.offset, self.twin) if self.twin else (self.offset,)
+
+    def is_in(self, content: bytes) -> bool:
+        """Return whether these bytes are the block, undamaged."""
+        return len(content) == self.size and crc32c(content) == self.checksum and not self.is_lost
+
+
+class BlockIndex(msgspec.Struct, frozen=True, array_like=True):
+    """The index of a file. `head` says what the file stands for, and belongs to who wrote it."""
+
+    head: bytes = b""
+    blocks: list[RowBlock] = []
+
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode_index = msgspec.msgpack.Decoder(BlockIndex).decode
+decode_block: Callable[[bytes], BlockRows] = msgspec.msgpack.Decoder(tuple[list[bytes], list[bytes]]).decode
+
+
+def find_index(file: str, size: int) -> Generator[tuple[int, int], bytes, BlockIndex]:
+    """Yield the offset and size of each read that finds the index of a file of that size. Raises `Corrupt`."""
+    for place in (max(0, size - LOCATOR_SIZE), 0):
+        locator = yield place, LOCATOR_SIZE
+        if len(locator) < LOCATOR_SIZE or locator != _sealed(locator[:-4]):
+            continue
+        magic, offset, twin, index_size, checksum = _LOCATOR.unpack_from(locator)
+        if magic != MAGIC:
+            raise Corrupt(f"{file} has format {magic[-1]}, this is {MAGIC[-1]}: start the version that wrote it")
+        for start in (twin, offset):
+            content = yield start, index_size
+            if len(content) == index_size and crc32c(content) == checksum:
+                try:
+                    return _decode_index(content)
+                except UNDECODABLE as error:
+                    raise Corrupt(f"{file} has an index that cannot be read: {error}") from None
+    raise Corrupt(f"{file} is not whole: both copies of its index are damaged")
+
+
+def read_index(file: str, size: int, read: ReadAt) -> BlockIndex:
+    """Return the index of a file that can be read without waiting. Raises `Corrupt`."""
+    steps = find_index(file, size)
+    try:
+        wanted = next(steps)
+        while True:
+            wanted = steps.send(read(*wanted))
+    except StopIteration as end:
+        index: BlockIndex = end.value
+        return index
+
+
+def describe_damage(file: str, block: RowBlock) -> str:
+    """Name a damaged block, and the rows in it."""
+    first, last = (repr(key[:80].decode(errors="replace")) for key in (block.first, block.last))
+    return f"{file}: the block at offset {block.offset}, with the rows from {first} to {last}, is damaged"
+
+
+def _sealed(content: bytes) -> bytes:
+    return content + int(crc32c(content)).to_bytes(4, "little")
+
+
+class BlockWriter:
+    """Makes the bytes of a file from rows in order: pieces by `take`, and the last one by `finish`."""
+
+    def __init__(self, block_size: int = BLOCK_SIZE) -> None:
+        self._block_size = block_size
+        self._blocks: list[RowBlock] = []
+        self._keys: list[bytes] = []  # of the rows that are in no block yet
+        self._values: list[bytes] = []
+        self._open_size = 0
+        self._piece = [bytes(LOCATOR_SIZE)]
+        self._twins: list[tuple[int, bytes]] = []  # each with the number of its block
+        self.size = LOCATOR_SIZE
+
+    @property
+    def is_due(self) -> bool:
+        """Whether a piece is ready to be taken."""
+        return len(self._piece) >= PIECE_BLOCKS
+
+    def add(self, keys: list[bytes], values: list[bytes]) -> None:
+        """Add rows that follow on all before."""
+        self._keys += keys
+        self._values += values
+        self._open_size += sum(map(len, keys)) + sum(map(len, values)) + ROW_OVERHEAD * len(keys)
+        if 2 * self._open_size >= self._block_size:
+            self._close()
+
+    def copy(self, block: RowBlock, content: bytes, *, is_lost: bool = False) -> None:
+        """Add a block of another file. A small one is joined with its neighbours, so that blocks stay half full."""
+        if not is_lost and (self._keys or 4 * block.size < self._block_size):
+            self.add(*decode_block(content))
+            return
+        self._close()
+        self._put(block.first, block.last, block.count, content, block.checksum, is_lost=is_lost)
+
+    def take(self) -> bytes:
+        """Return the bytes that follow on those taken before."""
+        self._put_twins()
+        piece, self._piece = b"".join(self._piece), []
+        return piece
+
+    def finish(self, head: bytes) -> tuple[bytes, BlockIndex]:
+        """Return the last piece and the index. The piece ends with a locator, which belongs at offset 0, too."""
+        self._close()
+        self._put_twins()
+        index = BlockIndex(head, self._blocks)
+        content = _encode(index)
+        locator = _LOCATOR.pack(MAGIC, self.size, self.size + len(content), len(content), crc32c(content))
+        self.size += 2 * len(content) + LOCATOR_SIZE
+        return b"".join([*self._piece, content, content, _sealed(locator)]), index
+
+    def _close(self) -> None:
+        """Put the open rows into blocks. The rows of entities share none with others."""
+        keys, values = self._keys, self._values
+        if not keys:
+            return
+        if self._open_size <= self._block_size and keys[0][:1] == keys[-1][:1]:
+            self._encode(keys, values)
+        else:
+            low, high = bisect_left(keys, ENTITY), bisect_left(keys, _BEHIND_ENTITIES)
+            for begin, end in ((0, low), (low, high), (high, len(keys))):
+                self._split(keys[begin:end], values[begin:end])
+        self._keys, self._values, self._open_size = [], [], 0
+
+    def _split(self, keys: list[bytes], values: list[bytes]) -> None:
+        """Put rows into as few blocks of equal size as hold them."""
+        ends = list(accumulate([size + ROW_OVERHEAD for size in map(add, map(len, keys), map(len, values))]))
+        begin = before = 0
+        while begin < len(keys):
+            rest = ends[-1] - before
+            share = rest / -(-rest // self._block_size)
+            end = min(bisect_left(ends, before + share) + 1, len(keys))
+            if end - 1 > begin and ends[end - 1] - before > self._block_size:
+                end -= 1
+            self._encode(keys[begin:end], values[begin:end])
+            begin, before = end, ends[end - 1]
+
+    def _encode(self, keys: list[bytes], values: list[bytes]) -> None:
+        content = _encode((keys, values))
+        self._put(keys[0], keys[-1], len(keys), content, crc32c(content), is_lost=False)
+
+    def _put(self, first: bytes, last: bytes, count: int, content: bytes, checksum: int, *, is_lost: bool) -> None:
+        if not first.startswith(ENTITY) and not is_lost:
+            self._twins.append((len(self._blocks), content))
+        self._blocks.append(RowBlock(first, last, count, len(content), checksum, self.size, 0, is_lost))
+        self._piece.append(content)
+        self.size += len(content)
+
+    def _put_twins(self) -> None:
+        for number, content in self._twins:
+            self._blocks[number] = msgspec.structs.replace(self._blocks[number], twin=self.size)
+            self._piece.append(content)
+            self.size += len(content)
+        self._twins = []
+
+
+class BlockMerge:
+    """Gives a writer the rows of a file with changes. Call `through` for each of its blocks, and then `rest`."""
+
+    def __init__(self, changes: Mapping[bytes, bytes | None], keys: Sequence[bytes], writer: BlockWriter) -> None:
+        self._changes, self._keys, self._writer = changes, keys, writer
+        self._next = 0  # the first of the keys that was not merged yet
+
+    def through(self, block: RowBlock, content: bytes) -> Iterator[bytes]:
+        """Merge all up to the end of a block, and yield the pieces that are ready.
+
+        A damaged block stays damaged. The changes of its rows go with it, since nobody can read them.
+        """
+        writer = self._writer
+        yield from self._new_rows(bisect_left(self._keys, block.first, self._next))
+        end = bisect_right(self._keys, block.last, self._next)
+        if not block.is_in(content):
+            writer.copy(block, content, is_lost=True)
+        elif end == self._next:
+            writer.copy(block, content)
+        else:
+            yield from self._changed_rows(*decode_block(content), end)
+        self._next = end
+        if writer.is_due:
+            yield writer.take()
+
+    def rest(self) -> Iterator[bytes]:
+        """Merge the changes behind the last block, and yield the pieces that are ready."""
+        return self._new_rows(len(self._keys))
+
+    def _new_rows(self, end: int) -> Iterator[bytes]:
+        return self._changed_rows([], [], end)
+
+    def _changed_rows(self, keys: list[bytes], values: list[bytes], end: int) -> Iterator[bytes]:
+        changes, writer = self._changes, self._writer
+        while self._next < end:
+            step = self._keys[self._next : min(end, self._next + STEP_ROWS)]
+            self._next += len(step)
+            for key in step:
+                value, place = changes[key], bisect_left(keys, key)
+                if place < len(keys) and keys[place] == key:
+                    if value is None:
+                        del keys[place], values[place]
+                    else:
+                        values[place] = value
+                elif value is not None:
+                    keys.insert(place, key)
+                    values.insert(place, value)
+            done = len(keys) if self._next == end else bisect_right(keys, step[-1])
+            writer.add(keys[:done], values[:done])
+            del keys[:done], values[:done]
+            if writer.is_due:
+                yield writer.take()

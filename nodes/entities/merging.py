@@ -1,0 +1,86 @@
+"""The snapshots of a copy. To take one is to merge the table's file with the changes since, beside all other work."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from nodes.raft.snapshots import RaftSnapshots
+from nodes.raft.storage import RaftHead
+from zactor.errors import Corrupt, Refused
+from zactor.replication.snapshot_transfer import Snapshots, TakeSnapshot
+
+if TYPE_CHECKING:
+    from .replica import ShardReplica
+
+
+class ShardCutting(RaftSnapshots):
+    """Links the sorted files of one copy with its log."""
+
+    _actor: ShardReplica
+
+    def head(self) -> RaftHead:
+        """Return the head of a snapshot of the table as it is now."""
+        actor, log = self._actor, self._raft.log
+        index = actor.records.whole_index
+        term = log.term(index)
+        assert term is not None, "what was applied is in the log, or in the snapshot before"
+        return self._storage.head(index, term, members=log.members_at(index), applied=actor.applied)
+
+    def restore(self, parts: Iterator[bytes]) -> None:  # noqa: ARG002 - the rows stay in the file
+        """Use the rows of the snapshot that was adopted."""
+        self._actor.storage.use_adopted()
+
+
+class ShardSnapshots(Snapshots[RaftHead]):
+    """Merges, sends and receives the sorted files of one copy."""
+
+    share = 16
+
+    _actor: ShardReplica
+    _is_suspect = False  # another copy has found the file damaged
+
+    def look(self) -> None:
+        """Merge if the journal is long, or the file has to be checked. The parts of one record are not separated."""
+        if self._is_suspect and not self._is_busy:
+            self._is_suspect, self._is_taking = False, True
+            self._actor.after(0.0, TakeSnapshot())
+        elif not self._actor.records.joiner.first_index:
+            super().look()
+
+    async def take(self) -> None:
+        """Merge. A copy that can rejoin gives the merge up at a damaged block, so that the damage does not spread."""
+        try:
+            await super().take()
+        except Corrupt as error:
+            self._due = self._storage.grown + self._actor.snapshot_bytes
+            self._actor.log.warning("snapshot_failed", because=str(error))
+
+    async def _write_now(self) -> int:
+        actor, storage = self._actor, self._actor.storage
+        grown, table = storage.grown, storage.table
+        await storage.prepare()
+        try:
+            async with actor.saving.hold():
+                head, changes = self._log.head(), table.begin_merge()
+                await self._log.switch(head)
+            await storage.merge(head, *changes)
+        finally:
+            table.give_up_merge()
+        self._log.compact(head.index)
+        because, rule = f"journal of {grown} bytes", self._log.rule
+        actor.log.info("snapshot_taken", index=head.index, bytes=storage.snapshot_size, because=because, rule=rule)
+        return head.index
+
+    async def send_to(self, name: str) -> None:
+        """Send the file. If it comes damaged, merge: that reads each block, and mends it or finds it lost."""
+        await super().send_to(name)
+        if self._is_suspect:
+            self.look()
+
+    async def _send_chunks(self, name: str) -> None:
+        try:
+            await super()._send_chunks(name)
+        except Refused as error:
+            self._is_suspect |= "damaged" in str(error)
+            raise

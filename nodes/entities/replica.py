@@ -1,0 +1,351 @@
+"""A Raft peer whose state is the table of one shard. While it serves, the host of its process runs the shard.
+
+It replicates effects: its log has changes of rows, and it never runs users' code. The Raft term is the fence: the host
+gets a `LeaderStore` for one term, and discards the shard when that ends. A subclass says who is in the group.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Any, ClassVar
+
+from nodes.raft.actor import RaftPeer
+from nodes.raft.members import Members
+from nodes.raft.membership import Joining
+from nodes.raft.messages import StandAlone, Survived
+from nodes.raft.regrouping import RaftRegrouping
+from nodes.raft.storage import RaftDiskState
+from zactor.actor import on
+from zactor.entities.store import ELECTION_TIMEOUT_NS, HEARTBEAT_NS, NotCached, RowChanges, ShardHost, host_of, wake
+from zactor.errors import Corrupt, Refused
+from zactor.message import Message, Ref
+from zactor.replication.bootstrap import Founding
+from zactor.replication.identity import finish_setting_aside
+from zactor.replication.logfiles import MEND
+from zactor.replication.messages import Recover
+from zactor.replication.regrouping import Regrouping
+from zactor.replication.service import Service
+from zactor.units import ByteSize, Duration
+
+from .blocks import RowBlock, describe_damage
+from .merging import ShardCutting, ShardSnapshots
+from .records import RecordService
+from .storage import WINDOW_SIZE, ShardStorage, machine_name
+from .table import RowTable
+
+KEEP_BYTES_MAX = 1 << 20
+"""Bytes of merged entries that stay in memory for a copy that lags a little."""
+
+FULL = "its disk is full; it goes on when there is free space"
+
+
+class FetchBlocks(Message[None]):
+    """A timer message: read the blocks that scans have missed."""
+
+
+class ShardReplica(RaftPeer):
+    """One copy of the shard `shard`. It is a descendant of the cell whose shell is the `ShardHost`."""
+
+    peers: ClassVar[tuple[()]] = ()  # type: ignore[misc]
+    machine: str = ""
+    shard: int = 0
+    heartbeat: Duration = HEARTBEAT_NS
+    election_timeout: Duration = ELECTION_TIMEOUT_NS
+    keep_bytes: ByteSize = KEEP_BYTES_MAX
+
+    _storage: ShardStorage
+    _service: RecordService
+    _host: ShardHost
+    _store: LeaderStore | None = None
+    _misses: list[tuple[LeaderStore, NotCached, Callable[[], None]]]
+    _damage: set[str]
+    _is_woken: bool
+
+    async def on_start(self) -> None:
+        """Open the files, and go on in the group or look for it. Raises `Corrupt`, `UserError`."""
+        self._host = host = self.find_host()
+        self._is_claiming_name = self._is_woken = False
+        self._misses, self._damage = [], set()
+        self.snapshot_bytes = host.snapshot_bytes
+        self.keep_bytes = min(self.keep_bytes, host.snapshot_bytes >> 2)
+        self.machine = machine_name(self.shard, host.sharding.shards, is_keyed=self._is_keyed)
+        self._storage = ShardStorage(self, self.machine, host.snapshot_bytes, self._merge_met_damage)
+        self._joining = self.new_joining()
+        self._regrouping = self.new_regrouping()
+        self.set_up(self.others_at_start(), self.service(), self._storage, ShardCutting(self, self._storage))
+        try:
+            await finish_setting_aside(self.disk)
+            await self.find_group(self._joining, await self._storage.open())
+        except Corrupt as error:
+            if host.sharding.copies > 1 or MEND not in str(error):
+                raise
+            raise Corrupt(str(error).replace(MEND, "bring back a save with: zactor restore")) from None
+
+    def on_stop(self) -> None:
+        """End the shard, if it runs."""
+        self._end_store("its copy stops")
+
+    # --- for a subclass
+    def find_host(self) -> ShardHost:
+        """Return the shell of its process."""
+        return host_of(self)
+
+    def new_joining(self) -> Joining:
+        """Return the part that finds or forms the group."""
+        return Joining(self, self._storage)
+
+    def new_regrouping(self) -> Regrouping[Any]:
+        """Return the part that changes the members."""
+        return RaftRegrouping(self)
+
+    def others_at_start(self) -> Iterable[Ref[Any]]:
+        """Return the other copies, as far as they are known before the files are read."""
+        return ()
+
+    def wants_other_leader(self, because: str) -> None:
+        """End the term soon: the shard cannot run here."""
+        self.step_down(because)
+
+    def is_damaged(self, because: str) -> None:
+        """Handle a damaged block that has no whole twin. It was logged."""
+
+    @property
+    def can_rejoin(self) -> bool:
+        """Whether other copies have the rows. If not, the keys of a damaged block fail, and the shard goes on."""
+        return self._core is not None and any(name != self._core.me for name in self._core.members.voters)
+
+    async def found(self, members: Members) -> RaftDiskState:
+        """Begin the files of a new group, with the rows that are to be imported. Raises `DiskFull`, `Corrupt`."""
+        return await self._storage.found(members, {})
+
+    def step_down(self, because: str) -> None:
+        """Stop leading, and end the shard. Call it in a turn of this actor."""
+        if self._core is not None and self._core.leadership is not None:
+            self._end_store(because)
+            self._core.follow("", because=because, rule="a shard runs for one term")
+
+    # --- what its parts and others may see
+    @property
+    def host(self) -> ShardHost:
+        """The shell of its process."""
+        return self._host
+
+    @property
+    def _is_keyed(self) -> bool:
+        cell = self._cell
+        while cell.parent is not None:
+            cell = cell.parent
+        return bool(getattr(cell.kind._durability, "is_keyed", False))
+
+    @property
+    def storage(self) -> ShardStorage:
+        """Its files."""
+        return self._storage
+
+    @property
+    def table(self) -> RowTable:
+        """The rows, with all entries up to `applied_index`. For reading only."""
+        return self._storage.table
+
+    @property
+    def records(self) -> RecordService:
+        """The records that are on their way into the log."""
+        return self._service
+
+    def early_warnings(self, down: frozenset[str]) -> dict[str, str]:
+        """Warn also of damaged blocks."""
+        found = super().early_warnings(down)
+        lost = [describe_damage(self.table.file, block) for block in self.table.blocks if block.is_lost]
+        damage = lost or sorted(self._damage)
+        if damage:
+            found["state_damaged"] = f"{damage[0]}; its keys fail until a save is restored"
+        return found
+
+    # --- in the place of a peer's clients
+    def service(self) -> Service:
+        """Return a service without records."""
+        return RecordService(self)
+
+    def _begin_empty(self, service: Service) -> None:
+        self._end_store("its log is given up")
+        super()._begin_empty(service)
+        self._snapshots = ShardSnapshots(self, *self._files)
+        self._damage = set()
+
+    async def find_group(self, founding: Founding[Any, Any], found: Any) -> None:
+        """Go on with the state from the disk, or join again. There are no sessions, and so no timer for them."""
+        self._founding = founding
+        await founding.start(found)
+
+    def check_writable(self) -> None:
+        """Refuse the sessions of clients."""
+        raise Refused(f"{self.ref.name} is a copy of a shard, and has no sessions; ask the entity")
+
+    @on(interleave=True)
+    async def stand_alone(self, message: StandAlone | Recover) -> Survived:  # noqa: ARG002
+        """Go on as the only member of a new lineage. Raises `Refused`, `DiskFull`."""
+        await self._joining.recover(self._stand_alone)
+        return Survived(self.core.log.last_index - 1, 0)
+
+    # --- the term
+    def serve(self) -> None:
+        """Let the host run the shard: all is applied that was committed before this copy led."""
+        super().serve()
+        self._store = LeaderStore(self)
+        self._host.begin(self._store)
+
+    def has_stopped_serving(self) -> bool:
+        """Check whether it still leads in the same term. If not, end the shard."""
+        has_stopped = super().has_stopped_serving()
+        if has_stopped:
+            self._end_store(str(self.not_leader()))
+        return has_stopped
+
+    def _end_store(self, because: str) -> None:
+        store, self._store = self._store, None
+        if store is not None:
+            self._service.discard()
+            self.table.fetched.clear()
+            self._host.end(store, because)
+
+    # --- for its store; these are called in the turns of other actors
+    def keep(self, changes: RowChanges, done: Callable[[], None]) -> None:
+        """Commit a record: at once if it is alone in a group of one, else in a turn of this actor."""
+        is_lone = self._service.is_idle and self._may_save_now()
+        self._service.keep(changes, done)
+        if is_lone:
+            self._commit_now()
+        else:
+            self._wake()
+
+    def _may_save_now(self) -> bool:
+        raft, saving = self.core, self._saving
+        if raft.leadership is None or raft.leadership.progress or raft.log.last_index != self.applied_index:
+            return False
+        if saving.is_writing or saving.is_held or saving.is_full:
+            return False
+        turning = self._cell.kernel.turning
+        return turning is None or not turning.mailbox  # else further records could share the sync
+
+    def _commit_now(self) -> None:
+        raft = self.core
+        self._service.propose(self.order, None)
+        ready = raft.ready()
+        if ready.save is None:
+            self._wake()
+        elif self._storage.save_now(raft.hard_state, ready.save):
+            raft.persisted(ready.save.number)
+            self.apply(raft.ready())
+        else:
+            self.save(ready)
+
+    def confirm(self, done: Callable[[], None]) -> None:
+        """Call `done` when a majority has confirmed that this copy leads."""
+        raft, reads = self.core, self._service.reads
+        if raft.leadership is not self._served:
+            return  # the shard ends in the next turn of this actor
+        if raft.members.voters == (raft.me,) and not raft.members.outgoing and reads.is_idle:
+            done()
+        else:
+            reads.confirm(done)
+            self._wake()
+
+    def _wake(self) -> None:
+        if not self._is_woken:
+            self._is_woken = True
+            wake(self, self._woken)
+
+    def _woken(self) -> None:
+        self._is_woken = False
+
+    def fetch(self, store: LeaderStore, miss: NotCached, done: Callable[[], None]) -> None:
+        """Read the blocks that a scan has missed, in a turn of this actor."""
+        if not self._misses:
+            self.after(0.0, FetchBlocks())
+        self._misses.append((store, miss, done))
+
+    @on(interleave=True)
+    async def fetch_blocks(self, message: FetchBlocks) -> None:  # noqa: ARG002
+        """Read the blocks of all scans that wait."""
+        misses, self._misses = self._misses, []
+        for store, miss, done in misses:
+            await self._fetch(store, *miss.args)
+            if store.is_open:
+                done()
+
+    async def _fetch(self, store: LeaderStore, file: str, blocks: list[RowBlock]) -> None:
+        table, reader = self.table, self._storage.reader(file, WINDOW_SIZE if len(blocks) > 2 else 0)
+        fetched = {}
+        for block in blocks:
+            fetched[block] = content = table.fetched.get(block) or await reader.read(block)
+            if table.file != file or not store.is_open:
+                return  # a merge has replaced the file, so the scan begins again
+            if not block.is_lost and not block.is_in(content):
+                self._met_damage(describe_damage(file, block))
+        if store.is_open:
+            table.fetched.update(fetched)
+
+    # --- damage
+    def _met_damage(self, because: str) -> bool:
+        """Handle a damaged block. Return whether other copies have its rows; then this one stops leading."""
+        can_rejoin = self.can_rejoin
+        if because not in self._damage:
+            self._damage.add(because)
+            rule = "the copy rejoins" if can_rejoin else "its keys fail, and no others"
+            self.log.error("block_damaged", shard=self.shard, because=because, rule=rule)
+        if can_rejoin:
+            self.step_down(because)
+        self.is_damaged(because)
+        return can_rejoin
+
+    def _merge_met_damage(self, because: str) -> None:
+        if self._met_damage(because):
+            raise Corrupt(because)
+
+
+class LeaderStore:
+    """The `ShardStore` of one term. After the term it does nothing, and calls no `done`."""
+
+    def __init__(self, copy: ShardReplica) -> None:
+        self._copy = copy
+        self.shard, self.term = copy.shard, copy.core.term
+        self.scan = copy.table.scan
+
+    @property
+    def is_open(self) -> bool:
+        """Whether its term lasts, and its copy has not failed."""
+        copy = self._copy
+        return copy._store is self and copy._cell.actor is copy
+
+    @property
+    def trouble(self) -> str:
+        """The reason why records wait, or ""."""
+        no_space = self._copy.no_space if self.is_open else None
+        if no_space is None:
+            return ""
+        return FULL if self._copy.without_free_space == [self._copy.ref.name] else str(no_space)
+
+    def fetch(self, miss: NotCached, done: Callable[[], None]) -> None:
+        """Read what a `scan` has missed, and keep it until `release`."""
+        if self.is_open:
+            self._copy.fetch(self, miss, done)
+
+    def release(self) -> None:
+        """Free the blocks that were fetched."""
+        if self.is_open:
+            self._copy.table.fetched.clear()
+
+    def keep(self, changes: RowChanges, done: Callable[[], None]) -> None:
+        """Commit a record. `done` may be called before this returns."""
+        if self.is_open:
+            self._copy.keep(changes, done)
+
+    def confirm(self, done: Callable[[], None]) -> None:
+        """Call `done` when a majority has confirmed, after now, that this process leads."""
+        if self.is_open:
+            self._copy.confirm(lambda: done() if self.is_open else None)
+
+    def hand_over(self, because: str) -> None:
+        """End the term soon, and let another copy lead if there is one."""
+        if self.is_open:
+            wake(self._copy, lambda: self._copy.wants_other_leader(because) if self.is_open else None)

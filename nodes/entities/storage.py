@@ -1,0 +1,244 @@
+"""The files of a copy: the journals of a Raft peer, and snapshots that are sorted files. DESIGN.md has the format.
+
+A snapshot is never read whole, except to check one that another copy has sent. The `table` always uses the newest
+snapshot, and an older one is removed only after that.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from functools import partial
+
+from nodes.raft.core import HardState, RaftSave
+from nodes.raft.members import Members
+from nodes.raft.recovery import RaftRecord
+from nodes.raft.storage import RaftDiskState, RaftHead, RaftStorage
+from zactor.actor import Actor
+from zactor.entities.store import RowChanges
+from zactor.errors import Corrupt, UserError
+from zactor.message import encode
+from zactor.replication.logfiles import TAKEN
+from zactor.replication.snapshots import SNAPSHOT, UNFINISHED
+from zactor.world import QuickDisk, QuickReads, Read, Write
+
+from .blocks import (
+    BLOCK_SIZE,
+    LOCATOR_SIZE,
+    BlockIndex,
+    BlockMerge,
+    BlockWriter,
+    RowBlock,
+    describe_damage,
+    find_index,
+)
+from .table import RowTable
+
+MACHINE = "entities.rows"
+
+FIRST_ROWS = "first.rows"
+"""A sorted file with the rows that a shard begins with. The founder removes it when the group has them."""
+
+AHEAD_MAX = 64 << 10
+"""Bytes of zeros that are written ahead of small records, so that those can be synced in their own turn."""
+
+WINDOW_SIZE = 256 << 10
+"""Bytes that are read at a time to go through a whole file."""
+
+READS = 3
+"""Reads of a block before it counts as damaged. A read that went wrong must not make a merge lose it."""
+
+
+def machine_name(shard: int, shards: int, *, is_keyed: bool) -> str:
+    """Return the name of the state machine that the files of a shard are written with."""
+    return f"{MACHINE} {shard}/{shards} {'keyed' if is_keyed else 'single'}"
+
+
+class ShardStorage(RaftStorage):
+    """The files of one copy. `on_damage` hears of each damaged block that a merge finds, and may raise `Corrupt`."""
+
+    def __init__(self, actor: Actor, machine: str, snapshot_bytes: int, on_damage: Callable[[str], None]) -> None:
+        world, self._folder = actor._cell.kernel.world, actor._cell.folder
+        self._quick = world if isinstance(world, QuickDisk) else None
+        self._quick_reads = world if isinstance(world, QuickReads) else None
+        self._on_damage = on_damage
+        self.ahead = min(AHEAD_MAX, snapshot_bytes >> 1)
+        self._block_size = min(BLOCK_SIZE, max(snapshot_bytes >> 3, 64))  # tiny snapshots still have several blocks
+        super().__init__(actor.disk, machine)
+
+    def forget(self) -> None:
+        """Begin with an empty folder, and without rows."""
+        super().forget()
+        self.table = RowTable(self._read_cached)
+        self._taken: Sequence[RowBlock] = ()
+
+    def _check_origin(self, file: str, written_format: int, machine: str) -> None:
+        """Raise `UserError` for the files of another sharding: they are not damaged, and must not be given up."""
+        if machine != self._machine and machine.startswith(MACHINE):
+            (_, place, sort), (_, wanted_place, wanted_sort) = machine.split(), self._machine.split()
+            (shard, shards), (wanted_shard, wanted) = place.split("/"), wanted_place.split("/")
+            where = f"state/{self._folder}"
+            if sort != wanted_sort:
+                was = "with keyed=True" if sort == "keyed" else "without keyed=True"
+                raise UserError(f"{where} was written by a class {was}; put that back, or give the node another name")
+            if shards != wanted:
+                raise UserError(
+                    f"{where} was written with `shards: {shards}`, and the topology says {wanted}; set it back, or "
+                    "deal the keys anew with `zactor save` and `zactor restore`"
+                )
+            raise UserError(f"{where} has the files of shard {shard}, not of shard {wanted_shard}; move them back")
+        super()._check_origin(file, written_format, machine)
+
+    # --- after a start
+    async def open(self) -> RaftDiskState | None:
+        """Open the table, and return the log behind it; None if nothing was begun here. Raises `Corrupt`."""
+        return await self.recover(lambda _parts: None)
+
+    async def _restore(
+        self,
+        snapshots: list[int],
+        restore: Callable[[Iterable[bytes]], None],  # noqa: ARG002 - the rows stay in the file
+        damaged: list[str],
+    ) -> RaftHead | None:
+        for number in reversed(snapshots):
+            file = f"{SNAPSHOT}{number}"
+            try:
+                index, size = await self._read_index(file)
+            except Corrupt as error:
+                damaged.append(str(error))
+                continue
+            head = self._head_of(index, file)
+            self.table.replace(file, index.blocks)
+            self._restored(number, size)
+            return head
+        return None
+
+    async def _read_index(self, file: str) -> tuple[BlockIndex, int]:
+        size = await self._disk.size(file) or 0
+        steps = find_index(file, size)
+        try:
+            wanted = next(steps)
+            while True:
+                wanted = steps.send(await self._disk.read(file, *wanted))
+        except StopIteration as end:
+            return end.value, size
+
+    def _head_of(self, index: BlockIndex, file: str) -> RaftHead:
+        head: RaftHead = self._decoded(type(self).decode_head, index.head, file)
+        self._check_origin(file, head.format, head.machine)
+        return head
+
+    # --- a new group
+    async def found(self, members: Members, rows: RowChanges) -> RaftDiskState:
+        """Begin the files of a new group, with the file `FIRST_ROWS` and these rows. Raises `DiskFull`, `Corrupt`.
+
+        If it does not return, the caller removes journal and snapshot before the folder is used again.
+        """
+        self.forget()
+        if await self._disk.size(FIRST_ROWS) is not None:
+            self.table.replace(FIRST_ROWS, (await self._read_index(FIRST_ROWS))[0].blocks)
+        elif not rows:
+            await self.begin(members, HardState())
+            return RaftDiskState(HardState(), self.head(members=members), [], 0, [])
+        self.table.apply(rows)
+        head, hard_state = self.head(1, 1, members=members), HardState(1)
+        await self.prepare()
+        await self.switch(head, hard_state, ())
+        await self.merge(head, *self.table.begin_merge())
+        return RaftDiskState(hard_state, head, [], 0, [])
+
+    # --- the log
+    def save_now(self, hard_state: HardState, save: RaftSave) -> bool:
+        """Make a small save durable before returning, if the world can do that quickly. No other may be pending."""
+        if self._quick is None:
+            return False
+        journal = self._journal
+        content = journal.in_room(
+            encode(RaftRecord(hard_state, save.first_index - 1, save.previous_term, save.entries))
+        )
+        if content is None or not self._quick.write_synced(Write(self._folder, journal.file, journal.size, content)):
+            return False
+        journal.size += len(content)
+        return True
+
+    # --- blocks
+    def _read_cached(self, file: str, offset: int, size: int) -> bytes | None:
+        if self._quick_reads is None:
+            return None
+        return self._quick_reads.read_cached(Read(self._folder, file, offset, size))
+
+    def reader(self, file: str, window_size: int = 0) -> BlockReader:
+        """Return a reader for blocks of a file, which reads at least so many bytes at a time."""
+
+        async def read(offset: int, size: int) -> bytes:
+            return self._read_cached(file, offset, size) or await self._disk.read(file, offset, size)
+
+        return BlockReader(read, window_size)
+
+    # --- a snapshot of one's own
+    async def merge(self, head: RaftHead, changes: RowChanges, keys: list[bytes]) -> None:
+        """Write the snapshot for the last `switch`: the table's file with these changes. The log goes on meanwhile.
+
+        Raises `DiskFull`, and the `Corrupt` of `on_damage`; then the table is as before.
+        """
+        disk, table, number = self._disk, self.table, self.number
+        writer, reader = BlockWriter(self._block_size), self.reader(table.file, WINDOW_SIZE)
+        merge = BlockMerge(changes, keys, writer)
+        await disk.remove(UNFINISHED)
+        for block in table.blocks:
+            content = await reader.read(block)
+            if not block.is_lost and not block.is_in(content):
+                self._on_damage(describe_damage(table.file, block))
+            for piece in merge.through(block, content):
+                await disk.append(UNFINISHED, piece)
+        for piece in merge.rest():
+            await disk.append(UNFINISHED, piece)
+        piece, index = writer.finish(encode(head))
+        await disk.append(UNFINISHED, piece)
+        await disk.write(UNFINISHED, 0, piece[-LOCATOR_SIZE:])
+        await disk.synced()
+        await disk.rename(UNFINISHED, f"{SNAPSHOT}{number}")
+        await disk.sync_folder()
+        table.end_merge(f"{SNAPSHOT}{number}", index.blocks)
+        self.snapshot_number, self.snapshot_size = number, writer.size
+        await self._remove_older()
+
+    # --- a snapshot from another copy
+    async def check_taken(self) -> tuple[RaftHead, Iterator[bytes]]:
+        """Check each block of a received snapshot, and make it durable. Raises `Corrupt`. It has no parts."""
+        self._incoming.end()
+        index, size = await self._read_index(TAKEN)
+        head, reader = self._head_of(index, TAKEN), BlockReader(partial(self._disk.read, TAKEN), WINDOW_SIZE)
+        for block in index.blocks:
+            if not block.is_lost and not block.is_in(await reader.read(block)):
+                raise Corrupt(describe_damage(TAKEN, block))
+        await self._disk.synced()
+        self._incoming_size, self._incoming_index, self._taken = size, head.index, index.blocks
+        return head, iter(())
+
+    def use_adopted(self) -> None:
+        """Give the table the rows of the snapshot that was adopted."""
+        self.table.replace(f"{SNAPSHOT}{self.snapshot_number}", self._taken)
+        self._taken = ()
+
+
+class BlockReader:
+    """Reads blocks of one file, which are mostly asked for in their order."""
+
+    def __init__(self, read: Callable[[int, int], Awaitable[bytes]], window_size: int) -> None:
+        self._read, self._window_size = read, window_size
+        self._offset, self._window = 0, b""
+
+    async def read(self, block: RowBlock) -> bytes:
+        """Return a block from the first of its copies that is whole; else the bytes that were read last."""
+        if not self._offset <= block.offset <= self._offset + len(self._window) - block.size:
+            self._offset, self._window = (
+                block.offset,
+                await self._read(block.offset, max(block.size, self._window_size)),
+            )
+        begin = block.offset - self._offset
+        content = self._window[begin : begin + block.size]
+        for offset in () if block.is_lost else block.offsets * READS:
+            if block.is_in(content):
+                break
+            content = await self._read(offset, block.size)
+        return content

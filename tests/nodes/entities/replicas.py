@@ -1,0 +1,167 @@
+"""Copies of one shard as nodes of a stage, each with a host that only keeps and reads rows."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from nodes.entities.replica import ShardReplica
+from zactor.actor import link, on
+from zactor.context import Later
+from zactor.entities.store import NotCached
+from zactor.errors import Corrupt, Failure, Refused
+from zactor.kernel.addresses import Sharding
+from zactor.message import Message, Refs
+from zactor.testing.stage import Stage
+
+Rows = list[tuple[bytes, bytes]]
+ALL = b"\xff" * 8
+
+
+class Keep(Message[None]):
+    changes: dict[bytes, bytes | None]
+
+
+class KeepMany(Message[None]):
+    """Several records in one turn. Each sets `count` rows to `size` times its byte."""
+
+    marks: bytes
+    count: int
+    size: int
+
+
+class Scan(Message[Rows]):
+    start: bytes = b""
+    end: bytes = ALL
+    limit: int = 1 << 30
+
+
+class RowHost:
+    def __init__(self, snapshot_bytes, copies, shards):
+        self.snapshot_bytes, self.sharding = snapshot_bytes, Sharding(shards=shards, copies=copies)
+        self.store = None
+        self.laters = set()
+        self.misses = self.hits = 0
+        self.ends = []
+
+    def begin(self, store):
+        assert self.store is None
+        self.store = store
+
+    def end(self, store, because):
+        assert self.store is store
+        self.store = None
+        self.ends.append(because)
+        laters, self.laters = self.laters, set()
+        for later in laters:
+            later.fail(Refused(because))
+
+
+class HostedReplica(ShardReplica):
+    peers: Refs[Any] = link(overflow="drop", own=True, follow=True)
+    merge_bytes: int = 1 << 10
+    shards: int = 1
+
+    def find_host(self):
+        return RowHost(self.merge_bytes, len(self.peers) + 1, self.shards)
+
+    def others_at_start(self):
+        return self.peers
+
+    def new_joining(self):
+        joining = super().new_joining()
+        if not self.peers:
+            joining._write = lambda members, _term: self.found(members)
+        return joining
+
+    def _later(self):
+        if self.host.store is None:
+            raise Refused("it does not lead")
+        later = self.later()
+        self.host.laters.add(later)
+        return later
+
+    def _reply(self, later, value):
+        self.host.laters.remove(later)
+        (later.fail if isinstance(value, Failure) else later.reply)(value)
+
+    @on
+    def keep_rows(self, message: Keep) -> Later[None]:
+        later = self._later()
+        self.host.store.keep(message.changes, lambda: self._reply(later, None))
+        return later
+
+    @on
+    def keep_many(self, message: KeepMany) -> Later[None]:
+        later = self._later()
+        for mark in message.marks:
+            changes = {b"e%c%d" % (mark, row): bytes([mark]) * message.size for row in range(message.count)}
+            self.host.store.keep(changes, lambda: None)
+        self.host.store.keep({}, lambda: self._reply(later, None))
+        return later
+
+    @on
+    def scan_rows(self, message: Scan) -> Later[Rows]:
+        later, store = self._later(), self.host.store
+
+        def attempt():
+            try:
+                rows = store.scan(message.start, message.end, message.limit)
+            except NotCached as miss:
+                self.host.misses += 1
+                store.fetch(miss, attempt)
+                return
+            except Corrupt as error:
+                rows = error
+            self.host.hits += 1
+            store.release()
+            self._reply(later, rows)
+
+        store.confirm(attempt)
+        return later
+
+
+class Replicas:
+    def __init__(self, stage: Stage, count: int = 1, **settings) -> None:
+        self.stage = stage
+        self.names = [f"rows/{number}" for number in range(count)]
+        for name in self.names:
+            stage.add(name, HostedReplica, peers=[other for other in self.names if other != name], **settings)
+
+    def leaders(self) -> list[str]:
+        found = []
+        for name in self.names:
+            try:
+                store = self.stage.actor(name).host.store
+            except (ValueError, AttributeError):
+                continue
+            if store is not None:
+                found.append((store.term, name))
+        return [name for _, name in sorted(found)]
+
+    def leader(self) -> str:
+        self.stage.until(lambda: bool(self.leaders()), what="nobody leads")
+        return self.leaders()[-1]
+
+    def ask(self, message):
+        """Ask until it is done. All messages here may be repeated."""
+        for _ in range(100):
+            try:
+                return self.stage.ask(self.leader(), message, 10.0)
+            except Corrupt:
+                raise
+            except Failure:
+                self.stage.run(0.2)
+        raise AssertionError("no copy answers")
+
+    def keep(self, changes) -> None:
+        self.ask(Keep(changes=changes))
+
+    def rows(self, *bounds) -> dict[bytes, bytes]:
+        return dict(self.ask(Scan(**dict(zip(("start", "end", "limit"), bounds, strict=False)))))
+
+    def file(self, name: str) -> bytearray:
+        return self.stage.sim.processes[name]._machine.files.get((name, self.stage.actor(name).table.file), bytearray())
+
+    def rows_at(self, name: str) -> dict[bytes, bytes]:
+        file = self.file(name)
+        return dict(self.stage.actor(name).table.rows(lambda offset, size: bytes(file[offset : offset + size])))
