@@ -34,15 +34,30 @@ ATTEMPTS_MAX = 3
 
 
 class MessageRoute:
-    """A message that is served at `node`. `kind_at` is the node that has its class: another one behind a balancer."""
+    """A message that is served at `node`. `kind_at` is the node that has its class: another one behind a balancer.
 
-    __slots__ = ("contract", "decode_json", "is_published", "is_stream", "kind_at", "layout", "mirror", "name", "node")
+    `address` is where its messages go: the node, or one of its entities.
+    """
+
+    __slots__ = (
+        "address", "contract", "decode_json", "is_published", "is_stream", "kind_at", "layout", "mirror", "name",
+        "node",
+    )  # fmt: skip
 
     def __init__(self, node: str, kind_at: str, contract: MessageContract, mirror: Any, *, is_published: bool) -> None:
         self.node, self.kind_at, self.contract, self.is_published = node, kind_at, contract, is_published
         self.name, self.is_stream = contract.name, contract.is_stream
         self.mirror, self.layout = mirror, Layout(*contract.layout)
         self.decode_json = None if mirror is None else msgspec.json.Decoder(mirror).decode
+        self.address = node
+
+    def to(self, address: str) -> MessageRoute:
+        """Return the same route to an entity of its node."""
+        route = MessageRoute.__new__(MessageRoute)
+        route.node, route.kind_at, route.contract, route.name = self.node, self.kind_at, self.contract, self.name
+        route.is_published, route.is_stream, route.mirror = self.is_published, self.is_stream, self.mirror
+        route.layout, route.decode_json, route.address = self.layout, self.decode_json, address
+        return route
 
 
 class Catalog:
@@ -85,6 +100,15 @@ class Catalog:
                 # Once more after a change: a balancer may have got its new links later than we got the book.
                 async with asyncio.timeout(AGAIN_S if was_stale or not is_whole else None):
                     await self._is_stale.wait()
+
+    def instances(self) -> list[str]:
+        """Return the linked actors, with the instances of a sharded node in place of its name."""
+        book = self._client.book
+        sharded = book.sharded.keys() & self.linked
+        return [
+            *(each for each in self.linked if each not in sharded),
+            *(n for n in book.nodes if _node_of(n) in sharded),
+        ]
 
     def is_described(self, actor: str) -> bool:
         """Return whether the contracts of a node, and of all behind it, are known."""

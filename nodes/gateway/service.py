@@ -20,7 +20,7 @@ from zactor.clients.sidecar import GatewayClient, Layout, Right, Rights
 from zactor.contracts.inputs import WrongField, accepted, lacks_whole_number
 from zactor.contracts.model import AcceptFields, BodyFormat, RenderOutput, WireValue
 from zactor.errors import ActorStopped, AskTimeout, ConnectionLost, Failure, TooLarge, UserError
-from zactor.message import Opaque
+from zactor.message import Opaque, check_key
 from zactor.values.codec import SCALARS, decode_any, encoded
 from zactor.values.secret import Secret
 from zactor.values.text import did_you_mean
@@ -75,9 +75,14 @@ class GatewayService:
         self.catalog.refresh()
 
     # --- routes
-    async def route(self, node: str, name: str, right: Right = "ask", rights: Rights | None = None) -> MessageRoute:
+    def known_route(self, address: str, name: str) -> MessageRoute | None:
+        """Return the route of a message that is served, if the catalog has it. Raises `GatewayError` for a bad key."""
+        route = self.catalog.routes.get((address.partition(":")[0], name))
+        return None if route is None else self._addressed(route, address)
+
+    async def route(self, address: str, name: str, right: Right = "ask", rights: Rights | None = None) -> MessageRoute:
         """Return the route of a message; for the right `watch`, of a published one. `rights` are the caller's."""
-        catalog = self.catalog
+        catalog, node = self.catalog, address.partition(":")[0]
         if rights is not None and not rights.allow(right, node):
             raise GatewayError(403, "Forbidden", rights.refusal(right, node[:100]))
         route = (catalog.topics if right == "watch" else catalog.routes).get((node, name))
@@ -86,7 +91,24 @@ class GatewayService:
             route = (catalog.topics if right == "watch" else catalog.routes).get((node, name))
         if route is None:
             raise self._not_found(node, name, right, rights)
-        return route
+        if right == "watch" and address != node:
+            raise GatewayError(400, "BadRequest", f"a subscription is to all of {node}; choose by the parameter `key`")
+        return route if right == "watch" else self._addressed(route, address)
+
+    def _addressed(self, route: MessageRoute, address: str) -> MessageRoute:
+        """Return the route to an entity, or to a node without keys. Raises `GatewayError` if the key does not fit."""
+        node, is_keyed = route.node, self.is_keyed(route)
+        if address == node and not is_keyed:
+            return route
+        if not is_keyed:
+            raise GatewayError(400, "BadRequest", f"{node} is not keyed: write {node} without a key")
+        if address == node:
+            raise GatewayError(400, "BadRequest", f"{node} is keyed, so a message needs a key: write {node}:KEY")
+        try:
+            check_key(node, address[len(node) + 1 :])
+        except UserError as problem:
+            raise GatewayError(400, "BadRequest", str(problem)) from None
+        return route.to(address)
 
     def _not_found(self, node: str, name: str, right: Right, rights: Rights | None) -> GatewayError:
         """Return an error that names only what this caller is served."""
@@ -165,7 +187,12 @@ class GatewayService:
     # --- requests
     def is_durable(self, route: MessageRoute) -> bool:
         """Return whether the node of a route is durable."""
-        return route.node in self.client.book.durable
+        book = self.client.book
+        return route.node in book.sharded or route.node in book.durable
+
+    def is_keyed(self, route: MessageRoute) -> bool:
+        """Return whether the node of a route is keyed."""
+        return self.client.book.sharded.get(route.node, False)
 
     def ask(
         self, route: MessageRoute, message: Opaque, key: str | None = None, owner: str = "", body: bytes = b""
@@ -175,14 +202,15 @@ class GatewayService:
         `key` is an idempotency key, `owner` the name of the caller's key or token, and `body` what the caller sent.
         """
         self._check_running(route)
+        message_id = self.client.last_id + 1  # the router may send further messages for it
         try:
             if key is None:
-                answer = self.client.ask(route.node, message, self.timeout_s)
+                answer = self.client.ask(route.address, message, self.timeout_s)
             else:
-                answer = self.client.ask_once(route.node, message, self.timeout_s, key, owner, body)
+                answer = self.client.ask_once(route.address, message, self.timeout_s, key, owner, body)
         except TooLarge:
             raise too_large() from None
-        return self.client.last_id, answer
+        return message_id if route.node in self.client.book.sharded else self.client.last_id, answer
 
     def tell(
         self, route: MessageRoute, message: Opaque, key: str | None = None, owner: str = "", body: bytes = b""
@@ -213,7 +241,10 @@ class GatewayService:
 
     def _check_running(self, route: MessageRoute) -> None:
         book = self.client.book
-        if route.node in book.stopped or route.node not in book.nodes:
+        if route.node in book.sharded:
+            if book.stopped and all(name in book.stopped for name in self.client.names(route.node)):
+                raise unavailable(f"{route.node} is stopped")
+        elif route.node in book.stopped or route.node not in book.nodes:
             raise unavailable(f"{route.node} is stopped")
 
     # --- answers

@@ -7,6 +7,7 @@ from typing import Any
 
 from zactor.clients.sidecar import Rights
 from zactor.contracts.schemas import Definitions
+from zactor.message import KEY_SIZE_MAX
 from zactor.topics import PATTERN_LENGTH_MAX
 
 from ..catalog import MessageRoute
@@ -54,6 +55,13 @@ _PREFER = {
 _KEY = "A repeated request with the same header `Idempotency-Key` gets the first answer, for 24 hours."
 """No parameter describes that header: a key is valid only if no other body had it, which a schema cannot express."""
 
+_ENTITY = {
+    "name": "key",
+    "in": "path",
+    "required": True,
+    "description": f"The key of the entity: any text of 1 to {KEY_SIZE_MAX} bytes, percent-encoded.",
+    "schema": _TEXT | {"minLength": 1, "maxLength": KEY_SIZE_MAX},
+}
 _PATTERN = {
     "name": "key",
     "in": "query",
@@ -68,7 +76,8 @@ def document(service: GatewayService, rights: Rights | None) -> dict[str, Any]:
     paths: dict[str, dict[str, Any]] = {}
     for (node, name), route in sorted(catalog.routes.items()):
         if rights is None or rights.allow("ask", node) or rights.allow("tell", node):
-            paths.setdefault(f"/v1/{node}/{name}", {})["post"] = writer.post(route)
+            address = f"{node}:{{key}}" if service.is_keyed(route) else node
+            paths.setdefault(f"/v1/{address}/{name}", {})["post"] = writer.post(route)
     for (node, name), route in sorted(catalog.topics.items()):
         if rights is None or rights.allow("watch", node):
             paths.setdefault(f"/v1/{node}/{name}", {})["get"] = writer.get(route)
@@ -112,7 +121,7 @@ class _Writer:
                 about["description"] = f"{about.get('description', '')}\n\n{_KEY}".strip()
         chosen = {each.http_status for each in self._service.catalog.failures.values() if 400 <= each.http_status < 600}
         return about | {
-            "parameters": parameters,
+            "parameters": [_ENTITY, *parameters] if self._service.is_keyed(route) else parameters,
             "requestBody": {"required": is_needed, "content": body},
             "responses": {status: each | {"headers": _MESSAGE_ID} for status, each in answers.items()}
             | self._problems({*_STATUSES, *chosen}),

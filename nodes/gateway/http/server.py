@@ -12,7 +12,7 @@ import re
 from collections.abc import Awaitable, Sequence
 from functools import partial
 from typing import Any
-from urllib.parse import parse_qs
+from urllib.parse import parse_qs, unquote_to_bytes
 
 from zactor.actor import Down
 from zactor.clients import sidecar
@@ -44,6 +44,9 @@ PUBLISHED_AT_ONCE = 64
 JSON = b"content-type: application/json\r\n"
 
 _JSON_TYPE = re.compile(rb"application/([a-z0-9.+-]+\+)?json *(;.*)?", re.IGNORECASE)
+_SPECIAL = re.compile(r"[^!-~]|[%?#]")
+"""Characters with which a path is not what it reads."""
+
 _ASYNC = re.compile(rb"(^|,) *respond-async *(,|;|$)", re.IGNORECASE)
 _TRACEPARENT = re.compile(rb"(?!ff)[0-9a-f]{2}-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9a-f][13579bdf]")
 """The header of W3C Trace Context, if it has the flag `sampled`."""
@@ -84,15 +87,20 @@ class WebGateway:
         """Begin an ask without a task, if nothing is wrong or special. Else `_serve` begins again, and says what is."""
         service, admission, headers = self._service, self._admission, dict(connection.headers)
         path = connection.url.decode("latin-1")
-        node, _, name = path[4:].rpartition("/")
-        route = service.catalog.routes.get((node, name))
-        if route is None or route.decode_json is None or route.is_stream or path[:4] != "/v1/" or not path.isascii():
+        if path[:4] != "/v1/" or _SPECIAL.search(path):
+            return False
+        address, _, name = path[4:].rpartition("/")
+        try:
+            route = service.known_route(address, name)
+        except GatewayError:
+            return False
+        if route is None or route.decode_json is None or route.is_stream:
             return False
         if b"prefer" in headers or b"idempotency-key" in headers or not _is_json(headers, body):
             return False
         try:
             key = admission.admit(headers)
-            if key and not admission.may_ask(key, node):
+            if key and not admission.may_ask(key, route.node):
                 return False
             message_id, answer = service.ask(route, service.message_here(route, bounded_json(body), "json"))
         except Exception:  # nothing was sent
@@ -164,7 +172,8 @@ class WebGateway:
         if path == "/openapi.json":
             _check_method(request, ("GET", "HEAD"))
             return await request.answer(200, JSON, await self._document(rights))
-        node, _, name = path.removesuffix("/")[4:].rpartition("/")
+        address, name = _address_and_name(request.scope)
+        node = address.partition(":")[0]
         if not path.startswith("/v1/") or not node:
             raise GatewayError(404, "NotFound", "this gateway serves /v1/NODE/Message, /openapi.json and /ready")
         catalog = self._service.catalog
@@ -175,15 +184,15 @@ class WebGateway:
             if allowed and (rights is None or rights.concern(node)):
                 _check_method(request, allowed)
         if method == "GET":
-            return await self._subscribe(request, await self._service.route(node, name, "watch", rights), query)
-        return await self._post(request, node, name, rights)
+            return await self._subscribe(request, await self._service.route(address, name, "watch", rights), query)
+        return await self._post(request, address, name, rights)
 
-    async def _post(self, request: WebRequest, node: str, name: str, rights: Rights | None) -> None:
+    async def _post(self, request: WebRequest, address: str, name: str, rights: Rights | None) -> None:
         service, headers = self._service, request.headers
         is_tell = b"prefer" in headers and _ASYNC.search(headers[b"prefer"]) is not None
-        if is_tell and (known := service.catalog.routes.get((node, name))) is not None:
+        if is_tell and (known := service.catalog.routes.get((address, name))) is not None:
             is_tell = not known.is_stream  # a server may pass over a preference (RFC 7240)
-        route = await service.route(node, name, "tell" if is_tell else "ask", rights)
+        route = await service.route(address, name, "tell" if is_tell else "ask", rights)
         body = await request.body()
         if not _is_json(headers, body):
             hint = "send the header Content-Type: application/json, as `curl --json` does"
@@ -327,7 +336,7 @@ class WebGateway:
         self._watch_linked()
         if not all(map(catalog.is_described, catalog.linked)):
             await catalog.settled()
-        up = [name for name in catalog.linked if name not in self._down and name not in book.stopped]
+        up = [name for name in catalog.instances() if name not in self._down and name not in book.stopped]
         ready = {name.partition("/")[0] for name in up if catalog.is_described(name)}
         if away := sorted({name.partition("/")[0] for name in catalog.linked} - ready):
             names = "a linked node" if self._admission.needs_token else ", ".join(away)
@@ -335,7 +344,7 @@ class WebGateway:
         await request.answer(200, JSON, b'{"ready":true}')
 
     def _watch_linked(self) -> None:
-        linked = set(self._service.catalog.linked) & self._service.client.book.nodes.keys()
+        linked = set(self._service.catalog.instances()) & self._service.client.book.nodes.keys()
         for name in self._watches.keys() - linked:
             self._watches.pop(name).cancel()
             self._down.discard(name)
@@ -345,6 +354,18 @@ class WebGateway:
     async def _watch(self, name: str) -> None:
         async for notice in self._service.client.watch(name):
             (self._down.add if isinstance(notice, Down) else self._down.discard)(name)
+
+
+def _address_and_name(scope: Any) -> tuple[str, str]:
+    """Return the node or entity of a request, and its message. The path of an entity is split before it is decoded."""
+    if ":" not in scope["path"]:
+        address, _, name = scope["path"].removesuffix("/")[4:].rpartition("/")
+        return address, name
+    written, _, last = scope["raw_path"].removesuffix(b"/")[4:].rpartition(b"/")
+    try:
+        return unquote_to_bytes(written).decode(), unquote_to_bytes(last).decode()
+    except UnicodeDecodeError:  # with a replacement character, different keys would be one entity
+        raise GatewayError(400, "BadRequest", "a key is UTF-8, percent-encoded as by encodeURIComponent") from None
 
 
 def _as_events(values: list[Any]) -> bytes:
