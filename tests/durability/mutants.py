@@ -52,7 +52,7 @@ MUTANTS = (
     ),
     Mutant(
         "on_start tells again",
-        SHELL,
+        "zactor/durability/context.py",
         "self._forget_step()\n        if version",
         "self._forget_step()\n        self._actor.on_start()\n        if version",
     ),
@@ -78,8 +78,8 @@ MUTANTS = (
     Mutant(
         "leaving an outbox needs no record",
         DELIVERY,
-        "        shell.must_write = True\n        if _is",
-        "        if _is",
+        "        shell.must_write = True\n        if is_",
+        "        if is_",
     ),
 )
 

@@ -9,16 +9,14 @@ Invariant: while the numbers agree, no message and no record is added. Read `ack
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 from msgspec import Raw
 
-from zactor.durability.entries import ADOPTED, NUMBER, OUTDATED, OUTGOING, PARKED, RECEIVED
+from zactor.durability.entries import ADOPTED, NUMBER, OUTDATED, OUTGOING, PARKED, RECEIVED, Entries
 from zactor.durability.messages import WentBack
+from zactor.kernel.cell import Cell
 from zactor.message import Opaque, Ref, decoder, encode
-
-if TYPE_CHECKING:
-    from zactor.durability.shell import DurableShell
 
 ACKNOWLEDGED = Opaque(name="", body=Raw(encode(None)))
 
@@ -33,22 +31,36 @@ NOTICE_NS = 30_000_000_000
 _decode_last = decoder(int)
 
 
+def last_number_in(acknowledgement: Opaque, number: int) -> int:
+    """Return the last number that the receiver of a message had before."""
+    return number - 1 if acknowledgement.body == ACKNOWLEDGED.body else int(_decode_last(acknowledgement.body))
+
+
+class _Owner(Protocol):
+    """A durable actor or a shard."""
+
+    cell: Cell
+    entries: Entries
+    must_write: bool
+
+
 class Continuity:
     """Compares the numbers of one actor with those of its peers.
 
     `acknowledged` has the last number that each receiver has acknowledged since this actor started.
     """
 
-    def __init__(self, shell: DurableShell) -> None:
+    def __init__(self, shell: _Owner) -> None:
         self._shell, self._cell, self._entries = shell, shell.cell, shell.entries
         self.acknowledged: dict[str, int] = {}
 
-    def warnings(self) -> dict[str, str]:
+    def warnings(self, node: str = "") -> dict[str, str]:
         """Return the warning that makes the actor `degraded`, if there is one."""
         if OUTDATED not in self._entries.values:
             return {}
         warning, because = self._entries.values[OUTDATED]
-        return {warning: f"{because}; put back its folder, or go on with: zactor state adopt {self._cell.name}"}
+        fix = f"put back its folder, or go on with: zactor state adopt {node or self._cell.name}"
+        return {warning: f"{because}; {fix}"}
 
     def adopt(self) -> None:
         """Accept the present state, also towards the peers that have not noticed yet that it went back."""
@@ -112,6 +124,10 @@ class Continuity:
         if acknowledged > last:
             notice = WentBack(last=last, acknowledged=acknowledged)
             self._cell.kernel.ask(self._cell, Ref(target), notice, NOTICE_NS).notify = lambda _wait: None
+
+    def note_outdated(self, because: str) -> None:
+        """Keep the warning that this state is an older copy."""
+        self._note("state_outdated", because, "", 1)
 
     def _note(self, warning: str, because: str, key: str, number: int) -> None:
         """Keep a warning, unless the state was adopted when its entry `key` had come to `number`."""

@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import contextlib
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from zactor.durability.entries import EPOCH, NUMBER, OUTGOING, Kept
 from zactor.durability.outbox import Outbox, is_too_much, outboxes
 from zactor.errors import Unhandled
+from zactor.kernel.addresses import channel_of
 from zactor.kernel.cell import NOTHING, Wait
 from zactor.kernel.numbered import ask_numbered
 from zactor.kernel.versions import read_message
@@ -53,6 +54,8 @@ class Delivery:
         if target[:1] == "@" or self.plain.get(target, 0) > self._kernel.now_ns:
             self._shell.hold(self.tell_once, target, message)
             return
+        if ":" in target:  # all entities of a slot share an outbox, so the message has its address with it
+            target, kept = channel_of(target), cast("Kept", (*kept, target))
         outbox = self.outboxes.get(target) or self.outboxes.setdefault(target, Outbox(self._shell.entries, target))
         self._shell.hold(self._synced, outbox, outbox.add(kept, self._kernel.current))
 
@@ -91,10 +94,10 @@ class Delivery:
         for number, kept, cause in outbox.due():
             self._kernel.current = cause or NOTHING
             numbers = (entries.values[EPOCH], number), (TOLD, outbox.messages[0].number)
-            opaque = entries.opaque(kept)
-            asked = ask_numbered(self._shell.cell, ref, self._readable(ref.name, opaque), numbers, ANSWER_NS)
+            opaque, target = entries.opaque(kept[:2]), Ref(kept[-1]) if kept[2:] else ref
+            asked = ask_numbered(self._shell.cell, target, self._readable(ref.name, opaque), numbers, ANSWER_NS)
             asked.message = opaque  # an acknowledgement does not have the type of the message's answer
-            asked.notify = partial(self._answered, outbox, number, number > outbox.tried)
+            asked.notify = partial(self._answered, outbox, ref, number, number > outbox.tried)
             outbox.tried = max(outbox.tried, number)
 
     def _found_out(self, target: str, asked: Wait) -> None:
@@ -115,7 +118,7 @@ class Delivery:
             shell.hold(self.tell_once, target, shell.entries.opaque(kept))
         outbox.remove(outbox.messages[-1].number)
         shell.must_write = True
-        if _is_a_child(target):  # children come and go without end, and none is durable
+        if is_a_child(target):  # children come and go without end, and none is durable
             shell.entries.drop(NUMBER + OUTGOING + target)
         self.troubles.pop(target, None)
         shell.continuity.acknowledged.pop(target, None)
@@ -123,9 +126,9 @@ class Delivery:
             del self.plain[oldest]
         self.plain[target] = now_ns + PLAIN_NS
 
-    def _answered(self, outbox: Outbox, number: int, is_first: bool, asked: Wait) -> None:
+    def _answered(self, outbox: Outbox, ref: Ref[Any], number: int, is_first: bool, asked: Wait) -> None:
         target = outbox.target
-        if asked.target is not self.durable.get(target) or not outbox.messages or number < outbox.messages[0].number:
+        if ref is not self.durable.get(target) or not outbox.messages or number < outbox.messages[0].number:
             return  # an attempt from before the last failure, or one that was acknowledged with a later one
         if asked.error is None:
             if last := self._shell.continuity.reused_up_to(target, number, asked.value, is_first=is_first):
@@ -138,7 +141,8 @@ class Delivery:
             and number == outbox.messages[0].number
             and self._shell.parked.has_capacity
         ):
-            self._shell.parked.add(outbox.messages[0].kept, self._shell.cell.name, target, str(asked.error))
+            kind, body, address, *_ = (*outbox.messages[0].kept, target)
+            self._shell.parked.add((kind, body), self._shell.cell.name, address, str(asked.error))
             outbox.remove(number)
             self.troubles.pop(target, None)
             self._interrupt(outbox)
@@ -173,7 +177,7 @@ class Delivery:
         self._due[target] = None
 
 
-def _is_a_child(name: str) -> bool:
+def is_a_child(name: str) -> bool:
     """Return whether a name is that of a child. Nodes have names like `counter` and `counter/0`."""
     _, slash, rest = name.partition("/")
     return bool(slash) and not rest.isdecimal()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dis
 import functools
+import importlib
 import inspect
 import itertools
 import typing
@@ -48,6 +49,8 @@ _OWN |= dict.fromkeys(("tell", "after", "cancel", "rng"), "needs this name for i
 _OWN["on_stop"] = "is the same after a stop and after a crash; do that in a plain actor beside it"
 _OWN["supervision"] = "undoes a handler that fails and goes on; remove this attribute"
 
+_HOST = "zactor.entities.host"  # found by name: it stands on this package, and other processes never load it
+
 
 class Durable:
     """Facts about a durable class. `handlers` are its own functions, without the shell."""
@@ -56,9 +59,16 @@ class Durable:
         self._kind, self.version, self.snapshot_bytes, self.is_keyed = kind, version, snapshot_bytes, is_keyed
         self.handlers = kind._handlers
 
-    def shell(self, cell: Cell, actor: Actor) -> DurableShell:
+    def prepare(self, cell: Cell) -> None:
+        """Let a new cell take the messages for shards, if it has any."""
+        if self.is_keyed or cell.sharding is not None:
+            importlib.import_module(_HOST).prepare(cell)
+
+    def shell(self, cell: Cell, actor: Actor) -> Any:
         """Return the shell for a new object."""
-        return DurableShell(cell, actor)
+        if cell.sharding is None:
+            return DurableShell(cell, actor)
+        return importlib.import_module(_HOST).EntityHost(cell, actor)
 
     @functools.cached_property
     def changeable(self) -> dict[str, Any]:
@@ -99,6 +109,10 @@ class _Context:
     def rng(self) -> Any:
         return self._cell.durable.stepping().rng()
 
+    @property
+    def ref(self) -> Any:
+        return self._cell.durable.ref()
+
     def checkpoint(self) -> Any:
         return self._cell.durable.checkpoint()
 
@@ -106,6 +120,21 @@ class _Context:
         vars(self).update(state[0])
         self._cell.durable = shell = DurableShell(self._cell, self)
         shell.from_checkpoint(state[1])
+
+
+class _KeyedContext:
+    """The parts of `self` that only entities have."""
+
+    _cell: Any
+
+    @property
+    def key(self) -> Any:
+        """The key of this entity: `ada` for `carts:ada`."""
+        return self._cell.durable.stepping().key
+
+    def erase(self) -> None:
+        """Remove the attributes, tables and timers of this entity when the handler ends. Its messages are still sent."""
+        self._cell.durable.stepping().erase()
 
 
 class _Refusal:
@@ -122,6 +151,7 @@ class _Refusal:
 
 _CONTEXT = {name: value for name, value in vars(_Context).items() if name[0] != "_"}
 _CONTEXT |= {name: _Refusal(name) for name in REFUSED}
+_KEYED = {name: value for name, value in vars(_KeyedContext).items() if name[0] != "_"}
 
 
 def make_durable(kind: type[Actor], options: dict[str, Any]) -> None:
@@ -135,6 +165,10 @@ def make_durable(kind: type[Actor], options: dict[str, Any]) -> None:
     if is_keyed.__class__ is not bool:
         raise TypeError(f"{kind.__name__} has keyed={is_keyed!r}; expected True or False")
     _check(kind, version)
+    if is_keyed:
+        _make_keyed(kind)
+    elif getattr(kind._durability, "is_keyed", False):
+        raise TypeError(f"{kind.__name__} has keyed=False and a keyed base; give both a base without keys instead")
     kind._durability = Durable(kind, version, snapshot_bytes, is_keyed)
     for name, value in _CONTEXT.items():
         if inspect.getattr_static(kind, name) is vars(Actor)[name]:
@@ -142,6 +176,14 @@ def make_durable(kind: type[Actor], options: dict[str, Any]) -> None:
     kind._handlers = {message: _through_shell(handler) for message, handler in kind._handlers.items()} | _BUILT_IN
     kind._wires = {handler.message.wire: handler for handler in kind._handlers.values()}
     kind._has_turn_end = True
+
+
+def _make_keyed(kind: type[Actor]) -> None:
+    annotated = {name for base in kind.__mro__ for name in inspect.get_annotations(base)}
+    for name, value in _KEYED.items():
+        if name in annotated or inspect.getattr_static(kind, name, value) is not value:
+            raise TypeError(f"{kind.__name__} has {name}, but a keyed actor {_OWN['tell']}")
+        setattr(kind, name, value)
 
 
 def _through_shell(handler: Handler) -> Handler:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from zactor.durability.export import pieces_of, read_copy, write_copy
@@ -16,12 +17,46 @@ COPIES_MAX = 4
 """Copies that are on their way in or out. A further one ends the oldest, whose command may have gone."""
 
 
+class CopiesInFlight:
+    """The copies of states that commands get or bring in pieces. `pieces` has them by their commands."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self.pieces: dict[str, list[bytes]] = {}
+
+    def get(self, sender: str, offset: int, make: Callable[[], list[bytes]]) -> tuple[bytes, int]:
+        """Answer a `GetCopy`. `make` returns the pieces of a new copy."""
+        copy = self._take(sender) if offset else make()
+        if copy[1:]:
+            self._keep(sender, copy[1:])
+        return copy[0], offset + sum(map(len, copy))
+
+    def put(self, sender: str, message: PutCopy) -> bytes | None:
+        """Take a piece. Return the copy if it is whole."""
+        copy = self._take(sender) if message.offset else []
+        copy.append(message.piece)
+        if message.offset + len(message.piece) >= message.size:
+            return b"".join(copy)
+        self._keep(sender, copy)
+        return None
+
+    def _take(self, sender: str) -> list[bytes]:
+        if sender not in self.pieces:
+            raise Refused(f"{self._name} was restarted meanwhile, or serves too many copies; try again")
+        return self.pieces.pop(sender)
+
+    def _keep(self, sender: str, copy: list[bytes]) -> None:
+        self.pieces[sender] = copy
+        if len(self.pieces) > COPIES_MAX:
+            del self.pieces[next(iter(self.pieces))]
+
+
 class Operating:
     """Answers the commands for one actor."""
 
     def __init__(self, shell: DurableShell) -> None:
         self._shell = shell
-        self.copies: dict[str, list[bytes]] = {}  # their pieces, by the client that gets or brings it
+        self.copies = CopiesInFlight(shell.cell.name)
 
     def serve(self, message: GetCopy | PutCopy | ListAside | GiveBack | AdoptState | WentBack) -> None:
         """Do what a command asks for. The answer waits for the disk, as all answers do."""
@@ -37,9 +72,10 @@ class Operating:
             elif isinstance(message, AdoptState):
                 shell.continuity.adopt()
             elif isinstance(message, GetCopy):
-                value = self._get(sender, message.offset)
+                value = self.copies.get(sender, message.offset, self._pieces)
             elif isinstance(message, PutCopy):
-                self._put(sender, message)
+                if (content := self.copies.put(sender, message)) is not None:
+                    shell.restore(read_copy(content))
             elif isinstance(message, GiveBack):
                 self._give_back(message)
             else:
@@ -49,29 +85,8 @@ class Operating:
         else:
             shell.hold(shell.answer, mail.ask, value, None)
 
-    def _get(self, sender: str, offset: int) -> tuple[bytes, int]:
-        copy = self._take(sender) if offset else [each.piece for each in pieces_of(write_copy(self._shell.entries))]
-        if copy[1:]:
-            self._keep(sender, copy[1:])
-        return copy[0], offset + sum(map(len, copy))
-
-    def _put(self, sender: str, message: PutCopy) -> None:
-        copy = self._take(sender) if message.offset else []
-        copy.append(message.piece)
-        if message.offset + len(message.piece) < message.size:
-            self._keep(sender, copy)
-        else:
-            self._shell.restore(read_copy(b"".join(copy)))
-
-    def _take(self, sender: str) -> list[bytes]:
-        if sender not in self.copies:
-            raise Refused(f"{self._shell.cell.name} was restarted meanwhile, or serves too many copies; try again")
-        return self.copies.pop(sender)
-
-    def _keep(self, sender: str, copy: list[bytes]) -> None:
-        self.copies[sender] = copy
-        if len(self.copies) > COPIES_MAX:
-            del self.copies[next(iter(self.copies))]
+    def _pieces(self) -> list[bytes]:
+        return [each.piece for each in pieces_of(write_copy(self._shell.entries))]
 
     def _give_back(self, message: GiveBack) -> None:
         shell, number = self._shell, message.number

@@ -54,9 +54,9 @@ class ParkedMessages:
         """Whether another one may be added."""
         return len(self.numbers) < PARKED_MAX
 
-    def add(self, kept: Kept, sender: str, target: str, because: str) -> str:
+    def add(self, kept: Kept, sender: str, target: str, because: str, number: int = 0) -> str:
         """Park a message, and return its id."""
-        kernel, number = self._cell.kernel, self._entries.next_number(PARKED)
+        kernel, number = self._cell.kernel, number or self._entries.next_number(PARKED)
         because = readable(because)[:TEXT_LENGTH_MAX]
         self._entries.put(f"{PARKED}{number}", (kept, kernel.hlc & WALL_MASK, sender, target, because))
         self.numbers.append(number)
@@ -67,7 +67,11 @@ class ParkedMessages:
     def about(self, number: int) -> ParkedMessage:
         """Describe a message."""
         kept, at_ns, *rest = self._entries.values[f"{PARKED}{number}"]
-        return ParkedMessage(f"{self._cell.name}:{number}", at_ns, name_of(kept), *rest)
+        return ParkedMessage(self.id_of(number), at_ns, name_of(kept), *rest)
+
+    def id_of(self, number: int) -> str:
+        """Return the id of a message."""
+        return f"{self._cell.name}:{number}"
 
     def kept(self, number: int) -> Any:
         """Return a message."""

@@ -1,16 +1,13 @@
 """The shell stands between the kernel and one durable actor.
 
-A *step* is one call of the actor's code. Its changes and what it sends count only if it ends; else they are undone. A
-turn ends with one record of all its steps. Invariant: nothing leaves before all records up to its own are synced. That
-includes the answers of steps that changed nothing, since they may show the changes of others.
+A turn ends with one record of all its steps (`context.py`). Invariant: nothing leaves before all records up to its own
+are synced. That includes the answers of steps that changed nothing, since they may show the changes of others.
 
-The store's answers are inputs like any other, so a replay needs no disk. Read `receive`, `_step`, then `end_turn`.
+The store's answers are inputs like any other, so a replay needs no disk. Read `receive`, then `end_turn`.
 """
 
 from __future__ import annotations
 
-import random
-import traceback
 from collections import deque
 from collections.abc import Callable
 from typing import Any, TypeAlias
@@ -21,6 +18,10 @@ from zactor.actor import WITH_ENVELOPE, Actor, Handler
 from zactor.clocks.hlc import WALL_MASK
 from zactor.context import Later
 from zactor.durability.attributes import Attributes
+from zactor.durability.context import FAILURE_LENGTH_MAX as FAILURE_LENGTH_MAX
+from zactor.durability.context import DurableContext, kept_failure, kept_outcome, refusal_of_a_copy
+from zactor.durability.context import NoRoom as NoRoom
+from zactor.durability.context import Outcome as Outcome
 from zactor.durability.continuity import ACKNOWLEDGED as ACKNOWLEDGED
 from zactor.durability.continuity import Continuity
 from zactor.durability.delivery import Delivery
@@ -30,7 +31,6 @@ from zactor.durability.idempotent_answers import IdempotentAnswers, message_hash
 from zactor.durability.inbox import Inbox
 from zactor.durability.messages import Due
 from zactor.durability.operating import Operating
-from zactor.durability.outbox import MESSAGES_MAX, SIZE_MAX, is_too_much
 from zactor.durability.parked import CRASH_MARKER, PARKED_MAX, STRIKES_MAX, ParkedMessages
 from zactor.durability.published import Publications
 from zactor.durability.store import store_of
@@ -41,22 +41,15 @@ from zactor.errors import (
     Failure,
     OutcomeUnknown,
     Overloaded,
-    Refused,
-    TooLarge,
     Unhandled,
-    UserError,
 )
-from zactor.kernel.asks import unsendable_answer
+from zactor.kernel.addresses import channel_of
 from zactor.kernel.cell import FAILURES, NOTHING, Cell, Mail, Published, Wait, chain_of, sender_name
-from zactor.kernel.publishing import check_topic
 from zactor.kernel.tap import digest_of
-from zactor.kernel.versions import read_message
 from zactor.kernel.wire import AGAIN, FIRST, TOLD, Chain
-from zactor.message import Envelope, Message, Ref, detached, encode
-from zactor.topics import Topic
-from zactor.values.codec import PLAIN, decode_any
+from zactor.message import Message, Ref, detached, encode
+from zactor.values.codec import decode_any
 from zactor.values.plain import Unkeepable
-from zactor.values.text import readable
 
 RECORDS_MAX = 64
 """Records of an actor that wait for the disk. With so many it takes no more mail."""
@@ -65,7 +58,6 @@ UNWRITTEN_MAX = 4096
 """Changes that may wait for the next record, since to lose them does no harm: acknowledgements, answers of reads."""
 
 CHECKPOINT_ENTRIES_MAX = 10_000
-FAILURE_LENGTH_MAX = 10_000
 
 FULL_NS = 200_000_000
 """The time after which a timer comes again whose handler found an outbox full."""
@@ -76,35 +68,21 @@ HELD: Later[Any] = Later(None, None)
 Effect: TypeAlias = tuple[Mail, Callable[..., None], tuple[Any, ...]]
 """The message being handled, and a function to call for it, with its arguments."""
 
-Outcome: TypeAlias = tuple[Any, Any, Failure | None]
-"""The result of a handler: its answer, the same as it is kept, or else a failure."""
 
-
-class NoRoom(Overloaded):
-    """An outbox is full, or too much is parked. The message being handled can come again."""
-
-
-NoRoom.wire = Overloaded.wire  # processes without durable actors know only that one
-
-
-class DurableShell:
+class DurableShell(DurableContext):
     """Runs the object in a cell as a durable actor. It is new with each start of the actor."""
 
+    delivery: Delivery
+
     def __init__(self, cell: Cell, actor: Actor) -> None:
-        self.cell, self._kernel = cell, cell.kernel
-        self._actor: Any = actor
-        self._about: Any = cell.kind._durability
+        super().__init__(cell)
+        self.name, self._actor = cell.name, actor
         self._given = self._about.changeable | vars(actor)
         self._store = store_of(cell.kernel, self._about.snapshot_bytes)
         self._name_checksum = crc32c(cell.name.encode())
         self.operating = Operating(self)
-        self.must_write = False
         self._noted: tuple[str, ...] = ()
-        self._is_stepping = self._has_stepped = False
-        self._interruption = ""
-        self._effects: list[tuple[Callable[..., None], tuple[Any, ...]]] = []  # of this step
-        self._amounts: dict[str, tuple[int, int]] = {}  # of this step: the count and size of messages by receiver
-        self._stream: random.Random | None = None  # of this step
+        self._has_stepped = False
         self._held: list[Effect] = []  # of this turn
         self._unsynced: deque[list[Effect]] = deque()  # of each record
 
@@ -129,7 +107,7 @@ class DurableShell:
         self._finish()
 
     def _use(self, entries: Entries) -> None:
-        self.entries = entries
+        self.entries = self.common = entries
         self._attributes = Attributes(self._actor, self._given, entries)
         self._inbox = Inbox(entries)
         self._idempotent: IdempotentAnswers | None = None  # most actors never get a key
@@ -137,34 +115,6 @@ class DurableShell:
         self.delivery, self.continuity = Delivery(self), Continuity(self)
         self._publications = Publications(self.cell, entries)
         self._strikes = {(source, number): count for source, number, count in entries.values.get(STRIKES, ())}
-
-    def _create(self, attributes: Attributes, source: Entries) -> None:
-        attributes.reset(self._about.defaults)
-        self.timers.begin_declaring(source)
-        self._actor.__init__()
-        self._actor.on_start()
-        self.must_write |= self.timers.declare(source)
-
-    def _take_over(self, attributes: Attributes, source: Entries) -> bool:
-        """Give the object a stored state. Return whether that was upgraded."""
-        (name, version), own = source.values[CLASS], (self.cell.kind.__name__, self._about.version)
-        if version > own[1]:
-            raise UserError(f"the state has version {version}, and {own[0]} has {own[1]}: run the newer code")
-        if name != own[0] and version == own[1]:
-            raise UserError(f"the state is that of a {name}; for {own[0]} to take it, give it version={version + 1}")
-        self._create(attributes, source)  # for new attributes, and for `every`: all else was done at the first start
-        self._forget_step()
-        if version == own[1] or not hasattr(self._actor, "upgrade"):
-            attributes.load(source)
-        else:
-            with attributes.upgrading(source):
-                self.timers.source = source
-                self._actor.upgrade(version)
-        if version == own[1]:
-            return False
-        source.put(CLASS, own)
-        self._kernel.log("info", self.cell, "state_upgraded", {"before": version, "version": own[1]})
-        return True
 
     def restore(self, copy: Entries) -> None:
         """Replace attributes, timers and random state by those of a copy, or else change nothing. Raises `Refused`."""
@@ -177,7 +127,7 @@ class DurableShell:
             attributes.commit()
         except FAILURES as error:
             self._undo()
-            raise Refused(str(error) if isinstance(error, UserError) else _with_place(error)) from None
+            raise refusal_of_a_copy(error) from None
         finally:
             self.timers.source = entries
         for key in [key for key in entries.values if key[0] in OWN and key[0] != LAYOUT]:
@@ -216,8 +166,9 @@ class DurableShell:
         if how == FIRST or how == AGAIN:  # noqa: SIM109 - faster
             value, error = self._asked(handler, message, *chain[0], chain[1][1], how == FIRST)
         elif how == TOLD:
-            value = self.continuity.acknowledgement(chain[2][0], *chain[0])
-            error = self._told(handler, message, chain[2][0], *chain[0], chain[1][1])
+            sender = channel_of(chain[2][0])
+            value = self.continuity.acknowledgement(sender, *chain[0])
+            error = self._told(handler, message, sender, *chain[0], chain[1][1])
         else:
             value, _, error = self._unnumbered(handler, message, True)
         self.hold(self.answer, ask, value, error)
@@ -236,7 +187,7 @@ class DurableShell:
     def _unnumbered(self, handler: Handler, message: Message[Any], is_asked: bool) -> Outcome:
         """Handle a message of a plain actor. One that kills may come again: by a retry, or kept by its topic."""
         if self._may_try(message.wire, digest_of(message)):
-            return self._handle(handler, message, is_asked=is_asked)
+            return self.handle(handler, message, is_asked=is_asked)
         return None, None, self._park(self.entries.message(message), None)
 
     def _asked(
@@ -281,17 +232,15 @@ class DurableShell:
 
     def _answer_again(self, kept: Any) -> tuple[Any, Failure | None]:
         self._note("answered_again")
-        return (self.entries.opaque(kept), None) if len(kept) == 2 else (None, Failure.from_wire(*kept))
+        return kept_outcome(self.entries, kept)
 
     def _answer_first(self, handler: Handler, message: Message[Any], source: str, number: int) -> Outcome:
         """Handle an ask that may come again. A failure has a kept form, too."""
         if self._may_try(source, number):
-            value, kept, error = self._handle(handler, message, is_asked=True)
+            value, kept, error = self.handle(handler, message, is_asked=True)
         else:
             value, kept, error = None, None, self._park(self.entries.message(message), None)
-        if error is not None:
-            kept = error.wire, readable(str(error))[:FAILURE_LENGTH_MAX], readable(error.detail)[-FAILURE_LENGTH_MAX:]
-        return value, kept, error
+        return value, kept if error is None else kept_failure(error), error
 
     def _told(
         self, handler: Handler, message: Message[Any], sender: str, epoch: str, number: int, lowest: int
@@ -303,7 +252,7 @@ class DurableShell:
             self._note("told_again")
             return None
         is_tried = self._may_try(epoch, number)
-        error = self._handle(handler, detached(message))[2] if is_tried else None
+        error = self.handle(handler, detached(message))[2] if is_tried else None
         if not is_tried or isinstance(error, ActorFailed):
             error = self._park(self.entries.message(message), error)
         if isinstance(error, NoRoom):
@@ -339,22 +288,6 @@ class DurableShell:
         else:
             self.must_write = True
 
-    def handle_kept(self, kept: Kept, sender: str) -> None:
-        """Handle a message from the entries. Raises a `Failure` if that has had no effect."""
-        opaque = self.entries.opaque(kept)
-        if opaque.name not in self.cell.wires:
-            raise Unhandled(f"{self.cell.kind.__name__} has no handler for {name_of(kept)} any more")
-        try:
-            message = read_message(self.cell, opaque)
-        except Exception as problem:
-            raise Unhandled(f"{name_of(kept)} cannot be read any more: {problem}") from None
-        mail = self._kernel.current
-        self._kernel.current = Mail(message, mail.id, mail.cause, mail.root, mail.hlc, sender)
-        error = self._handle(self._about.handlers[message.__class__], message)[2]
-        self._kernel.current = mail
-        if error is not None and not isinstance(error, Refused):
-            raise error
-
     def _may_try(self, source: str, number: int) -> bool:
         """Write a message on the crash marker, unless it has killed the process too often."""
         checksum = crc32c(source.encode())
@@ -386,119 +319,23 @@ class DurableShell:
             self._kernel.log("info", self.cell, event, {"sender": sender_name(self._kernel.current)})
 
     # --- steps
-    def _handle(self, handler: Handler, message: Message[Any], *, is_asked: bool = False) -> Outcome:
-        values: tuple[Any, ...] = (message,)
-        if handler.mode & WITH_ENVELOPE:
-            mail = self._kernel.current
-            left_ns = max(0, mail.ask.deadline_ns - self._kernel.now_ns) if is_asked and mail.ask else None
-            values += (Envelope(Ref(sender_name(mail) or ""), mail.id, mail.cause, mail.root, left_ns),)
+    def handle(self, handler: Handler, message: Message[Any], *, is_asked: bool = False) -> Outcome:
+        """Run the handler of the current mail."""
         self._has_stepped = True
-        return self._step(handler.function, values, handler.message if is_asked else None)
-
-    def _step(self, function: Callable[..., Any], values: tuple[Any, ...], asked: type[Message[Any]] | None) -> Outcome:
-        """Call the actor's code. All of it happens, or with `ActorFailed` and `NoRoom` nothing."""
-        value = kept = refusal = None
-        self._is_stepping = True
-        try:
-            try:
-                value = function(self._actor, *values)
-            except Refused as error:
-                refusal = error
-            if asked is not None and refusal is None:
-                kept = self.entries.answer(asked, value)
-                if value.__class__ not in PLAIN:  # the next handler could change it while it waits for the disk
-                    value = self.entries.opaque(kept)
-            self.must_write |= self._attributes.commit()
-        except FAILURES as error:
-            self._store.crash_marker[-1] = 0
-            self._undo()
-            failure = self._failed(error, "handler" if values else "on_turn_end")
-            if isinstance(error, TooLarge) and value is not None and asked is not None and kept is None:
-                failure = unsendable_answer(self.cell.name, error)
-            return None, None, failure
-        except BaseException as error:
-            # After Ctrl-C further turns may run. They must neither keep this half, nor wipe the crash marker.
-            self._interruption, self._store.crash_marker, self.cell.held = (
-                repr(error),
-                bytearray(CRASH_MARKER.size),
-                True,
-            )
-            raise
-        self._store.crash_marker[-1] = 0
-        self._finish()
-        if refusal is not None and asked is None:
-            fields = {"error": str(refusal), "to": sender_name(self._kernel.current)}
-            self._kernel.log("info", self.cell, "refused", fields)
-        return value, kept, refusal
-
-    def _finish(self) -> None:
-        self._is_stepping = False
-        if self._stream is not None:
-            seed, count = self.entries.values[RNG]
-            self.entries.put(RNG, (seed, count + 1))
-            self._stream, self.must_write = None, True
-        if self.timers.changes:
-            self.timers.commit()
-            self.must_write = True
-        if self._effects:
-            for function, values in self._effects:
-                function(*values)
-            self._effects, self._amounts, self.must_write = [], {}, True
-
-    def _undo(self) -> None:
-        self._is_stepping = False
-        self._forget_step()
-        self._attributes.undo()
-
-    def _forget_step(self) -> None:
-        self._effects, self._amounts, self.timers.changes, self._stream = [], {}, {}, None
-        self.timers.forget_declared()
+        if handler.mode & WITH_ENVELOPE:
+            return super().handle(handler, message, is_asked=is_asked)
+        return self._step(handler.function, (message,), handler.message if is_asked else None)
 
     def _failed(self, error: BaseException, where: str) -> Failure:
-        kernel, mail = self._kernel, self._kernel.current
-        if isinstance(error, NoRoom) and (mail.ask is not None or sender_name(mail) == self.cell.name):
-            return error
-        failure: Failure = kernel.life.report(self.cell, mail, error, where)
-        kernel.observer(self.cell.name, "restarting", f"{type(error).__name__}: {error}")
-        kernel.observer(self.cell.name, "ready", "the handler was undone")
+        failure = super()._failed(error, where)
+        if failure is not error:
+            self._kernel.observer(self.name, "restarting", f"{type(error).__name__}: {error}")
+            self._kernel.observer(self.name, "ready", "the handler was undone")
         return failure
 
-    # --- the context of the actor
-    def stepping(self) -> DurableShell:
-        """Return the shell for a call by the actor. Raises RuntimeError outside of a step."""
-        if not self._is_stepping:
-            raise RuntimeError("a durable actor sends, sets timers and draws only in its handlers and in on_start")
-        return self
-
-    def tell(self, target: Ref[Any], message: Message[Any]) -> None:
-        """Do an `Actor.tell`."""
-        kept = self.entries.message(message)
-        count, size = self._amounts.get(target.name, (0, 0))
-        if not self.delivery.is_full(target.name, count, size):
-            self._amounts[target.name] = count + 1, size + len(kept[1])
-            self._effects.append((self.delivery.add, (target.name, kept, detached(message))))
-        elif target.drop:
-            self._effects.append((self._lose, ("full", target.name, message)))
-        elif is_too_much(count, size):  # no `NoRoom`: it would be the same if the message came again
-            most = f"{MESSAGES_MAX:,} messages or {SIZE_MAX >> 20} MiB"
-            raise Overloaded(f"one handler of {self.cell.name} tells {target.name} more than {most}; tell it in parts")
-        else:
-            raise NoRoom(f"the outbox of {self.cell.name} for {target.name} is full")
-
-    def publish(self, topic: Topic[Any], message: Message[Any]) -> None:
-        """Do an `Actor.publish`."""
-        if topic.__class__ is not Topic:
-            raise TypeError(f"{self.cell.kind.__name__} has no topic {topic!r} for {type(message).__name__}")
-        check_topic(self.cell.kind, topic.name, message.__class__)
-        self.entries.message(message)
-        self._effects.append((self.hold, (self._publish, topic.name, detached(message))))
-
-    def rng(self) -> random.Random:
-        """Return the random stream of this step, which follows from the state."""
-        if self._stream is None:
-            seed, count = self.entries.values[RNG]
-            self._stream = random.Random(f"{seed}/{count}")  # noqa: S311
-        return self._stream
+    def ref(self) -> Ref[Any]:
+        """Do an `Actor.ref`."""
+        return self.cell.ref()
 
     # --- records, and what waits for them
     def hold(self, function: Callable[..., None], *values: Any) -> None:
@@ -547,16 +384,6 @@ class DurableShell:
         """Answer now."""
         self._kernel.answer(self.cell, ask, value, error)
 
-    def _publish(self, topic: str, message: Message[Any]) -> None:
-        try:
-            self._kernel.publishing.publish(self.cell, Topic(topic), message)
-        except TypeError as error:  # its key or its class does not fit a topic; other effects still have to follow
-            self._kernel.life.report(self.cell, self._kernel.current, error, "publish")
-
-    def _lose(self, reason: str, target: str, message: Message[Any]) -> None:
-        kernel, cause = self._kernel, self._kernel.current
-        kernel.dead_letter(reason, Mail(message, kernel.next_id(), cause.id, cause.root, kernel.hlc, self.cell), target)
-
     # --- for `ps` and for recordings
     def about(self) -> dict[str, Any]:
         """Return the number of messages that are parked, and what holds the actor up."""
@@ -567,12 +394,22 @@ class DurableShell:
             troubles.append(f"{len(self.delivery.outboxes[target].messages)} kept for {target}: {because:.200}")
         return {"set_aside": len(self.parked.numbers), "troubles": troubles}
 
+    def warnings(self) -> dict[str, str]:
+        """Return the early warnings that the shell has."""
+        return self.continuity.warnings()
+
     def checkpoint(self) -> Any:
         """Return all that the shell knows while it waits for nothing."""
         if len(self.entries.values) > CHECKPOINT_ENTRIES_MAX:
             raise ValueError("the state is too large for a checkpoint")
         given = {name: value for name, value in self._given.items() if name != "_cell"}
-        known = list(self.delivery.durable), self.delivery.plain, self.timers.tokens, self.operating.copies, self._noted
+        known = (
+            list(self.delivery.durable),
+            self.delivery.plain,
+            self.timers.tokens,
+            self.operating.copies.pieces,
+            self._noted,
+        )
         newer = self._publications.before, self.continuity.acknowledged
         return given, encode((self.entries.values, self.entries.changes, *known, *newer))
 
@@ -586,15 +423,7 @@ class DurableShell:
         self._attributes.load(self.entries)
         self.entries.changes, self.delivery.plain, self.timers.tokens = changes, plain, tokens
         self.delivery.durable = {name: Ref(name) for name in durable}
-        self.operating.copies = copies
-
-
-def _with_place(error: BaseException) -> str:
-    """Return the text of an error, with the last line of the actor's code that led to it."""
-    own = __file__.rsplit("/", 2)[0] + "/"
-    frames = [each for each in traceback.extract_tb(error.__traceback__) if not each.filename.startswith(own)]
-    place = f"{frames[-1].filename.rpartition('/')[2]}:{frames[-1].lineno}: " if frames else ""
-    return f"{place}{type(error).__name__}: {error}"
+        self.operating.copies.pieces = copies
 
 
 # Names of 0.1.0.

@@ -53,3 +53,9 @@ class ShardCounts(msgspec.Struct, frozen=True, array_like=True):
 
 class CountShard(Message[ShardCounts], wire=f"{BUILT_IN}CountShard", idempotent=True):
     """Asks a shard for its numbers. Tools go through all shards by their `slots`, beginning with `NODE#0`."""
+
+
+class ShareStrikes(Message[tuple[tuple[int, int], ...]], wire=f"{BUILT_IN}ShareStrikes", idempotent=True):
+    """Gives a process of the same node the strikes of its sender, and asks for its own. See `strikes.py`."""
+
+    strikes: tuple[tuple[int, int], ...]

@@ -15,7 +15,7 @@ from __future__ import annotations
 import msgspec
 from crc32c import crc32c
 
-from zactor.errors import Failure, UserError
+from zactor.errors import ActorStopped, Failure, UserError
 from zactor.message import BUILT_IN, KEY_SIZE_MAX, NAME_LENGTH_MAX, Message, check_key
 
 SLOTS = 64
@@ -26,9 +26,9 @@ NODE_LENGTH_MAX = NAME_LENGTH_MAX - KEY_SIZE_MAX - 1
 ASKED, SENT, INSPECTED = "$asked", "$sent", "$inspected"
 """The sorts of messages to a shard besides `TOLD`: an ask and a tell in a session, and a message of a tool.
 
-The chain of such an ask is `(session, number), (sort, lowest), (key, previous)`, and then that of an idempotency key
-if there is one. `lowest` is the oldest number that its session waits for, and `previous` the one before this that it
-waits for, or 0. A message of a tool to a shard has "" for the key, and the slot for `previous`.
+The chain of such an ask is `(session, number), (sort, lowest), (place, previous)`, and then that of an idempotency key
+if there is one. `place` is the address without its node. `lowest` is the oldest number that the session waits for, and
+`previous` the one before this that it waits for, or 0.
 """
 
 
@@ -62,15 +62,19 @@ class NotServed(Failure):
     """This process does not serve the shard. With the detail "deposed" the message may have taken effect."""
 
 
+class NoLeader(ActorStopped):
+    """No process served the shard in time, so the message has had no effect."""
+
+
 class OutOfOrder(Failure):
-    """The shard has not taken the message before this one, so it did not take this one."""
+    """The shard has not taken the message before this one, so it did not take this one. With a `detail`: it is busy."""
 
 
 class SessionDropped(Failure):
     """The shard may have forgotten this session. `detail` is an id above which it has forgotten none."""
 
 
-for _kind in (NotServed, OutOfOrder, SessionDropped):
+for _kind in (NotServed, NoLeader, OutOfOrder, SessionDropped):
     _kind.wire = f"zactor.{_kind.__name__}"
     Failure.by_wire[_kind.wire] = _kind
 

@@ -52,6 +52,8 @@ def log(kernel: Kernel, level: Level, cell: Cell, event: str, fields: dict[str, 
         return
     if "exc_info" in fields:
         fields = with_traceback(fields)
+    if cell.sharding is not None and cell.durable is not None and (key := cell.durable.key):
+        fields = {"key": key} | fields
     through = outlet if is_own else None
     write = None if through is None else through.beside(cell)
     if write is None and kernel.tap is not None and level != "debug":  # a replay can also show debug events

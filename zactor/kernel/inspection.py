@@ -125,6 +125,8 @@ def _awaited(wait: Wait) -> str | None:
 def status(cell: Cell) -> str:
     """Return the text of an actor's `status`, or why there is none. An error in `status` affects nothing else."""
     actor = cell.actor
+    if cell.sharding is not None and cell.state == "ready":
+        return str(cell.durable.status())
     if actor is None or cell.state != "ready" or cell.kind.status is Actor.status:
         return ""
     if hasattr(cell.kind.status, "__zactor_interleave__"):  # a handler that is called so
@@ -145,8 +147,8 @@ def early_warnings(cell: Cell) -> dict[str, str]:
     actor = cell.actor
     if actor is None or cell.state != "ready":
         return {}
-    durable: dict[str, str] = {} if cell.durable is None else cell.durable.continuity.warnings()
-    if cell.kind.early_warnings is Actor.early_warnings:
+    durable: dict[str, str] = {} if cell.durable is None else cell.durable.warnings()
+    if cell.kind.early_warnings is Actor.early_warnings or cell.sharding is not None:
         return durable
     actor._cell = _SHUT
     try:

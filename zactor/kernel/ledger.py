@@ -12,6 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 
+from zactor.kernel.addresses import ASKED, INSPECTED, SENT, WhoLeads
 from zactor.kernel.cell import RemoteAsk, Wait, chain_of
 from zactor.kernel.lane import Lane
 from zactor.kernel.layouts import MARK
@@ -36,9 +37,11 @@ def reason_of(reason: str, wire: str, ask: Wait | RemoteAsk | Letter | None) -> 
     """Return the reason under which an undelivered message is counted: `TAKEN_BACK` if its sender sends it again."""
     if ask is None:
         return reason
-    if wire == IsDurable.wire:
+    if wire in (IsDurable.wire, WhoLeads.wire):
         return TAKEN_BACK
     numbers: Chain = (ask.ask.chain if ask.ask else ()) if isinstance(ask, Letter) else chain_of(ask)[:-1]
+    if len(numbers) > 2 and numbers[1][0] in (ASKED, SENT, INSPECTED, TOLD):  # of a router, which reports its losses
+        return TAKEN_BACK if reason in _REPEATED_AFTER[TOLD] else reason
     return TAKEN_BACK if len(numbers) == 2 and reason in _REPEATED_AFTER.get(numbers[1][0], ()) else reason
 
 

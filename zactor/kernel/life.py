@@ -73,6 +73,8 @@ class Lifecycle:
         """
         cell = self._create(name, kind, dict(given or {}))
         cell.sharding = sharding
+        if kind._durability is not None:
+            kind._durability.prepare(cell)
         if stop_timeout_ns is not None:
             self._kernel.stopping.timeouts_ns[name] = stop_timeout_ns
         if policy is not None:
@@ -403,9 +405,9 @@ class Lifecycle:
             return
         self._supervise(cell, mail, error, starting=where == "on_start")
 
-    def report(self, cell: Cell, mail: Mail, error: BaseException, where: str) -> ActorFailed:
-        """Log an error of a handler, and return the failure for its asker."""
-        text = readable(f"{cell.name}: {type(error).__name__}: {error}{_advice(error)}")
+    def report(self, cell: Cell, mail: Mail, error: BaseException, where: str, name: str = "") -> ActorFailed:
+        """Log an error of a handler, and return the failure for its asker. `name` is that of an entity."""
+        text = readable(f"{name or cell.name}: {type(error).__name__}: {error}{_advice(error)}")
         rendered = _rendered(error)
         cell.last_error, self.has_failed = text, True
         self._kernel.log(

@@ -26,6 +26,7 @@ from zactor.errors import (
     Unhandled,
 )
 from zactor.kernel import capacity, describing
+from zactor.kernel.addresses import ASKED, INSPECTED, SENT
 from zactor.kernel.asks import unsendable_answer
 from zactor.kernel.cancelling import TAKEN_BACK as TAKEN_BACK
 from zactor.kernel.cancelling import post_cancel, take_out
@@ -112,8 +113,8 @@ def _follows_own_tell(cell: Cell, sender: str) -> bool:
 
 
 def _is_told(ask: RemoteAsk) -> bool:
-    """Return whether an ask is the `tell` of a durable actor."""
-    return len(ask.chain) == 3 and ask.chain[1][0] == TOLD
+    """Return whether an ask is the `tell` of a durable actor, or comes from a router. Their windows bound them."""
+    return len(ask.chain) >= 3 and ask.chain[1][0] in (TOLD, ASKED, SENT, INSPECTED)
 
 
 class Mailroom:
@@ -171,7 +172,7 @@ class Mailroom:
         if len(cell.mailbox) >= cell.capacity or cell.waiters:  # senders that wait for capacity come first
             return f"the mailbox of {cell.name} holds {cell.waiting_count()} messages already"
         if getattr(mail.message, "_may_change", False):  # what is no message becomes a dead letter
-            self._detach(mail, wait)
+            self.detach(mail, wait)
         self.push(cell, mail)
         return None
 
@@ -182,7 +183,7 @@ class Mailroom:
             self._note_unsent(mail, wait, problem)
             raise
 
-    def _detach(self, mail: Mail, wait: Wait | None) -> None:
+    def detach(self, mail: Mail, wait: Wait | None) -> None:
         """Give a mail its own copy of a message that can change."""
         try:
             mail.message = detached(mail.message)
@@ -195,7 +196,7 @@ class Mailroom:
         kernel.unsent += 1
         if wait is not None:
             kernel.waits.forget(wait)
-        if kernel.tap is not None and kernel.turning is not None:  # else it waited for capacity: see `_release`
+        if kernel.tap is not None and kernel.turning is not None:  # else it waited for capacity: see `release`
             kernel.tap.input(mail.sender, "unsent", mail.id, problem)
 
     def _post(self, target: Ref[Any], mail: Mail, wait: Wait | None) -> str | None:
@@ -203,6 +204,8 @@ class Mailroom:
         link = target.peer or self._find_peer(target)
         if link is not None and link.has_moved:
             link = self._find_peer(target)  # its node may have moved to another process
+        if link is None and kernel.routing.owns(target.name):
+            return kernel.routing.take(target, mail, wait)
         if link is None:
             kernel.dead_letter("unknown", mail, target.name, ActorStopped(f"there is no actor {target.name}"))
             return None
@@ -297,19 +300,21 @@ class Mailroom:
         for lane in link.lanes:
             if lane.waiters and not lane.full():
                 waiters, lane.waiters = lane.waiters, deque()
-                self._release(waiters)
+                self.release(waiters)
 
     # --- capacity
     def queue_up(self, target: Ref[Any], mail: Mail, wait: Wait) -> None:
         """Have the message of a `send` wait for capacity, after `deliver` has found none."""
         if getattr(mail.message, "_may_change", False):
-            self._detach(mail, wait)
+            self.detach(mail, wait)
         cell = target.cell
         if cell is not None:
             if cell.waiters is None:
                 cell.waiters = deque()
             cell.limit = 0  # while senders wait, the fast path of `tell` is closed
             queue = cell.waiters
+        elif target.peer is None:
+            queue = self._kernel.routing.waiters(target)
         else:
             link = target.peer
             queue = link.paused.get(target.name, link.lanes[lane_of(mail.message)].waiters)
@@ -346,7 +351,8 @@ class Mailroom:
                     self.post_control(link, "$resume", cell.name, "", None)
             cell.paused = None
 
-    def _release(self, waiters: deque[Any]) -> None:
+    def release(self, waiters: deque[Any]) -> None:
+        """Deliver the messages of senders that waited for capacity, as far as there is some now."""
         for wait, target, mail in waiters:
             if wait.id not in self._kernel.pending:
                 self._kernel.dead_letter("stopped", mail, target.name)
@@ -669,7 +675,7 @@ class Mailroom:
     def _on_resume(self, link: PeerLink, target: str, _sender: str, _letter: Letter) -> None:
         waiters = link.paused.pop(target, None)
         if waiters:
-            self._release(waiters)
+            self.release(waiters)
 
     def _on_probe(self, _link: PeerLink, target: str, _sender: str, letter: Letter) -> None:
         cell = self._kernel.cells.get(target)

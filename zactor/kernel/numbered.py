@@ -30,6 +30,22 @@ def ask_numbered(cell: Cell, target: Ref[Any], message: Message[Any], numbers: C
         kernel.current = mail
 
 
+def ask_as(cell: Cell, mail: Mail, target: Ref[Any], numbers: Chain, deadline_ns: int) -> Wait | None:
+    """Ask for the sender of `mail` with its message; the answer comes to `cell`. Return None if the target is full."""
+    kernel: Kernel = cell.kernel
+    kernel.sequence = number = kernel.sequence + 1
+    wait = kernel.pending[number] = Wait(cell, number, deadline_ns, target, RemoteAsk("", 0, NEVER_NS, numbers), 2)
+    wait.message, wait.chain = mail.message, (*numbers, (mail.sender.name, number))
+    cell.outstanding += 1
+    kernel.waits.watch_deadline(deadline_ns)
+    attempt = Mail(mail.message, number, mail.id, mail.root or number, kernel.hlc, mail.sender, wait)
+    if kernel.mailroom.deliver(target, attempt, wait) is None:
+        return wait
+    kernel.waits.forget(wait)
+    kernel.unsent += 1
+    return None
+
+
 def unless_durable(kernel: Kernel, name: str) -> Failure | None:
     """Return the error that answers `IsDurable`: `Unhandled` for an actor that is known to be plain."""
     cell = kernel.cells.get(name)
@@ -42,6 +58,8 @@ def answered_here(kernel: Kernel, target: Ref[Any], wait: Wait) -> bool:
     """Answer `IsDurable` if there is no other process to ask. Return whether that was so."""
     link = kernel.peers.link_to(target.name)
     if link is not None and not link.is_over:
+        return False
+    if target.name not in kernel.cells and link is None and kernel.routing.owns(target.name):
         return False
     kernel.unsent += 1
     kernel.settle(wait, None, unless_durable(kernel, target.name))

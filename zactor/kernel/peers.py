@@ -132,6 +132,8 @@ class Peers:
                 self._kernel.life.end(None, because)
         self._kernel.publishing.on_book()
         self._kernel.subscribing.renew()
+        for function in list(self._kernel.routing.on_book.values()):
+            function()
         if links:
             self._kernel.following.on_book(links)
         early, self._early = self._early, {}

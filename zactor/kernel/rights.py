@@ -12,6 +12,7 @@ from typing import Literal
 
 import msgspec
 
+from zactor.kernel.addresses import ASKED, INSPECTED, SENT, WhoLeads
 from zactor.kernel.wire import AGAIN, CREDIT, FIRST, Chain, Letter
 from zactor.message import BUILT_IN, CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS
 
@@ -22,6 +23,9 @@ _OWN = ("$beat", "$bye", "$layout", "$pause", "$resume", "$cancel", "$take_back"
 CONTROLS = frozenset((*_OWN, CREDIT, "$taken", "$layouts", "$inspect", "$progress", "$describe", "$write", "$show"))
 """Letters between kernels that any client may send: each concerns only its own asks and its own connection, or gets an
 answer that its rights allow. The others are for processes, which trust each other."""
+
+FOR_PROGRAMS = {f"{BUILT_IN}{name}" for name in ("ListKeys", "CountShard")}
+"""The built-in messages of durable nodes that a client may ask."""
 
 NAMES_MAX = 4096
 """Most names whose patterns are remembered as checked."""
@@ -60,13 +64,16 @@ class Rights(msgspec.Struct, frozen=True):
             return "" if kind.partition("#")[0] in CONTROLS else f"{kind} is for processes"
         if sender.partition("/")[0] != process or letter.id >> _ORIGIN_BITS != CLIENT_NUMBER:
             return f"a client does not speak as {sender}"
-        if kind.startswith(BUILT_IN):
+        wire, chain = kind.partition("#")[0], () if letter.ask is None else letter.ask.chain
+        if wire == WhoLeads.wire:
+            return "" if self.concern(target) else self.refusal("ask", target)
+        if kind.startswith(BUILT_IN) and wire not in FOR_PROGRAMS:
             return f"key {self.name} does not let you see or change what {target} keeps; do it where `up` was called"
-        if letter.ask is not None and letter.ask.chain and not _is_of_a_session(letter.ask.chain):
+        if chain and not _is_of_a_session(chain):
             return "a client asks for nobody else"
-        if letter.ask is not None and letter.ask.chain and not _may_use(self.name, *letter.ask.chain[0]):
+        if chain and chain[1][0] != INSPECTED and not all(_may_use(self.name, *each) for each in chain[::3]):
             return "a client uses only its own idempotency keys"
-        what: Right = "tell" if letter.ask is None else "ask"
+        what: Right = "tell" if letter.ask is None or (chain and chain[1][0] == SENT) else "ask"
         return "" if self.allow(what, target) else self.refusal(what, target)
 
 
@@ -75,8 +82,9 @@ _ORIGIN_BITS = INCARNATION_BITS + SEQUENCE_BITS
 
 def _is_of_a_session(chain: Chain) -> bool:
     """Return whether a chain has only the numbers of an ask to a durable actor. These are too low for ids of asks."""
-    is_named = len(chain) == 2 and chain[0][0][:1] == "$" and chain[1][0] in (FIRST, AGAIN)
-    return is_named and not (chain[0][1] | chain[1][1]) >> SEQUENCE_BITS
+    sorts = {2: (FIRST, AGAIN), 3: (ASKED, SENT, INSPECTED), 4: (ASKED,)}.get(len(chain), ())
+    is_named = chain[0][0][:1] == "$" and bool(sorts) and chain[1][0] in sorts
+    return is_named and not any(number >> SEQUENCE_BITS for _, number in chain)
 
 
 def _may_use(owner: str, session: str, number: int) -> bool:
@@ -86,7 +94,7 @@ def _may_use(owner: str, session: str, number: int) -> bool:
 
 @functools.lru_cache(maxsize=NAMES_MAX)
 def covers(nodes: tuple[str, ...], actor: str) -> bool:
-    """Return whether an actor is one of these nodes, one of their replicas, or below one of them."""
-    parts = actor.split("/")
+    """Return whether an actor is one of these nodes, one of their replicas, below one of them, or their entity."""
+    parts = actor.partition(":")[0].partition("#")[0].split("/")
     names = ["/".join(parts[:count]) for count in range(1, len(parts) + 1)]
     return any(fnmatch.fnmatchcase(name, node) for name in names for node in nodes)

@@ -41,6 +41,7 @@ from zactor.kernel.metrics import Measures
 from zactor.kernel.peers import Peers
 from zactor.kernel.publishing import Publishing
 from zactor.kernel.rights import Rights
+from zactor.kernel.routing import Routing
 from zactor.kernel.stopping import Stopping
 from zactor.kernel.streams import Streams
 from zactor.kernel.subscribing import Subscribing
@@ -109,6 +110,7 @@ class Kernel:
         "queue",
         "receive",
         "received",
+        "routing",
         "sequence",
         "serving",
         "shipped",
@@ -173,6 +175,7 @@ class Kernel:
         self.life = Lifecycle(self)
         self.stopping = Stopping(self)
         self.following = Following(self)
+        self.routing = Routing(self)
         self.waits = Waits(self)
         self.cycles = Cycles(self)
         self.streams = Streams(self)

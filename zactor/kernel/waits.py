@@ -152,6 +152,8 @@ class Waits:
                 earliest = min(earliest or wait.deadline_ns, wait.deadline_ns)
             elif wait.target is None:
                 self._kernel.mailroom.give_up(wait)
+            elif wait.target.cell is self._kernel.routing.cell:
+                self._kernel.routing.expire(wait)
             else:
                 name = "" if wait.message is None else wait.message.wire
                 self._kernel.settle(

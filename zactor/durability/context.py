@@ -1,0 +1,277 @@
+"""The context of one durable object, a node or an entity: calls of its code that count wholly or not at all.
+
+A *step* is one call of the object's code. Its changes and what it sends count only if it ends; else they are undone.
+Subclasses say where they go. Read `_step`, then `_finish`.
+"""
+
+from __future__ import annotations
+
+import random
+import traceback
+from collections.abc import Callable
+from typing import Any, Protocol, Self, TypeAlias
+
+from zactor.actor import WITH_ENVELOPE, Handler
+from zactor.durability.attributes import Attributes
+from zactor.durability.entries import CLASS, RNG, Entries, Kept, name_of
+from zactor.durability.outbox import MESSAGES_MAX, SIZE_MAX, is_too_much
+from zactor.durability.parked import CRASH_MARKER
+from zactor.durability.timers import Timers
+from zactor.errors import Failure, Overloaded, Refused, TooLarge, Unhandled, UserError
+from zactor.kernel.addresses import channel_of
+from zactor.kernel.asks import unsendable_answer
+from zactor.kernel.cell import FAILURES, Cell, Mail, sender_name
+from zactor.kernel.publishing import check_topic
+from zactor.kernel.versions import read_message
+from zactor.message import Envelope, Message, Ref, detached
+from zactor.topics import Topic
+from zactor.values.codec import PLAIN
+from zactor.values.text import readable
+
+FAILURE_LENGTH_MAX = 10_000
+
+Outcome: TypeAlias = tuple[Any, Any, Failure | None]
+"""The result of a handler: its answer, the same as it is kept, or else a failure."""
+
+
+class NoRoom(Overloaded):
+    """An outbox is full, or too much is parked. The message being handled can come again."""
+
+
+NoRoom.wire = Overloaded.wire  # processes without durable actors know only that one
+
+
+class Outboxes(Protocol):
+    """The place of told messages until their receivers have them."""
+
+    def is_full(self, target: str, count: int, size: int) -> bool:
+        """Return whether too much waits for a receiver, with the messages and bytes of the running handler."""
+
+    def add(self, target: str, kept: Kept, message: Message[Any]) -> None:
+        """Take a message from a handler that has ended."""
+
+
+class DurableContext:
+    """The steps of one object. `entries` are its state; `common` has the rng, and the layouts of what it sends."""
+
+    name: str
+    entries: Entries
+    common: Entries
+    timers: Timers
+    delivery: Outboxes
+    _actor: Any
+    _attributes: Attributes
+    _store: Any  # it has the `crash_marker`
+
+    def __init__(self, cell: Cell) -> None:
+        self.cell, self._kernel = cell, cell.kernel
+        self._about: Any = cell.kind._durability
+        self.must_write = self._is_stepping = False
+        self._interruption = ""
+        self._effects: list[tuple[Callable[..., None], tuple[Any, ...]]] = []  # of this step
+        self._amounts: dict[str, tuple[int, int]] = {}  # of this step: the count and size of messages by receiver
+        self._stream: random.Random | None = None  # of this step
+
+    def hold(self, function: Callable[..., None], *values: Any) -> None:
+        """Call a function when all that has happened until the end of this turn is committed."""
+        raise NotImplementedError
+
+    # --- starts
+    def _create(self, attributes: Attributes, source: Entries) -> None:
+        attributes.reset(self._about.defaults)
+        self.timers.begin_declaring(source)
+        self._actor.__init__()
+        self._actor.on_start()
+        self.must_write |= self.timers.declare(source)
+
+    def _take_over(self, attributes: Attributes, source: Entries) -> bool:
+        """Give the object a stored state. Return whether that was upgraded."""
+        (name, version), own = source.values[CLASS], (self.cell.kind.__name__, self._about.version)
+        if version > own[1]:
+            raise UserError(f"the state has version {version}, and {own[0]} has {own[1]}: run the newer code")
+        if name != own[0] and version == own[1]:
+            raise UserError(f"the state is that of a {name}; for {own[0]} to take it, give it version={version + 1}")
+        self._create(attributes, source)  # for new attributes, and for `every`: all else was done at the first start
+        self._forget_step()
+        if version == own[1] or not hasattr(self._actor, "upgrade"):
+            attributes.load(source)
+        else:
+            with attributes.upgrading(source):
+                self.timers.source = source
+                self._actor.upgrade(version)
+        if version == own[1]:
+            return False
+        source.put(CLASS, own)
+        self._upgraded(version)
+        return True
+
+    def _upgraded(self, before: int) -> None:
+        self._kernel.log("info", self.cell, "state_upgraded", {"before": before, "version": self._about.version})
+
+    # --- steps
+    def handle(self, handler: Handler, message: Message[Any], *, is_asked: bool = False) -> Outcome:
+        """Run the handler of the current mail."""
+        values: tuple[Any, ...] = (message,)
+        if handler.mode & WITH_ENVELOPE:
+            mail = self._kernel.current
+            left_ns = max(0, mail.ask.deadline_ns - self._kernel.now_ns) if is_asked and mail.ask else None
+            values += (Envelope(Ref(sender_name(mail) or ""), mail.id, mail.cause, mail.root, left_ns),)
+        return self._step(handler.function, values, handler.message if is_asked else None)
+
+    def handle_kept(self, kept: Kept, sender: str, source: Entries | None = None) -> None:
+        """Handle a message from `source`, or from the entries. Raises a `Failure` if that has had no effect."""
+        opaque = (source or self.entries).opaque(kept)
+        if opaque.name not in self.cell.wires:
+            raise Unhandled(f"{self.cell.kind.__name__} has no handler for {name_of(kept)} any more")
+        try:
+            message = read_message(self.cell, opaque)
+        except Exception as problem:
+            raise Unhandled(f"{name_of(kept)} cannot be read any more: {problem}") from None
+        mail = self._kernel.current
+        self._kernel.current = Mail(message, mail.id, mail.cause, mail.root, mail.hlc, sender)
+        error = self.handle(self._about.handlers[message.__class__], message)[2]
+        self._kernel.current = mail
+        if error is not None and not isinstance(error, Refused):
+            raise error
+
+    def _step(self, function: Callable[..., Any], values: tuple[Any, ...], asked: type[Message[Any]] | None) -> Outcome:
+        """Call the actor's code. All of it happens, or with `ActorFailed` and `NoRoom` nothing."""
+        value = kept = refusal = None
+        self._is_stepping = True
+        try:
+            try:
+                value = function(self._actor, *values)
+            except Refused as error:
+                refusal = error
+            if asked is not None and refusal is None:
+                kept = self.common.answer(asked, value)
+                if value.__class__ not in PLAIN:  # the next handler could change it while it waits for the disk
+                    value = self.common.opaque(kept)
+            self.must_write |= self._commit()
+        except FAILURES as error:
+            self._store.crash_marker[-1] = 0
+            self._undo()
+            failure = self._failed(error, "handler" if values else "on_turn_end")
+            if isinstance(error, TooLarge) and value is not None and asked is not None and kept is None:
+                failure = unsendable_answer(self.name, error)
+            return None, None, failure
+        except BaseException as error:
+            self._interrupt(error)
+            raise
+        self._store.crash_marker[-1] = 0
+        self._finish()
+        if refusal is not None and asked is None:
+            fields = {"error": str(refusal), "to": sender_name(self._kernel.current)}
+            self._kernel.log("info", self.cell, "refused", fields)
+        return value, kept, refusal
+
+    def _commit(self) -> bool:
+        """Put the changes of the attributes into the entries, and return whether there are any."""
+        return self._attributes.commit()
+
+    def _interrupt(self, error: BaseException) -> None:
+        """After Ctrl-C further turns may run. They must neither keep this half, nor wipe the crash marker."""
+        self._interruption, self._store.crash_marker, self.cell.held = repr(error), bytearray(CRASH_MARKER.size), True
+
+    def _finish(self) -> None:
+        self._is_stepping = False
+        if self._stream is not None:
+            seed, count = self.common.values[RNG]
+            self.common.put(RNG, (seed, count + 1))
+            self._stream, self.must_write = None, True
+        if self.timers.changes:
+            self.timers.commit()
+            self.must_write = True
+        if self._effects:
+            for function, values in self._effects:
+                function(*values)
+            self._effects, self._amounts, self.must_write = [], {}, True
+
+    def _undo(self) -> None:
+        self._is_stepping = False
+        self._forget_step()
+        self._attributes.undo()
+
+    def _forget_step(self) -> None:
+        self._effects, self._amounts, self.timers.changes, self._stream = [], {}, {}, None
+        self.timers.forget_declared()
+
+    def _failed(self, error: BaseException, where: str) -> Failure:
+        kernel, mail = self._kernel, self._kernel.current
+        if isinstance(error, NoRoom) and (mail.ask is not None or sender_name(mail) == self.name):
+            return error
+        return kernel.life.report(self.cell, mail, error, where, self.name)
+
+    # --- the context of the actor
+    def stepping(self) -> Self:
+        """Return this context for a call by the actor. Raises RuntimeError outside of a step."""
+        if not self._is_stepping:
+            raise RuntimeError(OUTSIDE_OF_A_STEP)
+        return self
+
+    def effect(self, function: Callable[..., None], *values: Any) -> None:
+        """Call a function when this step has ended, unless it is undone. The step then counts as a change."""
+        self._effects.append((function, values))
+
+    def tell(self, target: Ref[Any], message: Message[Any]) -> None:
+        """Do an `Actor.tell`."""
+        kept, channel = self.common.message(message), channel_of(target.name)
+        count, size = self._amounts.get(channel, (0, 0))
+        if not self.delivery.is_full(channel, count, size):
+            self._amounts[channel] = count + 1, size + len(kept[1])
+            self._effects.append((self.delivery.add, (target.name, kept, detached(message))))
+        elif target.drop:
+            self._effects.append((self._lose, ("full", target.name, message)))
+        elif is_too_much(count, size):  # no `NoRoom`: it would be the same if the message came again
+            most = f"{MESSAGES_MAX:,} messages or {SIZE_MAX >> 20} MiB"
+            raise Overloaded(f"one handler of {self.name} tells {target.name} more than {most}; tell it in parts")
+        else:
+            raise NoRoom(f"the outbox of {self.name} for {target.name} is full")
+
+    def publish(self, topic: Topic[Any], message: Message[Any]) -> None:
+        """Do an `Actor.publish`."""
+        if topic.__class__ is not Topic:
+            raise TypeError(f"{self.cell.kind.__name__} has no topic {topic!r} for {type(message).__name__}")
+        check_topic(self.cell.kind, topic.name, message.__class__)
+        self.common.message(message)
+        self._effects.append((self.hold, (self._publish, topic.name, detached(message))))
+
+    def rng(self) -> random.Random:
+        """Return the random stream of this step, which follows from the state."""
+        if self._stream is None:
+            seed, count = self.common.values[RNG]
+            self._stream = random.Random(f"{seed}/{count}")  # noqa: S311
+        return self._stream
+
+    def _publish(self, topic: str, message: Message[Any]) -> None:
+        try:
+            self._kernel.publishing.publish(self.cell, Topic(topic), message)
+        except TypeError as error:  # its key or its class does not fit a topic; other effects still have to follow
+            self._kernel.life.report(self.cell, self._kernel.current, error, "publish")
+
+    def _lose(self, reason: str, target: str, message: Message[Any]) -> None:
+        kernel, cause = self._kernel, self._kernel.current
+        kernel.dead_letter(reason, Mail(message, kernel.next_id(), cause.id, cause.root, kernel.hlc, self.cell), target)
+
+
+OUTSIDE_OF_A_STEP = "a durable actor sends, sets timers and draws only in its handlers and in on_start"
+
+
+def kept_failure(error: Failure) -> tuple[str, str, str]:
+    """Return a failure as an answer that is kept."""
+    return error.wire, readable(str(error))[:FAILURE_LENGTH_MAX], readable(error.detail)[-FAILURE_LENGTH_MAX:]
+
+
+def kept_outcome(entries: Entries, kept: Any) -> tuple[Any, Failure | None]:
+    """Return the value and the failure of an answer that was kept."""
+    return (entries.opaque(kept), None) if len(kept) == 2 else (None, Failure.from_wire(*kept))
+
+
+def refusal_of_a_copy(error: BaseException) -> Refused:
+    """Return why a copy cannot be restored, with the last line of the actor's code that led to the error."""
+    if isinstance(error, UserError):
+        return Refused(str(error))
+    own = __file__.rsplit("/", 2)[0] + "/"
+    frames = [each for each in traceback.extract_tb(error.__traceback__) if not each.filename.startswith(own)]
+    place = f"{frames[-1].filename.rpartition('/')[2]}:{frames[-1].lineno}: " if frames else ""
+    return Refused(f"{place}{type(error).__name__}: {error}")

@@ -1,0 +1,323 @@
+"""One entity in memory: an object of the user's class, its entries, and the rows that follow from their changes.
+
+An entity that is not stored gets a new object for each message. What its `on_start` sends and sets counts only if that
+handler writes something; else nothing is left of it. Read `open`, `_finish`, then `save`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from zactor.durability.attributes import Attributes
+from zactor.durability.context import DurableContext, refusal_of_a_copy
+from zactor.durability.entries import CLASS, NUMBER, RNG, TIMER, Entries
+from zactor.durability.timers import CANCELLED, Timer, Timers
+from zactor.entities import rows
+from zactor.errors import Failure, TooLarge
+from zactor.kernel.addresses import slot_of
+from zactor.kernel.cell import FAILURES, Cell
+from zactor.message import Message, encode
+from zactor.values.codec import decode_any
+
+if TYPE_CHECKING:
+    from zactor.entities.outboxes import EntityOutboxes
+    from zactor.entities.shard import Shard
+
+ENTITY_SIZE_MAX = 16 << 20
+"""Bytes of an entity with its tables and timers. It is loaded whole."""
+
+
+class EntityEntries(Entries):
+    """Entries that know their values `before` the changes since the last record; None for a new one."""
+
+    __slots__ = ("before",)
+
+    def __init__(self, values: dict[str, Any]) -> None:
+        super().__init__(values)
+        self.before: dict[str, Any] = {}
+
+    def put(self, key: str, value: Any) -> None:
+        """Set an entry."""
+        if key not in self.before:
+            self.before[key] = self.values.get(key)
+        self.values[key] = self.changes[key] = value
+
+    def drop(self, key: str) -> None:
+        """Remove an entry."""
+        self.before.setdefault(key, self.values.pop(key))
+        self.changes[key] = None
+
+    def roll_back(self) -> None:
+        """Take back the changes since the last record."""
+        for key, value in self.before.items():
+            if value is None:
+                self.values.pop(key, None)
+            else:
+                self.values[key] = value
+        self.before, self.changes = {}, {}
+
+
+class EntityTimers(Timers):
+    """Timers that are only entries. Their shard finds them by its rows, also when the entity is not in memory."""
+
+    def commit(self) -> None:
+        """Make the changes of a handler that has ended."""
+        for number, timer in self.changes.items():
+            if timer is not None:
+                self._entries.put(f"{TIMER}{number}", tuple(timer))
+            elif f"{TIMER}{number}" in self._entries.values:
+                self._entries.drop(f"{TIMER}{number}")
+        self.changes = {}
+
+    def _wake(self, number: int, timer: Timer, left_ns: int) -> None:
+        """Leave that to the shard."""
+
+
+class Entity(DurableContext):
+    """The entity `key`. `record` is the number of its shard's record that has its last change.
+
+    `memory` is for what its class keeps beside its attributes; it is closed when the object is dropped or undone.
+    `may_refuse`: the current message can come again, so a full outbox refuses it.
+    """
+
+    entries: EntityEntries
+    delivery: EntityOutboxes
+
+    def __init__(self, shard: Shard, key: str, found: list[tuple[bytes, bytes]]) -> None:
+        super().__init__(shard.cell)
+        self.shard, self.key, self.slot, self._head = shard, key, slot_of(key), rows.head_of(key)
+        self.name = f"{shard.host.node}:{key}" if key else shard.host.node
+        self.common, self._store, self.delivery = shard.entries, shard.host.strikes, shard.host.outboxes
+        self.record = self.size = 0
+        self.memory: Any = None
+        self.may_refuse = self._is_erasing = False
+        self._actor = None
+        self._sender: Cell | None = None
+        self._first: tuple[int, dict[int, Timer | None], Any] | None = None  # what `on_start` did for a new one
+        self._shared = ""  # empty while it is not stored
+        self._counters: list[str] = []
+        self.entries = EntityEntries(self._decoded(found) if found else {})
+
+    def _decoded(self, found: list[tuple[bytes, bytes]]) -> dict[str, Any]:
+        shared, attributes, counters = decode_any(found[0][1])
+        self._shared, self._counters = rows.SHARED + shared.hex(), list(counters)
+        values: dict[str, Any] = {**self.shard.shared(self._shared), "a": attributes, **counters}
+        for row, value in found[1:]:
+            values[row[len(self._head) :].decode()] = _entry(decode_any(value))
+        self.size = sum(map(_size_of, values.values()))
+        return values
+
+    @property
+    def is_stored(self) -> bool:
+        """Whether it has rows, or will have with its last record."""
+        return bool(self._shared)
+
+    @property
+    def actor(self) -> Any:
+        """Its object, or None."""
+        return self._actor
+
+    @property
+    def sender(self) -> Cell:
+        """A cell that stands for it as the sender of a message."""
+        self._sender = self._sender or self.shard.host.sender(self.name)
+        return self._sender
+
+    # --- its object
+    def open(self) -> Failure | None:
+        """Make its object, unless it has one. Return the failure if its `on_start`, its `upgrade` or its state raises."""
+        if self._actor is not None:
+            return None
+        self._begin(self.entries)
+        try:
+            if self.is_stored:
+                self._take_over(self._attributes, self.entries)
+            else:
+                self.entries.put(CLASS, (self.cell.kind.__name__, self._about.version))
+                self._create(self._attributes, self.entries)
+            self._commit()
+        except FAILURES as error:
+            self._store.crash_marker[-1] = 0
+            self.close()
+            return self._failed(error, "on_start")
+        if self.is_stored:
+            self._finish()
+        else:
+            self._first = len(self._effects), dict(self.timers.changes), self._stream and self._stream.getstate()
+            self.must_write = False
+        return None
+
+    def _begin(self, entries: Entries) -> None:
+        kind = self.cell.kind
+        self._actor, self._is_stepping = kind.__new__(kind), True
+        self._attributes = Attributes(self._actor, self.shard.host.given, entries)
+        self.timers = EntityTimers(self.cell, entries)
+
+    def close(self) -> None:
+        """Drop its object, and the changes that were not saved."""
+        if self._actor is not None:
+            self._forget_step()
+        self._is_stepping = self._is_erasing = self.must_write = False
+        self._close_memory()
+        self._actor = self._first = None
+        self.entries.roll_back()
+
+    def _close_memory(self) -> None:
+        memory, self.memory = self.memory, None
+        if memory is not None:
+            memory.close()
+
+    def relink(self, role: str, value: Any) -> None:
+        """Give its object a link that follows, with its new targets."""
+        if self._actor is not None:
+            self._attributes.give(role, value)
+
+    def _upgraded(self, before: int) -> None:
+        self.shard.host.note("entity_upgraded", before=before, version=self._about.version)
+
+    def restore(self, copy: Entries) -> None:
+        """Replace its attributes and timers by those of a copy, or else change nothing. Raises `Refused`."""
+        self.close()
+        copy.values.pop(RNG, None)
+        last = max(copy.values.get(NUMBER + TIMER, 0), self.entries.values.get(NUMBER + TIMER, 0))
+        for name in list(self.entries.values):
+            self.entries.drop(name)
+        for name, value in (copy.values | {NUMBER + TIMER: last}).items():
+            self.entries.put(name, value)
+        self._begin(self.entries)
+        try:
+            if not self._take_over(self._attributes, self.entries):
+                self._attributes.check_rows()
+            self._commit()
+        except FAILURES as error:
+            self.close()
+            raise refusal_of_a_copy(error) from None
+        self._finish()
+
+    # --- steps
+    def end_turn(self) -> None:
+        """Call `on_turn_end`."""
+        if self._actor is not None:
+            self._step(self.cell.kind.on_turn_end, (), None)
+
+    def erase(self) -> None:
+        """Do a `self.erase()`."""
+        self._is_erasing = True
+
+    def post(self, message: Message[Any]) -> None:
+        """Give this entity a message soon, from any turn. The message is not stored, and ends with the shard's term."""
+        self.shard.post(self.key, message)
+
+    def hold(self, function: Callable[..., None], *values: Any) -> None:
+        """Call a function when all that its shard has done until the end of this turn is committed."""
+        self.shard.hold(function, *values)
+
+    def _commit(self) -> bool:
+        if self._is_erasing:
+            return True
+        has_changed, entries = self._attributes.commit(), self.entries
+        if self.key and (has_changed or self.timers.changes):
+            size = self.size + self._growth() + sum(map(_size_of, self.timers.changes.values()))
+            if size > ENTITY_SIZE_MAX and size > self.size:
+                entries.enums.clear()
+                self._is_erasing = True  # `_undo` then drops the object, which the entries have followed already
+                most = f"an entity may have {ENTITY_SIZE_MAX >> 20} MiB"
+                raise TooLarge(f"{self.name} would have {size:,} bytes with its tables, and {most}: use more keys")
+        return has_changed
+
+    def _growth(self) -> int:
+        changes = self.entries.changes
+        return sum([_size_of(changes[name]) - _size_of(before) for name, before in self.entries.before.items()])
+
+    def _undo(self) -> None:
+        if self._first is not None or self._is_erasing:
+            self.close()
+        else:
+            super()._undo()
+            self._close_memory()
+
+    def _interrupt(self, error: BaseException) -> None:
+        super()._interrupt(error)
+        self.shard.host.interruption = self._interruption
+
+    def _finish(self) -> None:
+        if self._first is not None:
+            (count, timers, state), self._first = self._first, None
+            is_drawn = (self._stream and self._stream.getstate()) != state
+            if not (self.must_write or is_drawn or self._effects[count:] or self.timers.changes != timers):
+                self.close()
+                return
+            if self._is_erasing:
+                del self._effects[:count]
+        super()._finish()
+        if self._is_erasing:
+            self.remove()
+        elif self.must_write or self.entries.changes:
+            self.save()
+
+    # --- its rows
+    def save(self) -> None:
+        """Give its shard the rows that have changed."""
+        shard, entries = self.shard, self.entries
+        self.grow(self._growth())
+        before, entries.before, self.must_write = entries.before, {}, False
+        is_shared, is_head = not self._shared, not self._shared
+        for name, value in entries.record().items():
+            if name[0] in rows.IN_THE_HEAD:
+                is_head = True
+                if name[0] == NUMBER and name not in self._counters:
+                    self._counters.append(name)
+            elif name[0] in rows.IS_SHARED:
+                is_shared = is_head = True
+            else:
+                self._save_row(name, before[name], value)
+        if is_shared:
+            shard.count_stored(self.slot, not self._shared)
+            self._shared = shard.share(entries.values)
+        if is_head:
+            self._counters = [name for name in self._counters if name in entries.values]
+            shard.put(self._head, rows.encode_head(self._shared, entries.values, self._counters))
+        shard.must_write, self.record = True, shard.next_record
+
+    def _save_row(self, name: str, before: Any, value: Any) -> None:
+        if before is not None or value is not None:
+            self.shard.put(self._head + name.encode(), None if value is None else encode(value))
+        if name[0] == TIMER:
+            self.shard.timers.move(self.key, int(name[1:]), rows.due_of(before), rows.due_of(value), _is_once(value))
+
+    def remove(self) -> None:
+        """Remove all its rows, and its object."""
+        shard = self.shard
+        shard.must_write |= self.must_write
+        self.close()
+        if self.is_stored:
+            for name, value in self.entries.values.items():
+                if name[0] not in rows.IN_THE_HEAD + rows.IS_SHARED:
+                    self._save_row(name, value, None)
+            shard.put(self._head, None)
+            shard.count_stored(self.slot, -1)
+            shard.must_write, self.record = True, shard.next_record
+        self.grow(-self.size)
+        self.entries, self._shared, self._counters = EntityEntries({}), "", []
+
+    def grow(self, size: int) -> None:
+        """Count bytes that it has more in memory."""
+        self.size += size
+        self.shard.host.size += size
+
+
+def _is_once(entry: Any) -> bool:
+    return entry is not None and Timer(*entry).sort not in range(1, CANCELLED)
+
+
+def _entry(value: Any) -> Any:
+    """Return a decoded entry as it was made, so that an equal one compares equal."""
+    return tuple(map(_entry, value)) if value.__class__ is list else value
+
+
+def _size_of(value: Any) -> int:
+    """Return the bytes of an entry, about."""
+    if value.__class__ is bytes or value.__class__ is str:
+        return len(value)
+    return 0 if value is None else sum(map(_size_of, value)) if isinstance(value, tuple | list) else 8

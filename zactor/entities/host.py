@@ -1,0 +1,378 @@
+"""The shell of one process of a keyed node, or of a node with copies: it runs the shards that this process leads.
+
+The kernel sees one cell of the user's class. Its object only has the settings and links, and each entity gets a copy of
+them. Messages come from routers (`zactor.kernel.routing`), with their key in the chain of the ask. Read `receive`, then
+`end_turn`.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable
+from typing import Any
+
+from zactor.actor import SYNC, Actor, Handler
+from zactor.context import Later
+from zactor.durability.context import OUTSIDE_OF_A_STEP
+from zactor.durability.shell import HELD
+from zactor.durability.store import SNAPSHOT_BYTES
+from zactor.entities.entity import Entity
+from zactor.entities.messages import ShareStrikes
+from zactor.entities.operating import SERVED
+from zactor.entities.outboxes import EntityOutboxes
+from zactor.entities.receiving import ShardRequest
+from zactor.entities.shard import Shard
+from zactor.entities.store import PLACEMENT, PLACEMENT_NAME, ShardStore
+from zactor.entities.strikes import Strikes
+from zactor.errors import Failure, Unhandled, UserError
+from zactor.kernel import inspection
+from zactor.kernel.addresses import (
+    ASKED,
+    INSPECTED,
+    NODE_LENGTH_MAX,
+    SENT,
+    Leaders,
+    NotServed,
+    Sharding,
+    WhoLeads,
+    parse_address,
+    shard_of,
+    slot_of,
+)
+from zactor.kernel.cell import Cell, Mail, Wait, chain_of, sender_name
+from zactor.kernel.wire import TOLD
+from zactor.message import Message, Ref, decoder
+from zactor.plugins import registry
+
+JOURNAL_BYTES = 4 << 20
+"""Bytes of a shard's journal after which it is merged, unless the class says otherwise."""
+
+ACTIVE_SIZE_MAX = 256 << 20
+"""Bytes of the rows of all active entities of a process. Beyond it they are passivated, however few they are."""
+
+READY_NS, LOOK_NS = 3_000_000_000, 5_000_000
+"""How long the only process of a node waits for its shards before it is ready, and how often it looks."""
+
+PASS_ON_NS = 60_000_000_000
+
+_SORTS = (ASKED, SENT, INSPECTED, TOLD)
+
+
+def placement_kind() -> type[Actor]:
+    """Return the class of the actor that keeps the copies of a process."""
+    return registry.find(PLACEMENT, None)
+
+
+def prepare(cell: Cell) -> None:
+    """Give a new cell the handlers for the messages of routers, tools and launchers. Raises `UserError`."""
+    node = cell.name.partition("/")[0]
+    if cell.kind._durability.is_keyed and len(node) > NODE_LENGTH_MAX:
+        raise UserError(f"the name of a keyed node has at most {NODE_LENGTH_MAX} characters; {node} has {len(node)}")
+    cell.sharding = cell.sharding or Sharding()
+    passed = [each.message for each in placement_kind()._handlers.values() if each.message.wire.startswith("zactor.")]
+    own: dict[Any, Callable[..., Any]] = {WhoLeads: _who_leads, ShareStrikes: _share_strikes}
+    own |= dict.fromkeys(SERVED, _serve) | {kind: _pass_on for kind in passed if kind.__module__ != Actor.__module__}
+    cell.handlers = cell.handlers | {
+        kind: Handler(each, SYNC, kind, decoder(kind), False) for kind, each in own.items()
+    }
+    cell.wires = {handler.message.wire: handler for handler in cell.handlers.values()}
+    cell.turn_messages = (
+        max(cell.turn_messages, 256) if cell.turn_messages == Actor.turn_messages else cell.turn_messages
+    )
+
+
+def _who_leads(actor: Actor, _message: WhoLeads) -> Leaders:
+    host: EntityHost = actor._cell.durable
+    terms = {number: shard.store.term for number, shard in host.shards.items()}
+    return Leaders(host.sharding.shards, host.is_keyed, terms, host.troubles | host.refusals)
+
+
+def _share_strikes(actor: Actor, message: ShareStrikes) -> Any:
+    return actor._cell.durable.strikes.share(sender_name(actor._cell.kernel.current), message)
+
+
+def _serve(actor: Actor, message: Message[Any]) -> Any:
+    return actor._cell.durable.receive(None, message)
+
+
+def _pass_on(actor: Actor, message: Message[Any]) -> Any:
+    cell, ask = actor._cell, actor._cell.kernel.current.ask
+    asked = cell.kernel.ask(cell, Ref(f"{cell.name}/{PLACEMENT_NAME}"), message, PASS_ON_NS)
+    asked.notify = lambda done: cell.kernel.answer(cell, ask, done.value, done.error)
+    return HELD
+
+
+class _NoTimers:
+    """Stands for the timers of a durable actor: the kernel's timers of a host have no message of a user."""
+
+    def message_of(self, _due: Message[Any]) -> None:
+        """Return None."""
+
+
+class EntityHost:
+    """The shards of one process. It is new with each start of the node there.
+
+    `active` has the entities in memory, the least recently used first, and `size` the bytes of their rows. `current` is
+    the one that handles a message.
+    """
+
+    timers = _NoTimers()
+
+    def __init__(self, cell: Cell, actor: Actor) -> None:
+        assert cell.sharding is not None, "it was prepared"
+        self.cell, self._kernel, about = cell, cell.kernel, cell.kind._durability
+        self.name, self.node, self.sharding = cell.name, cell.name.partition("/")[0], cell.sharding
+        self.version, self.is_keyed = about.version, about.is_keyed
+        self.snapshot_bytes = JOURNAL_BYTES if about.snapshot_bytes == SNAPSHOT_BYTES else about.snapshot_bytes
+        self.given = about.changeable | vars(actor)
+        self.has_turn_end = cell.kind.on_turn_end is not Actor.on_turn_end
+        self.troubles: dict[int, str] = {}
+        self.refusals: dict[int, str] = {}  # why a shard cannot run here
+        self.shards: dict[int, Shard] = {}
+        self.active: OrderedDict[str, Entity] = OrderedDict()
+        self.size = 0
+        self.current: Entity | None = None
+        self.interruption = ""
+        self.strikes, self.outboxes = Strikes(self), EntityOutboxes(self)
+        self._due: dict[Shard, None] = {}
+        self._is_woken = False
+        self._noted: set[str] = set()
+        self._instances = self._kernel.routing.instances(self.node) or [self.name]
+        self._listeners: list[Callable[[], None]] = []
+
+    # --- start and stop
+    async def start(self) -> None:
+        """Start the copies. The only process of a node is ready when it serves all shards."""
+        kernel, cell = self._kernel, self.cell
+        kernel.routing.on_book[self.name] = self._on_book
+        await self.strikes.start()
+        self._on_book()
+        was_recorded, cell.recorded = cell.recorded, False  # a child is recorded like its parent
+        try:
+            kernel.life.spawn_child(cell, placement_kind(), PLACEMENT_NAME, {})
+        finally:
+            cell.recorded = was_recorded
+        until_ns = kernel.now_ns + READY_NS
+        while self._instances == [self.name] and kernel.now_ns < until_ns and not (self.troubles or self.refusals):
+            if len(self.shards) == self.sharding.shards:
+                break
+            await kernel.waits.sleep(cell, LOOK_NS)
+        self._is_woken = False
+        self.wake_all()
+
+    def stop(self, because: str) -> None:
+        """End all shards."""
+        self._kernel.routing.on_book.pop(self.name, None)
+        for shard in list(self.shards.values()):
+            self.end(shard.store, because)
+
+    def relink(self, role: str, value: Any) -> None:
+        """Give all entities a link that follows, with its new targets."""
+        self.given[role] = value
+        for entity in self.active.values():
+            entity.relink(role, value)
+
+    # --- for the placement and its copies: see `ShardHost`
+    def instances(self) -> list[str]:
+        """Return the instances of the node."""
+        return self._instances
+
+    def on_instances(self, function: Callable[[], None]) -> None:
+        """Have a function called whenever `instances` has changed."""
+        self._listeners.append(function)
+
+    def _on_book(self) -> None:
+        before, self._instances = self._instances, self._kernel.routing.instances(self.node) or [self.name]
+        for function in self._listeners if before != self._instances else ():
+            function()
+
+    def begin(self, store: ShardStore) -> None:
+        """Run a shard."""
+        if store.shard in self.shards:
+            self.end(self.shards[store.shard].store, "another term has begun")
+        self.refusals.pop(store.shard, None)
+        shard = self.shards[store.shard] = Shard(self, store)
+        self.wake(shard)
+
+    def end(self, store: ShardStore, because: str) -> None:
+        """Discard a shard."""
+        shard = self.shards.get(store.shard)
+        if shard is not None and shard.store is store:
+            del self.shards[store.shard]
+            shard.end(because)
+            for entity in [each for each in self.active.values() if each.shard is shard]:
+                self.passivate(entity)
+
+    def refuse(self, shard: Shard, because: str) -> None:
+        """Give up a shard that cannot run here."""
+        self.end(shard.store, because)
+        self.refusals[shard.store.shard] = because
+        self.note("shard_refused", shard=shard.store.shard, because=because)
+        shard.store.hand_over(because)
+
+    def counts(self) -> dict[int, tuple[int, int]]:
+        """Return the active and the stored entities of each shard that runs here."""
+        return {number: (shard.active, shard.stored) for number, shard in self.shards.items()}
+
+    # --- messages
+    def receive(self, handler: Handler | None, message: Message[Any]) -> Later[Any]:
+        """Give a message to its shard."""
+        mail = self._kernel.current
+        chain = () if mail.ask is None else mail.ask.chain or chain_of(mail.ask)
+        try:
+            if len(chain) < 4 or chain[1][0] not in _SORTS:
+                raise UserError(self._without_key())
+            _, key, slot = parse_address(self.node + chain[2][0])
+            if key and not self.is_keyed:
+                raise UserError(f"{self.node} has no keys: write {self.node}, or keyed=True at its class")
+            if handler is not None and not key and (self.is_keyed or slot):
+                raise UserError(self._without_key())
+        except UserError as problem:
+            self._kernel.handled -= 1
+            self._kernel.dead_letter("unhandled", mail, self.name, Unhandled(str(problem)))
+            return HELD
+        shard = self.shards.get(shard_of(slot, self.sharding.shards))
+        if shard is None:
+            self.answer(mail.ask, None, NotServed(f"{self.name} does not serve this shard of {self.node}"))
+        else:
+            mail.message, self._due[shard] = message, None
+            shard.take(ShardRequest(mail, handler, key, slot, chain))
+        return HELD
+
+    def _without_key(self) -> str:
+        return (
+            f"{self.node} is keyed: write {self.node}:KEY"
+            if self.is_keyed
+            else f"{self.name} is a copy: write {self.node}"
+        )
+
+    def shard_of(self, key: str) -> int:
+        """Return the shard of a key."""
+        return shard_of(slot_of(key), self.sharding.shards)
+
+    def feed(self, entity: Entity, message: Message[Any], root: int, cause: int = 0) -> None:
+        """Make a message that comes from no mailbox the current one: that of a timer, or one that was posted."""
+        kernel, number = self._kernel, self._kernel.next_id()
+        kernel.current = Mail(message, number, cause or root, root or number, kernel.hlc, entity.name)
+        kernel.handled += 1
+        self.cell.handled += 1
+
+    def answer(self, ask: Any, value: Any, error: Failure | None) -> None:
+        """Answer now."""
+        self._kernel.answer(self.cell, ask, value, error)
+
+    def sender(self, name: str) -> Cell:
+        """Return a cell that stands for an entity as the sender of a message. Nobody can reach it."""
+        cell = Cell(self._kernel, name, Actor, {})
+        cell.recorded, cell.state, cell.reference = False, "stopped", Ref(name)
+        return cell
+
+    def note(self, event: str, **fields: Any) -> None:
+        """Count an event, such as a message that came again, and log its first time."""
+        self.cell.measured().count(event, 1)
+        if event not in self._noted:
+            self._noted.add(event)
+            self._kernel.log("info", self.cell, event, fields or {"sender": sender_name(self._kernel.current)})
+
+    # --- the context of the entity that handles a message
+    def stepping(self) -> Entity:
+        """Return the entity for a call by its code. Raises RuntimeError outside of a step."""
+        if self.current is None:
+            raise RuntimeError(OUTSIDE_OF_A_STEP)
+        return self.current.stepping()
+
+    def entity(self, key: str) -> Actor | None:
+        """Return the object of an entity that is active."""
+        return self.active[key].actor if key in self.active else None
+
+    def ref(self) -> Ref[Any]:
+        """Do an `Actor.ref`."""
+        return Ref(self.node if self.current is None else self.current.name)
+
+    @property
+    def key(self) -> str:
+        """The key for log events, or ""."""
+        return "" if self.current is None else self.current.key
+
+    # --- turns
+    def wake(self, shard: Shard) -> None:
+        """Give a shard a turn soon, from any turn."""
+        self._due[shard] = None
+        if not self._is_woken and self.cell.durable is self:
+            self._is_woken = True
+            wait = self._kernel.waits.wait(self.cell)
+            wait.notify = self._woken
+            self._kernel.settle(wait, None, None)
+
+    def wake_all(self) -> None:
+        """Give all shards a turn soon."""
+        for shard in self.shards.values():
+            self.wake(shard)
+
+    def _woken(self, _wait: Wait) -> None:
+        self._is_woken = False
+
+    def end_turn(self) -> None:
+        """End the turns of the shards that have something to do, and passivate entities."""
+        due, self._due = self._due, {}
+        for shard in due:
+            if shard.is_running and not self.interruption:
+                shard.end_turn()
+        if self.interruption:
+            self._kernel.life.end(self.cell, f"a handler of {self.name} raised {self.interruption}")
+        active = self.active
+        for _ in range(len(active) if self.size > ACTIVE_SIZE_MAX else len(active) - self.sharding.active):
+            if len(active) <= self.sharding.active and self.size <= ACTIVE_SIZE_MAX:
+                break
+            entity = next(iter(active.values()))
+            if entity.record <= entity.shard.committed and entity.key:
+                self.passivate(entity)
+            else:
+                active.move_to_end(entity.key)
+
+    def passivate(self, entity: Entity) -> None:
+        """Drop an entity from memory. That runs none of its handlers, and writes nothing."""
+        del self.active[entity.key]
+        self.size -= entity.size
+        entity.shard.active -= 1
+        entity.close()
+
+    @property
+    def is_syncing(self) -> bool:
+        """Whether answers or messages wait for a commit."""
+        return any(shard.is_syncing for shard in self.shards.values())
+
+    # --- for `ps` and for recordings
+    def _loaded(self) -> list[Shard]:
+        return [shard for shard in self.shards.values() if shard.is_loaded]
+
+    def _of_placement(self, read: Callable[[Cell], Any], default: Any) -> Any:
+        cell = (self.cell.children or {}).get(PLACEMENT_NAME)
+        return default if cell is None else read(cell)
+
+    def status(self) -> str:
+        """Return the line for `zactor top`."""
+        stored = sum(shard.stored for shard in self.shards.values())
+        line = f"leads {len(self.shards)} of {self.sharding.shards} shards; {len(self.active)} active, {stored} stored"
+        return f"{line}\n{self._of_placement(inspection.status, '')}".strip()
+
+    def warnings(self) -> dict[str, str]:
+        """Return the early warnings of its copies and shards."""
+        found: dict[str, str] = self._of_placement(inspection.early_warnings, {})
+        for number, because in self.refusals.items():
+            found["shard_refused"] = f"shard {number} cannot run here: {because}"
+        for shard in self._loaded():
+            found |= shard.continuity.warnings(self.node)
+        return found
+
+    def about(self) -> dict[str, Any]:
+        """Return the numbers of its shards, and what holds them up."""
+        shards = self._loaded()
+        troubles = [each.store.trouble for each in shards if each.store.trouble][:1]
+        troubles += [trouble for shard in shards for trouble in shard.outboxes.troubles()][:3]
+        counts = {"shards_led": sorted(self.shards), "active": len(self.active), "stored": sum(s.stored for s in shards)}
+        return {"set_aside": sum(len(each.parked.numbers) for each in shards), "troubles": troubles, **counts}
+
+    def checkpoint(self) -> Any:
+        """Raise ValueError: each entity is replayed by itself."""
+        raise ValueError(f"the entities of {self.node} have no common checkpoint")

@@ -1,0 +1,114 @@
+"""The part of a shard that serves `client.keys`, `zactor state` and `zactor lost`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from zactor.durability.entries import RNG, Entries
+from zactor.durability.export import pieces_of, read_copy, write_copy
+from zactor.durability.messages import AdoptState, GetCopy, GiveBack, ListAside, PutCopy, WentBack
+from zactor.durability.operating import CopiesInFlight
+from zactor.entities import rows
+from zactor.entities.messages import (
+    PAGE_MAX,
+    CountShard,
+    EraseEntity,
+    KeyPage,
+    ListKeys,
+    NoSuchEntity,
+    ShardCounts,
+)
+from zactor.errors import Forbidden, Refused, Unhandled
+from zactor.kernel.addresses import SLOTS, channel_of, slots_of
+from zactor.kernel.cell import sender_name
+
+if TYPE_CHECKING:
+    from zactor.entities.entity import Entity
+    from zactor.entities.receiving import ShardRequest
+    from zactor.entities.shard import Shard
+
+SERVED = (AdoptState, CountShard, EraseEntity, GetCopy, GiveBack, ListAside, ListKeys, PutCopy, WentBack)
+
+
+class ShardOperating:
+    """Answers the commands for one shard."""
+
+    def __init__(self, shard: Shard) -> None:
+        self._shard, self._host = shard, shard.host
+        self._copies = CopiesInFlight(shard.host.node)
+
+    def serve(self, request: ShardRequest) -> Any:
+        """Do what a command asks for. Raises a `Failure`, and `NotCached` before anything has changed."""
+        shard, message, sender = self._shard, request.mail.message, sender_name(request.mail) or ""
+        match message:
+            case WentBack():
+                return shard.continuity.went_back(f"{request.slot:02} {channel_of(sender)}", message)
+            case ListKeys():
+                return self._list(message)
+            case CountShard():
+                return self._count()
+            case _ if sender[:1] != "@":
+                raise Forbidden(f"only a command may ask that of {self._host.node}, and not through {sender}")
+            case AdoptState():
+                return shard.continuity.adopt()
+            case ListAside():
+                return tuple(map(shard.parked.about, sorted(shard.parked.numbers)))
+            case GiveBack():
+                return self._give_back(message)
+        return self._serve_entity(request, sender)
+
+    def _serve_entity(self, request: ShardRequest, sender: str) -> Any:
+        message, node = request.mail.message, self._host.node
+        if self._host.is_keyed and not request.key:
+            raise Unhandled(f"{node} is keyed: write {node}:KEY")
+        entity = self._shard.entity(request.key)
+        if isinstance(message, EraseEntity):
+            was_stored = entity.is_stored
+            entity.remove()
+            return was_stored
+        if isinstance(message, GetCopy):
+            return self._copies.get(sender, message.offset, lambda: self._pieces(entity))
+        if (content := self._copies.put(sender, message)) is not None:
+            entity.restore(read_copy(content))
+            self._shard.cell.kernel.log("info", self._shard.cell, "state_restored", {})
+        return None
+
+    def _pieces(self, entity: Entity) -> list[bytes]:
+        if not entity.is_stored:
+            raise NoSuchEntity(f"nothing is stored for {entity.name}")
+        copy = write_copy(Entries(entity.entries.values | {RNG: self._shard.entries.values[RNG]}))
+        return [each.piece for each in pieces_of(copy)]
+
+    def _list(self, message: ListKeys) -> KeyPage:
+        limit, prefix = max(1, min(message.limit, PAGE_MAX)), rows.key_prefix(message.prefix)
+        start, end = max(prefix, rows.head_of(message.after) + rows.END), prefix + rows.END
+        keys: dict[str, None] = {}
+        while start < end and not keys:
+            found, start = self._shard.scan(start, end, 2 * limit)
+            keys = dict.fromkeys(rows.key_in(row) for row, _ in found)
+        return KeyPage(tuple(keys)[:limit], start < end or len(keys) > limit)
+
+    def _count(self) -> ShardCounts:
+        shard, shards = self._shard, self._host.sharding.shards
+        slots, unsent = slots_of(shard.store.shard, shards), sum(map(len, shard.outboxes.channels.values()))
+        numbers = shard.active, shard.stored, len(shard.parked.numbers), unsent
+        return ShardCounts(shard.store.shard, shards, (slots.start, slots.stop), self._host.name, *numbers)
+
+    def _give_back(self, message: GiveBack) -> None:
+        shard, number, node = self._shard, message.number, self._host.node
+        if number not in shard.parked.numbers:
+            raise Refused(f"no message {node}#{number} is parked; `zactor lost` lists those that are")
+        about, kept = shard.parked.about(number), shard.parked.kept(number)
+        name, _, key = about.target.partition(":")
+        if message.drop:
+            pass
+        elif name == node and shard.host.shard_of(key) == shard.store.shard:
+            entity = shard.entity(key)
+            if (error := entity.open()) is not None:
+                raise error
+            shard.stepped(entity).handle_kept(kept, about.sender, shard.entries)
+        else:
+            sender, opaque = self._host.sender(about.sender), shard.entries.opaque(kept)
+            shard.outboxes.add(number % SLOTS, sender, about.target, kept, opaque)
+        shard.parked.remove(number, "message_dropped" if message.drop else "message_given_back")
+        shard.must_write = True

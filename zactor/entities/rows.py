@@ -1,0 +1,149 @@
+"""The rows of a shard: how their keys are made, and to which slot each belongs. Values are msgpack. Pure.
+
+| key | value |
+| --- | --- |
+| `e` KEY | the head of an entity: the id of its shared entries, its attributes, its counters |
+| `e` KEY NAME | another entry of that entity: a row of a table, a timer |
+| `o` SLOT CHANNEL NUMBER | a message that its receiver has not acknowledged |
+| `s` NAME | an entry of the shard itself; all of these are in memory |
+| `t` DUE KEY NUMBER | the root id of a timer, in the order of their times |
+
+KEY is UTF-8 with its zeros escaped, and ends with two zeros. So keys sort by their code points, and the rows of an
+entity lie together. The first letter of a NAME says what it is, as in `zactor.durability.entries`.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterator, Mapping
+from typing import Any, Literal
+
+from zactor.durability.entries import (
+    ATTRIBUTES,
+    CLASS,
+    EPOCH,
+    IDEMPOTENT,
+    LAYOUT,
+    NUMBER,
+    OUTGOING,
+    PARKED,
+    RECEIVED,
+    RNG,
+    ROW,
+    TIMER,
+)
+from zactor.durability.timers import CANCELLED, Timer
+from zactor.entities.store import ENTITY
+from zactor.kernel.addresses import SLOTS, slot_of
+from zactor.message import encode
+
+OUTBOX, OWN, DUE = b"o", b"s", b"t"
+
+END = b"\xff"
+"""It follows on all rows that have a prefix, since no text in UTF-8 has it."""
+
+# Entries of a shard. Those of a slot have its two digits after their letter: also `RECEIVED` and `IDEMPOTENT`.
+SHARED = "D"  # with a hash: the class, layouts and shapes that many entities have
+SESSION = "S"  # with its id: the last number that was taken, and the order of use
+ANSWERS = "Q"  # with a session and a number: the answers of one record, up to that number
+STORED = "E"  # with a slot: the number of its entities
+CHANNEL = "O"  # with a slot and a receiver: the epoch, and the number of the last message
+PARKED_COUNT = "X"  # with a slot
+
+_OF_A_SLOT = RECEIVED + IDEMPOTENT + STORED + CHANNEL + PARKED_COUNT
+IN_THE_HEAD, IS_SHARED = ATTRIBUTES + NUMBER, CLASS + LAYOUT
+"""Entries of an entity that have no row of their own."""
+
+
+def key_prefix(key: str) -> bytes:
+    """Return the beginning of the rows of all entities whose keys begin like this."""
+    return ENTITY + key.encode().replace(b"\0", b"\0\1")
+
+
+def head_of(key: str) -> bytes:
+    """Return the key of an entity's first row, with which all its others begin."""
+    return key_prefix(key) + b"\0\0"
+
+
+def key_in(row: bytes) -> str:
+    """Return the key of the entity to which a row belongs."""
+    return row[1 : row.index(b"\0\0")].replace(b"\0\1", b"\0").decode()
+
+
+def due_row(due_ns: int, key: str, number: int) -> bytes:
+    """Return the row of a timer in the order of their times."""
+    return DUE + due_ns.to_bytes(8) + key.encode() + number.to_bytes(8)
+
+
+def parse_due(row: bytes) -> tuple[int, str, int]:
+    """Return the time, the entity and the number of a timer."""
+    return int.from_bytes(row[1:9]), row[9:-8].decode(), int.from_bytes(row[-8:])
+
+
+def due_of(entry: Any) -> int | None:
+    """Return when the entry of a timer is due; None if there is none, or it never is."""
+    return None if entry is None or Timer(*entry).sort == CANCELLED else int(entry[0])
+
+
+def channel_prefix(slot: int, channel: str) -> bytes:
+    """Return the beginning of the rows of the messages from a slot to a receiver."""
+    return OUTBOX + bytes((slot,)) + channel.encode() + b"\0"
+
+
+def shared_entries(values: Mapping[str, Any]) -> tuple[str, bytes]:
+    """Return the entries that an entity shares with others, encoded, and their name in its shard."""
+    content = encode({name: values[name] for name in sorted(values) if name[0] in IS_SHARED})
+    return SHARED + hashlib.blake2b(content, digest_size=8).hexdigest(), content
+
+
+def encode_head(shared: str, values: Mapping[str, Any], counters: list[str]) -> bytes:
+    """Return the value of an entity's first row."""
+    return encode((bytes.fromhex(shared[1:]), values[ATTRIBUTES], {name: values[name] for name in counters}))
+
+
+def deal(row: bytes, _value: bytes) -> int | Literal["all", "none"]:
+    """Return the slot of a row, for another number of shards; or whether all new shards get it, or none.
+
+    Of rows that all get, any value will do. Without their sessions, callers of the saved run are strangers.
+    """
+    sort = row[:1]
+    if sort != OWN:
+        return row[1] if sort == OUTBOX else slot_of(key_in(row) if sort == ENTITY else parse_due(row)[1])
+    name = row[1:].decode()
+    if name[0] == PARKED:
+        return int(name[1:]) % SLOTS
+    return int(name[1:3]) if name[0] in _OF_A_SLOT else "all" if name[0] in SHARED + LAYOUT + CLASS else "none"
+
+
+def rows_of_durable(values: Mapping[str, Any]) -> dict[bytes, bytes]:
+    """Return the rows of a shard whose only entity has these entries of a durable actor. Its sessions end."""
+    shared, content = shared_entries(values)
+    head, counters = head_of(""), [name for name in values if name == NUMBER + TIMER]
+    own: dict[str, Any] = {shared: content, f"{STORED}00": 1}
+    rows = {head: encode_head(shared, values, counters)}
+    for name, value in values.items():
+        if name[0] in ROW + TIMER or name[0].isupper():
+            rows[head + name.encode()] = encode(value)
+        if name[0] == TIMER and (due_ns := due_of(value)) is not None:
+            rows[due_row(due_ns, "", int(name[1:]))] = encode(0)
+        elif name[0] == OUTGOING:
+            number, _, channel = name[1:].partition(" ")
+            address = value[2] if value[2:] else channel
+            rows[channel_prefix(0, channel) + int(number).to_bytes(8)] = encode((value[:2], "", address, 0))
+        own.update(_own_entries(name, value, values))
+    return rows | {OWN + name.encode(): encode(value) for name, value in own.items()}
+
+
+def _own_entries(name: str, value: Any, values: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
+    if name[0] in CLASS + LAYOUT + RNG:
+        yield name, value
+    elif name[0] == RECEIVED:
+        yield f"{RECEIVED}00 {name[1:]}", value
+    elif name[0] == IDEMPOTENT:
+        yield f"{IDEMPOTENT}00{name[1:]} ", value
+    elif name[0] == PARKED:
+        yield f"{PARKED}{int(name[1:]) * SLOTS}", value
+    elif name == NUMBER + PARKED:
+        yield f"{PARKED_COUNT}00", value + 1
+    elif name.startswith(NUMBER + OUTGOING):
+        yield f"{CHANNEL}00{name[2:]}", (values[EPOCH], value)

@@ -1,0 +1,112 @@
+"""The sessions of routers with one shard: each message is taken once, and only after the one before it. Pure.
+
+No message opens a session. The shard keeps the highest id that it has dropped, and refuses unknown sessions up to it.
+So no promise depends on the order in which attempts arrive. Changes are in memory until `write`, and a turn of reads
+needs no record: a read that a new leader does not know is done again.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import OrderedDict, deque
+from typing import Any, Literal
+
+import msgspec
+
+from zactor.durability.entries import FORGOTTEN, Entries
+from zactor.durability.inbox import ANSWER_SIZE, ANSWERS_SIZE_MAX, SESSIONS_MAX
+from zactor.entities.rows import ANSWERS, SESSION
+
+_ID = re.compile(r"\$[0-7][0-9a-f]{26}")
+"""An id begins with the time. There must be higher ones, whatever the clock of a client says."""
+
+SessionVerdict = Literal["new", "done", "early", "dropped"]
+
+
+class _Session(msgspec.Struct):
+    last: int = 0
+    written: int = 0  # the last number when it was written
+    use: int = 0
+    answers: OrderedDict[int, Any] = msgspec.field(default_factory=OrderedDict)
+    rows: deque[int] = msgspec.field(default_factory=deque)  # the last number of each entry with answers
+
+
+class ShardSessions:
+    """The sessions in the entries of a shard."""
+
+    def __init__(self, entries: Entries) -> None:
+        self._entries = entries
+        found = sorted((use, name, last) for name, (last, use) in entries.of(SESSION))
+        self._sessions = OrderedDict((name, _Session(last, last, use)) for use, name, last in found)
+        self._uses: int = found[-1][0] if found else 0
+        self._changed: dict[str, _Session] = {}
+        self._size = 0
+        rows: Any = ((*key.split(" "), answers) for key, answers in entries.of(ANSWERS))
+        for name, last, answers in sorted(rows, key=lambda row: int(row[1])):
+            self._sessions[name].rows.append(int(last))
+            self._sessions[name].answers.update(answers)
+            self._size += sum(map(_size_of, answers.values()))
+
+    @property
+    def forgotten(self) -> str:
+        """An id above which no session was dropped."""
+        return str(self._entries.values.get(FORGOTTEN, "$" + "0" * 27))
+
+    def judge(self, name: str, number: int, previous: int) -> SessionVerdict:
+        """Judge an attempt. This changes nothing."""
+        session = self._sessions.get(name)
+        if session is None:
+            return "dropped" if name <= self.forgotten or not _ID.fullmatch(name) else "early" if previous else "new"
+        return "done" if number <= session.last else "early" if previous > session.last else "new"
+
+    def answer(self, name: str, number: int) -> Any:
+        """Return the kept answer of a message that is done; None for a tell, and if its router has given it up."""
+        return self._sessions[name].answers.get(number)
+
+    def take(self, name: str, number: int, lowest: int, answer: Any) -> None:
+        """Note a new message, with its answer or None. Its router waits for none below `lowest`."""
+        session = self._sessions.get(name) or self._sessions.setdefault(name, _Session())
+        self._sessions.move_to_end(name)
+        self._changed[name] = session
+        self._uses += 1
+        session.last, session.use, answers = number, self._uses, session.answers
+        while answers and next(iter(answers)) < lowest:
+            self._size -= _size_of(answers.popitem(last=False)[1])
+        if answer is not None:
+            answers[number] = answer
+            self._size += _size_of(answer)
+        while self._size > ANSWERS_SIZE_MAX or len(self._sessions) > SESSIONS_MAX:
+            self._drop_oldest()
+
+    def write(self) -> None:
+        """Put the changes into the entries, for a record."""
+        entries = self._entries
+        for name, session in self._changed.items():
+            lowest = next(iter(session.answers), session.last + 1)
+            while session.rows and session.rows[0] < lowest:
+                entries.drop(f"{ANSWERS}{name} {session.rows.popleft()}")
+            new = []
+            for number in reversed(session.answers):
+                if number <= session.written:
+                    break
+                new.append((number, session.answers[number]))
+            if new:
+                entries.put(f"{ANSWERS}{name} {session.last}", dict(reversed(new)))
+                session.rows.append(session.last)
+            entries.put(SESSION + name, (session.last, session.use))
+            session.written = session.last
+        self._changed = {}
+
+    def _drop_oldest(self) -> None:
+        name, session = self._sessions.popitem(last=False)
+        self._changed.pop(name, None)
+        self._size -= sum(map(_size_of, session.answers.values()))
+        for last in session.rows:
+            self._entries.drop(f"{ANSWERS}{name} {last}")
+        if session.written:
+            self._entries.drop(SESSION + name)
+        self._entries.put(FORGOTTEN, max(name, self.forgotten))
+
+
+def _size_of(answer: Any) -> int:
+    return sum(map(len, answer)) + ANSWER_SIZE

@@ -1,0 +1,145 @@
+"""Strikes against messages that kill or block their process, so that one message does not take all copies along.
+
+A mapped file names the message whose handler runs, as for durable actors, and keeps the last strikes of this process. A
+process that has died in a handler tells the others of its node before its copies start. A leader that knows of one
+strike asks all of them for theirs, and waits a while for those that are away, before it tries that message again.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections import Counter
+from collections.abc import Awaitable
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from crc32c import crc32c
+
+from zactor.durability.parked import CRASH_MARKER, STRIKES_MAX
+from zactor.entities.messages import ShareStrikes
+from zactor.entities.store import ELECTION_TIMEOUT_NS
+from zactor.errors import DiskFull, Failure
+from zactor.kernel.cell import NOTHING, Wait
+from zactor.message import Ref
+from zactor.world import Map
+
+if TYPE_CHECKING:
+    from zactor.entities.host import EntityHost
+
+STRIKE = struct.Struct("<IQ")
+"""The checksum of a message's source, and its number."""
+
+KEPT = 64
+"""Strikes that a process remembers."""
+
+TELL_NS, DOUBT_NS, PAUSE_NS = 500_000_000, 5_000_000_000, 50_000_000
+"""How long a process that starts waits for the others; how long a leader does; the pause between two attempts."""
+
+Suspect = tuple[int, int]
+
+
+class Strikes:
+    """The strikes that one process knows of. `crash_marker` is for the message whose handler runs."""
+
+    def __init__(self, host: EntityHost) -> None:
+        self._host, self._kernel = host, host.cell.kernel
+        self.crash_marker: Any = bytearray(CRASH_MARKER.size)
+        self._file: Any = bytearray(KEPT * STRIKE.size + CRASH_MARKER.size)
+        self._by_process: dict[str, tuple[Suspect, ...]] = {}
+        self._counts: Counter[Suspect] = Counter()
+        self._doubts: dict[Suspect, int] = {}  # the answers that are awaited for each
+        self._began_ns = 0
+
+    async def start(self) -> None:
+        """Read the file. After a death in a handler, tell the others."""
+        cell = self._host.cell
+        while True:
+            try:
+                self._file = await self._kernel.waits.operate(cell, Map(cell.folder, "@slate", len(self._file)), None)
+                break
+            except DiskFull:
+                await self._kernel.waits.sleep(cell, 4 * PAUSE_NS)
+        self.crash_marker = self._file  # it is read from the end
+        has_died = bool(self._file[-1])
+        if has_died:
+            self._add()
+            self._kernel.log("warning", cell, "died_in_handler", {"actor": self._host.node})
+        self._learn(self._host.name, self._own())
+        for name, asked in [(name, self._ask(name, TELL_NS)) for name in self._others() if has_died]:
+            try:
+                self._learn(name, await asked)
+            except Failure:
+                continue
+
+    def _own(self) -> tuple[Suspect, ...]:
+        return tuple(each for each in STRIKE.iter_unpack(bytes(self._file[: KEPT * STRIKE.size])) if each[1])
+
+    def _add(self) -> None:
+        """Count a strike against the message on the marker."""
+        _, checksum, number, _ = CRASH_MARKER.unpack_from(self._file, KEPT * STRIKE.size)
+        self._file[: KEPT * STRIKE.size] = STRIKE.pack(checksum, number) + bytes(self._file[: (KEPT - 1) * STRIKE.size])
+        self._file[-1] = 0
+
+    def _others(self) -> list[str]:
+        host = self._host
+        return [name for name in host.instances() if name != host.name] if host.sharding.copies > 1 else []
+
+    def _ask(self, name: str, timeout_ns: int) -> Awaitable[tuple[Suspect, ...]]:
+        return self._kernel.ask(self._host.cell, Ref(name), ShareStrikes(strikes=self._own()), timeout_ns)
+
+    def _learn(self, name: str, strikes: tuple[Suspect, ...]) -> None:
+        self._by_process[name] = strikes
+        self._counts = Counter(each for known in self._by_process.values() for each in known)
+
+    def share(self, sender: str, message: ShareStrikes) -> tuple[Suspect, ...]:
+        """Take the strikes of another process, and return ours."""
+        self._learn(sender, message.strikes)
+        return self._own()
+
+    # --- around a handler
+    def is_in_doubt(self, source: str, number: int) -> bool:
+        """Return whether a message has to wait for the strikes of other processes. Shards get a turn after that."""
+        if not self._counts:
+            return False
+        suspect = crc32c(source.encode()), number
+        if not 0 < self._counts[suspect] < STRIKES_MAX:
+            return False
+        if suspect not in self._doubts:
+            self._doubts[suspect] = len(self._others())
+            for name in self._others():
+                self._inquire(name, suspect, self._kernel.now_ns + DOUBT_NS, None)
+        return bool(self._doubts[suspect])
+
+    def _inquire(self, name: str, suspect: Suspect, until_ns: int, _pause: Wait | None) -> None:
+        before, self._kernel.current = self._kernel.current, NOTHING
+        asked: Any = self._ask(name, max(1, until_ns - self._kernel.now_ns))
+        asked.notify, self._kernel.current = partial(self._heard, name, suspect, until_ns), before
+
+    def _heard(self, name: str, suspect: Suspect, until_ns: int, asked: Wait) -> None:
+        if asked.error is not None and self._kernel.now_ns + PAUSE_NS < until_ns:
+            pause = self._kernel.waits.sleep(self._host.cell, PAUSE_NS)
+            pause.notify = partial(self._inquire, name, suspect, until_ns)
+            return
+        if asked.error is None:
+            self._learn(name, asked.value)
+        self._doubts[suspect] -= 1
+        self._host.wake_all()
+
+    def may_try(self, source: str, number: int) -> bool:
+        """Write a message on the marker, unless it has killed or blocked processes too often."""
+        checksum = crc32c(source.encode())
+        if self._counts and self._counts[checksum, number] >= STRIKES_MAX:
+            return False
+        CRASH_MARKER.pack_into(self._file, KEPT * STRIKE.size, 0, checksum, number, 1)
+        if self._host.sharding.copies > 1:
+            self._began_ns = self._kernel.world.now_ns()
+        return True
+
+    def has_ended(self) -> None:
+        """Note the end of a handler. One that has blocked for an election timeout has lost its turn: that is a strike."""
+        began_ns, self._began_ns = self._began_ns, 0
+        if began_ns and self._kernel.world.now_ns() - began_ns > ELECTION_TIMEOUT_NS:
+            self._add()
+            self._learn(self._host.name, self._own())
+            for name in self._others():
+                self._ask(name, TELL_NS)
