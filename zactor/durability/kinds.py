@@ -133,7 +133,7 @@ class _KeyedContext:
         return self._cell.durable.stepping().key
 
     def erase(self) -> None:
-        """Remove the attributes, tables and timers of this entity when the handler ends. Its messages are still sent."""
+        """Remove its attributes, tables and timers when the handler ends. What it has told is still sent."""
         self._cell.durable.stepping().erase()
 
 

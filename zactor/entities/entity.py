@@ -126,7 +126,7 @@ class Entity(DurableContext):
 
     # --- its object
     def open(self) -> Failure | None:
-        """Make its object, unless it has one. Return the failure if its `on_start`, its `upgrade` or its state raises."""
+        """Make its object, unless it has one. Return the failure of its `on_start`, its `upgrade` or its state."""
         if self._actor is not None:
             return None
         self._begin(self.entries)

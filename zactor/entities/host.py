@@ -27,10 +27,8 @@ from zactor.entities.strikes import Strikes
 from zactor.errors import Failure, Unhandled, UserError
 from zactor.kernel import inspection
 from zactor.kernel.addresses import (
-    ASKED,
-    INSPECTED,
     NODE_LENGTH_MAX,
-    SENT,
+    ROUTED,
     Leaders,
     NotServed,
     Sharding,
@@ -55,7 +53,7 @@ READY_NS, LOOK_NS = 3_000_000_000, 5_000_000
 
 PASS_ON_NS = 60_000_000_000
 
-_SORTS = (ASKED, SENT, INSPECTED, TOLD)
+_SORTS = (*ROUTED, TOLD)
 
 
 def placement_kind() -> type[Actor]:
@@ -370,8 +368,8 @@ class EntityHost:
         shards = self._loaded()
         troubles = [each.store.trouble for each in shards if each.store.trouble][:1]
         troubles += [trouble for shard in shards for trouble in shard.outboxes.troubles()][:3]
-        counts = {"shards_led": sorted(self.shards), "active": len(self.active), "stored": sum(s.stored for s in shards)}
-        return {"set_aside": sum(len(each.parked.numbers) for each in shards), "troubles": troubles, **counts}
+        counts = {"shards": len(self.shards), "active": len(self.active), "stored": sum(each.stored for each in shards)}
+        return {"set_aside": sum(len(each.parked.numbers) for each in shards), "troubles": troubles, "entities": counts}
 
     def checkpoint(self) -> Any:
         """Raise ValueError: each entity is replayed by itself."""

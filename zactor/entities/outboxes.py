@@ -2,8 +2,8 @@
 
 A *channel* has the messages from one slot to one durable node, or to one slot of a keyed node, in the order of their
 numbers (go-back-N). They are rows, of which only the first ones are in memory. So a message from a durable actor is
-always handled, also while a receiver is away, and two shards never wait for each other. Invariant: a message leaves only
-when its row is committed; one for a plain actor, when its removal is.
+always handled, also while a receiver is away, and two shards never wait for each other. Invariant: a message leaves
+only when its row is committed; one for a plain actor, when its removal is.
 """
 
 from __future__ import annotations
@@ -136,7 +136,7 @@ class ShardOutboxes:
 
 
 class _Channel:
-    """The messages `first` to `_last` for one receiver. Those up to `_synced` may leave; up to `_tried` may have left."""
+    """The messages `first` to `_last` for one receiver. Up to `_synced` they may leave; to `_tried`, have left."""
 
     def __init__(self, shard: Shard, slot: int, name: str) -> None:
         self._shard, self._kernel, self._slot, self.name = shard, shard.cell.kernel, slot, name

@@ -20,7 +20,7 @@ from zactor.durability.inbox import Inbox
 from zactor.entities.operating import ShardOperating
 from zactor.entities.sessions import ShardSessions
 from zactor.errors import Corrupt, Failure, OutcomeUnknown, Overloaded, Refused, Unhandled
-from zactor.kernel.addresses import INSPECTED, SENT, OutOfOrder, SessionDropped, channel_of
+from zactor.kernel.addresses import INSPECTED, REPEATED, SENT, OutOfOrder, SessionDropped, channel_of
 from zactor.kernel.cell import Mail, sender_name
 from zactor.kernel.wire import TOLD, Chain
 from zactor.message import detached
@@ -84,6 +84,7 @@ class Receiving:
     def _in_session(self, request: ShardRequest, session: str, number: int, lowest: int) -> tuple[Any, Any]:
         chain = request.chain
         is_told, verdict = chain[1][0] == SENT, self.sessions.judge(session, number, chain[2][1])
+        self._shard.must_write |= chain[1][0] == REPEATED  # else a later leader could take its earlier attempt for new
         if verdict == "new":
             if len(chain) > 4:
                 value, kept, error = self._with_key(request, *parts_of(chain[3][0]))

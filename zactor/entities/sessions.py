@@ -2,7 +2,7 @@
 
 No message opens a session. The shard keeps the highest id that it has dropped, and refuses unknown sessions up to it.
 So no promise depends on the order in which attempts arrive. Changes are in memory until `write`, and a turn of reads
-needs no record: a read that a new leader does not know is done again.
+needs no record: a read that a new leader does not know is done again, and only then written.
 """
 
 from __future__ import annotations

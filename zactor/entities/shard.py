@@ -1,8 +1,8 @@
 """A shard in one term: it activates entities, gives their changes to the store, and holds all that may show them.
 
 It runs ahead of the commit. Invariant: nothing leaves before all records up to its own are committed; and after a turn
-without a record, before a majority has confirmed the term. An entity stays in memory until its last record is committed,
-so rows on the disk are new enough for all others. Read `take`, `entity`, then `end_turn`.
+without a record, before a majority has confirmed the term. An entity stays in memory until its last record is
+committed, so rows on the disk are new enough for all others. Read `take`, `entity`, then `end_turn`.
 """
 
 from __future__ import annotations

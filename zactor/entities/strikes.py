@@ -136,7 +136,7 @@ class Strikes:
         return True
 
     def has_ended(self) -> None:
-        """Note the end of a handler. One that has blocked for an election timeout has lost its turn: that is a strike."""
+        """Note the end of a handler. One that has blocked for an election timeout has lost its turn: a strike."""
         began_ns, self._began_ns = self._began_ns, 0
         if began_ns and self._kernel.world.now_ns() - began_ns > ELECTION_TIMEOUT_NS:
             self._add()

@@ -23,8 +23,9 @@ SLOTS = 64
 NODE_LENGTH_MAX = NAME_LENGTH_MAX - KEY_SIZE_MAX - 1
 """Most characters in the name of a keyed node, so that each address fits into a frame."""
 
-ASKED, SENT, INSPECTED = "$asked", "$sent", "$inspected"
-"""The sorts of messages to a shard besides `TOLD`: an ask and a tell in a session, and a message of a tool.
+ROUTED = ASKED, REPEATED, SENT, INSPECTED = "$asked", "$repeated", "$sent", "$inspected"
+"""The sorts of messages to a shard besides `TOLD`: an ask in a session; the same while an earlier attempt may still
+arrive; a tell in a session; a question of a tool.
 
 The chain of such an ask is `(session, number), (sort, lowest), (place, previous)`, and then that of an idempotency key
 if there is one. `place` is the address without its node. `lowest` is the oldest number that the session waits for, and

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 
-from zactor.kernel.addresses import ASKED, INSPECTED, SENT, WhoLeads
+from zactor.kernel.addresses import ROUTED, WhoLeads
 from zactor.kernel.cell import RemoteAsk, Wait, chain_of
 from zactor.kernel.lane import Lane
 from zactor.kernel.layouts import MARK
@@ -40,7 +40,7 @@ def reason_of(reason: str, wire: str, ask: Wait | RemoteAsk | Letter | None) -> 
     if wire in (IsDurable.wire, WhoLeads.wire):
         return TAKEN_BACK
     numbers: Chain = (ask.ask.chain if ask.ask else ()) if isinstance(ask, Letter) else chain_of(ask)[:-1]
-    if len(numbers) > 2 and numbers[1][0] in (ASKED, SENT, INSPECTED, TOLD):  # of a router, which reports its losses
+    if len(numbers) > 2 and numbers[1][0] in (TOLD, *ROUTED):  # of a router, which reports its losses
         return TAKEN_BACK if reason in _REPEATED_AFTER[TOLD] else reason
     return TAKEN_BACK if len(numbers) == 2 and reason in _REPEATED_AFTER.get(numbers[1][0], ()) else reason
 

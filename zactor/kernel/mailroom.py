@@ -26,7 +26,7 @@ from zactor.errors import (
     Unhandled,
 )
 from zactor.kernel import capacity, describing
-from zactor.kernel.addresses import ASKED, INSPECTED, SENT
+from zactor.kernel.addresses import ROUTED
 from zactor.kernel.asks import unsendable_answer
 from zactor.kernel.cancelling import TAKEN_BACK as TAKEN_BACK
 from zactor.kernel.cancelling import post_cancel, take_out
@@ -114,7 +114,7 @@ def _follows_own_tell(cell: Cell, sender: str) -> bool:
 
 def _is_told(ask: RemoteAsk) -> bool:
     """Return whether an ask is the `tell` of a durable actor, or comes from a router. Their windows bound them."""
-    return len(ask.chain) >= 3 and ask.chain[1][0] in (TOLD, ASKED, SENT, INSPECTED)
+    return len(ask.chain) >= 3 and ask.chain[1][0] in (TOLD, *ROUTED)
 
 
 class Mailroom:

@@ -12,7 +12,7 @@ from typing import Literal
 
 import msgspec
 
-from zactor.kernel.addresses import ASKED, INSPECTED, SENT, WhoLeads
+from zactor.kernel.addresses import ASKED, INSPECTED, REPEATED, ROUTED, SENT, WhoLeads
 from zactor.kernel.wire import AGAIN, CREDIT, FIRST, Chain, Letter
 from zactor.message import BUILT_IN, CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS
 
@@ -82,7 +82,7 @@ _ORIGIN_BITS = INCARNATION_BITS + SEQUENCE_BITS
 
 def _is_of_a_session(chain: Chain) -> bool:
     """Return whether a chain has only the numbers of an ask to a durable actor. These are too low for ids of asks."""
-    sorts = {2: (FIRST, AGAIN), 3: (ASKED, SENT, INSPECTED), 4: (ASKED,)}.get(len(chain), ())
+    sorts = {2: (FIRST, AGAIN), 3: ROUTED, 4: (ASKED, REPEATED)}.get(len(chain), ())
     is_named = chain[0][0][:1] == "$" and bool(sorts) and chain[1][0] in sorts
     return is_named and not any(number >> SEQUENCE_BITS for _, number in chain)
 

@@ -31,6 +31,7 @@ from zactor.errors import (
 from zactor.kernel.addresses import (
     ASKED,
     INSPECTED,
+    REPEATED,
     SENT,
     Leaders,
     NoLeader,
@@ -86,6 +87,7 @@ class RoutedMessage(msgspec.Struct, eq=False):
     given: Chain
     number: int = 0
     open: int = 0
+    newest: int = 0  # the id of its last attempt
     route: _ShardRoute | None = None
     is_over: bool = False
 
@@ -439,7 +441,8 @@ class _ShardRoute:
         else:
             self._session = self._session or self._new_session(0)
             lowest, previous = next(iter(self._ordered)), next(reversed(self._flying), 0)
-            numbers = ((self._session, number), (sort, lowest), (routed.place, previous), *routed.given)
+            how = REPEATED if routed.open and sort == ASKED else sort
+            numbers = ((self._session, number), (how, lowest), (routed.place, previous), *routed.given)
         deadline_ns = kernel.now_ns + TELL_NS if routed.wait is None else routed.wait.deadline_ns
         try:
             attempt = ask_as(kernel.routing.cell, mail, leader, numbers, deadline_ns)
@@ -452,7 +455,7 @@ class _ShardRoute:
             attempt.message = _ACKNOWLEDGEMENT  # its answer does not have the type of the message's answer
         if number in self._ordered:
             self._flying[number] = None
-        routed.open += 1
+        routed.open, routed.newest = routed.open + 1, attempt.id
         attempt.notify = partial(self._answered, routed, self._round)
         return True
 
@@ -461,6 +464,8 @@ class _ShardRoute:
         if is_current:
             self.heard_ns = self._kernel.now_ns
         if not isinstance(error, _AGAIN):
+            if attempt.id != routed.newest:
+                return  # if it has changed nothing, the later attempt is done anew, and may have another outcome
             if isinstance(error, Unhandled | Forbidden) and routed.open > 1:  # the kernel there has refused it
                 self._node.fail(routed, error)
             self._node.finish(routed, attempt.value, error)

@@ -200,7 +200,8 @@ class Stopping:
             self._begin(*self._waves.popleft())
 
     def _receivers(self, cell: Cell) -> Iterator[str]:
-        yield from cell.linked or ()
+        for name in cell.linked or ():
+            yield from self._kernel.routing.instances(name) if self._kernel.routing.owns(name) else (name,)
         yield from self._kernel.publishing.subscribers_of(cell.name)
 
     def _begin(self, names: list[str], because: str) -> None:
