@@ -8,6 +8,7 @@ also has files that nobody else touches: there each change must succeed, exactly
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import suppress
 from hashlib import blake2b
 from io import BytesIO
 from itertools import repeat
@@ -222,6 +223,9 @@ class FilesWorkload(Workload):
             await reader.close()
         except Failure as error:
             self.log.info("reading_ended", path=f"{folder}/{name}", because=str(error))
+            if self.rewinds:  # its pin would keep a file that has come back without its content
+                with suppress(Failure):
+                    await reader.close()
 
     async def _list(self, folder: str) -> None:
         """One answer says of every file whether it is there, and which one."""
