@@ -10,6 +10,7 @@ from pathlib import Path
 import msgspec
 
 from zactor.errors import UserError
+from zactor.kernel.rights import Rights
 from zactor.kernel.wire import PROTOCOLS
 from zactor.kubernetes.layout import in_pods
 from zactor.launchers.remote.protocol import PROTOCOL
@@ -24,6 +25,9 @@ NAME, FOLDER, RELEASED = "topology.yaml", "folder", "released"
 
 FILE, CODE, KEYS, SECRETS = f"topology/{NAME}", "code", "keys", "secrets"
 """The places of the ConfigMaps and the Secrets, below one folder."""
+
+TOKENS = ".tokens.json"
+"""The file with the hashes and rights of tokens, in the Secret with files. Only the launcher's pod has it."""
 
 _WITHIN = ".within"
 
@@ -78,6 +82,7 @@ class Inside(msgspec.Struct, frozen=True):
     keys: Keys
     topology: Topology
     released: dict[str, int] = {}
+    tokens: dict[str, Rights] = {}
 
     @property
     def cluster(self) -> str:
@@ -106,7 +111,9 @@ def inside(file: Path) -> Inside:
     topology = in_pods(GivenTopology.of(copy).load(), namespace, zone)
     stamps = file.with_name(RELEASED)
     released = msgspec.json.decode(stamps.read_bytes(), type=dict[str, int]) if stamps.exists() else {}
-    return Inside(pod, address, launcher, Path(folder, topology.name), keys, topology, released)
+    hashes = root / TOKENS
+    tokens = msgspec.json.decode(hashes.read_bytes(), type=dict[str, Rights]) if hashes.exists() else {}
+    return Inside(pod, address, launcher, Path(folder, topology.name), keys, topology, released, tokens)
 
 
 def _copy(mounted: Path, copy: Path) -> None:

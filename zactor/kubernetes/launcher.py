@@ -68,7 +68,7 @@ class PodRun(Run):
                 await self.start_nodes(names, WITNESS_S)
 
     def merge_clients(self, memory: AgentMemory) -> None:
-        """Add the keys of clients that a pod has kept. A key that is revoked anywhere stays revoked."""
+        """Add the keys of clients that a pod has kept, or that the Secret has. A key that is revoked anywhere stays revoked."""
         revoked = {key: rights for key, rights in memory.clients.items() if not rights.may}
         merged = {**memory.clients, **self.programs, **revoked}
         if merged != self.programs:
@@ -131,6 +131,7 @@ async def _take_over(
     run.first_version, run.curve = found.take << TAKE_BITS, home.curve(given.keys.key)
     run.programs = book.programs or client_keys.read(home)
     client_keys.write(home, run.programs)
+    run.merge_clients(AgentMemory(clients=given.tokens))
     if found.newest is None:
         pods.heard_of = run.merge_clients
     control, tasks = Control(run, home, asked.set), list[asyncio.Task[None]]()

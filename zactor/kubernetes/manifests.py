@@ -12,10 +12,11 @@ from typing import Any
 import msgspec
 
 from zactor.errors import UserError
+from zactor.kernel.rights import Rights
 from zactor.kubernetes import layout
 from zactor.kubernetes.draining import drainers_of
 from zactor.kubernetes.gateways import GatewayPort, gateways_of, unreachable
-from zactor.kubernetes.inside import CODE, FILE, KEYS, RELEASED, SECRETS, Keys, Speaks
+from zactor.kubernetes.inside import CODE, FILE, KEYS, RELEASED, SECRETS, TOKENS, Keys, Speaks
 from zactor.kubernetes.layout import LAUNCHER, PodSet, Quorum, name_of
 from zactor.kubernetes.mounts import Mounts
 from zactor.kubernetes.yamltext import as_yaml as as_yaml
@@ -54,7 +55,8 @@ GRACE_S = 5
 class Options(msgspec.Struct, frozen=True, kw_only=True):
     """The choices of an export. `together`: one computer may hold a whole quorum.
 
-    `released` has the stamps of the nodes that may go on with whatever state their volumes have.
+    `released` has the stamps of the nodes that may go on with whatever state their volumes have. `tokens` has
+    the rights of bearer tokens by their hashes, also of revoked ones.
     """
 
     image: str
@@ -62,6 +64,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     storage_class: str = ""
     together: bool = False
     released: dict[str, int] = {}
+    tokens: dict[str, Rights] = {}
 
 
 class Manifests:
@@ -76,6 +79,8 @@ class Manifests:
         self._mounts = Mounts(topology)
         if options.released:
             self._mounts.topology[RELEASED] = encode(options.released)
+        if options.tokens:
+            self._mounts.secret[TOKENS] = msgspec.json.encode(options.tokens, order="sorted")
         try:
             self.sets = layout.sets_of(topology)
         except UserError as problem:
@@ -95,7 +100,7 @@ class Manifests:
         """Return the objects by file. `kubectl apply` goes by the names, so pods come after all that they use."""
         values = {name: _base64(value.encode()) for name, value in msgspec.structs.asdict(keys).items()}
         # A checksum without a key would let anybody try passwords.
-        self._digest_key = keys.hello.encode() if self._mounts.secret else b""
+        self._digest_key = keys.hello.encode() if self._mounts.secret.keys() - {TOKENS} else b""
         secret, *public = self._mounted()
         return {
             SECRET_FILE: [self._object("v1", "Secret", KEYS, immutable=True, data=values)],
@@ -299,7 +304,8 @@ class Manifests:
             given[CODE] = {
                 "configMap": {"name": self.name(CODE), "items": self._items(sorted(self._mounts.code), 0o755)}
             }
-        if secret := self._items(self._mounts.secret_of(nodes), 0o550):
+        tokens = [TOKENS] if component == LAUNCHER and self.options.tokens else []
+        if secret := self._items([*self._mounts.secret_of(nodes), *tokens], 0o550):
             given[SECRETS] = {"secret": {"secretName": self.name(SECRETS), "defaultMode": 0o440, "items": secret}}
         mounts = {name: f"{MOUNTS}/{name}" for name in given} | {"state": STATE, "tmp": TEMPORARY}
         given["tmp"] = {"emptyDir": {}}

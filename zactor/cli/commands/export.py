@@ -34,7 +34,9 @@ from zactor.cli.common import (
 )
 from zactor.cli.exportfiles import ManifestFiles, write_all
 from zactor.cli.run_args import need_numpy, place_of, read_run, times_of, write_pieces
+from zactor.clients.httptokens import is_token
 from zactor.errors import UserError
+from zactor.home import client_keys
 from zactor.home.folders import make_folder, run_id_after
 from zactor.kubernetes import leftovers
 from zactor.kubernetes.checks import of_quorums, problems
@@ -100,8 +102,14 @@ def kubernetes(
         for name in discard_state or ():
             with contextlib.suppress(UserError):  # it may name a node that goes
                 stamps |= released(topology, [name])
+        tokens = {key: rights for key, rights in client_keys.read(home).items() if is_token(key)}
         options = Options(
-            image=image, namespace=namespace, storage_class=storage_class, together=together, released=stamps
+            image=image,
+            namespace=namespace,
+            storage_class=storage_class,
+            together=together,
+            released=stamps,
+            tokens=tokens,
         )
         made = Manifests(topology, options)
     except UserError as problem:
@@ -132,6 +140,8 @@ def kubernetes(
     except (UserError, OSError) as problem:
         notes.append(f"the next export cannot compare with this one: {problem}")
     unused = [f"the hosts of {topology.name} are not used: Kubernetes places its pods"] if topology.hosts else []
+    if valid := sorted(rights.name for rights in tokens.values() if rights.may):
+        notes.append(f"these tokens will hold in the cluster, too: {', '.join(valid)}")
     gone = leftovers.advice(made, before, leftovers.names_of(objects))
     for line in (*([NOT_ASKED] if offline else []), *notes, *unused, *made.warnings, *gone):
         say(line)
