@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
+from itertools import islice
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
@@ -544,7 +545,10 @@ class Balancer:
                 self._hanging.append(request)
 
     def _want_back(self, now_ns: int) -> None:
-        """Ask a worker to give back its last request if nothing waits here and an idle worker would do it sooner."""
+        """Ask a worker to give back its last requests if nothing waits here and an idle worker would do them sooner.
+
+        It gives back up to half of them at once, as in work stealing: it reads such a wish only between two requests.
+        """
         if all(worker.held for worker in self.workers):
             return
         full = [each for each in self.workers.well(self._rng) if len(each.held) > 1 and not each.is_giving_back]
@@ -554,8 +558,9 @@ class Balancer:
             if sooner_ns >= worker.expected_ns(now_ns) - worker.execution_ns:
                 return  # it is done soonest where it is
             worker.is_giving_back = True
-            request, _ = next(reversed(worker.held.values()))
-            self._wanted_back.append((request, worker))
+            share = min(0.5, (1 + worker.execution_ns) / (2 + worker.execution_ns + sooner_ns))
+            last = islice(reversed(worker.held.values()), max(1, int(share * (len(worker.held) - 1))))
+            self._wanted_back += [(request, worker) for request, _ in last]
 
 
 def _is_late(request: Request, now_ns: int) -> bool:

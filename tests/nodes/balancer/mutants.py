@@ -113,7 +113,9 @@ MUTANTS = (
         "if linked is not None and linked.is_down:",
         "if linked is not None and not linked.is_down:",
     ),
-    Mutant("an ejection never ends", CORE, "worker.ejected_until_ns <= now_ns or", "worker.ejected_until_ns <= 0 or"),
+    Mutant(
+        "an ejection never ends", CORE, "worker.ejected_until_ns <= now_ns or", "worker.ejected_until_ns <= 0 or", 3
+    ),
     Mutant(
         "a worker that answers still hangs",
         CORE,
@@ -225,6 +227,13 @@ MUTANTS = (
         CORE,
         "is None:\n            self._queue_of(request).take(request)",
         "is None:\n            self.queue.take(request)",
+    ),
+    Mutant(
+        "pool: a handler outlives its caller if the request was sent again",
+        LINKED,
+        "if ask is not None and request.has_ended:",
+        "if ask is not None and request.has_ended and not request.tried:",
+        1,
     ),
     # --- pools: places and batches
     Mutant(

@@ -490,3 +490,26 @@ def test_the_estimate_of_a_worker_that_answers_in_bursts_stays_true_and_follows_
         sent_ns, now_ns = now_ns, now_ns + 10_000_000
         worker.observe(sent_ns, now_ns)
     assert worker.execution_ns > 2_000_000
+
+
+def test_an_idle_worker_gets_half_of_what_another_one_holds():
+    """Both were fast, so they may hold many. Then long requests came while only one of them had places."""
+    balancer = Balancer(LateBinding(), BalancerSettings(), Random(1), 0)
+    busy, idle = (balancer.join(name, wants=64) for name in "ab")
+    for worker in (busy, idle):
+        worker.answered, worker.execution_ns = 100, 50_000.0
+    idle.credit = 0
+    for each in (busy, idle):
+        balancer.workers.look(each)
+    for number in range(41):
+        balancer.admit(Request(number, 1), 1)
+    assert len(balancer.ready(1).sent) == 41
+    idle.credit = 64
+    balancer.workers.look(idle)
+
+    wanted = balancer.ready(2).wanted_back
+    for request, worker in wanted:
+        balancer.given_back(request, worker, 3)
+    balancer.ready(3)
+
+    assert (list(busy.held), sorted(idle.held)) == (list(range(21)), list(range(21, 41)))
