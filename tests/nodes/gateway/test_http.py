@@ -6,6 +6,9 @@ import base64
 import itertools
 import json
 import random
+import re
+import socket
+import time
 
 import pytest
 
@@ -297,3 +300,47 @@ def test_damaged_requests_get_an_error_of_their_caller_and_the_gateway_goes_on(t
         assert not answer.startswith(b"HTTP/1.1 5"), (request, answer)
     assert http.post("/v1/shop/Greet").status_code == 200
     assert not [each for each in topology.events("request_refused") if "traceback" in each]
+
+
+GREETING = post("/v1/shop/Greet", b'{"name":"a"}')
+CHUNKED = (
+    GREETING.partition(b"content-length")[0]
+    + b'transfer-encoding: chunked\r\n\r\n5\r\n{"nam\r\n7\r\ne":"a"}\r\n0\r\n\r\n'
+)
+
+
+def read_until(connection, text, count=1):
+    received = b""
+    while received.count(text) < count:
+        received += (piece := connection.recv(1 << 16))
+        assert piece, received
+    return received
+
+
+@pytest.mark.parametrize("request_", [GREETING, CHUNKED], ids=["sized", "chunked"])
+def test_a_small_request_is_answered_wherever_it_is_cut(http, request_):
+    with raw(http.base_url) as connection:
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        for cut in range(len(request_) - 30, len(request_)):
+            connection.sendall(request_[:cut])
+            time.sleep(0.25 if cut == len(request_) - 6 else 0.001)  # once so slowly that it takes the long way
+            connection.sendall(request_[cut:])
+            assert read_until(connection, b'"Hello, a!"').startswith(b"HTTP/1.1 200")
+
+
+def test_pipelined_requests_are_answered_in_order_also_after_a_failure(http):
+    requests = post("/v1/shop/Fail", b'{"how":"refuse"}') + GREETING + post("/v1/shop/Nothing", b"") + GREETING
+    with raw(http.base_url, requests) as connection:
+        assert re.findall(rb"HTTP/1.1 (\d+)", read_until(connection, b"Hello, a!", 2)) == [
+            b"409",
+            b"200",
+            b"204",
+            b"200",
+        ]
+
+
+@pytest.mark.parametrize(("message", "first"), [(b"Greet", b"100 Continue"), (b"Unknown", b"404 Not Found")])
+def test_a_caller_that_holds_its_body_back_hears_at_once(http, message, first):
+    head = post(f"/v1/shop/{message.decode()}", b"{}", b"expect: 100-continue\r\n")[:-2]
+    with raw(http.base_url, head) as connection:
+        assert read_until(connection, b"\r\n\r\n").startswith(b"HTTP/1.1 " + first)

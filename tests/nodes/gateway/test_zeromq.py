@@ -53,11 +53,12 @@ class Api:
         with Client(launched.file) as client:
             self.address = client.ask("api", Endpoint())
         self._sockets: list[Any] = []
+        self.key: Path | None = None
 
     def connect(self, kind: int = zmq.DEALER, key: Path | None = None, **options: Any) -> Any:
         made = self.context.socket(kind)
         self._sockets.append(made)
-        if key is not None:
+        if (key := key or self.key) is not None:
             keys = json.loads(key.read_text())
             options |= {f"curve_{name}key": keys[name].encode() for name in ("secret", "public", "server")}
         for name, value in ({"rcvtimeo": int(PATIENCE_S * 1000), "linger": 0} | options).items():
@@ -236,6 +237,20 @@ class TestRequests:
         dealer.close()
         eventually(lambda: api.ask(["shop", "Hanging"])["answer"] == 0)
 
+    def test_clients_with_one_identity_are_both_served(self, api: Api) -> None:
+        for client in [api.connect(routing_id=b"same") for _ in range(2)] * 2:
+            assert api.ask(GREET, client)["answer"]
+
+    def test_heartbeats_keep_a_connection_and_its_request(self, api: Api) -> None:
+        client = api.connect(zmq.REQ, heartbeat_ivl=10, heartbeat_timeout=5000, req_correlate=1, req_relaxed=1)
+        client.send(msgpack.packb(["shop", "Hang"]))
+        assert not client.poll(100)
+        eventually(lambda: api.ask(["shop", "Hanging"])["answer"] == 1)
+
+        assert api.ask(GREET, client)["answer"]
+        client.close()
+        eventually(lambda: api.ask(["shop", "Hanging"])["answer"] == 0)
+
     def test_an_idempotency_key_gives_the_same_answer(self, api: Api) -> None:
         first, again, other = (api.ask(["till", "Add", {"by": by}, {"idempotency_key": "k"}]) for by in (5, 5, 6))
 
@@ -246,6 +261,18 @@ class TestRequests:
 @pytest.mark.live
 @pytest.mark.extra
 class TestLimits:
+    """With keys the server is another one: libzmq."""
+
+    @pytest.fixture(scope="class", params=["plain", "keys"])
+    @classmethod
+    def api(cls, request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
+        folder = tmp_path_factory.mktemp("limits")
+        with running(folder, TOPOLOGY.replace("zeromq\n", f"{request.param}\n", 1)) as api:
+            if request.param == "keys":
+                api.command("key", "new", "app", "-o", str(folder / "app.key"))
+                api.key = folder / "app.key"
+            yield api
+
     def grown(self, api: Api) -> Iterator[int]:
         before = resident_bytes(api.launched.pid("api"))
         while True:
@@ -278,7 +305,9 @@ class TestLimits:
         assert api.ask(GREET, old)["answer"]
         with contextlib.ExitStack() as stack:
             for number in range(10_000):
-                stack.enter_context(api.raw()).sendall(zmtp.opening(zmtp.DEALER)[: 10 if number % 2 else None])
+                stack.enter_context(api.raw()).sendall(
+                    zmtp.opening(zmtp.DEALER)[: 10 if number % 2 or api.key else None]
+                )
             assert api.ask(GREET)["answer"] == api.ask(GREET, old)["answer"]
             assert next(grown) < 300
             assert len(list(Path(f"/proc/{api.launched.pid('api')}/fd").iterdir())) < 2 * CONNECTIONS_MAX
