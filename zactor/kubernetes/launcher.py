@@ -68,7 +68,7 @@ class PodRun(Run):
                 await self.start_nodes(names, WITNESS_S)
 
     def merge_clients(self, memory: AgentMemory) -> None:
-        """Add the keys of clients that a pod has kept, or that the Secret has. A key that is revoked anywhere stays revoked."""
+        """Add the keys of clients from a pod or from the Secret. A key that is revoked anywhere stays revoked."""
         revoked = {key: rights for key, rights in memory.clients.items() if not rights.may}
         merged = {**memory.clients, **self.programs, **revoked}
         if merged != self.programs:
