@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from zactor.context import Later
     from zactor.durability.idempotency import IdempotencyKey, IdempotencyKeyReused
     from zactor.durability.session import Session
+    from zactor.entities.messages import NoSuchEntity
     from zactor.errors import (
         ActorFailed,
         ActorStopped,
@@ -49,6 +50,7 @@ if TYPE_CHECKING:
     )
     from zactor.home.folders import AlreadyRunning, NotRunning
     from zactor.judges.workload import Workload
+    from zactor.kernel.addresses import NoLeader
     from zactor.launchers.launch import launch
     from zactor.launchers.processes import StartFailed
     from zactor.message import Bulk, Envelope, Keyed, Message, Opaque, Ref, Refs, Stream, field
@@ -96,6 +98,8 @@ moved.lend_names(
         "zactor.plugins.registry": "MachineName",
         "zactor.storage.journal": "Journal",
         "zactor.durability.idempotency": "IdempotencyKey IdempotencyKeyReused",
+        "zactor.entities.messages": "NoSuchEntity",
+        "zactor.kernel.addresses": "NoLeader",
         "zactor.clients.streams": "AsyncStream BlockingStream",
         "zactor.storage.setbacks": "read_setback clear_setback Setback",
     },
@@ -141,6 +145,8 @@ __all__ = [
     "Nanoseconds",
     "Need",
     "NeverAnswered",
+    "NoLeader",
+    "NoSuchEntity",
     "Node",
     "NodeConfig",
     "NotBegun",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from zactor.clients.sidecar import NoLeader
 from zactor.contracts.inputs import FieldPath
 from zactor.contracts.model import FailureContract
 from zactor.errors import (
@@ -63,6 +64,8 @@ def error_of(problem: Exception, known: Mapping[str, FailureContract]) -> Gatewa
 
 def _outcome(failure: Exception) -> tuple[int, str]:
     """Return status and text. The failure's own text stays in the log: it may have whatever a handler has raised."""
+    if isinstance(failure, NoLeader):  # its text has only names of the topology
+        return 503, f"{failure}; the request was not handled"
     if isinstance(failure, Overloaded | NotBegun):
         return 503, "the node has more requests than it can take; this one was not handled"
     if isinstance(failure, ConnectionLost) and not failure.sent:

@@ -14,8 +14,8 @@ import secrets
 import threading
 import time
 import weakref
-from collections import deque
-from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable
+from collections import Counter, deque
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any, Literal, Self, TypeVar, overload
 
@@ -27,7 +27,7 @@ from zactor.clients.streams import AsyncStream
 from zactor.clients.subscriptions import AsyncSubscription
 from zactor.durability.idempotency import IdempotencyKey
 from zactor.durability.session import NumberedAsk, NumberedAsks, calls_with_key
-from zactor.errors import ActorStopped, ConnectionLost, Failure, Forbidden, UserError
+from zactor.errors import ActorStopped, ConnectionLost, Failure, Forbidden, OutcomeUnknown, UserError
 from zactor.home.address_books import BOOK, BookFile, Books
 from zactor.home.discovery import find_running
 from zactor.home.folders import FILE_SUFFIXES, KEY_SUFFIX, Home, NotRunning
@@ -37,6 +37,7 @@ from zactor.kernel.numbered import ask_numbered
 from zactor.kernel.retries import check_repeatable, is_passing, pauses_ns
 from zactor.kernel.rights import Right
 from zactor.kernel.wire import Inspect, Layouts, Taken
+from zactor.live import tells
 from zactor.live.world import Book
 from zactor.message import BUILT_IN, Keyed, Message, Opaque, Ref, Stream
 from zactor.plugins.registry import did_you_mean
@@ -48,6 +49,9 @@ M = TypeVar("M", bound=Message[Any])
 
 LOOK_S = 0.02
 """Seconds between two looks at the book. A restart of a process takes longer."""
+
+DELIVER_S = 10.0
+"""Seconds for which `close` waits until shards have committed what was sent to them. A failover takes less."""
 
 NOTICES_MAX = 100
 """Notices that wait for somebody who does not read them; beyond it the oldest go, so the last is always there."""
@@ -92,6 +96,7 @@ class AsyncClient:
         self._retiring: set[asyncio.Task[None]] = set()
         self._unsettled: set[AskFuture | SharedAskFuture] = set()
         self._sessions: dict[str, NumberedAsks] = {}  # by durable node
+        self._lost: Counter[str] = Counter()  # the tells to entities that earlier runs have not confirmed
         self._watches: dict[str, list[weakref.ref[AsyncWatch]]] = {}
         self._subscriptions: weakref.WeakSet[AsyncSubscription[Any]] = weakref.WeakSet()
 
@@ -115,14 +120,45 @@ class AsyncClient:
         self._follower = self._loop.create_task(self._follow())
         return self
 
-    async def __aexit__(self, *_error: object) -> None:
-        await self.close()
+    async def __aexit__(self, _kind: object = None, error: BaseException | None = None, _place: object = None) -> None:
+        with noted_on(error):
+            await self.close()
 
     async def close(self) -> None:
-        """Send the messages that still wait, and disconnect. Open asks and streams fail with `ActorStopped`."""
+        """Send the messages that still wait, and disconnect. Open asks and streams fail with `ActorStopped`.
+
+        Raises `OutcomeUnknown`, when all is closed, if messages to entities were not committed within 10 seconds.
+        """
         if self._closed or self._joined is None or self._pid != os.getpid():
             return
         self._closed = True
+        try:
+            left = await self._undelivered(DELIVER_S)
+        finally:
+            await self._close()
+        if left:
+            raise OutcomeUnknown(tells.text_of(left))
+
+    async def flush(self, timeout_s: TimeSpan = DELIVER_S) -> None:
+        """Wait until all that `send` has sent to entities, and to nodes with copies, is committed.
+
+        Raises `OutcomeUnknown` with the number of the messages that are left. Unless the topology was stopped, the
+        client goes on sending them.
+        """
+        self._here_and_now()
+        if left := await self._undelivered(to_seconds(timeout_s)):
+            raise OutcomeUnknown(tells.text_of(left))
+
+    async def _undelivered(self, timeout_s: float) -> Counter[str]:
+        """Wait for the tells to entities. Return those that are left, with those that earlier runs have left."""
+        joined = self._joined
+        assert joined is not None, "it has joined"
+        left = await joined.undelivered(timeout_s)
+        lost, self._lost = self._lost, Counter()
+        return lost + left if joined is self._joined else lost
+
+    async def _close(self) -> None:
+        assert self._joined is not None, "it has joined"
         if self._follower is not None:
             self._follower.cancel()
         for name in list(self._watches):
@@ -296,6 +332,8 @@ class AsyncClient:
     def send(self, node: str | Ref[M], message: M, timeout_s: TimeSpan = 5.0) -> Awaitable[None]:
         """Send a message to a node, without waiting for its handler. `close` sends the messages that still wait.
 
+        A message to an entity is repeated until its shard has committed it, and takes effect once: see `flush`.
+
         Args:
             timeout_s: How long to wait while the node's mailbox or the connection is full.
 
@@ -361,7 +399,7 @@ class AsyncClient:
 
         Raises:
             UserError: The node is not keyed.
-            Forbidden: The client has joined by a key file.
+            Forbidden: The client's key does not have the right `ask` for the node.
             Failure: A shard did not answer.
         """
         async for batch in self._key_batches(node, prefix, after, timeout_s):
@@ -527,6 +565,7 @@ class AsyncClient:
     def _join(self, book: Book) -> None:
         old, self._joined = self._joined, RunConnection(book, self._hear, is_gateway=self.is_gateway)
         if old is not None:
+            self._lost += old.kernel.routing.tells()
             task = asyncio.get_running_loop().create_task(old.close())
             self._retiring.add(task)
             task.add_done_callback(self._retiring.discard)
@@ -619,6 +658,17 @@ def _find(topology: str | os.PathLike[str] | Home | Books | None) -> Books:
 def _is_of(name: str, node: str) -> bool:
     """Whether that is a replica of a node."""
     return name.startswith(f"{node}/")
+
+
+@contextlib.contextmanager
+def noted_on(error: BaseException | None) -> Iterator[None]:
+    """Add the `OutcomeUnknown` of a `close` to the error that ends a `with`, if there is one, as a note."""
+    try:
+        yield
+    except OutcomeUnknown as problem:
+        if error is None:
+            raise
+        error.add_note(str(problem))
 
 
 def check_usable(pid: int, closed: bool) -> None:

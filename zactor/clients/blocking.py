@@ -21,16 +21,17 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator
 from typing import Any, Generic, Literal, Self, TypeVar, overload
 
 from zactor.actor import Down, Up
+from zactor.clients.aio import DELIVER_S, check_usable, noted_on
 from zactor.clients.aio import NOTICES_MAX as NOTICES_MAX
 from zactor.clients.aio import AsyncClient as AsyncClient
 from zactor.clients.aio import AsyncWatch as AsyncWatch
 from zactor.clients.aio import ClientClosed as ClientClosed
-from zactor.clients.aio import check_usable
 from zactor.clients.connection import CLOSE_S
 from zactor.clients.mapping import ClientTransport, blocking_map
 from zactor.clients.streams import AsyncStream, BlockingStream
 from zactor.clients.subscriptions import AsyncSubscription as AsyncSubscription
 from zactor.durability.idempotency import IdempotencyKey
+from zactor.errors import OutcomeUnknown
 from zactor.home.folders import Home
 from zactor.kernel.mapping import MapOptions, TaskWindow
 from zactor.live.world import Book
@@ -62,6 +63,7 @@ class Client:
         _check_may_wait(may_block, None)
         self._pid = os.getpid()
         self._closed = False
+        self._undelivered: OutcomeUnknown | None = None
         self._lock = threading.Lock()  # between who begins something and who closes
         self._client = AsyncClient(topology)
         self._loop = asyncio.new_event_loop()
@@ -77,11 +79,15 @@ class Client:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_error: object) -> None:
-        self.close()
+    def __exit__(self, _kind: object = None, error: BaseException | None = None, _place: object = None) -> None:
+        with noted_on(error):
+            self.close()
 
     def close(self) -> None:
-        """Send the messages that still wait, and disconnect. Threads that wait for an answer get `ActorStopped`."""
+        """Send the messages that still wait, and disconnect. Threads that wait for an answer get `ActorStopped`.
+
+        Raises `OutcomeUnknown`, when all is closed, if messages to entities were not committed within 10 seconds.
+        """
         if self._pid != os.getpid():
             return  # after a fork: thread and sockets are its parent's
         with self._lock:
@@ -90,6 +96,13 @@ class Client:
                 self._loop.call_soon_threadsafe(self._closing.set)
         if self._thread.ident is not None:  # else a Ctrl-C came while it was started
             self._thread.join()
+        problem, self._undelivered = self._undelivered, None
+        if problem is not None:
+            raise problem
+
+    def flush(self, timeout_s: TimeSpan = DELIVER_S) -> None:
+        """Wait until all that `send` has sent to entities is committed. Raises as `AsyncClient.flush` does."""
+        self._wait(lambda: self._client.flush(timeout_s))
 
     def _serve(self) -> None:
         """The thread. It frees everything by itself, so that a Ctrl-C in `close` leaves nothing behind."""
@@ -98,7 +111,10 @@ class Client:
 
     async def _until_closed(self) -> None:
         await self._closing.wait()
-        await self._client.close()
+        try:
+            await self._client.close()
+        except OutcomeUnknown as problem:
+            self._undelivered = problem
         waiting = asyncio.all_tasks() - {asyncio.current_task()}
         if waiting:  # they hear of it in their next step
             await asyncio.wait(waiting, timeout=CLOSE_S)

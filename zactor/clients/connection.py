@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
+from collections import Counter
 from collections.abc import Callable, Generator
 from typing import Any, Self
 
@@ -22,6 +23,7 @@ from zactor.kernel.cell import GATEWAY, Cell, Wait
 from zactor.kernel.numbered import ask_numbered
 from zactor.kernel.rights import Right
 from zactor.kernel.wire import SHIELDED
+from zactor.live import tells
 from zactor.live.world import Book, LiveWorld
 from zactor.message import CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS, Message, Ref
 
@@ -285,6 +287,10 @@ class RunConnection:
             self.kernel.waits.forget(wait)
             if wait.target is not None:
                 self.kernel.cancel_ask(wait)
+
+    async def undelivered(self, timeout_s: float) -> Counter[str]:
+        """Wait for the tells to entities. Return how many are left for each node."""
+        return await tells.undelivered(self._world, timeout_s)
 
     async def close(self) -> None:
         """Let what was sent arrive, say goodbye, and free everything."""

@@ -16,6 +16,7 @@ from zactor.clients.aio import AsyncClient
 from zactor.clients.subscriptions import AsyncSubscription
 from zactor.durability.idempotency import IdempotencyKey
 from zactor.errors import ActorStopped, Refused
+from zactor.kernel.addresses import NoLeader as NoLeader
 from zactor.kernel.cell import Mail
 from zactor.kernel.layouts import Layout as Layout
 from zactor.kernel.rights import Right as Right

@@ -38,6 +38,10 @@ class EraseEntity(Message[bool], wire=f"{BUILT_IN}EraseEntity"):
     """Erases an entity without running its code. The answer is whether anything was stored."""
 
 
+class Activate(Message[None], wire=f"{BUILT_IN}Activate"):
+    """Brings a stored entity into memory, so that a test can look at its object. Raises `NoSuchEntity`."""
+
+
 class ShardCounts(msgspec.Struct, frozen=True, array_like=True):
     """The numbers of one shard. `slots` are the first one and the one after the last."""
 

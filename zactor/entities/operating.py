@@ -11,6 +11,7 @@ from zactor.durability.operating import CopiesInFlight
 from zactor.entities import rows
 from zactor.entities.messages import (
     PAGE_MAX,
+    Activate,
     CountShard,
     EraseEntity,
     KeyPage,
@@ -27,7 +28,11 @@ if TYPE_CHECKING:
     from zactor.entities.receiving import ShardRequest
     from zactor.entities.shard import Shard
 
-SERVED = (AdoptState, CountShard, EraseEntity, GetCopy, GiveBack, ListAside, ListKeys, PutCopy, WentBack)
+SERVED = (Activate, AdoptState, CountShard, EraseEntity, GetCopy, GiveBack, ListAside, ListKeys, PutCopy, WentBack)
+
+
+def _not_stored(entity: Entity) -> NoSuchEntity:
+    return NoSuchEntity(f"nothing is stored for {entity.name}")
 
 
 class ShardOperating:
@@ -66,6 +71,10 @@ class ShardOperating:
             was_stored = entity.is_stored
             entity.remove()
             return was_stored
+        if isinstance(message, Activate):
+            if (error := entity.open() if entity.is_stored else _not_stored(entity)) is not None:
+                raise error
+            return None
         if isinstance(message, GetCopy):
             return self._copies.get(sender, message.offset, lambda: self._pieces(entity))
         if (content := self._copies.put(sender, message)) is not None:
@@ -75,7 +84,7 @@ class ShardOperating:
 
     def _pieces(self, entity: Entity) -> list[bytes]:
         if not entity.is_stored:
-            raise NoSuchEntity(f"nothing is stored for {entity.name}")
+            raise _not_stored(entity)
         copy = write_copy(Entries(entity.entries.values | {RNG: self._shard.entries.values[RNG]}))
         return [each.piece for each in pieces_of(copy)]
 

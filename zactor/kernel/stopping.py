@@ -115,9 +115,13 @@ class _NodeStop:
         self._generation, self._backlogs = [cell], [_Backlog(cell, now_ns)]
         self._given_up: list[_Backlog] = []
         self.is_linked = False  # another node of its wave may still need it
+        self.awaits_tells = False  # nodes of this process that have stopped may have told its entities something
 
     def works(self, now_ns: int) -> bool:
         """Return whether mail that waited is still being worked off."""
+        cell = self.cell
+        if self.awaits_tells and now_ns < self._until_ns and cell.name.partition("/")[0] in cell.kernel.routing.tells():
+            return True
         while self._generation and now_ns < self._until_ns:
             while self._backlogs and not self._backlogs[-1].goes_on(now_ns):
                 self._given_up.append(self._backlogs.pop())
@@ -197,20 +201,20 @@ class Stopping:
 
     def _go_on(self) -> None:
         while self._waves and not self.stops:
-            self._begin(*self._waves.popleft())
+            self._begin(*self._waves.popleft(), is_wave=True)
 
     def _receivers(self, cell: Cell) -> Iterator[str]:
         for name in cell.linked or ():
             yield from self._kernel.routing.instances(name) if self._kernel.routing.owns(name) else (name,)
         yield from self._kernel.publishing.subscribers_of(cell.name)
 
-    def _begin(self, names: list[str], because: str) -> None:
+    def _begin(self, names: list[str], because: str, *, is_wave: bool = False) -> None:
         kernel, now_ns = self._kernel, self._kernel.world.now_ns()
         cells = [kernel.cells[name] for name in names if name in kernel.cells and kernel.cells[name] not in self.stops]
         linked = {name for cell in cells for name in self._receivers(cell) if name != cell.name}
         for cell in cells:
             stop = self.stops[cell] = _NodeStop(cell, because, now_ns, self.timeouts_ns.get(cell.name, STOP_TIMEOUT_NS))
-            stop.is_linked = cell.name in linked
+            stop.is_linked, stop.awaits_tells = cell.name in linked, is_wave and cell.sharding is not None
             if cell.mailbox:
                 kernel.slow.watched.add(cell)  # its turns end in time, however slow its handlers are
         self._look([self.stops[cell] for cell in cells], [])

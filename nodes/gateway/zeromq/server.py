@@ -156,7 +156,7 @@ class ZeroMQServer:
             work.node = request.node
             rights = self._rights(client, request.node)
             work.owner = "" if rights is None else rights.name
-            route = self._service.catalog.routes.get((request.node, request.name))
+            route = self._service.known_route(request.node, request.name)
             if route is not None and route.decode_json is not None:
                 self._begin(work, request, route, self._service.message_here(route, request.fields, "plain"))
                 return
