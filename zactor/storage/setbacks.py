@@ -36,18 +36,26 @@ class Setback(msgspec.Struct, frozen=True, omit_defaults=True):
     founders: tuple[str, ...] = ()
 
 
-async def read_setback(actor: Actor) -> Setback | None:
-    """Return the setback of an actor's state folder, or None. It is returned at each start until `clear_setback`."""
+async def read_setback(actor: Actor, *, of_parent: bool = False) -> Setback | None:
+    """Return the setback of an actor's state folder, or None. It is returned at each start until `clear_setback`.
+
+    `of_parent`: the actor is the child that keeps the state of a node.
+    """
     cell = actor._cell
-    content = await cell.kernel.waits.operate(cell, Read(cell.folder, SETBACK, 0, -1), None)
+    content = await cell.kernel.waits.operate(cell, Read(_folder(actor, of_parent), SETBACK, 0, -1), None)
     return parse_setback(content)
 
 
-async def clear_setback(actor: Actor) -> None:
+async def clear_setback(actor: Actor, *, of_parent: bool = False) -> None:
     """Remove the setback durably. Call it when the actor's own files have all that follows from the setback."""
+    cell, folder = actor._cell, _folder(actor, of_parent)
+    await cell.kernel.waits.operate(cell, Remove(folder, SETBACK), None)
+    await cell.kernel.waits.operate(cell, SyncFolder(folder, ""), None)
+
+
+def _folder(actor: Actor, of_parent: bool) -> str:
     cell = actor._cell
-    await cell.kernel.waits.operate(cell, Remove(cell.folder, SETBACK), None)
-    await cell.kernel.waits.operate(cell, SyncFolder(cell.folder, ""), None)
+    return (cell.parent if of_parent and cell.parent is not None else cell).folder
 
 
 def parse_setback(content: bytes) -> Setback | None:

@@ -1,0 +1,14 @@
+"""The copies that keep the rows of entities, and their placement on the processes of a node. See DESIGN.md."""
+
+from __future__ import annotations
+
+from zactor.actor import Actor
+
+from .placement import ShardPlacement
+
+KINDS: dict[str, type[Actor]] = {"entities.placement": ShardPlacement}
+INVARIANTS = {
+    "entities.is_safe": "nodes.entities.invariants:CopiesAreSafe",
+    "entities.at_rest": "nodes.entities.invariants:CopiesAreAtRest",
+    "entities.are_erased": "nodes.entities.invariants:EntitiesAreErased",
+}

@@ -1,0 +1,137 @@
+"""When a copy runs for leader, and whom it helps.
+
+After a start a copy is *wary*, since its folder may be an older one without its knowing. Until it has come as far as
+the others were at that time, it does not stand, and votes only for a candidate that has. A copy whose lineage was
+replaced takes no part at all.
+
+When a leader's process ends, or all have just started, waiting for an election timeout helps nobody. Then the copies
+stand in the order of the layout, again and again for a short time. A pre-vote disturbs no leader (Raft thesis 9.6).
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from nodes.raft.messages import RequestVote, TimeoutNow
+from zactor.message import Message
+
+from .census import Census
+from .reports import number_of
+
+if TYPE_CHECKING:
+    from .copy import ShardCopy
+
+WARY_NS = 5 * 10**9
+"""The time for which a copy waits for a more advanced one to lead. That one may be no voter, and never lead."""
+
+HURRY_NS = 10**9
+STAND_S = 0.06
+"""Seconds between the attempts of two copies that are in a hurry: enough for an election with its two syncs."""
+
+ELECTION_NS = 200_000_000
+"""The time that a copy in a hurry gives an election that has begun."""
+
+
+class Stand(Message[None]):
+    """A timer message: run for leader."""
+
+
+class Candidacy:
+    """The part of one copy in elections."""
+
+    def __init__(self, copy: ShardCopy, census: Census) -> None:
+        self._copy, self._census = copy, census
+        self.is_wary = self.is_superseded = False
+        self._ahead: dict[int, tuple[int, int]] | None = None  # how far the others were, once they were heard
+        self._wary_ns = self._hurry_ns = self._held_ns = 0
+        self._timer = self._term = self._term_ns = 0
+
+    def begin_wary(self) -> None:
+        """Note that the log was read from the disk."""
+        self.is_wary = True
+
+    def hold_back(self) -> None:
+        """Let the others lead for a while: this copy is damaged."""
+        self._held_ns = self._copy.now_ns() + WARY_NS
+
+    @property
+    def is_free(self) -> bool:
+        """Whether nothing keeps this copy from standing."""
+        return not (self.is_wary or self.is_superseded or (self._held_ns and self._copy.now_ns() < self._held_ns))
+
+    def may_heed(self, message: RequestVote | TimeoutNow) -> bool:
+        """Return whether this copy may answer a candidate, or stand when its leader says so."""
+        if not self.is_wary or isinstance(message, TimeoutNow):
+            return True
+        return self._ahead is not None and (message.last_term, message.last_index) >= self._furthest
+
+    @property
+    def _furthest(self) -> tuple[int, int]:
+        ahead = (self._ahead or {}).items()
+        return max([progress for number, progress in ahead if number not in self._census.down], default=(0, 0))
+
+    @property
+    def _is_replaced(self) -> bool:
+        return any(each.lineage > self._copy.lineage for each in self._census.copies_of(self._copy.shard).values())
+
+    @property
+    def _has_lost_leader(self) -> bool:
+        leader = self._copy.core.leader
+        return bool(leader) and number_of(leader) in self._census.down
+
+    @property
+    def wants_review(self) -> bool:
+        """Whether `review` has something to do."""
+        return not self.is_superseded and (self.is_wary or self._has_lost_leader or self._is_replaced)
+
+    def review(self) -> None:
+        """Follow the census."""
+        copy = self._copy
+        if not self.is_superseded and self._is_replaced:
+            self.is_superseded = True
+            copy.step_down("its group was replaced")
+        if self._has_lost_leader:
+            copy.core.now_ns = copy.now_ns()
+            copy.core.follow("", because="the process of its leader is down", rule="Raft 5.2")
+            self.hurry()
+        if self.is_wary and copy.placement.is_informed:
+            self._review_wariness()
+
+    def _review_wariness(self) -> None:
+        copy, raft = self._copy, self._copy.core
+        if self._ahead is None:
+            others = self._census.copies_of(copy.shard).items()
+            self._ahead = {number: each.progress for number, each in others if each.lineage == copy.lineage}
+            self._wary_ns = copy.now_ns() + WARY_NS
+        # Nobody gets a later term than the only voter, so that one waits for good.
+        is_outdated = raft.members.voters == (raft.me,) and self._furthest[0] > raft.term
+        if copy.progress >= self._furthest or (copy.now_ns() >= self._wary_ns and not is_outdated):
+            self.is_wary = False
+            self.hurry()
+
+    def hurry(self) -> None:
+        """Stand soon, unless a leader is heard."""
+        copy, raft = self._copy, self._copy.core
+        if not raft.members.is_voter(raft.me):
+            return
+        self._hurry_ns, self._term = copy.now_ns() + HURRY_NS, raft.term
+        if self._timer:
+            copy.cancel(self._timer)
+        wanted = self._census.wanted[copy.shard] if self._census.wanted else ()
+        order = [number for number in map(number_of, raft.members.voters) if number not in self._census.down]
+        order.sort(key=lambda number: wanted.index(number) if number in wanted else len(wanted))
+        self._timer = copy.after(STAND_S * order.index(self._census.me), Stand())
+
+    def stand(self) -> None:
+        """Ask who would vote for this copy, unless an election is in progress."""
+        copy, raft, now_ns = self._copy, self._copy.core, self._copy.now_ns()
+        self._timer = 0
+        if raft.leader or now_ns > self._hurry_ns:
+            return
+        if raft.term != self._term:
+            self._term, self._term_ns = raft.term, now_ns + ELECTION_NS
+        if now_ns >= self._term_ns and copy.may_stand and (raft.election is None or raft.election.is_pre):
+            raft.now_ns = now_ns
+            raft.campaign(because="nobody leads")
+        if raft.members.voters != (raft.me,):
+            self._timer = copy.after(STAND_S * (1 + copy.rng.random()), Stand())

@@ -1,0 +1,169 @@
+"""What one process knows about all processes of its node, and the layout that follows from it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from .layout import Layout, layout, led_by, without
+from .reports import CopyReport, LeaderReport, ProcessReport, number_of
+
+EMPTYING_NS = 3 * 10**9
+"""The time after which a silent process is given up while another one is being emptied."""
+
+
+class Census:
+    """The processes of a node by their numbers. `reports` has the last one of each, also of this one and of those that
+    are down.
+
+    `silent_ns`: since when a process is down or was never heard. `leaving`: those that are being emptied.
+    """
+
+    def __init__(self, node: str, me: int, shards: int, repair_after_ns: int) -> None:
+        self.node, self.me, self.shards = node, me, shards
+        self._repair_after_ns = repair_after_ns
+        self.names: dict[int, str] = {}
+        self.zones: dict[int, str] = {}
+        self.reports: dict[int, ProcessReport] = {}
+        self._gists: dict[int, object] = {}
+        self.strangers: dict[int, str] = {}  # processes whose folders do not fit, with the reason
+        self.down: set[int] = set()
+        self.silent_ns: dict[int, int] = {}
+        self.leaving: set[int] = set()
+        self.wanted: Layout | None = None
+        """The layout; None while the zone of a process is awaited."""
+
+    # --- what is told
+    def set_instances(self, names: Iterable[str], now_ns: int) -> None:
+        """Take the instances of the address book."""
+        self.names = {number_in(name): name for name in names}
+        self.names.setdefault(self.me, f"{self.node}/{self.me}")
+        for known in (self.zones, self.reports, self._gists, self.silent_ns, self.strangers):
+            for number in known.keys() - self.names.keys():
+                del known[number]
+        self.down &= self.names.keys()
+        self.leaving &= self.names.keys()
+        for number in self.names.keys() - self.reports.keys() - {self.me}:
+            self.silent_ns.setdefault(number, now_ns)
+
+    def hear(self, report: ProcessReport) -> None:
+        """Take a report, unless a later one is known."""
+        number, last = report.number, self.reports.get(report.number)
+        if number not in self.names or (last and last.start == report.start and last.serial > report.serial):
+            return
+        self.reports[number], self._gists[number] = report, report.gist
+        self.strangers.pop(number, None)
+        if number not in self.down:
+            self.silent_ns.pop(number, None)
+        for other, zone in report.zones.items():
+            if other == number or (other in self.names and other not in self.zones):
+                self.zones[other] = zone
+
+    def on_down(self, number: int, now_ns: int) -> None:
+        """Note that a process has ended, or cannot be reached."""
+        self.down.add(number)
+        self.silent_ns.setdefault(number, now_ns)
+
+    def on_stranger(self, number: int, because: str, now_ns: int) -> None:
+        """Note a process whose folder does not belong to this node. It counts as absent."""
+        self.reports.pop(number, None)
+        self.strangers[number] = because
+        self.silent_ns.setdefault(number, now_ns)
+
+    @property
+    def gist(self) -> object:
+        """The part whose change may change what a copy does, or what is said about the node."""
+        return dict(self._gists), set(self.silent_ns), set(self.down), self.going, self.wanted, dict(self.strangers)
+
+    # --- processes
+    def name(self, number: int) -> str:
+        """Return the name of a process, which may have left the topology."""
+        return self.names.get(number, f"{self.node}/{number}")
+
+    def listing(self, numbers: Iterable[int]) -> str:
+        """Return the names of processes, for a sentence."""
+        return ", ".join(map(self.name, sorted(set(numbers))))
+
+    @property
+    def present(self) -> dict[int, ProcessReport]:
+        """The reports of the processes that answer."""
+        return {number: report for number, report in self.reports.items() if number not in self.silent_ns}
+
+    @property
+    def copies(self) -> int:
+        """The number of copies. While the processes are restarted with another one, the higher one holds."""
+        return max(report.copies for report in self.present.values())
+
+    @property
+    def going(self) -> set[int]:
+        """The processes that are being emptied, by their own word or that of `up`."""
+        return self.leaving | {number for number, report in self.reports.items() if report.is_leaving}
+
+    def next_repair_ns(self, now_ns: int) -> int | None:
+        """Return when the next silent process is given up."""
+        spans = (self._repair_after_ns, EMPTYING_NS)
+        due = [since_ns + span_ns for since_ns in self.silent_ns.values() for span_ns in spans]
+        return min([due_ns for due_ns in due if due_ns > now_ns], default=None)
+
+    def lay_out(self, now_ns: int) -> None:
+        """Compute `wanted`."""
+        going = self.going if self.going != self.names.keys() else set()
+        # The copies of a process that is emptied do not wait for one that is silent.
+        patience_ns = min(self._repair_after_ns, EMPTYING_NS) if going else self._repair_after_ns
+        absent = {number for number, since_ns in self.silent_ns.items() if now_ns - since_ns >= patience_ns}
+        count = max(self.names.keys() - going) + 1
+        gone = frozenset(number for number in range(count) if number not in self.names or number in absent | going)
+        if any(number not in self.zones and number not in gone for number in range(count)):
+            self.wanted = None
+            return
+        zones = tuple([self.zones.get(number, "") for number in range(count)])
+        rows = without(layout(zones, self.shards, self.copies), zones, gone)
+        rows = tuple([tuple([each for each in row if each in self.names and each not in going]) for row in rows])
+        able = frozenset(number for number, report in self.present.items() if not report.is_aside) - going
+        self.wanted = led_by(rows, able) if all(rows) else None
+
+    # --- shards
+    def copies_of(self, shard: int) -> dict[int, CopyReport]:
+        """Return the copies of a shard in the processes that answer."""
+        found = {number: self.copy_in(number, shard) for number in self.reports if number not in self.silent_ns}
+        return {number: copy for number, copy in found.items() if copy is not None}
+
+    def copy_in(self, number: int, shard: int) -> CopyReport | None:
+        """Return the copy that a process has reported last. One of a founding that was given up does not count."""
+        report = self.reports[number]
+        return report.held.get(shard) if report.genesis == self.reports[self.me].genesis else None
+
+    def leader_of(self, shard: int) -> tuple[CopyReport, LeaderReport] | None:
+        """Return the copy that leads a shard, and what it says as its leader."""
+        copies = self.copies_of(shard).values()
+        lineage = max([copy.lineage for copy in copies], default=())
+        leaders = [(copy, copy.leader) for copy in copies if copy.leader and copy.lineage == lineage]
+        return max(leaders, key=lambda each: each[1].term, default=None)
+
+    def voters_of(self, shard: int) -> tuple[str, ...]:
+        """Return the voters of a shard by its most advanced copy, also if that is down by now."""
+        if (found := self.leader_of(shard)) is not None:
+            return found[0].voters
+        known = [copy for number in self.reports if (copy := self.copy_in(number, shard)) and copy.voters]
+        best = max(known, key=lambda copy: (copy.lineage, copy.progress), default=None)
+        return best.voters if best else ()
+
+    def state_of(self, shard: int, identity: str) -> str:
+        """Return why a member cannot take part: `down`, `lost`, `older` or `damaged`; or ""."""
+        number = number_of(identity)
+        if number in self.silent_ns or number not in self.reports:
+            return "down"
+        copy = self.copy_in(number, shard)
+        if copy is not None and not copy.takes_part:
+            return copy.flaw or "lost"
+        return "" if copy is not None and copy.identity == identity else "lost"
+
+    def has_majority(self, shard: int, lacking: Iterable[int] = ()) -> bool:
+        """Return whether a majority of a shard's voters can take part, without these processes."""
+        voters, lacking = self.voters_of(shard), set(lacking)
+        able = [name for name in voters if not self.state_of(shard, name) and number_of(name) not in lacking]
+        return 2 * len(able) > len(voters)
+
+
+def number_in(name: str) -> int:
+    """Return the number of an instance. A node without replicas is number 0."""
+    return int(name.partition("/")[2] or 0)

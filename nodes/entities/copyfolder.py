@@ -1,0 +1,172 @@
+"""The folder of a copy: the file that says whose it is, and how it is created, removed and taken up after a start.
+
+A folder is marked before its other files are written or removed. So a start finishes what a crash has interrupted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Literal, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from nodes.raft.core import HardState
+from nodes.raft.members import Members
+from nodes.raft.membership import Joining
+from nodes.raft.storage import RaftDiskState
+from zactor.errors import Corrupt
+from zactor.message import encode
+from zactor.replication.identity import PeerMemory, draw_token
+from zactor.replication.lineage import Lineage, next_lineage
+from zactor.storage.disk import Disk
+from zactor.storage.journal import record, scan
+from zactor.storage.setbacks import Setback
+
+from .reports import identity_of
+from .storage import FIRST_ROWS
+
+if TYPE_CHECKING:
+    from .copy import ShardCopy
+
+COPY = "copy"
+GIVEN_UP = "given-up."
+
+T = TypeVar("T")
+
+
+class CopyMemory(msgspec.Struct, frozen=True):
+    """The file of a copy. `restored_ns`: the last `restore` that is a part of its lineage.
+
+    `new`: its files are being created. `member`: it takes part. `older`: it has forgotten what it promised, and waits
+    to be replaced. `alone`: it is about to go on without the others. `removed`, `given up`: its files are being
+    removed, or moved into a folder `given-up.TOKEN`.
+    """
+
+    token: int
+    state: Literal["new", "member", "older", "alone", "removed", "given up"]
+    lineage: Lineage = ()
+    restored_ns: int = 0
+
+
+async def read_note(disk: Disk, file: str, kind: type[T]) -> T | None:
+    """Return the value in a small file, or None if there is none. Raises `Corrupt`."""
+    content = await disk.read(file)
+    records = scan(content).records
+    if content and len(records) != 1:
+        raise Corrupt(f"the file {file} is damaged")
+    return msgspec.msgpack.decode(records[0], type=kind) if content else None
+
+
+async def write_note(disk: Disk, file: str, value: object) -> None:
+    """Give a small file this value, durably. Raises `DiskFull`."""
+    await disk.replace(file, record(encode(value)))
+
+
+class CopyFolder:
+    """The folder of one copy. `memory` is None while it has none. `damage`: why its files cannot be used, or ""."""
+
+    def __init__(self, copy: ShardCopy, number: int) -> None:
+        self._copy, self._disk, self._number = copy, copy.disk, number
+        self.memory: CopyMemory | None = None
+        self.found: RaftDiskState | None = None
+        """The log of a copy that does not take part."""
+        self.damage = ""
+
+    @property
+    def identity(self) -> str:
+        """Its name as a member."""
+        return identity_of(self._number, self.memory.token if self.memory else 0)
+
+    @property
+    def lineage(self) -> Lineage:
+        """The lineage of its log."""
+        return self.memory.lineage if self.memory else ()
+
+    async def prepare(self, setback: Setback | None) -> None:
+        """Read the file, finish a removal, and write down what follows from a setback. Raises `DiskFull`."""
+        try:
+            self.memory = memory = await read_note(self._disk, COPY, CopyMemory)
+        except Corrupt as error:
+            self.damage = str(error)
+            return
+        if memory is None:
+            return
+        if memory.state in ("new", "removed", "given up"):
+            await self._empty(memory)
+            await self._disk.remove(COPY)
+            self.memory = None
+        elif setback is not None and setback.cause == "older":
+            await self.mark(replace(memory, state="older"))
+        elif setback is not None and setback.cause == "restored" and setback.wall_ns != memory.restored_ns:
+            lineage = next_lineage(memory.lineage, setback.wall_ns)
+            await self.mark(replace(memory, lineage=lineage, restored_ns=setback.wall_ns))
+
+    def take(self, found: RaftDiskState | None) -> None:
+        """Note the log that was read."""
+        self.found = found
+        if (found is None) != (self.memory is None):
+            self.damage = self.damage or f"{'its journal' if found is None else f'the file {COPY}'} is missing"
+
+    async def mark(self, memory: CopyMemory) -> None:
+        """Write the file, durably. Raises `DiskFull`."""
+        await write_note(self._disk, COPY, memory)
+        self.memory = memory
+
+    def fresh(self, lineage: Lineage) -> CopyMemory:
+        """Return the memory of a copy that never was a member."""
+        return CopyMemory(draw_token(self._copy.rng), "new", lineage)
+
+    async def create(self, lineage: Lineage, *, is_first: bool) -> RaftDiskState:
+        """Create the files of a new group, or of a learner. Raises `DiskFull`, `Corrupt`."""
+        memory, storage = self.fresh(lineage), self._copy.storage
+        await self.mark(memory)
+        if is_first:
+            found = await self._copy.found(Members((self.identity,)))
+        else:
+            await storage.begin(Members(()), HardState())
+            found = RaftDiskState(HardState(), storage.head(members=Members(())), [], 0, [])
+        await self.mark(replace(memory, state="member"))
+        return found
+
+    async def begin_empty(self) -> RaftDiskState:
+        """Put files that cannot be read aside, and begin a new group. Raises `DiskFull`."""
+        assert self.memory is not None, "it was marked"
+        await self._empty(replace(self.memory, state="given up"))
+        self._copy.storage.forget()
+        return await self._copy.found(Members((self.identity,)))
+
+    async def _empty(self, memory: CopyMemory) -> None:
+        disk, aside = self._disk, f"{GIVEN_UP}{memory.token:x}"
+        kept = (COPY, FIRST_ROWS) if memory.state == "new" else (COPY,)
+        names = [name for name in await disk.list() if name not in kept and not name.startswith(GIVEN_UP)]
+        if memory.state == "given up" and names:
+            await write_note(disk, f"{aside}/{COPY}", memory)
+            for name in names:
+                await disk.rename(name, f"{aside}/{name}")
+            await disk.sync_folder(aside)
+        else:
+            for name in names:
+                await disk.remove(name)
+        await disk.sync_folder()
+
+
+class InvitedJoining(Joining):
+    """The membership of a copy. It looks for no group: its placement says when it is created."""
+
+    def __init__(self, copy: ShardCopy, on_read: Callable[[RaftDiskState | None], None]) -> None:
+        super().__init__(copy, copy.storage)
+        self._on_read = on_read
+
+    async def start(self, found: RaftDiskState | None) -> None:
+        """Pass on the log that was read."""
+        self._on_read(found)
+
+    def note(self, memory: CopyMemory) -> None:
+        """Note whose the folder is."""
+        self._known = PeerMemory(memory.token, lineage=memory.lineage)
+
+    @property
+    def lack(self) -> str:
+        """The reason why this copy is in no group."""
+        return "has no copy of this shard"

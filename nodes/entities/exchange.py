@@ -1,0 +1,84 @@
+"""The exchange of reports between the placements of a node. While nothing changes, nothing is sent.
+
+A report is an ask, and at most one is in flight to each process. One that fails is repeated, unless the process is
+down: then its `Up` brings the next.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from zactor.entities.store import PLACEMENT_NAME
+from zactor.errors import Failure
+from zactor.message import Ref
+
+from .census import Census
+from .reports import ExchangeReports, ProcessReport
+
+if TYPE_CHECKING:
+    from .placement import ShardPlacement
+
+ANSWER_S = 1.0
+RETRY_NS = 200_000_000
+
+
+class ReportExchange:
+    """Keeps the other processes informed. `news` counts the changes of this process's report."""
+
+    def __init__(self, placement: ShardPlacement, census: Census) -> None:
+        self._placement, self._census = placement, census
+        self.news = 0
+        self._told: dict[int, int] = {}
+        self._asked: set[int] = set()
+        self.retry_ns: dict[int, int] = {}
+
+    def ref(self, number: int) -> Ref[Any]:
+        """Return the placement of a process."""
+        return Ref(f"{self._census.name(number)}/{PLACEMENT_NAME}")
+
+    @property
+    def others(self) -> list[int]:
+        """The other processes that are not known to be down."""
+        census = self._census
+        return [number for number in census.names if number != census.me and number not in census.down]
+
+    @property
+    def is_known(self) -> bool:
+        """Whether all processes that answer have the newest report."""
+        return all(self._told.get(number) == self.news for number in self.others if number in self._census.present)
+
+    def forget(self, number: int) -> None:
+        """Note that a process may have started again."""
+        self._told.pop(number, None)
+        self.retry_ns.pop(number, None)
+
+    def send(self, now_ns: int) -> None:
+        """Send the report to the processes that lack it."""
+        self.retry_ns = {number: due_ns for number, due_ns in self.retry_ns.items() if due_ns > now_ns}
+        for number in self.others:
+            if self._told.get(number) != self.news and number not in self._asked and number not in self.retry_ns:
+                self._asked.add(number)
+                self._placement.then(self._ask(number), partial(self._on_answer, number, self.news))
+
+    async def refresh(self) -> None:
+        """Ask all others for their reports, and wait for those that answer."""
+        for ask in [self._ask(number) for number in self.others]:
+            try:
+                self._placement.hear(await ask)
+            except Failure:
+                continue
+
+    def _ask(self, number: int) -> Awaitable[ProcessReport]:
+        message = ExchangeReports(report=self._census.reports[self._census.me])
+        return self._placement.ask(self.ref(number), message, timeout_s=ANSWER_S)
+
+    def _on_answer(self, number: int, news: int, report: ProcessReport | None, _error: Exception | None) -> None:
+        self._asked.discard(number)
+        if report is None:
+            self.retry_ns[number] = self._placement.now_ns() + RETRY_NS
+        else:
+            self._told[number] = news
+            self._placement.hear(report)
+        self._placement.note_change()

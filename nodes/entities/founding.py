@@ -1,0 +1,90 @@
+"""The founding of a node's groups, which happens once. Pure.
+
+1. The founder hears from every process that the node is not open. It creates all groups, and draws a `genesis`.
+2. The others write that down, and the groups move to their places. Nothing is served yet, so the founder may begin
+   again, with another genesis, if a folder is lost meanwhile.
+3. The founder asks the others to open the node. Each writes that down, the founder after one of them. Shards serve.
+
+So two folders know of an open node before it has data, and new or empty processes cannot found it again.
+"""
+
+from __future__ import annotations
+
+from typing import Literal
+
+import msgspec
+from msgspec.structs import replace
+
+from .census import Census
+from .layout import FOUNDER
+
+
+class PlacementMemory(msgspec.Struct, frozen=True):
+    """The file of a process. `genesis` and `is_open` are as in `ProcessReport`; `zones` has all that are known.
+
+    `has_rows`: the groups were founded with imported rows, so they must not be founded again. `is_lost`: this folder
+    replaces one that was lost, and does not have its copies yet.
+    """
+
+    shards: int
+    genesis: int = 0
+    is_open: bool = False
+    has_rows: bool = False
+    is_lost: bool = False
+    zones: dict[int, str] = {}
+
+
+def founding_step(memory: PlacementMemory, census: Census) -> PlacementMemory | Literal["found", "undo"] | None:
+    """Return what a process does next: write this down, found the groups, remove its copies, or wait."""
+    if memory.is_open:
+        return None
+    present = census.present
+    model = next((report for report in present.values() if report.is_open), None)
+    if model is None and census.me != FOUNDER:
+        model = present.get(FOUNDER)
+    if model is not None and model.genesis:
+        if memory.genesis not in (0, model.genesis):
+            return "undo"
+        wanted = replace(memory, genesis=model.genesis, is_open=model.is_open or model.opens)
+        return wanted if wanted != memory else None
+    if census.me != FOUNDER:
+        return None
+    if not memory.genesis:
+        return None if obstacle(census) else "found"
+    return replace(memory, is_open=True) if len(census.names) == 1 else None
+
+
+def obstacle(census: Census) -> str:
+    """Return why the groups cannot be founded now, or ""."""
+    present = census.present
+    missing = census.names.keys() - present.keys()
+    if missing:
+        return f"waits for {census.listing(missing)}: its shards begin with all its processes"
+    if len(present) < census.copies:
+        return f"has {len(present)} processes for {census.copies} copies"
+    if is_all_lost(census):
+        lost = census.listing(number for number, report in present.items() if report.is_lost)
+        fix = f"put them back, restore a save, or begin empty with: zactor state recover {census.node} --empty"
+        return f"has lost the folders of {lost}; {fix}"
+    return ""
+
+
+def is_all_lost(census: Census) -> bool:
+    """Return whether the processes know nothing of the node only because their folders were lost."""
+    reports = census.present.values()
+    return 2 * sum(report.is_lost for report in reports) > len(reports) and not any(each.genesis for each in reports)
+
+
+def may_open(memory: PlacementMemory, census: Census) -> bool:
+    """Return whether the founder may ask the others to open the node."""
+    if census.me != FOUNDER or not memory.genesis or memory.is_open:
+        return False
+    leaders = map(census.leader_of, range(census.shards))
+    return memory.has_rows or all(found is not None and found[1].is_settled for found in leaders)
+
+
+def has_failed(memory: PlacementMemory, census: Census) -> bool:
+    """Return whether the founder should begin again: all processes answer, and a group has no majority."""
+    if census.me != FOUNDER or not memory.genesis or memory.is_open or memory.has_rows or census.silent_ns:
+        return False
+    return not all(map(census.has_majority, range(census.shards)))

@@ -1,0 +1,110 @@
+"""The layout: which processes hold the copies of each shard, and which of them should lead. Pure.
+
+The layout for n processes is made from that for n - 1, and only the new process gets copies. So growing and shrinking
+move the fewest. Copies of a shard are spread over the zones first, and over the processes second.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Sequence
+from functools import lru_cache
+from typing import TypeAlias
+
+Layout: TypeAlias = tuple[tuple[int, ...], ...]
+"""For each shard, the numbers of the processes with a copy. The first one is the preferred leader."""
+
+FOUNDER = 0
+"""The process that founds all groups. They move to their places before they serve."""
+
+
+@lru_cache(maxsize=64)
+def layout(zones: tuple[str, ...], shards: int, copies: int) -> Layout:
+    """Return the layout for processes in these zones. With fewer processes than `copies`, each has every shard."""
+    rows: list[list[int]] = [[] for _ in range(shards)]
+    for new in range(len(zones)):
+        if new < copies:
+            for row in rows:
+                row.append(new)
+        else:
+            _take_copies(rows, zones, new)
+        _spread_leaders(rows, range(new + 1))
+    return tuple(map(tuple, rows))
+
+
+@lru_cache(maxsize=64)
+def without(start: Layout, zones: tuple[str, ...], gone: frozenset[int]) -> Layout:
+    """Return a layout in which others have the copies of the processes `gone`. A copy without a free process stays."""
+    if not gone:
+        return start
+    rows = [list(row) for row in start]
+    load = Counter(number for row in rows for number in row)
+    left = [number for number in range(len(zones)) if number not in gone]
+    for row in rows:
+        for old in sorted(gone.intersection(row)):
+            kept = [zones[number] for number in row if number not in gone]
+            free = [(kept.count(zones[number]), load[number], number) for number in left if number not in row]
+            if free:
+                row[row.index(old)] = new = min(free)[2]
+                load[new] += 1
+    return led_by(tuple(map(tuple, rows)), frozenset(left))
+
+
+@lru_cache(maxsize=64)
+def led_by(start: Layout, able: frozenset[int]) -> Layout:
+    """Return the same copies with leaders among the processes `able`, where a shard has one of them."""
+    rows = [sorted(row, key=lambda number: number not in able) for row in start]
+    _spread_leaders(rows, able)
+    return tuple(map(tuple, rows))
+
+
+def _take_copies(rows: list[list[int]], zones: Sequence[str], new: int) -> None:
+    """Give a new process each copy that is safer in its zone, and then its share of those of the fullest processes."""
+    load = Counter(number for row in rows for number in row)
+    leads = Counter(row[0] for row in rows)
+    while True:
+        offers = []
+        for shard, row in enumerate(rows):
+            for place, old in enumerate(row if new not in row else ()):
+                rest = [zones[number] for number in row if number != old]
+                gain = rest.count(zones[old]) - rest.count(zones[new])
+                if gain > 0 or (gain == 0 and load[old] > load[new] + 1):
+                    suits = (place == 0) == (leads[old] > leads[new] + 1)
+                    offers.append((gain, load[old], suits, shard, place))
+        if not offers:
+            return
+        *_, shard, place = max(offers)
+        old, rows[shard][place] = rows[shard][place], new
+        load.update({old: -1, new: 1})
+        if place == 0:
+            leads.update({old: -1, new: 1})
+
+
+def _spread_leaders(rows: list[list[int]], able: Collection[int]) -> None:
+    """Pass leadership on until no process could give one to a process that leads two fewer."""
+    while True:
+        led: dict[int, list[list[int]]] = {number: [] for number in sorted(able)}
+        for row in rows:
+            led.get(row[0], []).append(row)
+        fewest = min(map(len, led.values()), default=0)
+        busy = sorted((number for number in led if len(led[number]) > fewest + 1), key=lambda each: -len(led[each]))
+        if not any(_pass_on(led, number) for number in busy):
+            return
+
+
+def _pass_on(led: dict[int, list[list[int]]], start: int) -> bool:
+    """Find the shortest chain of handovers from `start` to a process that leads two fewer, and carry it out."""
+    chains: dict[int, list[tuple[list[int], int]]] = {start: []}
+    queue = [start]
+    for giver in queue:
+        for row in led[giver]:
+            for taker in row:
+                if taker in led and taker not in chains:
+                    chains[taker] = [*chains[giver], (row, taker)]
+                    queue.append(taker)
+        end = min(chains, key=lambda number: len(led[number]))
+        if len(led[end]) + 1 < len(led[start]):
+            for row, taker in chains[end]:
+                row.insert(0, row.pop(row.index(taker)))
+            return True
+    return False

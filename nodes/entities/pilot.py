@@ -1,0 +1,181 @@
+"""The leader's part of placement: it looks at its group, carries out the steps of `steering`, and starts the shard."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from nodes.raft.membership import BEHIND_MAX
+from nodes.raft.progress import ProgressState
+
+from .census import Census
+from .reports import LeaderReport, number_of
+from .steering import ChangeMembers, GroupView, HandOver, agreed_version, next_step, rank_leaders
+
+if TYPE_CHECKING:
+    from .copy import ShardCopy
+
+HANDOVER_NS = 2 * 10**9
+"""Least time between two handovers of a copy that could go on leading. Processes may disagree about who should."""
+
+TRUST_NS = 500_000_000
+"""The time that a new leader gives a silent member before it believes a report that the member is gone."""
+
+
+class GroupPilot:
+    """Steers one group for one term. `is_steering`: `steer` has to be called after each turn."""
+
+    def __init__(self, copy: ShardCopy, census: Census) -> None:
+        self._copy, self._census, self._raft = copy, census, copy.core
+        assert copy.core.leadership is not None, "it leads"
+        self.leadership = copy.core.leadership
+        self._trust_ns = copy.now_ns() + TRUST_NS
+        self._transfer_ns = 0  # until when a handover is in progress
+        self._has_given_up = False
+        self._said = LeaderReport(copy.core.term, (0, 0), (), (), (), is_settled=False)
+        self.is_steering = True
+
+    def summary(self) -> LeaderReport | None:
+        """Return what the others should know; None before the first look at the group."""
+        raft, said = self._raft, self._said
+        if not said.members or raft.leadership is not self.leadership:
+            return None
+        members = tuple(sorted({*raft.members.all, *raft.log.members_at(raft.commit_index).all}))
+        known = self.leadership.progress.items()
+        lags = {
+            name: raft.commit_index - each.match_index for name, each in known if each.match_index < raft.commit_index
+        }
+        committed = raft.term, raft.commit_index
+        return LeaderReport(raft.term, committed, members, said.wanted, said.behind, said.is_settled, lags)
+
+    def check(self, now_ns: int) -> None:
+        """Begin to steer if a member has fallen silent or behind."""
+        if not self.is_steering:
+            self.is_steering = len(self._current(now_ns)) < len(self._raft.members.all)
+
+    def give_up(self, because: str) -> None:
+        """End the term, by a handover if another voter is able to lead."""
+        self._has_given_up = self.is_steering = True
+        others = self._current(self._copy.now_ns()).intersection(self._able()) - {self._raft.me}
+        if not others:
+            self._copy.step_down(because)
+
+    def steer(self) -> bool:
+        """Take the next step. Return whether the core has something to do."""
+        copy, raft = self._copy, self._raft
+        raft.now_ns = now_ns = copy.now_ns()
+        group = self._view(now_ns)
+        is_changing = raft.members.is_joint or raft.log.members_index > raft.commit_index or now_ns < self._transfer_ns
+        step = None if is_changing else next_step(group)
+        has_acted = False
+        if isinstance(step, ChangeMembers):
+            has_acted = self._change(step)
+        elif isinstance(step, HandOver):
+            has_acted = self._hand_over(step.to, group, now_ns)
+        elif self._has_given_up and not is_changing:
+            copy.step_down("its shard cannot run here")
+            return True
+        if not copy.is_serving and not has_acted and now_ns >= self._transfer_ns and self._may_serve():
+            copy.run_shard()
+            has_acted = True
+        behind = tuple([name for name in raft.members.all if name not in group.current])
+        is_placed = sorted(map(number_of, raft.members.all)) == sorted(group.wanted) and not raft.members.learners
+        is_settled = is_placed and step is None and not (is_changing or behind) and self._census.wanted is not None
+        members = raft.log.members_at(raft.commit_index).all
+        said = LeaderReport(raft.term, (0, 0), members, group.wanted, behind, is_settled)
+        if said != self._said:
+            self._said = said
+            copy.placement.note_change()
+        # A member that is down is no reason to look again: the census says when it is back.
+        is_awaited = any(number_of(name) not in self._census.silent_ns for name in behind)
+        self.is_steering = step is not None or is_changing or is_awaited
+        return has_acted
+
+    def _change(self, step: ChangeMembers) -> bool:
+        if self._census.reports[self._census.me].opens and self._copy.placement.memory.has_rows:
+            return False  # imported rows leave their folder only when the founding is final
+        if not isinstance(self._raft.change_members(step.voters, step.learners), int):
+            return False
+        self._copy.log.info("copies_change", shard=self._copy.shard, because=step.because, rule="Raft thesis 4")
+        return True
+
+    def _hand_over(self, to: str, group: GroupView, now_ns: int) -> bool:
+        copy = self._copy
+        has_to = group.me not in group.leaders or self._census.me not in group.wanted or not self._runs_agreed_code()
+        if (now_ns < copy.handover_ns and not has_to) or self._raft.transfer(to):
+            return False
+        copy.handover_ns, self._transfer_ns = now_ns + HANDOVER_NS, now_ns + copy.election_timeout + copy.heartbeat
+        copy.log.info("transfer_begun", shard=copy.shard, to=to, term=self._raft.term, rule="Raft thesis 3.10")
+        return True
+
+    def _may_serve(self) -> bool:
+        return self._copy.placement.memory.is_open and not self._has_given_up and self._runs_agreed_code()
+
+    def _runs_agreed_code(self) -> bool:
+        """Return whether a majority runs this code, or no copy with older code is there to lead."""
+        versions = self._versions()
+        agreed = agreed_version(versions.values())
+        if self._copy.host.version <= agreed:
+            return True
+        return not any(versions[name] <= agreed for name in self._able(may_be_aside=True))
+
+    # --- the group as it is
+    def _view(self, now_ns: int) -> GroupView:
+        raft, census, shard = self._raft, self._census, self._copy.shard
+        members, current = raft.members, self._current(now_ns)
+        wanted = census.wanted[shard] if census.wanted else tuple(sorted(map(number_of, members.all)))
+        copies = census.copies_of(shard).values()
+        sound = [each for each in copies if each.lineage == self._copy.lineage and each.takes_part and not each.flaw]
+        unable = set(members.voters).difference(self._able())
+        order = wanted if census.wanted else (census.me,)
+        return GroupView(
+            raft.me,
+            members.voters,
+            members.learners,
+            wanted,
+            rank_leaders(self._versions(), order, unable),
+            current,
+            frozenset([name for name in members.all if name not in current and self._is_void(name, now_ns)]),
+            frozenset([each.identity for each in copies if each.flaw and each.takes_part]),
+            tuple([each.identity for each in sound if each.identity not in members.all]),
+        )
+
+    def _current(self, now_ns: int) -> frozenset[str]:
+        raft, census = self._raft, self._census
+        since_ns = now_ns - self._copy.election_timeout
+        found = [
+            name
+            for name, each in self.leadership.progress.items()
+            if each.state is ProgressState.REPLICATE
+            and each.heard_ns > since_ns
+            and each.match_index + BEHIND_MAX >= raft.commit_index
+            and each.match_index
+            and not census.state_of(self._copy.shard, name)
+        ]
+        return frozenset([*found, raft.me])
+
+    def _is_void(self, name: str, now_ns: int) -> bool:
+        if number_of(name) not in self._census.names:
+            return True
+        if self._census.state_of(self._copy.shard, name) in ("", "down"):
+            return False
+        progress = self.leadership.progress.get(name)
+        # The report may be older than the copy. Then the copy answers.
+        return now_ns >= self._trust_ns and (progress is None or progress.heard_ns < now_ns - TRUST_NS)
+
+    def _versions(self) -> dict[str, int]:
+        reports = self._census.reports
+        numbers = {name: number_of(name) for name in self._raft.members.voters}
+        return {name: reports[number].version if number in reports else 0 for name, number in numbers.items()}
+
+    def _able(self, *, may_be_aside: bool = False) -> list[str]:
+        """Return the voters that can run the shard."""
+        copy, census = self._copy, self._census
+        copies, full = census.copies_of(copy.shard), copy.without_free_space
+        return [
+            each.identity
+            for number, each in copies.items()
+            if each.identity in self._raft.members.voters
+            and not (each.flaw or each.is_unfit or copy.node_of(each.identity) in full)
+            and not (number == census.me and self._has_given_up)
+            and (may_be_aside or not census.reports[number].is_aside)
+        ]

@@ -1,0 +1,505 @@
+"""The placement of one process: it starts the copies, and creates and removes them as their leaders want.
+
+There is no coordinator. The processes exchange `reports`, each computes the same `layout`, and each leader steers its
+own group. All work follows a change: a node whose layout is reached has no timer here.
+"""
+
+from __future__ import annotations
+
+from typing import Any, ClassVar
+
+from msgspec.structs import replace
+
+from zactor.actor import Actor, Down, Up, on
+from zactor.entities.copies import DescribeShards, RecoverShards, ShardStatus, StepAside
+from zactor.entities.store import PLACEMENT_NAME, ShardHost, host_of, wake
+from zactor.errors import Corrupt, DiskFull, Refused, UserError
+from zactor.message import Message, Ref
+from zactor.replication.identity import draw_token
+from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
+from zactor.storage.setbacks import clear_setback, read_setback
+
+from . import verdicts
+from .census import Census, number_in
+from .copy import FULL_S, ContinueAlone, CreateCopy, RemoveCopy, ReviewCopy, ShardCopy
+from .copyfolder import read_note, write_note
+from .exchange import ReportExchange
+from .founding import PlacementMemory, founding_step, has_failed, is_all_lost, may_open
+from .recovery import plan_recovery
+from .reports import ExchangeReports, ForgetLoss, GoOnAlone, ProcessReport
+
+MEMORY = "placement"
+
+SECOND_NS = 10**9
+PATIENCE_NS = {
+    "informed": SECOND_NS,  # for the first reports of the others, after a start
+    "failed": 3 * SECOND_NS,  # for a group without a majority, before the node is open
+    "refusal": 5 * SECOND_NS,  # for an election or a start, before `up` is refused
+    "receiving": 6 * SECOND_NS,  # for the next chunk of a snapshot
+    "aside": 10 * SECOND_NS,  # for the restart that was announced
+    "leaving": 600 * SECOND_NS,  # for the removal that was announced; `up` may have been killed
+}
+
+
+class ReviewPlacement(Message[None]):
+    """A timer message: a time has passed."""
+
+
+class WriteMemory(Message[None]):
+    """A timer message: write the file of the placement."""
+
+    memory: PlacementMemory
+
+
+class ShardPlacement(Actor):
+    """Places the shards of a keyed node, or of a node with copies. zactor starts it; a topology does not name it."""
+
+    turn_messages: ClassVar[int] = 1_024
+
+    async def on_start(self) -> None:
+        """Read the file, and start the copies. Raises `UserError` if the node was stored with other shards."""
+        self.host = host = self.find_host()
+        sharding = host.sharding
+        self.census = Census(host.node, number_in(host.name), sharding.shards, sharding.repair_after_ns)
+        self.memory = await self._recall()
+        self.setback = await read_setback(self, of_parent=True)
+        self.census.zones = self.memory.zones | {self.census.me: sharding.zone}
+        self._exchange = ReportExchange(self, self.census)
+        self._copies: dict[int, ShardCopy] = {}
+        self._refs: dict[tuple[int, int], Ref[Any]] = {}
+        self._watched: set[str] = set()
+        self._due_ns = {"informed": self.now_ns() + PATIENCE_NS["informed"]}
+        self._start, self._serial = draw_token(self.rng), 0
+        self._said: object = None
+        self._known: object = None
+        self._timer = self._timer_ns = self._received = 0
+        self._receiving, self._receiving_ns, self._refused_ns = -1, 0, (0, 0)
+        self._is_changed = self._is_woken = self._is_writing = self._is_running = self._opens = self._undoes = False
+        self._warnings = {"state_outdated": "it reads its copies"}
+        self._follow_instances()
+        host.on_instances(lambda: wake(self, self._follow_instances) if self._cell is not None else None)
+        for shard in range(sharding.shards):
+            self._spawn(shard)
+
+    def find_host(self) -> ShardHost:
+        """Return the shell of its process."""
+        return host_of(self)
+
+    async def _recall(self) -> PlacementMemory:
+        host = self.host
+        try:
+            memory = await read_note(self.disk, MEMORY, PlacementMemory)
+        except Corrupt as error:
+            self.log.error("placement_damaged", because=str(error), rule="the copies and the other processes know it")
+            memory = None
+        if memory is not None and memory.genesis and memory.shards != host.sharding.shards:
+            raise UserError(
+                f"{host.node} was stored with shards: {memory.shards}, and the topology says {host.sharding.shards}; "
+                "set it back, or deal the keys anew with `zactor save` and `zactor restore`"
+            )
+        return replace(memory or PlacementMemory(0), shards=host.sharding.shards)
+
+    def _spawn(self, shard: int) -> None:
+        self.watch(self.spawn(ShardCopy, str(shard), shard=shard))
+
+    # --- for its copies; these are called in their turns
+    def enrol(self, copy: ShardCopy) -> None:
+        """Note that a copy has read its folder."""
+        self._copies[copy.shard] = copy
+        self.note_change()
+
+    def note_change(self) -> None:
+        """Review everything soon."""
+        if not self._is_woken:
+            self._is_woken = True
+            wake(self, self._on_woken)
+
+    def _on_woken(self) -> None:
+        self._is_woken, self._is_changed = False, True
+
+    def copy_ref(self, number: int, shard: int) -> Ref[Any]:
+        """Return the actor for a shard in a process. A message to it is dropped if it is full."""
+        ref = self._refs.get((number, shard))
+        if ref is None:
+            ref = self._refs[number, shard] = Ref(f"{self.census.name(number)}/{PLACEMENT_NAME}/{shard}", drop=True)
+        return ref
+
+    @property
+    def is_informed(self) -> bool:
+        """Whether each other process has reported since this one started, or is down, or has had its time."""
+        census = self.census
+        is_heard = census.names.keys() <= {*census.reports, *census.down, *census.strangers}
+        return self._is_running and (is_heard or "informed" not in self._due_ns)
+
+    def may_receive(self, shard: int, now_ns: int) -> bool:
+        """Return whether a shard may store a chunk now: a process receives one snapshot at a time."""
+        if self._receiving not in (-1, shard) and now_ns < self._receiving_ns:
+            return False
+        self._receiving, self._receiving_ns = shard, now_ns + PATIENCE_NS["receiving"]
+        return True
+
+    def has_received(self, shard: int, size: int, *, is_done: bool) -> None:
+        """Note that a chunk was stored or refused."""
+        self._received += size
+        if is_done and self._receiving == shard:
+            self._receiving = -1
+
+    # --- the other processes
+    def _follow_instances(self) -> None:
+        self.census.set_instances([*self.host.instances(), self.host.name], self.now_ns())
+        others = set(self.census.names.values()) - {self.host.name}
+        for name in sorted(self._watched - others):
+            self.unwatch(Ref(name))
+        for name in sorted(others - self._watched):
+            self._exchange.forget(number_in(name))
+            self.watch(Ref(name))
+        self._watched, self._is_changed = others, True
+        self._refs.clear()
+
+    @on
+    def down(self, message: Down) -> None:
+        """Note that a process is down, or start the next actor for a shard."""
+        name = message.ref.name
+        if name in self._watched:
+            self.census.on_down(number_in(name), self.now_ns())
+        elif name.startswith(f"{self.ref.name}/"):
+            shard = int(name.rpartition("/")[2])
+            if message.final:
+                self.unwatch(message.ref)
+                self._spawn(shard)
+        self._is_changed = True
+
+    @on
+    def up(self, message: Up) -> None:
+        """Greet a process that is back. It counts again when it has answered."""
+        if message.ref.name in self._watched:
+            self.census.down.discard(number_in(message.ref.name))
+            self._exchange.forget(number_in(message.ref.name))
+            self._is_changed = True
+
+    @on
+    def exchange_reports(self, message: ExchangeReports) -> ProcessReport:
+        """Take the report of another process, and answer with that of this one. Raises `Refused` while it starts."""
+        self.hear(message.report)
+        self._check_running()
+        return self._report()
+
+    def hear(self, report: ProcessReport) -> None:
+        """Take the report of another process."""
+        census, memory = self.census, self.memory
+        name = census.name(report.number)
+        if report.shards != memory.shards:
+            census.on_stranger(report.number, f"{name} has {report.shards} shards, not {memory.shards}", self.now_ns())
+        elif report.is_open and memory.is_open and report.genesis != memory.genesis:
+            because = f"the folders of {name} and {self.host.name} are of different nodes; remove the wrong one"
+            census.on_stranger(report.number, because, self.now_ns())
+        else:
+            census.hear(report)
+        self._is_changed = True
+
+    def _report(self) -> ProcessReport:
+        host, census, memory = self.host, self.census, self.memory
+        last = census.reports.get(census.me)
+        held = dict(last.held) if last else {}
+        for shard, copy in self._living().items():
+            if (summary := copy.summary()) is None:
+                held.pop(shard, None)
+            else:
+                held[shard] = summary
+        self._serial += 1
+        report = ProcessReport(
+            number=census.me,
+            start=self._start,
+            serial=self._serial,
+            zones=dict(census.zones),
+            version=host.version,
+            shards=memory.shards,
+            copies=host.sharding.copies,
+            genesis=memory.genesis,
+            is_open=memory.is_open,
+            opens=self._opens and not memory.is_open,
+            is_lost=memory.is_lost,
+            is_leaving=census.me in census.leaving,
+            is_aside="aside" in self._due_ns,
+            held=held,
+            received=self._received,
+        )
+        census.hear(report)
+        if (gist := report.gist) != self._said:
+            self._said, self._is_changed = gist, True
+            self._exchange.news += 1
+        return report
+
+    def _living(self) -> dict[int, ShardCopy]:
+        return {shard: copy for shard, copy in self._copies.items() if copy._cell is not None}
+
+    # --- the review
+    @on
+    def review_placement(self, message: ReviewPlacement) -> None:  # noqa: ARG002
+        """Review everything, since a time has passed."""
+        self._timer, self._is_changed = 0, True
+
+    def on_turn_end(self) -> None:
+        """Do what follows from the changes of this turn."""
+        if self._is_changed and self._is_running:
+            self._review()
+        elif self._is_changed and len(self._copies) == self.census.shards:
+            is_lost = self.setback is not None and self.setback.cause == "lost"
+            self._remember(replace(self.memory, is_lost=self.memory.is_lost or is_lost))
+        self._is_changed = False
+
+    def _review(self) -> None:
+        census, now_ns = self.census, self.now_ns()
+        self._expire(now_ns)
+        self._report()
+        census.lay_out(now_ns)
+        self._follow_founding(now_ns)
+        self._report()
+        known = (census.gist, self.is_informed)
+        is_news, self._known = known != self._known, known
+        for shard, copy in self._living().items():
+            if not copy.is_busy and self.memory.genesis and not self._undoes:
+                self._follow_leader(shard, copy)
+            if is_news and copy.wants_review:
+                self.tell(copy.ref, ReviewCopy())
+        self._exchange.send(now_ns)
+        if is_news:
+            self._explain()
+        self._arm(now_ns)
+
+    def _expire(self, now_ns: int) -> None:
+        for what in [what for what, due_ns in self._due_ns.items() if due_ns <= now_ns]:
+            del self._due_ns[what]
+            if what == "leaving":
+                self.census.leaving.clear()
+            elif what == "failed":
+                self._undoes = not self._opens and has_failed(self.memory, self.census)
+        if self.is_informed:
+            self._due_ns.pop("informed", None)
+        if not self.census.leaving:
+            self._due_ns.pop("leaving", None)
+
+    def _arm(self, now_ns: int) -> None:
+        due = [*self._due_ns.values(), *self._exchange.retry_ns.values(), self.census.next_repair_ns(now_ns)]
+        due_ns = min(filter(None, due), default=0)
+        if self._timer and due_ns != self._timer_ns:
+            self.cancel(self._timer)
+            self._timer = 0
+        if due_ns and not self._timer:
+            self._timer, self._timer_ns = self.after(max(due_ns - now_ns, 10**6) / 1e9, ReviewPlacement()), due_ns
+
+    def _order(self, copy: ShardCopy, message: Message[None]) -> None:
+        copy.is_busy = True
+        self.tell(copy.ref, message)
+
+    def _follow_leader(self, shard: int, copy: ShardCopy) -> None:
+        """Create or remove the copy of a shard, as its leader wants."""
+        census = self.census
+        found, own = census.leader_of(shard), census.copy_in(census.me, shard)
+        if found is None:
+            return
+        leading, leader = found
+        is_wanted = census.me in leader.wanted and census.me not in census.leaving
+        if own is None:
+            if is_wanted:
+                self._order(copy, CreateCopy(lineage=leading.lineage))
+        elif own.lineage < leading.lineage:
+            self._order(copy, RemoveCopy(progress=None, keeps_files=True))
+        elif (own.flaw or not is_wanted) and own.identity not in leader.members and own.progress <= leader.committed:
+            # The leader has committed all that this copy has, and members without it.
+            self._order(copy, RemoveCopy(progress=leader.committed))
+
+    def _follow_founding(self, now_ns: int) -> None:
+        census, memory, copies = self.census, self.memory, self._living()
+        if self._is_writing or len(copies) < census.shards or any(copy.is_busy for copy in copies.values()):
+            return
+        held = census.reports[census.me].held
+        step = "undo" if self._undoes else founding_step(memory, census)
+        if step == "undo":
+            self._undoes = bool(held)
+            for shard in held:
+                self._order(copies[shard], RemoveCopy(progress=None, keeps_files=memory.has_rows))
+            if not held:
+                self._remember(replace(memory, genesis=0, has_rows=False))
+        elif step == "found":
+            for shard in copies.keys() - held.keys():
+                self._order(copies[shard], CreateCopy(is_first=True))
+            if len(held) == census.shards:
+                has_rows = any(copy.has_rows for copy in copies.values())
+                is_open = len(census.names) == 1
+                self._remember(replace(memory, genesis=draw_token(self.rng), has_rows=has_rows, is_open=is_open))
+        else:
+            self._opens = self._opens or may_open(memory, census)
+            if has_failed(memory, census):
+                self._due_ns.setdefault("failed", now_ns + PATIENCE_NS["failed"])
+            else:
+                self._due_ns.pop("failed", None)
+            wanted = step or memory
+            is_lost = wanted.is_lost and not (wanted.is_open and census.wanted and not verdicts.awaited_here(census))
+            wanted = replace(wanted, is_lost=is_lost, zones=dict(census.zones) if wanted.genesis else wanted.zones)
+            if wanted != memory:
+                self._remember(wanted)
+
+    def _remember(self, memory: PlacementMemory) -> None:
+        if not self._is_writing:
+            self._is_writing = True
+            self.tell(self.ref, WriteMemory(memory=replace(memory, zones=dict(self.census.zones))))
+
+    @on(interleave=True)
+    async def write_memory(self, message: WriteMemory) -> None:
+        """Write the file. The first time, all copies have noted the setback, so that it can go."""
+        memory = message.memory
+        try:
+            if self._is_running or memory.is_lost != self.memory.is_lost:
+                await write_note(self.disk, MEMORY, memory)
+                if memory.is_open and not self.memory.is_open:
+                    self.log.info("node_opened", genesis=memory.genesis, shards=memory.shards)
+                self.memory = memory
+            if self.setback is not None:
+                await clear_setback(self, of_parent=True)
+            self.setback, self._is_running = None, True
+        except DiskFull as error:
+            self.log.error("placement_not_written", because=str(error))
+            await self.sleep(FULL_S)
+        self._is_writing, self._is_changed = False, True
+
+    # --- what others may see
+    def _explain(self) -> None:
+        census, troubles = self.census, self.host.troubles
+        troubles.clear()
+        for shard in range(census.shards):
+            # The only process of a node is ready when each shard serves, or has a trouble that lasts.
+            if len(census.names) > 1 or verdicts.is_stopped(census, shard):
+                troubles.update({shard: text} if (text := verdicts.trouble_of(census, shard)) else {})
+        self._warnings = verdicts.warnings_of(census)
+
+    def status(self) -> str:
+        """Show how many shards it leads, and of how many it has copies."""
+        own = self.census.reports.get(self.census.me)
+        if own is None or not own.is_open:
+            return "starting" if own is None else verdicts.why_closed(self.census)
+        leads = sum(copy.leader is not None for copy in own.held.values())
+        return f"leads {leads} of {own.shards} shards" + (f", has {len(own.held)} copies" if own.copies > 1 else "")
+
+    def early_warnings(self, down: frozenset[str]) -> dict[str, str]:  # noqa: ARG002
+        """Name the shards that are stopped, that one more loss would stop, that move, or that are damaged here."""
+        damage = [f"shard {shard}: {text}" for shard, copy in self._living().items() if (text := copy.damage)]
+        return self._warnings | ({"state_damaged": damage[0]} if damage else {})
+
+    def _check_running(self) -> None:
+        if not self._is_running:
+            raise Refused(f"{self.host.name} is still reading its copies")
+
+    async def _refresh(self) -> None:
+        self._check_running()
+        self._report()
+        await self._exchange.refresh()
+        self._report()
+
+    @on(interleave=True)
+    async def describe_shards(self, message: DescribeShards) -> tuple[ShardStatus, ...]:  # noqa: ARG002
+        """Return the status of all shards. Raises `Refused` while it starts."""
+        await self._refresh()
+        return tuple([verdicts.describe(self.census, shard) for shard in range(self.census.shards)])
+
+    # --- `up` and `restart`
+    def _numbers(self, names: tuple[str, ...]) -> set[int]:
+        return {number_in(name) for name in names if name.partition("/")[0] == self.census.node}
+
+    def _patiently(self, verdict: ResizeVerdict, refusal: str) -> ResizeVerdict:
+        """Turn a verdict into `wait` at first, and into `no` when it has been given for a while."""
+        now_ns = self.now_ns()
+        if verdict.word != refusal:
+            self._refused_ns = 0, 0
+            return verdict
+        first_ns, last_ns = self._refused_ns
+        first_ns = first_ns if first_ns and now_ns - last_ns < PATIENCE_NS["refusal"] else now_ns
+        self._refused_ns = first_ns, now_ns
+        return ResizeVerdict("no" if now_ns - first_ns >= PATIENCE_NS["refusal"] else "wait", verdict.text)
+
+    @on
+    def may_go(self, message: MayGo) -> ResizeVerdict:
+        """Say whether processes can be emptied."""
+        going = self._numbers(message.going)
+        if not going or not self._is_running:
+            return ResizeVerdict("pass", "it starts") if going else ResizeVerdict("yes")
+        coming = self._numbers(message.coming)
+        return self._patiently(verdicts.may_go(self.census, going, coming), "wait")
+
+    @on(interleave=True)
+    async def let_go(self, message: LetGo) -> ResizeVerdict:
+        """Move all copies away from these processes."""
+        going = self._numbers(message.going) & self.census.names.keys()
+        if not going or not self._is_running:
+            return ResizeVerdict("pass", "it starts") if going else ResizeVerdict("yes")
+        self.census.leaving |= going
+        self._due_ns["leaving"] = self.now_ns() + PATIENCE_NS["leaving"]
+        self._review()
+        return await self._with_progress(verdicts.let_go, going)
+
+    @on(interleave=True)
+    async def welcome(self, message: Welcome) -> ResizeVerdict:
+        """Give these processes their share of the copies."""
+        coming = self._numbers(message.coming)
+        if not coming or not self._is_running:
+            return ResizeVerdict("pass", "it starts") if coming else ResizeVerdict("yes")
+        self.census.leaving -= coming
+        if self.census.me in coming:
+            self._due_ns.pop("aside", None)
+        self._review()
+        return await self._with_progress(verdicts.welcome, coming)
+
+    async def _with_progress(self, judge: Any, numbers: set[int]) -> ResizeVerdict:
+        """Return a verdict. One process describes the progress, with fresh numbers."""
+        verdict: ResizeVerdict = judge(self.census, numbers)
+        if verdict.word == "wait" and self.census.me != min(self.census.present):
+            return ResizeVerdict("wait")
+        if verdict.word == "wait":
+            await self._refresh()
+            verdict = judge(self.census, numbers)
+        return verdict
+
+    @on
+    def step_aside(self, message: StepAside) -> ResizeVerdict:  # noqa: ARG002
+        """Hand over the shards that this process leads, since it is about to be restarted."""
+        if not self._is_running or not self.memory.is_open:
+            return ResizeVerdict("yes")
+        self._due_ns["aside"] = self.now_ns() + PATIENCE_NS["aside"]
+        self._review()
+        verdict = self._patiently(verdicts.step_aside(self.census), "no")
+        if verdict.word == "no":
+            del self._due_ns["aside"]
+            self._is_changed = True
+        return ResizeVerdict("wait") if verdict.word == "yes" and not self._exchange.is_known else verdict
+
+    # --- when a majority is gone for good
+    @on(interleave=True)
+    async def recover_shards(self, message: RecoverShards) -> tuple[str, ...]:
+        """Let each shard without a majority go on from one copy. Raises `Refused`."""
+        await self._refresh()
+        census = self.census
+        orders: list[tuple[int, Message[None]]]
+        if self.memory.is_open:
+            plan = plan_recovery(census, self.wall_ns(), may_be_empty=message.may_be_empty)
+            lines = [line for _, _, line in plan] or [f"each shard of {census.node} has a majority; nothing to do"]
+            orders = [(number, order) for number, order, _ in plan]
+        elif is_all_lost(census) and message.may_be_empty and not census.silent_ns:
+            lines, orders = [f"{census.node} begins empty"], [(number, ForgetLoss()) for number in census.present]
+        else:
+            raise Refused(verdicts.why_closed(census))
+        for number, order in () if message.is_dry else orders:
+            await self.ask(self._exchange.ref(number), order)
+        return tuple(lines)
+
+    @on
+    def go_on_alone(self, message: GoOnAlone) -> None:
+        """Make a copy the only member of a new lineage. Raises `Refused`."""
+        copy = self._living().get(message.shard)
+        if copy is None or copy.is_busy:
+            raise Refused(f"shard {message.shard} is being changed in {self.host.name}; give the command again")
+        self._order(copy, ContinueAlone(lineage=message.lineage))
+
+    @on
+    def forget_loss(self, message: ForgetLoss) -> None:  # noqa: ARG002
+        """Let the node be founded again."""
+        self._remember(replace(self.memory, is_lost=False))

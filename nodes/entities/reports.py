@@ -1,0 +1,118 @@
+"""What the processes of a node tell each other. Each sends its whole `ProcessReport` whenever that has changed.
+
+Nobody gives orders. A process reads in the report of a shard's leader whether it should create or remove its copy, and
+the leader reads in the report of the process that it has.
+
+A member of a group is named `NUMBER~TOKEN`: the number of its process, and a token that was drawn when the copy was
+created. A token is never used again, so a copy that was lost cannot be mistaken for the one that replaces it.
+"""
+
+from __future__ import annotations
+
+from typing import Literal, TypeAlias
+
+import msgspec
+from msgspec.structs import replace
+
+from zactor.message import Message
+from zactor.replication.lineage import Lineage
+
+Flaw: TypeAlias = Literal["", "older", "damaged"]
+
+
+class LeaderReport(msgspec.Struct, frozen=True, array_like=True):
+    """What the leader of a shard says. `members`: all that are or may be members; `committed`: term and index.
+
+    `wanted`: the processes that should have copies. `behind`: the members that are silent or lag. `is_settled`: the
+    voters are the wanted ones, and the right one leads.
+    """
+
+    term: int
+    committed: tuple[int, int]
+    members: tuple[str, ...]
+    wanted: tuple[int, ...]
+    behind: tuple[str, ...]
+    is_settled: bool
+    lags: dict[str, int] = {}
+
+
+class CopyReport(msgspec.Struct, frozen=True, array_like=True):
+    """One copy. `progress`: term and index of its last entry. `is_unfit`: its shard could not run in this process.
+
+    `takes_part` is False if its flaw keeps it out of its group.
+    """
+
+    identity: str
+    lineage: Lineage = ()
+    progress: tuple[int, int] = (0, 0)
+    voters: tuple[str, ...] = ()
+    flaw: Flaw = ""
+    takes_part: bool = True
+    is_unfit: bool = False
+    leader: LeaderReport | None = None
+
+
+class ProcessReport(msgspec.Struct, frozen=True):
+    """One process. `start` differs for each of its starts, and `serial` counts the reports since.
+
+    `genesis`: the founding that it belongs to, or 0. `is_open`: that founding is final, and shards may have served.
+    `opens`: the founder asks the others to make it final. `zones`: all that it knows, by number.
+    `is_aside`: it is about to be restarted. `received`: bytes of snapshots since its start.
+    """
+
+    number: int
+    start: int
+    serial: int
+    zones: dict[int, str]
+    version: int
+    shards: int
+    copies: int
+    genesis: int
+    is_open: bool = False
+    opens: bool = False
+    is_lost: bool = False
+    is_leaving: bool = False
+    is_aside: bool = False
+    held: dict[int, CopyReport] = {}
+    received: int = 0
+
+    @property
+    def gist(self) -> object:
+        """The part whose change the others have to learn: all but the numbers that grow under load."""
+        held = {}
+        for shard, copy in self.held.items():
+            leader = copy.leader and replace(copy.leader, committed=(0, 0), lags={})
+            held[shard] = replace(copy, progress=(0, 0), leader=leader)
+        return replace(self, serial=0, received=0, held=held)
+
+
+class ExchangeReports(Message[ProcessReport], wire="entities.ExchangeReports"):
+    """Gives a process the report of another one. The answer is its own."""
+
+    report: ProcessReport
+
+
+class GoOnAlone(Message[None], wire="entities.GoOnAlone"):
+    """Makes the copy of a process the only member of a new lineage. If it has none, the shard begins empty."""
+
+    shard: int
+    lineage: Lineage
+
+
+class ForgetLoss(Message[None], wire="entities.ForgetLoss"):
+    """Tells a process whose folder was lost that the node may be founded again."""
+
+
+def identity_of(number: int, token: int) -> str:
+    """Return the name of a member."""
+    return f"{number}~{token:x}"
+
+
+def number_of(identity: str) -> int:
+    """Return the number of a member's process."""
+    return int(identity.partition("~")[0])
+
+
+def token_of(identity: str) -> int:
+    """Return the token of a member."""
+    return int(identity.partition("~")[2], 16)

@@ -1,0 +1,105 @@
+"""The next step of a leader that steers its group towards the layout. Pure.
+
+A copy moves in four steps: add a learner, promote it, hand over if the leader goes, remove the old voter. A voter that
+works is removed only when all wanted voters are up to date, so a move never leaves fewer copies than before.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Mapping
+
+import msgspec
+
+from .reports import number_of
+
+
+class GroupView(msgspec.Struct, frozen=True):
+    """A group as its leader sees it, while no change of its members is in progress.
+
+    `wanted`: numbers of processes. `leaders`: the voters that should lead, the best first. `current`: the members that
+    answer and have caught up. `void`: those whose folder or process is gone for good. `damaged`: those with a damaged
+    block. `offered`: the copies of processes that are no members.
+    """
+
+    me: str
+    voters: tuple[str, ...]
+    learners: tuple[str, ...]
+    wanted: tuple[int, ...]
+    leaders: tuple[str, ...]
+    current: frozenset[str]
+    void: frozenset[str] = frozenset()
+    damaged: frozenset[str] = frozenset()
+    offered: tuple[str, ...] = ()
+
+
+class ChangeMembers(msgspec.Struct, frozen=True):
+    """The step to these members."""
+
+    voters: tuple[str, ...]
+    learners: tuple[str, ...]
+    because: str
+
+
+class HandOver(msgspec.Struct, frozen=True):
+    """The step to another leader."""
+
+    to: str
+
+
+def next_step(group: GroupView) -> ChangeMembers | HandOver | None:
+    """Return what the leader does now, or None if it is done or has to wait."""
+    voters, learners = group.voters, group.learners
+    useless = group.void | group.damaged
+    kept = tuple([name for name in learners if name not in useless and number_of(name) in group.wanted])
+    taken = set(map(number_of, (*voters, *learners)))
+    new = [name for name in group.offered if number_of(name) in group.wanted and number_of(name) not in taken]
+    if new or kept != learners:
+        return ChangeMembers(voters, (*kept, *new), "the layout has other copies")
+    for name in learners:
+        if name in group.current:
+            return ChangeMembers((*voters, name), _without(learners, name), f"{name} has caught up")
+    for name, because in _surplus(group):
+        rest = _without(voters, name)
+        if name != group.me and 2 * len(group.current.intersection(rest)) > len(rest):
+            return ChangeMembers(rest, learners, f"{name} {because}")
+    for name in group.leaders:
+        if name in group.current:
+            return None if name == group.me else HandOver(name)
+    return None
+
+
+def _surplus(group: GroupView) -> list[tuple[str, str]]:
+    """Return the voters that may be removed, each with the reason. Silent ones come first."""
+    found = [(name, "is gone for good") for name in group.voters if name in group.void]
+    good = {number_of(name) for name in group.voters if name in group.current}
+    is_complete = good.issuperset(group.wanted)
+    for name in sorted(group.voters, key=lambda name: name in group.current):
+        is_replaced = name not in group.current and len(group.voters) > len(group.wanted)
+        if number_of(name) not in group.wanted and (is_complete or is_replaced):
+            found.append((name, "is not in the layout"))
+        elif name in group.damaged and group.me not in group.damaged and not group.learners:
+            # Its log still counts. So it stays while another copy that could be made first is missing.
+            is_next = len(group.voters) >= len(group.wanted)
+            found += [(name, "is damaged")] if is_next else []
+    return found
+
+
+def _without(names: tuple[str, ...], name: str) -> tuple[str, ...]:
+    return tuple([each for each in names if each != name])
+
+
+def agreed_version(versions: Collection[int]) -> int:
+    """Return the highest version that a majority of the voters runs, or exceeds."""
+    return sorted(versions)[(len(versions) - 1) // 2]
+
+
+def rank_leaders(versions: Mapping[str, int], wanted: tuple[int, ...], unable: Collection[str]) -> tuple[str, ...]:
+    """Return the voters that should lead, the best first. `versions` has all voters, with the version of their code.
+
+    Code that no majority runs comes last: the rows that it writes could not be read by the copies that would follow it.
+    """
+    agreed = agreed_version(versions.values())
+    places = Counter({number: len(wanted) - place for place, number in enumerate(wanted)})
+    able = [name for name in versions if name not in unable]
+    return tuple(sorted(able, key=lambda name: (versions[name] > agreed, -places[number_of(name)], name)))

@@ -1,0 +1,225 @@
+"""What a process says about its node, to `up`, to operators and to callers. Pure: all follows from the census."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+
+from zactor.entities.copies import CopyStatus, ShardStatus
+from zactor.replication.resizing import ResizeVerdict
+
+from .census import Census
+from .founding import is_all_lost, obstacle
+from .reports import number_of
+
+
+def shards_text(shards: Iterable[int]) -> str:
+    """Return `shard 3` or `shards 3, 7`."""
+    numbers = [str(shard) for shard in sorted(shards)]
+    return f"shard{'s' * (len(numbers) > 1)} {', '.join(numbers)}"
+
+
+def why_closed(census: Census) -> str:
+    """Return why a node that is not open serves nothing yet."""
+    return f"{census.node} {obstacle(census) or 'is placing its shards for the first time'}"
+
+
+def is_stopped(census: Census, shard: int) -> bool:
+    """Return whether a shard will not serve before something else has happened."""
+    return not census.has_majority(shard) if census.reports[census.me].is_open else bool(obstacle(census))
+
+
+def trouble_of(census: Census, shard: int) -> str:
+    """Return why a shard has no leader that can commit, or ""."""
+    if not census.reports[census.me].is_open:
+        return why_closed(census)
+    if census.has_majority(shard):
+        return "" if census.leader_of(shard) else f"shard {shard} of {census.node} elects a leader"
+    states = {number_of(name): census.state_of(shard, name) for name in census.voters_of(shard)}
+    states = states or dict.fromkeys(census.silent_ns, "down")
+    states |= {number: each.flaw for number, each in census.copies_of(shard).items() if not each.takes_part}
+    facts = [
+        f"{census.name(number)} is missing" if state == "down" else f"the copy of {census.name(number)} is {state}"
+        for number, state in sorted(states.items())
+        if state
+    ]
+    lack = "has no majority of its copies" if len(states) > 1 and census.copies > 1 else "has no copy that can serve"
+    recover = f"zactor state recover {census.node}"
+    if "down" in states.values():
+        fix = f"start what is missing; if it is gone for good: {recover}"
+    elif any(each.progress >= (0, 0) for each in census.copies_of(shard).values()):
+        fix = f"put the folders back, restore a save, or go on with what is left: {recover}"
+    else:
+        fix = f"put the folder back, restore a save, or begin it empty: {recover} --empty"
+    return f"shard {shard} of {census.node} {lack}: {', '.join(facts) or 'its folder was lost'}; {fix}"
+
+
+def weak_voters(census: Census, shard: int) -> set[int]:
+    """Return the processes whose copies vote, and could not keep a majority up now."""
+    found = census.leader_of(shard)
+    behind = found[1].behind if found else ()
+    return {number_of(name) for name in census.voters_of(shard) if name in behind or census.state_of(shard, name)}
+
+
+def is_settled(census: Census, shard: int) -> bool:
+    """Return whether a shard has the copies and the leader that this process wants for it."""
+    found = census.leader_of(shard)
+    if found is None or census.wanted is None or weak_voters(census, shard):
+        return False
+    return found[1].is_settled and sorted(found[1].wanted) == sorted(census.wanted[shard])
+
+
+def awaited_here(census: Census) -> list[int]:
+    """Return the shards of which this process should have a copy, and has none that votes and has caught up."""
+    late = []
+    for shard, wanted in enumerate(census.wanted or ()):
+        if census.me in wanted:
+            own, found = census.copy_in(census.me, shard), census.leader_of(shard)
+            strong = set(found[0].voters).difference(found[1].behind) if found else None
+            if own is None or own.flaw or (strong is not None and own.identity not in strong):
+                late.append(shard)
+    return late
+
+
+def warnings_of(census: Census) -> dict[str, str]:
+    """Return the early warnings of a process."""
+    me = census.reports[census.me]
+    if not me.is_open:
+        is_lost = me.is_lost and is_all_lost(census)
+        return {"state_lost" if is_lost else "no_group": why_closed(census)}
+    shards, found = range(census.shards), {}
+    stopped = [shard for shard in shards if not census.has_majority(shard)]
+    if stopped:
+        more = f" (also {shards_text(stopped[1:])})" if stopped[1:] else ""
+        found["quorum_lost"] = trouble_of(census, stopped[0]) + more
+    weak = {shard: weak_voters(census, shard) for shard in shards if shard not in stopped}
+    at_risk = [shard for shard in weak if _is_at_risk(census, shard, weak[shard])]
+    if at_risk:
+        away = census.listing(number for shard in at_risk for number in weak[shard])
+        found["quorum_at_risk"] = f"{f'without {away}, ' if away else ''}one more loss stops {shards_text(at_risk)}"
+    late = awaited_here(census)
+    if late:
+        is_lost = me.is_lost or any(shard in stopped and not census.silent_ns for shard in late)
+        hopeless = [shard for shard in late if shard in stopped]
+        text = trouble_of(census, hopeless[0]) if hopeless else f"its copies of {shards_text(late)} catch up"
+        found["state_lost" if is_lost else "state_outdated"] = text
+    moving = [shard for shard in weak if shard not in at_risk and not is_settled(census, shard)]
+    if moving:
+        found["shards_moving"] = f"the copies of {shards_text(moving)} are not all in their places"
+    if census.strangers:
+        found["wrong_folder"] = "; ".join(census.strangers.values())
+    if me.is_leaving:
+        found["drained"] = f"it is emptied for its removal; if it stays, call: zactor restart {census.name(census.me)}"
+    return found
+
+
+def _is_at_risk(census: Census, shard: int, weak: set[int]) -> bool:
+    """Return whether one more loss would stop a shard that should survive it."""
+    voters = len(census.voters_of(shard))
+    return 2 * (voters - len(weak) - 1) <= voters and (census.copies > 2 or (census.copies > 1 and bool(weak)))
+
+
+# --- for `ps`
+def describe(census: Census, shard: int) -> ShardStatus:
+    """Return the status of a shard."""
+    found, voters = census.leader_of(shard), census.voters_of(shard)
+    if found is None:
+        copies = [
+            CopyStatus(census.name(number_of(name)), census.state_of(shard, name) or "follower") for name in voters
+        ]
+        return ShardStatus(shard, "", 0, tuple(copies), trouble=trouble_of(census, shard))
+    own, leader = found
+    copies = []
+    for name in sorted(leader.members, key=number_of):
+        states = {
+            "leader": name == own.identity,
+            "joining": name not in voters and number_of(name) in leader.wanted,
+            "leaving": number_of(name) not in leader.wanted,
+            "behind": name in leader.behind,
+        }
+        state = census.state_of(shard, name) or next((state for state in states if states[state]), "follower")
+        copies.append(CopyStatus(census.name(number_of(name)), state, leader.lags.get(name, 0)))
+    there = set(map(number_of, voters))
+    coming, going = set(leader.wanted) - there, there - set(leader.wanted)
+    words = [f"{word} {census.listing(numbers)}" for word, numbers in (("from", going), ("to", coming)) if numbers]
+    name = census.name(number_of(own.identity))
+    return ShardStatus(shard, name, leader.term, tuple(copies), " ".join(words), trouble_of(census, shard))
+
+
+def _progress(census: Census, shards: Collection[int]) -> str:
+    """Describe the shards that are not done. The text changes as long as the work goes on."""
+    first = describe(census, min(shards))
+    received = sum(report.received for report in census.present.values())
+    lag = max([copy.lag for copy in first.copies], default=0)
+    detail = first.trouble or " ".join(
+        filter(None, [f"shard {first.shard}", first.move, f"lacks {lag} entries" if lag else ""])
+    )
+    sent = f", {received >> 20} MiB received" if received >> 20 else ""
+    return f"{len(shards)} of {census.shards} shards are not in their places yet ({detail}{sent})"
+
+
+# --- for `up` and `restart`
+def may_go(census: Census, going: set[int], coming: set[int]) -> ResizeVerdict:
+    """Say whether these processes can be emptied. `wait`: not now, and perhaps in a moment."""
+    if not census.reports[census.me].is_open:
+        return ResizeVerdict("wait", why_closed(census))
+    for shard in range(census.shards):
+        if trouble := trouble_of(census, shard):
+            return ResizeVerdict("wait", trouble)
+    away = census.silent_ns.keys() - going
+    if away and len({*census.present, *coming} - going) < min(census.copies, len({*census.names, *coming} - going)):
+        names = census.listing(away)
+        return ResizeVerdict("wait", f"the copies of {census.listing(going)} need {names}; start {names} first")
+    return ResizeVerdict("yes")
+
+
+def let_go(census: Census, going: set[int]) -> ResizeVerdict:
+    """Say whether no shard has a member in these processes any more."""
+    left = []
+    for shard in range(census.shards):
+        found = census.leader_of(shard)
+        if found is None or not going.isdisjoint((*map(number_of, found[1].members), *found[1].wanted)):
+            left.append(shard)
+        elif any(number in going for number in census.copies_of(shard)):
+            left.append(shard)  # its folder is about to be removed
+    return ResizeVerdict("wait", _progress(census, left)) if left else ResizeVerdict("yes")
+
+
+def welcome(census: Census, coming: set[int]) -> ResizeVerdict:
+    """Say whether these processes have their share of the copies."""
+    if not census.reports[census.me].is_open:
+        return ResizeVerdict("wait", why_closed(census))
+    unheard = coming - census.present.keys()
+    if unheard or census.wanted is None:
+        return ResizeVerdict("wait", f"{census.listing(unheard or census.silent_ns)} has not answered yet")
+    late = []
+    for shard, wanted in enumerate(census.wanted):
+        found = census.leader_of(shard)
+        if coming.isdisjoint(wanted) or is_settled(census, shard):
+            continue
+        strong = set(map(number_of, found[0].voters)) - weak_voters(census, shard) if found else set()
+        if not census.silent_ns or not strong.issuperset(coming.intersection(wanted)):
+            late.append(shard)
+    return ResizeVerdict("wait", _progress(census, late)) if late else ResizeVerdict("yes")
+
+
+def step_aside(census: Census) -> ResizeVerdict:
+    """Say whether this process can be stopped without a pause. `no` may become `yes` when others have caught up."""
+    me, waits = census.me, []
+    for shard in range(census.shards):
+        voters, weak = set(map(number_of, census.voters_of(shard))), weak_voters(census, shard)
+        if me not in voters or census.copies < 2 or not census.has_majority(shard):
+            continue
+        found = census.leader_of(shard)
+        if census.copies > 2 and me not in weak and 2 * len(voters - weak - {me}) <= len(voters):
+            absent = weak & census.silent_ns.keys()
+            if absent:
+                names = census.listing(absent)
+                return ResizeVerdict("no", f"shard {shard} would have no majority: {names} is missing; start it first")
+            waits.append(shard)
+        elif found is None or (number_of(found[0].identity) == me and voters - weak - {me}):
+            waits.append(shard)
+    return (
+        ResizeVerdict("wait", f"it waits for the other copies of {shards_text(waits)}")
+        if waits
+        else ResizeVerdict("yes")
+    )
