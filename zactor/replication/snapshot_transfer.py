@@ -146,7 +146,7 @@ class Snapshots(Generic[H]):
         self._is_taking = False
         self._due = 0  # bytes of journals
         self._storing = 0  # chunks that are in flight to the disk
-        self._sending: dict[str, None] = {}
+        self._sending: dict[str, bool] = {}  # by peer: whether it has come to need a later snapshot meanwhile
         self.is_installing = False
 
     # --- taken
@@ -215,8 +215,8 @@ class Snapshots(Generic[H]):
     # --- sent
     def send(self, name: str) -> None:
         """Begin to send the snapshot to a peer that needs it."""
-        if name not in self._sending:
-            self._sending[name] = None
+        is_sending = self._sending[name] = name in self._sending
+        if not is_sending:
             self._actor.after(0.0, SendSnapshot(peer=name))
 
     async def send_to(self, name: str) -> None:
@@ -227,7 +227,7 @@ class Snapshots(Generic[H]):
             self._actor.log.info("snapshot_not_sent", to=name, because=str(error))
             self._log.ended(name, is_sent=False)
         else:
-            self._log.ended(name, is_sent=True)
+            self._log.ended(name, is_sent=not self._sending[name])
         finally:
             del self._sending[name]
 
