@@ -16,6 +16,7 @@ TRIAL = ROOT / "configs" / "streams-trial.yaml"
 UNITS = ("tests/kernel/test_streams.py", "tests/kernel/test_stream_peers.py")
 
 READER, WRITER, STREAMS = (f"zactor/kernel/{stem}.py" for stem in ("stream_reader", "stream_writer", "streams"))
+CANCELLING = "zactor/kernel/cancelling.py"
 
 MUTANTS = (
     Mutant(
@@ -77,6 +78,22 @@ MUTANTS = (
         "        self._kernel.streams.inflows.pop(wait.id, None)\n"
         '        if "was silent" in str(wait.error):\n            wait.error, wait.value = None, self._items\n',
         1,
+    ),
+    Mutant(
+        "a reader that has waited in vain for the first item does not cancel",
+        READER,
+        '        what = "its reader took no item" if',
+        "        if not self._parts:\n"
+        '            return self._kernel.settle(self.wait, None, AskTimeout(f"{self.name}: no item came within"))\n'
+        '        what = "its reader took no item" if',
+        10,
+    ),
+    Mutant(
+        "the handler of a stream that was passed on outlives a lost balancer",
+        CANCELLING,
+        "        if task.mail.ask.__class__ is not BatchAsk:\n",
+        "        if task.mail.ask.__class__ is not BatchAsk and len(task.mail.ask.chain or ()) < 2:\n",
+        2,
     ),
 )
 
