@@ -5,10 +5,12 @@ from __future__ import annotations
 import shutil
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
 
+from tests.docs.pages import ROOT
 from tests.nodes.gateway.serving import gateway, served
 
 pytestmark = [pytest.mark.live, pytest.mark.extra]
@@ -46,9 +48,18 @@ def topology():
         yield running
 
 
+def installed(tool: str) -> Path:
+    """Return a program of the group `openapi`. It has a venv of its own, so it moves none of the pinned versions."""
+    venv = Path(sys.prefix, "openapi")
+    if not (venv / "bin" / tool).exists():
+        wanted = tomllib.loads((ROOT / "pyproject.toml").read_text())["dependency-groups"]["openapi"]
+        subprocess.run([sys.executable, "-m", "venv", venv], check=True)
+        subprocess.run([venv / "bin" / "pip", "install", "--quiet", "--no-compile", *wanted], check=True)
+    return venv / "bin" / tool
+
+
 def run(tool: str, *arguments: object, folder: Path) -> None:
-    program = shutil.which(tool) or shutil.which(tool, path=str(Path(sys.executable).parent))
-    assert program, f"pip install {tool}"
+    program = shutil.which(tool) or installed(tool)
     done = subprocess.run([program, *map(str, arguments)], cwd=folder, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
 
