@@ -17,7 +17,7 @@ import msgspec
 
 from zactor.clients.sidecar import GatewayClient, Layout
 from zactor.contracts.model import FailureContract, GetContract, MessageContract, NodeContract
-from zactor.errors import ActorStopped, ConnectionLost, Failure, UserError
+from zactor.errors import ActorStopped, ConnectionLost, Failure, Refused, UserError
 from zactor.message import Message
 
 from .exposure import Exposure, is_about
@@ -71,6 +71,7 @@ class Catalog:
         self._client = client
         self._contracts: dict[str, NodeContract] = {}  # by node, without the number of a replica
         self._behind: dict[str, tuple[str, ...]] = {}
+        self._refusals: dict[str, str] = {}  # why a node gave no contract
         self._mirrors: dict[bytes, Any] = {}  # by schema
         self._turns = itertools.count()
         self._is_stale, self._is_fresh = asyncio.Event(), asyncio.Event()
@@ -114,6 +115,11 @@ class Catalog:
         """Return whether the contracts of a node, and of all behind it, are known."""
         return all(node in self._contracts for node in self._reached(_node_of(actor)))
 
+    def why_not_described(self, actor: str) -> str:
+        """Return why the contract of a node, or of one behind it, is not known."""
+        refusals = (self._refusals.get(node) for node in self._reached(_node_of(actor)) if node not in self._contracts)
+        return next(filter(None, refusals), f"{actor} has not yet described its messages")
+
     def left_out(self, actor: str, message: str) -> str:
         """Return why a message of a node is never served, or ""."""
         contracts = (self._contracts.get(node) for node in self._reached(_node_of(actor)))
@@ -155,7 +161,8 @@ class Catalog:
         """Get the contracts of a node and of those behind it. Return whether all have answered."""
         try:
             contract = await self.query(node, GetContract(node=""), DESCRIBE_S)
-        except (Failure, UserError):  # also for a process that has just left the book
+        except (Failure, UserError) as problem:  # also for a process that has just left the book
+            self._refusals[node] = str(problem) if isinstance(problem, Refused) else ""
             return False
         if contract.behind:  # a pool without workers keeps its messages
             self._behind[node] = tuple(dict.fromkeys(map(_node_of, contract.behind)))

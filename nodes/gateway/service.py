@@ -115,7 +115,7 @@ class GatewayService:
         catalog = self.catalog
         is_named = node in catalog.linked and catalog.exposure.covers(node, name)
         if is_named and not catalog.is_described(node):
-            return unavailable(f"{node} has not yet described its messages")
+            return unavailable(catalog.why_not_described(node))
         table = catalog.topics if right == "watch" else catalog.routes
         served = [each for each in table if rights is None or rights.concern(each[0])]
         if is_named and (because := catalog.left_out(node, name)):

@@ -62,3 +62,64 @@ def test_a_launcher_runs_a_store_with_an_agent_of_the_other_version(hosts: Lab, 
     assert "kv/1" in zactor("a", "logs")
     assert "saved" in zactor("a", "save saved")
     zactor("a", "down")
+
+
+POOL = """\
+name: mixed
+hosts:
+  a: {address: 10.0.0.1}
+  b: {address: 10.0.0.2, python: %s}
+nodes:
+  old: {kind: ./worker.py:Worker, host: b}
+  new: {kind: ./worker.py:Worker, host: a}
+  pool: {kind: balancer.broker, links: {workers: [old, new]}, host: a}
+  only: {kind: balancer.broker, links: {workers: old}, settings: {concurrency: 8}, host: a}
+  api:
+    kind: gateway.http
+    host: a
+    links: {nodes: [old, pool]}
+    settings: {listen: "127.0.0.1:8000", expose: ["old.*", "pool.*"]}
+"""
+
+WORKER = """\
+import zactor
+from zactor import Actor, Client, Message, on
+class Where(Message[str], idempotent=True, wire="w.Where"): ...
+class Meet(Message[int], wire="w.Meet"): ...
+class Bad(Message[int], wire="w.Bad"): ...
+class Worker(Actor):
+    def on_start(self) -> None:
+        self.met = 0
+    @on
+    def where(self, message: Where) -> str:
+        return self.ref.name
+    @on(interleave=True)
+    async def meet(self, message: Meet) -> int:
+        self.met += 1
+        while self.met < 8:
+            await self.sleep(0.01)
+        return self.met
+    @on
+    def bad(self, message: Bad) -> int:
+        raise ValueError
+if __name__ == "__main__":
+    import httpx
+    with Client("mixed") as client:
+        print(*sorted(set(client.map("pool", [Where()] * 500))))
+        print(*client.map("only", [Meet()] * 8))
+        print(*(type(each).__name__ for each in client.map("only", [Bad(), Where()], window=1, return_exceptions=True)))
+    with httpx.Client(base_url="http://127.0.0.1:8000/v1/", trust_env=False, timeout=60) as http:
+        print(*sorted({http.post("pool/Where").json() for _ in range(50)} - {"old", "new"}) or ["served"])
+        print(http.post("old/Where").status_code, http.post("old/Where").json()["detail"])
+"""
+
+
+def test_an_older_worker_serves_behind_a_balancer_and_is_named_by_a_gateway(hosts: Lab, older: str) -> None:
+    (hosts.home("a") / "mixed.yaml").write_text(POOL % older)
+    (hosts.home("a") / "worker.py").write_text(WORKER)
+    hosts.run("a", sys.executable, "-P", "-m", "zactor.cli.main", "up", "-d", "mixed.yaml", "--timeout", "60s")
+
+    said = hosts.run("a", sys.executable, "worker.py").stdout.splitlines()
+
+    refused = "503 old runs zactor 0.1, which does not describe its messages; the request was not handled"
+    assert said == ["new old", "8 8 8 8 8 8 8 8", "ActorFailed str", "served", refused]
