@@ -73,6 +73,10 @@ class HostedReplica(ShardReplica):
             joining._write = lambda members, _term: self.found(members)
         return joining
 
+    @property
+    def _may_tick(self):
+        return super()._may_tick and not (self._damage and self.can_rejoin)  # a placement would replace it
+
     def _later(self):
         if self.host.store is None:
             raise Refused("it does not lead")
