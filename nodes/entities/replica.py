@@ -69,7 +69,8 @@ class ShardReplica(RaftPeer):
         self.snapshot_bytes = host.snapshot_bytes
         self.keep_bytes = min(self.keep_bytes, host.snapshot_bytes >> 2)
         self.machine = machine_name(self.shard, host.sharding.shards, is_keyed=self._is_keyed)
-        self._storage = ShardStorage(self, self.machine, host.snapshot_bytes, self._merge_met_damage)
+        world = self._cell.kernel.world
+        self._storage = ShardStorage(self.disk, self.machine, host.snapshot_bytes, world, self._merge_met_damage)
         self._joining = self.new_joining()
         self._regrouping = self.new_regrouping()
         self.set_up(self.others_at_start(), self.service(), self._storage, ShardCutting(self, self._storage))
@@ -116,7 +117,7 @@ class ShardReplica(RaftPeer):
 
     async def found(self, members: Members) -> RaftDiskState:
         """Begin the files of a new group, with the rows that are to be imported. Raises `DiskFull`, `Corrupt`."""
-        return await self._storage.found(members, {})
+        return await self._storage.found(members)
 
     def step_down(self, because: str) -> None:
         """Stop leading, and end the shard. Call it in a turn of this actor."""

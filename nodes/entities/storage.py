@@ -13,12 +13,12 @@ from nodes.raft.core import HardState, RaftSave
 from nodes.raft.members import Members
 from nodes.raft.recovery import RaftRecord
 from nodes.raft.storage import RaftDiskState, RaftHead, RaftStorage
-from zactor.actor import Actor
 from zactor.entities.store import RowChanges
 from zactor.errors import Corrupt, UserError
 from zactor.message import encode
 from zactor.replication.logfiles import TAKEN
 from zactor.replication.snapshots import SNAPSHOT, UNFINISHED
+from zactor.storage.disk import Disk
 from zactor.world import QuickDisk, QuickReads, Read, Write
 
 from .blocks import (
@@ -54,16 +54,26 @@ def machine_name(shard: int, shards: int, *, is_keyed: bool) -> str:
 
 
 class ShardStorage(RaftStorage):
-    """The files of one copy. `on_damage` hears of each damaged block that a merge finds, and may raise `Corrupt`."""
+    """The files of one copy. `world` may have short paths to the disk.
 
-    def __init__(self, actor: Actor, machine: str, snapshot_bytes: int, on_damage: Callable[[str], None]) -> None:
-        world, self._folder = actor._cell.kernel.world, actor._cell.folder
+    `on_damage` hears of each damaged block that a merge finds, and may raise `Corrupt`.
+    """
+
+    def __init__(
+        self,
+        disk: Disk,
+        machine: str,
+        snapshot_bytes: int = 4 << 20,
+        world: object = None,
+        on_damage: Callable[[str], None] = lambda _because: None,
+    ) -> None:
+        self._folder = disk._cell.folder
         self._quick = world if isinstance(world, QuickDisk) else None
         self._quick_reads = world if isinstance(world, QuickReads) else None
         self._on_damage = on_damage
         self.ahead = min(AHEAD_MAX, snapshot_bytes >> 1)
         self._block_size = min(BLOCK_SIZE, max(snapshot_bytes >> 3, 64))  # tiny snapshots still have several blocks
-        super().__init__(actor.disk, machine)
+        super().__init__(disk, machine)
 
     def forget(self) -> None:
         """Begin with an empty folder, and without rows."""
@@ -128,23 +138,25 @@ class ShardStorage(RaftStorage):
         return head
 
     # --- a new group
-    async def found(self, members: Members, rows: RowChanges) -> RaftDiskState:
-        """Begin the files of a new group, with the file `FIRST_ROWS` and these rows. Raises `DiskFull`, `Corrupt`.
+    async def found(self, members: Members) -> RaftDiskState:
+        """Begin the files of a new group, with `FIRST_ROWS` if that is there. Raises `DiskFull`, `Corrupt`.
 
         If it does not return, the caller removes journal and snapshot before the folder is used again.
         """
         self.forget()
-        if await self._disk.size(FIRST_ROWS) is not None:
-            self.table.replace(FIRST_ROWS, (await self._read_index(FIRST_ROWS))[0].blocks)
-        elif not rows:
+        if await self._disk.size(FIRST_ROWS) is None:
             await self.begin(members, HardState())
             return RaftDiskState(HardState(), self.head(members=members), [], 0, [])
-        self.table.apply(rows)
+        await self.use_first_rows()
         head, hard_state = self.head(1, 1, members=members), HardState(1)
         await self.prepare()
         await self.switch(head, hard_state, ())
         await self.merge(head, *self.table.begin_merge())
         return RaftDiskState(hard_state, head, [], 0, [])
+
+    async def use_first_rows(self) -> None:
+        """Give the table the rows of `FIRST_ROWS`. Raises `Corrupt`."""
+        self.table.replace(FIRST_ROWS, (await self._read_index(FIRST_ROWS))[0].blocks)
 
     # --- the log
     def save_now(self, hard_state: HardState, save: RaftSave) -> bool:

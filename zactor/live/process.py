@@ -28,6 +28,7 @@ from zactor.live.cow_snapshot import ImageStep
 from zactor.live.faults import ProcessFault
 from zactor.live.health import LOOK_S, HealthCheck
 from zactor.live.net import addresses
+from zactor.live.sharded_state import check_sharding
 from zactor.live.stamps import Expected, Stamped, Stamps, StateMissing
 from zactor.live.statenote import check_note, inherit, prepare_folder
 from zactor.live.world import LiveWorld, own_generators
@@ -40,6 +41,7 @@ from zactor.storage.atomic import make_folders
 from zactor.storage.statefolder import DURABLE, durable_folder
 from zactor.topology.instances import add_instance
 from zactor.topology.model import Instance
+from zactor.topology.statekinds import state_kind
 from zactor.values.words import encode
 
 BECAUSE_LENGTH_MAX = 1000
@@ -297,10 +299,11 @@ class NodeProcess:
 
     def _check_state(self, instance: Instance) -> None:
         state = Path(self._assignment.state)
+        check_sharding(state, instance)
         if self._kind_of(instance).inherits or instance.sharding:
-            inherit(state, instance.name, instance.kind, self._assignment.cluster)
+            inherit(state, instance.name, state_kind(instance), self._assignment.cluster)
         folder = state / instance.name
-        check_note(folder, instance.name, instance.kind, self._assignment.cluster)
+        check_note(folder, instance.name, state_kind(instance), self._assignment.cluster)
         self._stamps.admit(instance)
         if folder.exists() or instance.durable:
             self._keeping.add(instance.name)
@@ -308,7 +311,7 @@ class NodeProcess:
     def _prepare(self, folder: str, path: Path) -> None:
         """Create a folder before its first use. This is called in any thread."""
         if folder in self._instances:
-            prepare_folder(path, folder, self._instances[folder].kind, self._assignment.cluster)
+            prepare_folder(path, folder, state_kind(self._instances[folder]), self._assignment.cluster)
         elif folder == durable_folder(self._assignment.process):
             prepare_folder(path, folder, DURABLE, self._assignment.cluster)
         else:  # a folder of an actor that a node has spawned

@@ -25,6 +25,7 @@ from zactor.storage.atomic import sync
 from zactor.storage.setbacks import Setback
 from zactor.storage.statefolder import STATE_NOTE, durable_folder
 from zactor.topology.model import Instance
+from zactor.topology.statekinds import state_kind
 
 STAMP = "@stamp"
 DIGITS = 20
@@ -32,6 +33,9 @@ DIGITS = 20
 
 LOOKS_MAX, FILES_MAX = 50, 32
 """Most folders that are checked in one check, and most entries of each whose times show a change."""
+
+SHARDS = "@shards"
+"""The folder in which a node with keys or copies has a folder for each shard."""
 
 CLOSE_S = 0.3
 """Seconds for the stamps of a process that stops. Further folders keep the stamp of the start."""
@@ -155,7 +159,7 @@ class Stamps:
         if not instance.durable:
             self.forget(folder)  # files from before its last stop may be those of another folder
         if setback:
-            prepare_folder(self._state / folder, name, instance.kind, self._cluster)
+            prepare_folder(self._state / folder, name, state_kind(instance), self._cluster)
             leave_setback(self._state / folder, Setback(setback, time.time_ns()))
         if folder not in self._held and has_content(self._state / folder):
             self.hold(folder, setback)
@@ -262,12 +266,12 @@ class Stamps:
 
 
 def _changed_ns(folder: Path) -> int:
-    """Return the time of the last change among the first entries of a folder, without zactor's own."""
+    """Return when the first entries of a folder, or of its shards, last changed, without zactor's own."""
     try:
         with os.scandir(folder) as entries:
-            return max(
-                (each.stat().st_mtime_ns for each in islice(entries, FILES_MAX) if each.name[0] != "@"), default=0
-            )
+            own = [each.stat().st_mtime_ns for each in islice(entries, FILES_MAX) if each.name[0] != "@"]
+        copies = entries_of(folder / SHARDS) if (folder / SHARDS).is_dir() else []
+        return max([*own, *(_changed_ns(each) for each in copies if each.name[1:].isdecimal())], default=0)
     except OSError:  # an entry was removed meanwhile
         return 0
 

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from zactor.errors import UserError
 from zactor.topology.links import expand
 from zactor.topology.model import CLOCK, Instance, NodeSpec, Process, Topology
+from zactor.topology.statekinds import state_kind
 
 
 class Resize(NamedTuple):
@@ -61,7 +62,7 @@ def resizes(before: Topology, after: Topology, leaving: Collection[str] = ()) ->
     asked = {}
     for name, node in after.nodes.items():
         old = before.nodes.get(name) or before.nodes.get(node.was)
-        if node.asked and old is not None and old.kind == node.kind:
+        if node.asked and old is not None and state_kind(old) == state_kind(node):
             asked[name] = old.name
     if not asked:
         return {}

@@ -29,6 +29,7 @@ from zactor.launchers.backup.archive import (
     new_save,
     read_save,
 )
+from zactor.launchers.backup.dealing import DealtSave
 from zactor.launchers.backup.restoring import check_kinds, memory_of
 from zactor.launchers.backup.transfer import places_of, sources, targets
 from zactor.launchers.changes import listing
@@ -135,19 +136,20 @@ def restore(
     for file in files:  # before they are parsed
         if file.path.startswith(f"{DURABLE}/") or file.path.endswith(f"/{STATE_NOTE}"):
             deque(content_of(folder, file), 0)
+    given = DealtSave(folder, head, files, wanted)
     check_kinds(head, folder / STATE, wanted)
-    saved = states_in(folder / STATE)
-    memory = memory_of(head, saved, wanted)
     setback = msgspec.json.encode(Setback("restored", time.time_ns()))
     _free_hosts(wanted, home)
     with ExitStack() as opened:
         places = {name: opened.enter_context(each) for name, each in targets(wanted, home).items()}
         if any(place.has_state for place in places.values()):
             confirm_removal(home, yes=yes)
-        for file in files:
-            for name in places_of(file.path, wanted):
-                places[name].add(file.path, content_of(folder, file))
-        for path in (f"{node}/{SETBACK}" for node in saved.plain):
+        opened.enter_context(given.dealt(home))
+        for path, read in given.files():
+            for name in places_of(path, wanted):
+                places[name].add(path, read())
+        memory = memory_of(given.head, given.saved, wanted)
+        for path in (f"{node}/{SETBACK}" for node in given.saved.plain):
             for name in places_of(path, wanted):
                 places[name].add(path, [setback])
         forget(home)  # the old one would refuse the restored state as an older copy
@@ -162,7 +164,9 @@ def restore(
         write_memory(home, memory)
     size = sum(file.size for file in files)
     typer.echo(f"{home.name}: restored {_counted(len(files), size)}, saved at {head.time}")
-    if idle := sorted(head.nodes.keys() - kinds_of(wanted).keys()):
+    for note in given.notes:
+        say(note)
+    if idle := sorted(given.head.nodes.keys() - kinds_of(wanted).keys()):
         say(f"{wanted.file} has no {', '.join(idle)}: what they kept is there, too")
 
 

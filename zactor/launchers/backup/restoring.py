@@ -20,7 +20,7 @@ def check_kinds(head: SaveHead, state: Path, wanted: Topology) -> None:
     listed = homefiles.listed(state)
     for name, (_, instance) in placed(wanted).items():
         was = head.nodes.get(name, instance.kind)
-        if was == instance.kind:
+        if was == instance.kind or (instance.sharding and _may_take(instance, was)):
             continue
         text = f"{name} is of the kind {instance.kind} in {wanted.file}, and was {was} when it was saved"
         if name in listed and not listed[name].has_left:
@@ -32,6 +32,11 @@ def check_kinds(head: SaveHead, state: Path, wanted: Topology) -> None:
                 raise UserError(f"{text}; a durable class with version={stored[1] + 1} takes that state")
         elif (state / name).exists():
             raise UserError(text)
+
+
+def _may_take(instance: Instance, was: str) -> bool:
+    """Return whether a class with keys or copies may take the state of a kind. Each entity checks its own version."""
+    return (instance.version or 0) > 1 or instance.kind.rpartition(":")[2] == was.rpartition(":")[2]
 
 
 def _can_take(instance: Instance, name: str, version: int) -> bool:

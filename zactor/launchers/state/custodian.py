@@ -42,6 +42,7 @@ from zactor.storage.setbacks import Setback
 from zactor.storage.statefolder import durable_folder
 from zactor.topology.model import Instance, Process, Topology
 from zactor.topology.resizes import Resize, circles_of, placed, resizes, widened
+from zactor.topology.statekinds import state_kind
 
 T = TypeVar("T")
 
@@ -164,9 +165,11 @@ class StateCustodian:
     async def carry_out(self, plan: StatePlan, wanted: Topology) -> None:
         """Do the steps of a plan, while its nodes do not run. Raises `UserError`."""
         there = placed(wanted)
-        kinds = {name: instance.kind for name, (_, instance) in there.items()}
+        kinds = {name: state_kind(instance) for name, (_, instance) in there.items()}
         await self._discard(plan, there)
         await self._rename(plan.renames, kinds)
+        for old, new in plan.imports.items():
+            await self._import(old, new, kinds[new], plan.relocations.get(new, self.memory.records[old].place))
         for name, place in plan.relocations.items():
             self._put(name, replace(self.memory.records[name], place=place), self.memory.records[name])
         for name in plan.adopts:
@@ -240,6 +243,17 @@ class StateCustodian:
             self._put(new, after[old], None if before.is_durable else before)
         self._commit()
 
+    async def _import(self, old: str, new: str, kind: str, place: StatePlace) -> None:
+        """Give the state of a durable actor to its first copy, in the place that has it."""
+        records = self.memory.records
+        records[old] = replace(records[old], becomes=new)
+        self._commit()
+        await asyncio.to_thread(self._do, place, StateJob("import", (old,), note_for(new, kind, self._home.cluster())))
+        del records[old]
+        records[new] = Record(place, new, kind)
+        self.memory.stamps.pop(records[new].key, None)
+        self._commit()
+
     async def _move(self, names: tuple[str, ...], place: StatePlace) -> None:
         """Move one folder, or durable states of one place."""
         records = self.memory.records
@@ -309,9 +323,9 @@ class StateCustodian:
     def keeps(self, instance: Instance, process: Process, topology: Topology) -> None:
         """Note that a node has its state in its process's place. A durable one has it there when it is ready."""
         folder = durable_folder(process.name) if instance.durable else instance.name
-        record = Record(place_of(process, topology), folder, instance.kind)
+        record = Record(place_of(process, topology), folder, state_kind(instance))
         known = self.memory.records.get(instance.name)
-        if known is None or (known.place, known.folder, known.kind) != (record.place, folder, instance.kind):
+        if known is None or (known.place, known.folder, known.kind) != (record.place, folder, record.kind):
             self.memory.records[instance.name] = record
             self._changed()
 

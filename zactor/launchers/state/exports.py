@@ -16,6 +16,7 @@ from zactor.launchers.state.custodian import StateCustodian
 from zactor.launchers.state.memory import NO_CONSENT, Record, StateMemory, StatePlace, read_memory, write_memory
 from zactor.topology.model import NodeSpec, Topology
 from zactor.topology.resizes import circles_of, placed, predecessors, resizes
+from zactor.topology.statekinds import COPIES, misfit, state_kind, stored_shards
 
 SYSTEMD = "systemd"
 
@@ -64,7 +65,7 @@ def remember_export(home: Home, topology: Topology, target: str) -> None:
     for name, (process, instance) in placed(topology).items():
         node = topology.nodes.get(instance.node)
         if node is not None and (name in known or _keeps_state(node)):
-            records[name] = Record(StatePlace(), process.name, instance.kind)
+            records[name] = Record(StatePlace(), process.name, state_kind(instance))
         elif node is not None and ":" in node.kind:
             records[name] = Record(StatePlace(), process.name, UNKNOWN)
     make_folder(home.folder)
@@ -94,15 +95,22 @@ def _compare(last: StateMemory, topology: Topology, discard: Collection[str]) ->
     for former, name in predecessors(topology):
         if former in records and former not in there and records[former].is_active:
             problems[former] = f"{name} would start without the state of {former}, which stays in its volume"
+    for name, record in records.items():
+        node = topology.nodes.get(name.partition("/")[0])
+        if node is not None and record.is_active and record.kind != UNKNOWN:
+            is_import = state_kind(node) == COPIES and not stored_shards(record.kind)
+            moved = f"{name} would start without its state; `{command_name()} save` and `restore` bring it into copies"
+            if because := moved if is_import else misfit(node.name, record.kind, node):
+                problems[name] = because
     doubts = [f"{problems.pop(name)}, if it has files" for name in list(problems) if records[name].kind == UNKNOWN]
-    for node, resize in resizes(last.last or topology, topology).items():
-        for name in () if topology.nodes[node].only_drains else set(resize.going) - given_up:
+    for asked, resize in resizes(last.last or topology, topology).items():
+        for name in () if topology.nodes[asked].only_drains else set(resize.going) - given_up:
             how = "remove or drain it by the commands of its kind first"
-            problems[name] = f"{name} would go, and nobody would ask {node}; {how}"
+            problems[name] = f"{name} would go, and nobody would ask {asked}; {how}"
     if problems:
         flags = "".join(f" --discard-state {name}" for name in sorted(problems))
         hint = f"undo that change; or, if the state is saved or not needed, export with:{flags}"
-        raise UserError("\n  ".join(["nothing was exported:", *sorted(problems.values()), hint]))
+        raise UserError("\n  ".join(["nothing was exported:", *sorted(set(problems.values())), hint]))
     kept = [
         name for name, record in records.items() if record.is_active and name not in there and record.kind != UNKNOWN
     ]

@@ -7,17 +7,19 @@ which are not part of it.
 
 from __future__ import annotations
 
+import importlib
 import os
 import shutil
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Literal
+from typing import Any, Literal
 
 import msgspec
 
 from zactor.durability.batches import States
+from zactor.durability.entries import ATTRIBUTES
 from zactor.errors import UserError
 from zactor.home.folders import AgentHome, Home
 from zactor.home.runfiles import folder_identity
@@ -73,7 +75,7 @@ def states_in(state: Path) -> StateSurvey:
         for folder in (top, *(each for each in _folders(top) if _is_a_replica(each))):
             if has_content(folder):
                 name, note = str(folder.relative_to(state)), read_note(folder)
-                is_empty = all(each.name[0] == "@" for each in _own(folder, name))
+                is_empty = not any(map(_is_of_an_actor, _own(folder, name)))
                 plain[name] = FoundState(name, "" if note is None else note.kind, read_stamp(folder), is_empty)
     homes = [f"{DURABLE}/{each.name}" for each in _folders(state / DURABLE)]
     listed = homefiles.listed(state)
@@ -91,7 +93,19 @@ def states_in(state: Path) -> StateSurvey:
 class StateJob(msgspec.Struct, frozen=True, omit_defaults=True):
     """An operation on the states of the nodes `names` in one place: a method of `StateFiles`, with its arguments."""
 
-    do: Literal["survey", "erase", "discard", "leave", "rename", "rename_durable", "mark", "found", "export", "receive"]
+    do: Literal[
+        "survey",
+        "erase",
+        "discard",
+        "leave",
+        "rename",
+        "rename_durable",
+        "import",
+        "mark",
+        "found",
+        "export",
+        "receive",
+    ]
     names: tuple[str, ...] = ()
     note: StateNote | None = None
     renames: dict[str, str] = {}
@@ -132,6 +146,8 @@ class StateFiles:
                 self.rename(job.names[0], note)
             case StateJob(do="rename_durable"):
                 return StateJobResult(written=self.rename_durable(job.renames, job.names))
+            case StateJob(do="import", note=StateNote() as note):
+                self.import_durable(job.names[0], note)
             case StateJob(do="mark", setback=Setback() as setback):
                 self.mark(job.names, setback)
             case StateJob(do="found", note=StateNote() as note, setback=Setback() as setback):
@@ -187,6 +203,21 @@ class StateFiles:
             homefiles.write_home(self._state, changed, tuple(name for name in here if name in names))
         listed = homefiles.listed(self._state)
         return {name: FoundState(listed[names[name]].folder) for name in actors if names.get(name) in listed}
+
+    def import_durable(self, name: str, note: StateNote) -> None:
+        """Make the state of a durable actor that of its first copy. Until the actor has left, all is done again."""
+        home = homefiles.listed(self._state).get(name)
+        if home is None or home.has_left:
+            if not has_content(self._state / note.node):
+                raise UserError(f"the state of {name} is missing in {self._state / DURABLE}")
+            return
+        part = self._state / ARRIVING
+        _remove(part)
+        make_folders(part)
+        write_imported(part, homefiles.read_states(self._state, {name: home})[name])
+        sync_all(part)
+        self._give(part, note)
+        homefiles.write_home(self._state, {}, (name,))
 
     def mark(self, names: Sequence[str], setback: Setback) -> None:
         """Leave a setback for these nodes."""
@@ -306,6 +337,19 @@ class StateFiles:
         return self._home.folder / ASIDE / f"{name.replace('/', '.')}.{time.time_ns()}"
 
 
+def shard_files() -> Any:
+    """Return the module that reads and writes the files of shards. It is found by its name, as kinds are."""
+    return importlib.import_module("nodes.entities.offline")
+
+
+def write_imported(folder: Path, entries: Mapping[str, Any]) -> None:
+    """Write the entries of a durable actor into the folder of its first copy, without a sync. Raises OSError."""
+    from zactor.entities.rows import rows_of_durable  # most commands never load it
+
+    if ATTRIBUTES in entries:  # else it has never finished its first start
+        shard_files().write_first_rows(folder, sorted(rows_of_durable(entries).items()), 1, lambda _row: (0,))
+
+
 def note_for(node: str, kind: str, cluster: str) -> StateNote:
     """Return the note for a node's folder."""
     return StateNote(STATE_FORMAT, node, kind, cluster)
@@ -323,6 +367,13 @@ def _is_a_replica(path: Path) -> bool:
     if not (path.name.isdecimal() and path.is_dir()):
         return False
     return (path / STATE_NOTE).exists() or (path / STAMP).exists() or not has_content(path.parent)
+
+
+def _is_of_an_actor(path: Path) -> bool:
+    """Return whether a node or one of its children has written this. The folder of a child begins with `@`, too."""
+    if path.name[0] != "@":
+        return True
+    return path.name != IMAGES and path.is_dir() and any(map(_is_of_an_actor, path.iterdir()))
 
 
 def _own(folder: Path, name: str) -> list[Path]:

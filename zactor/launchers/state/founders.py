@@ -37,8 +37,13 @@ def founders_of(topology: Topology, remembered: Collection[str], away: Collectio
 
 
 def _groups(topology: Topology) -> list[set[str]]:
-    """Return the nodes of each group: they are asked about their peers, repair each other, and are linked."""
-    groups = {name: {name} for name, node in topology.nodes.items() if node.asked and node.repairs}
+    """Return the nodes of each group: they are asked about their peers, repair each other, and are linked.
+
+    The shards of a node with keys or copies begin with all its processes.
+    """
+    groups = {
+        name: {name} for name, node in topology.nodes.items() if node.asked and node.repairs and not node.sharding
+    }
     for _, instance in placed(topology).values():
         if instance.node in groups:
             linked = {target.partition("/")[0] for targets in instance.links.values() for target in targets}

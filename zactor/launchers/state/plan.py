@@ -16,10 +16,12 @@ from zactor.errors import UserError
 from zactor.launchers.changes import NAMES_MAX, chosen, listing
 from zactor.launchers.state.files import FoundState, StateSurvey
 from zactor.launchers.state.memory import Consent, Record, StateMemory, StatePlace, place_of
+from zactor.launchers.state.sorts import misfits, stored_kind
 from zactor.live.stamps import hint_text, trouble_text
 from zactor.storage.statefolder import durable_folder
 from zactor.topology.model import NodeSpec, Topology
 from zactor.topology.resizes import can_be_renamed, placed, predecessors
+from zactor.topology.statekinds import is_import, state_kind
 
 Look: TypeAlias = Callable[[StatePlace], StateSurvey | str]
 """Returns the survey of a place, or why there is none."""
@@ -35,14 +37,16 @@ class StatePlan(msgspec.Struct):
     """The steps, in the order of the fields. After `renames` a state has its new name.
 
     `discards`: with the places that may have the state. `repairing`: discarded nodes that get their state back from
-    peers. `adopts`: older copies that count from now on. `renames`: to the same name for another kind. `moves`: the
-    files are copied. `relocations`: only the record changes. `notes` are for the operator.
+    peers. `adopts`: older copies that count from now on. `renames`: to the same name for another kind. `imports`:
+    durable actors that get copies, with the first of those. `moves`: the files are copied. `relocations`: only the
+    record changes. `notes` are for the operator.
     """
 
     discards: dict[str, tuple[StatePlace, ...]] = {}
     repairing: dict[str, StatePlace] = {}
     adopts: list[str] = []
     renames: dict[str, str] = {}
+    imports: dict[str, str] = {}
     moves: dict[str, StatePlace] = {}
     relocations: dict[str, StatePlace] = {}
     notes: list[str] = []
@@ -54,6 +58,7 @@ class StatePlan(msgspec.Struct):
             because = "it may know a durable node by its former name"
             found = {name: because for name, record in memory.records.items() if record.is_durable}
         found |= dict.fromkeys((*self.renames, *self.renames.values()), "its state is renamed")
+        found |= dict.fromkeys((*self.imports, *self.imports.values()), "its state goes into its copies")
         return found | dict.fromkeys(self.moves, "its state moves") | dict.fromkeys(self.discards, "it starts empty")
 
 
@@ -100,22 +105,39 @@ class _Planner:
     def plan(self) -> StatePlan:
         for name in self._discard:
             self._plan_discard(name)
+        self._check_sorts()
         for old, new in predecessors(self._wanted):
             if old in self._records and old not in self._placed and old not in self._wish.going:
                 self._plan_rename(old, new)
         for name, record in self._records.items():
-            if record.becomes and record.becomes != self._plan.renames.get(self._former.get(name, name)):
+            if record.becomes and record.becomes != (self._plan.renames | self._plan.imports).get(self._old(name)):
                 hint = f"call up with the file that has {record.becomes}"
                 self._problems.append(f"the state of {name} was being renamed to {record.becomes}; {hint}")
         self._check_renamed_durable()
         for name in self._to_check():
             self._plan_place(name, self._records[name])
         self._judge_troubles()
+        self._raise_problems()
+        self._note_kept()
+        return self._plan
+
+    def _raise_problems(self) -> None:
         if self._problems:
             more = [f"and {len(self._problems) - NAMES_MAX} more"] * (len(self._problems) > NAMES_MAX)
             raise StateRefused("\n  ".join(["nothing was changed:", *self._problems[:NAMES_MAX], *more]))
-        self._note_kept()
-        return self._plan
+
+    def _old(self, name: str) -> str:
+        return self._former.get(name, name)
+
+    def _check_sorts(self) -> None:
+        """Refuse a change of keys, shards or copies that a state cannot follow."""
+        problems = {}
+        for name, because in misfits(self._records, self._wanted):
+            if not self._is_empty(name):
+                stem = name.partition("/")[0]
+                problems[stem] = f"{because}; or start empty: {self._wish.up} --discard-state {stem}"
+        self._problems += problems.values()
+        self._raise_problems()
 
     def _node(self, name: str) -> NodeSpec | None:
         return self._wanted.nodes.get(self._placed[name][1].node) if name in self._placed else None
@@ -124,7 +146,7 @@ class _Planner:
         return place_of(self._placed[name][0], self._wanted)
 
     def _found(self, name: str, record: Record, survey: StateSurvey) -> FoundState | None:
-        return (survey.durable if record.is_durable else survey.plain).get(self._former.get(name, name))
+        return (survey.durable if record.is_durable else survey.plain).get(self._old(name))
 
     # --- names
     def _plan_discard(self, name: str) -> None:
@@ -147,7 +169,12 @@ class _Planner:
             else:
                 return
         is_wanted = is_said or node.inherits or node.replicas is None or not self._adopt.isdisjoint((old, new))
-        if is_wanted and can_be_renamed(node, old, new):
+        if is_import(stored_kind(record), node):
+            self._plan.imports[old], self._former[new] = new, old
+            self._records[new] = self._records.pop(old)
+            self._adopt |= {new} if old in self._adopt else set()
+            self._plan.notes.append(f"{old}: its state goes into its copies")
+        elif is_wanted and can_be_renamed(node, old, new):
             self._plan.renames[old], self._former[new] = new, old
             self._records[new] = self._records.pop(old)
             self._plan.notes.append(f"{new}: takes over the state of {old}")
@@ -168,7 +195,7 @@ class _Planner:
 
     def _check_renamed_durable(self) -> None:
         """Refuse to rename a durable node while the books of another one cannot be changed."""
-        renamed = [new for new in self._former if self._records[new].is_durable]
+        renamed = [new for new in self._plan.renames.values() if self._records[new].is_durable]
         places = {record.place.key: record.place for record in self._records.values() if record.is_durable}
         for place in places.values() if renamed else ():
             if isinstance(because := self._look(place), str):
@@ -194,7 +221,7 @@ class _Planner:
     def _plan_place(self, name: str, record: Record) -> None:
         place = self._place(name) if name in self._placed else record.place
         source = self._look(record.place)
-        if name in self._placed:
+        if name in self._placed and name not in self._plan.imports.values():
             self._plan_kind(name, record)
         if place.key != record.place.key:
             self._plan_move(name, record, place, source)
@@ -208,11 +235,11 @@ class _Planner:
         if record.is_durable != bool(instance.durable):
             was = "durable" if record.is_durable else "plain"
             self._plan.notes.append(f"{name}: starts without the state that it had as a {was} node")
-        elif not record.is_durable and record.kind not in ("", instance.kind):
+        elif not record.is_durable and record.kind not in ("", state_kind(instance)):
             if name in self._adopt or self._is_empty(name):
-                self._plan.renames.setdefault(self._former.get(name, name), name)
+                self._plan.renames.setdefault(self._old(name), name)
             else:
-                old = self._former.get(name, name)
+                old = self._old(name)
                 self._problems.append(
                     f"the state of {old} belongs to the kind {record.kind}, not to {instance.kind}; if that can read "
                     f"it: {up} --adopt-state {name}; or start empty: {up} --discard-state {old}"
@@ -298,7 +325,12 @@ class _Planner:
 
     def _note_majority(self, whole: list[str], damaged: list[str]) -> None:
         node = self._node(whole[0])
-        if node is not None and node.asked and len(damaged) >= len(whole):
+        if node is not None and node.sharding and len(damaged) > (node.sharding.copies - 1) // 2:
+            self._plan.notes.append(
+                f"{node.name}: without {listing(damaged)} a shard may have no majority; if one finds no leader, "
+                f"`zactor state recover {node.name}` goes on with what is left"
+            )
+        elif node is not None and node.asked and not node.sharding and len(damaged) >= len(whole):
             family = "paxos" if node.kind.startswith("paxos") else "raft"
             self._plan.notes.append(
                 f"{node.name}: only {listing(whole)} has all of its state, which is no majority; if the group finds no "
@@ -308,7 +340,7 @@ class _Planner:
     def _refuse(self, names: list[str], cause: str) -> None:
         if not names:
             return
-        formers = [self._former.get(name, name) for name in names]
+        formers = [self._old(name) for name in names]
         lines = [f"the state of {old} {self._troubles[name][1]}" for old, name in zip(formers, names, strict=True)]
         more = [f"and so on, for {len(names)} nodes"] * (len(names) > NAMES_MAX)
         hint = hint_text(self._shortest(formers), cause, self._wish.up)

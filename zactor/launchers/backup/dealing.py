@@ -1,0 +1,142 @@
+"""A save's nodes with keys or copies, for a topology in which they have other shards or processes.
+
+The rows of such a node are read from the save and dealt anew. Its first process founds all groups with them, and the
+copies move from there. A node that is as it was saved gets its files back unchanged.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from collections import deque
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from zactor.entities.rows import deal
+from zactor.errors import Corrupt, UserError
+from zactor.home.folders import Home, make_folder
+from zactor.kernel.addresses import shard_of
+from zactor.launchers.backup.archive import STATE, SavedFile, SaveHead, content_of
+from zactor.launchers.state.files import StateSurvey, note_for, shard_files, states_in, write_imported
+from zactor.launchers.state.memory import Record, StatePlace
+from zactor.launchers.state.sorts import misfits
+from zactor.live import homefiles
+from zactor.live.cow_snapshot import PIECE_SIZE
+from zactor.storage.atomic import make_folders
+from zactor.storage.statefolder import DURABLE, STATE_NOTE
+from zactor.topology.model import NodeSpec, Topology
+from zactor.topology.statekinds import KEYED, state_kind, stored_shards
+
+DEALING = "dealing."
+"""The beginning of the name of a folder in which dealt rows wait, in the topology's own folder."""
+
+
+class DealtSave:
+    """A save as a topology gets it: `head` and `saved` describe what `files` yields. `notes` are for the operator."""
+
+    def __init__(self, folder: Path, head: SaveHead, files: list[SavedFile], wanted: Topology) -> None:
+        """Raise `UserError` for a node that cannot take its state because of keys or copies."""
+        self._folder, self._files, self._wanted = folder, files, wanted
+        self.head, self.saved = head, states_in(folder / STATE)
+        self._dealt = {node.name: node for node in wanted.nodes.values() if self._is_dealt(node)}
+        self._part: Path | None = None
+        self.notes: list[str] = []
+        records = {
+            name: Record(StatePlace(), found.folder, found.kind, is_released=name not in head.nodes)
+            for name, found in (self.saved.durable | self.saved.plain).items()
+            if _stem(name) not in self._dealt
+        }
+        for _, because in misfits(records, wanted):
+            raise UserError(f"nothing was restored: {because}")
+
+    def _sources(self, node: NodeSpec) -> list[str]:
+        return [name for name in self.saved.plain if _stem(name) == node.name and name in self.head.nodes]
+
+    def _is_dealt(self, node: NodeSpec) -> bool:
+        if not node.sharding:
+            return False
+        kinds = {self.saved.plain[name].kind for name in self._sources(node)}
+        if not kinds:
+            return node.name in self.saved.durable and not node.keyed
+        if len(kinds) > 1 or not stored_shards(kind := kinds.pop()) or kind.startswith(KEYED) != bool(node.keyed):
+            return False
+        return kind != state_kind(node) or {*node.instances()} != {*self._instances(node)}
+
+    def _instances(self, node: NodeSpec) -> list[str]:
+        return [name for name in self.head.nodes if _stem(name) == node.name]
+
+    @contextmanager
+    def dealt(self, home: Home) -> Iterator[None]:
+        """Deal the rows into a folder that lasts for this context. Raises `UserError` and OSError."""
+        if not self._dealt:
+            yield
+            return
+        make_folder(home.folder)
+        with tempfile.TemporaryDirectory(prefix=DEALING, dir=home.folder) as part:
+            self._part = Path(part)
+            for node in self._dealt.values():
+                self._deal(node, self._part)
+            self._describe(states_in(self._part))
+            yield
+
+    def _deal(self, node: NodeSpec, part: Path) -> None:
+        assert node.sharding, "it was chosen so"
+        state, first, sources = self._folder / STATE, node.instances()[0], self._sources(node)
+        shards = node.sharding.shards
+        make_folders(part / first)
+        (part / first / STATE_NOTE).write_bytes(
+            msgspec.json.encode(note_for(first, state_kind(node), self.head.cluster))
+        )
+        for file in self._files:  # before they are parsed
+            if _stem(file.path) == node.name:
+                deque(content_of(self._folder, file), 0)
+        try:
+            if sources:
+                before = stored_shards(self.saved.plain[sources[0]].kind)
+                rows = shard_files().read_rows([state / name for name in sources], before, is_keyed=bool(node.keyed))
+                shard_files().write_first_rows(part / first, rows, shards, partial(_shards_of, shards))
+                self.notes.append(f"{node.name}: its keys were dealt from {before} shards to {shards}")
+            else:
+                home = homefiles.listed(state)[node.name]
+                write_imported(part / first, homefiles.read_states(state, {node.name: home})[node.name])
+                homefiles.write_home(part, {}, (node.name,), above=home.generation)
+                self.notes.append(f"{node.name}: its state goes into its copies")
+        except Corrupt as problem:
+            hint = "restore it with the shards and replicas that it was saved with"
+            text = f"nothing was restored: the keys of {node.name} cannot be dealt"
+            raise UserError(f"{text}: {problem}; {hint}") from None
+
+    def _describe(self, dealt: StateSurvey) -> None:
+        plain = {name: found for name, found in self.saved.plain.items() if _stem(name) not in self._dealt}
+        durable = {name: found for name, found in self.saved.durable.items() if name not in self._dealt}
+        self.saved = replace(self.saved, plain=plain | dealt.plain, durable=durable)
+        nodes = {name: kind for name, kind in self.head.nodes.items() if _stem(name) not in self._dealt}
+        nodes |= {name: node.kind for node in self._dealt.values() for name in node.instances()}
+        self.head = replace(self.head, nodes=nodes)
+
+    def files(self) -> Iterator[tuple[str, partial[Iterator[bytes]]]]:
+        """Yield the path of each file of the state, with a function that reads it. That may raise `UserError`."""
+        for file in self._files:
+            if file.path.startswith(DURABLE) or _stem(file.path) not in self._dealt:
+                yield file.path, partial(content_of, self._folder, file)
+        for path in sorted(self._part.rglob("*")) if self._part is not None else ():
+            if path.is_file():
+                yield str(path.relative_to(str(self._part))), partial(_pieces, path)
+
+
+def _shards_of(shards: int, row: tuple[bytes, bytes]) -> Sequence[int]:
+    slot = deal(*row)
+    return (shard_of(slot, shards),) if isinstance(slot, int) else range(shards * (slot == "all"))
+
+
+def _stem(name: str) -> str:
+    return name.partition("/")[0]
+
+
+def _pieces(path: Path) -> Iterator[bytes]:
+    with path.open("rb", buffering=0) as file:
+        yield from iter(partial(file.read, PIECE_SIZE), b"")

@@ -1,0 +1,53 @@
+"""The kind of a node's state, as the note in its folder and the launcher's memory have it. Pure.
+
+It is the kind of the node, unless that has keys or copies. The files of such a node do not depend on its class, which
+each entity checks at its activation. They depend on whether it is keyed, and on the number of its shards.
+"""
+
+from __future__ import annotations
+
+from zactor.storage.statefolder import DURABLE
+from zactor.topology.model import Instance, NodeSpec
+
+COPIES, KEYED = "@copies", "@keyed:"
+
+
+def state_kind(spec: NodeSpec | Instance) -> str:
+    """Return the kind of the state that a node writes."""
+    if not spec.sharding:
+        return spec.kind
+    return f"{KEYED}{spec.sharding.shards}" if spec.keyed else COPIES
+
+
+def stored_shards(kind: str) -> int:
+    """Return the number of shards in a state of this kind; 0 if it has none."""
+    return int(kind.removeprefix(KEYED)) if kind.startswith(KEYED) else int(kind == COPIES)
+
+
+def is_import(stored: str, spec: NodeSpec | Instance) -> bool:
+    """Return whether a durable actor gets copies. `stored` is `DURABLE` for the state of a durable actor."""
+    return stored == DURABLE and state_kind(spec) == COPIES
+
+
+def misfit(node: str, stored: str, spec: NodeSpec | Instance) -> str:
+    """Return why a node cannot take a state because of keys, shards or copies, and how it could; else ""."""
+    wanted = state_kind(spec)
+    if stored in ("", wanted) or not (stored_shards(stored) or stored_shards(wanted)):
+        return ""
+    if stored.startswith(KEYED) and wanted.startswith(KEYED):
+        shards, wanted_shards = stored_shards(stored), stored_shards(wanted)
+        return (
+            f"{node} was stored with `shards: {shards}`, and the topology says {wanted_shards}; set it back, or deal "
+            "the keys anew: `zactor save DIR` with the old file, then `zactor down`, and `zactor restore DIR` with the "
+            "new one"
+        )
+    if stored.startswith(KEYED):
+        return f"{node} has the state of entities, and its class is not keyed; put keyed=True back, or rename the node"
+    if wanted.startswith(KEYED):
+        return f"{node} has a state without keys, and its class is keyed; give the keyed node another name"
+    if stored == COPIES:
+        fix = "write `copies: 1` to keep it in one process" if spec.durable else "put its durable class back"
+        return f"{node} has its state in copies, and the topology has no `copies`; {fix}"
+    if stored == DURABLE:
+        return f"{node} has its state without copies; `zactor up` moves it into them, and so do `save` and `restore`"
+    return f"{node} has the state of the kind {stored}, which cannot become that of a durable actor; rename the node"
