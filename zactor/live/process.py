@@ -21,7 +21,7 @@ from zactor.kernel.mailroom import TAKEN_BACK
 from zactor.kernel.rights import Rights
 from zactor.kernel.stopping import UNFINISHED
 from zactor.kernel.versions import layouts_of
-from zactor.live import masking
+from zactor.live import masking, tells
 from zactor.live.book import Book
 from zactor.live.collector import COLLECT_AFTER
 from zactor.live.cow_snapshot import ImageStep
@@ -434,15 +434,19 @@ class NodeProcess:
         """Stop all nodes, say goodbye to the other processes, and free everything."""
         kernel = self.world.kernel
         self._last_report = []
+        until_s = self._loop.time() + self.stop_timeout_s
         if self.failure is None and self._running:
             kernel.stopping.stop_nodes([name for name in self._instances if name in self._running], self.because)
             await self._all_stopped.wait()
+        lost = await tells.finish(self.world, max(until_s - self._loop.time(), STOP_S), self.because)
         if self.failure is None:
             for name in list(kernel.cells):  # those that are no nodes, such as the store of durable actors
                 kernel.life.stop(name, self.because)
         await self.world.leave(STOP_S)
         for report in self._last_report:
             self._report(report)
+        if lost:
+            self.report_unfinished(lost)
         kernel.ledger.flush()
         kernel.world.log("info", "", "books", kernel.books() | {"dead_letters": dict(kernel.dead)})
         self._report_crash()
