@@ -29,7 +29,7 @@ class Copy:
         self.storage = ShardStorage(disk, machine, snapshot_bytes, self, self.damage.append)
         found = run(self.storage.open()) or run(self.storage.found(ALONE))
         self.index, joiner = found.head.index, PartJoiner()
-        for self.index, entry in enumerate(found.entries, found.head.index + 1):  # noqa: B020
+        for self.index, entry in enumerate(found.entries, found.head.index + 1):
             self.table.apply(joiner.take(self.index, 1, entry.body) or {})
 
     @property
