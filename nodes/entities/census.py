@@ -25,6 +25,8 @@ class Census:
         self.zones: dict[int, str] = {}
         self.reports: dict[int, ProcessReport] = {}
         self._gists: dict[int, object] = {}
+        self._copies: dict[int, dict[int, CopyReport]] = {}  # these two are caches, by shard
+        self._leaders: dict[int, tuple[CopyReport, LeaderReport] | None] = {}
         self.strangers: dict[int, str] = {}  # processes whose folders do not fit, with the reason
         self.down: set[int] = set()
         self.silent_ns: dict[int, int] = {}
@@ -44,13 +46,19 @@ class Census:
         self.leaving &= self.names.keys()
         for number in self.names.keys() - self.reports.keys() - {self.me}:
             self.silent_ns.setdefault(number, now_ns)
+        self._forget()
+
+    def _forget(self) -> None:
+        self._copies, self._leaders = {}, {}
 
     def hear(self, report: ProcessReport) -> None:
         """Take a report, unless a later one is known."""
         number, last = report.number, self.reports.get(report.number)
         if number not in self.names or (last and last.start == report.start and last.serial > report.serial):
             return
-        self.reports[number], self._gists[number] = report, report.gist
+        if last is None or (last.start, last.serial) != (report.start, report.serial):
+            self.reports[number], self._gists[number] = report, report.gist
+        self._forget()
         self.strangers.pop(number, None)
         if number not in self.down:
             self.silent_ns.pop(number, None)
@@ -60,14 +68,21 @@ class Census:
 
     def on_down(self, number: int, now_ns: int) -> None:
         """Note that a process has ended, or cannot be reached."""
+        self._forget()
         self.down.add(number)
         self.silent_ns.setdefault(number, now_ns)
 
     def on_stranger(self, number: int, because: str, now_ns: int) -> None:
         """Note a process whose folder does not belong to this node. It counts as absent."""
+        self._forget()
         self.reports.pop(number, None)
         self.strangers[number] = because
         self.silent_ns.setdefault(number, now_ns)
+
+    @property
+    def own_gist(self) -> object:
+        """The `gist` of this process's report."""
+        return self._gists[self.me]
 
     @property
     def gist(self) -> object:
@@ -124,8 +139,10 @@ class Census:
     # --- shards
     def copies_of(self, shard: int) -> dict[int, CopyReport]:
         """Return the copies of a shard in the processes that answer."""
-        found = {number: self.copy_in(number, shard) for number in self.reports if number not in self.silent_ns}
-        return {number: copy for number, copy in found.items() if copy is not None}
+        if shard not in self._copies:
+            found = {number: self.copy_in(number, shard) for number in self.reports if number not in self.silent_ns}
+            self._copies[shard] = {number: copy for number, copy in found.items() if copy is not None}
+        return self._copies[shard]
 
     def copy_in(self, number: int, shard: int) -> CopyReport | None:
         """Return the copy that a process has reported last. One of a founding that was given up does not count."""
@@ -134,10 +151,12 @@ class Census:
 
     def leader_of(self, shard: int) -> tuple[CopyReport, LeaderReport] | None:
         """Return the copy that leads a shard, and what it says as its leader."""
-        copies = self.copies_of(shard).values()
-        lineage = max([copy.lineage for copy in copies], default=())
-        leaders = [(copy, copy.leader) for copy in copies if copy.leader and copy.lineage == lineage]
-        return max(leaders, key=lambda each: each[1].term, default=None)
+        if shard not in self._leaders:
+            copies = self.copies_of(shard).values()
+            lineage = max([copy.lineage for copy in copies], default=())
+            leaders = [(copy, copy.leader) for copy in copies if copy.leader and copy.lineage == lineage]
+            self._leaders[shard] = max(leaders, key=lambda each: each[1].term, default=None)
+        return self._leaders[shard]
 
     def voters_of(self, shard: int) -> tuple[str, ...]:
         """Return the voters of a shard by its most advanced copy, also if that is down by now."""

@@ -60,18 +60,20 @@ class ReportExchange:
         for number in self.others:
             if self._told.get(number) != self.news and number not in self._asked and number not in self.retry_ns:
                 self._asked.add(number)
-                self._placement.then(self._ask(number), partial(self._on_answer, number, self.news))
+                self._placement.then(
+                    self._ask(number, is_fresh=number not in self._told), partial(self._on_answer, number, self.news)
+                )
 
     async def refresh(self) -> None:
         """Ask all others for their reports, and wait for those that answer."""
-        for ask in [self._ask(number) for number in self.others]:
+        for ask in [self._ask(number, is_fresh=True) for number in self.others]:
             try:
                 self._placement.hear(await ask)
             except Failure:
                 continue
 
-    def _ask(self, number: int) -> Awaitable[ProcessReport]:
-        message = ExchangeReports(report=self._census.reports[self._census.me])
+    def _ask(self, number: int, *, is_fresh: bool) -> Awaitable[ProcessReport]:
+        message = ExchangeReports(report=self._census.reports[self._census.me], is_fresh=is_fresh)
         return self._placement.ask(self.ref(number), message, timeout_s=ANSWER_S)
 
     def _on_answer(self, number: int, news: int, report: ProcessReport | None, _error: Exception | None) -> None:
@@ -81,4 +83,5 @@ class ReportExchange:
         else:
             self._told[number] = news
             self._placement.hear(report)
-        self._placement.note_change()
+        if report is None or news != self.news:
+            self._placement.note_change()

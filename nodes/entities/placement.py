@@ -30,6 +30,9 @@ from .reports import ExchangeReports, ForgetLoss, GoOnAlone, ProcessReport
 
 MEMORY = "placement"
 
+REST_NS = 10_000_000
+"""Least time between two reviews, so that one serves the changes of many shards."""
+
 SECOND_NS = 10**9
 PATIENCE_NS = {
     "informed": SECOND_NS,  # for the first reports of the others, after a start
@@ -72,10 +75,10 @@ class ShardPlacement(Actor):
         self._start, self._serial = draw_token(self.rng), 0
         self._said: object = None
         self._known: object = None
-        self._timer = self._timer_ns = self._received = 0
+        self._timer = self._timer_ns = self._rested_ns = self._received = 0
         self._receiving, self._receiving_ns, self._refused_ns = -1, 0, (0, 0)
         self._is_changed = self._is_woken = self._is_writing = self._is_running = self._opens = self._undoes = False
-        self._warnings = {"state_outdated": "it reads its copies"}
+        self._warnings: dict[str, str] | None = {"state_outdated": "it reads its copies"}
         self._follow_instances()
         host.on_instances(lambda: wake(self, self._follow_instances) if self._cell is not None else None)
         for shard in range(sharding.shards):
@@ -110,7 +113,7 @@ class ShardPlacement(Actor):
 
     def note_change(self) -> None:
         """Review everything soon."""
-        if not self._is_woken:
+        if not self._is_woken and not (self._is_changed and self._timer):
             self._is_woken = True
             wake(self, self._on_woken)
 
@@ -162,6 +165,7 @@ class ShardPlacement(Actor):
         name = message.ref.name
         if name in self._watched:
             self.census.on_down(number_in(name), self.now_ns())
+            self._rested_ns = 0
         elif name.startswith(f"{self.ref.name}/"):
             shard = int(name.rpartition("/")[2])
             if message.final:
@@ -182,12 +186,12 @@ class ShardPlacement(Actor):
         """Take the report of another process, and answer with that of this one. Raises `Refused` while it starts."""
         self.hear(message.report)
         self._check_running()
-        return self._report()
+        return self._report() if message.is_fresh else self.census.reports[self.census.me]
 
     def hear(self, report: ProcessReport) -> None:
         """Take the report of another process."""
         census, memory = self.census, self.memory
-        name = census.name(report.number)
+        name, before = census.name(report.number), census.gist
         if report.shards != memory.shards:
             census.on_stranger(report.number, f"{name} has {report.shards} shards, not {memory.shards}", self.now_ns())
         elif report.is_open and memory.is_open and report.genesis != memory.genesis:
@@ -195,7 +199,7 @@ class ShardPlacement(Actor):
             census.on_stranger(report.number, because, self.now_ns())
         else:
             census.hear(report)
-        self._is_changed = True
+        self._is_changed |= census.gist != before
 
     def _report(self) -> ProcessReport:
         host, census, memory = self.host, self.census, self.memory
@@ -225,7 +229,7 @@ class ShardPlacement(Actor):
             received=self._received,
         )
         census.hear(report)
-        if (gist := report.gist) != self._said:
+        if (gist := census.own_gist) != self._said:
             self._said, self._is_changed = gist, True
             self._exchange.news += 1
         return report
@@ -241,12 +245,17 @@ class ShardPlacement(Actor):
 
     def on_turn_end(self) -> None:
         """Do what follows from the changes of this turn."""
-        if self._is_changed and self._is_running:
+        if not self._is_changed:
+            return
+        now_ns = self.now_ns()
+        if not self._is_running:
+            if len(self._copies) == self.census.shards:
+                is_lost = self.setback is not None and self.setback.cause == "lost"
+                self._remember(replace(self.memory, is_lost=self.memory.is_lost or is_lost))
+        elif now_ns >= self._rested_ns or len(self.census.names) == 1:
             self._review()
-        elif self._is_changed and len(self._copies) == self.census.shards:
-            is_lost = self.setback is not None and self.setback.cause == "lost"
-            self._remember(replace(self.memory, is_lost=self.memory.is_lost or is_lost))
-        self._is_changed = False
+        else:
+            self._set_timer(self._rested_ns, now_ns)
 
     def _review(self) -> None:
         census, now_ns = self.census, self.now_ns()
@@ -254,7 +263,6 @@ class ShardPlacement(Actor):
         self._report()
         census.lay_out(now_ns)
         self._follow_founding(now_ns)
-        self._report()
         known = (census.gist, self.is_informed)
         is_news, self._known = known != self._known, known
         for shard, copy in self._living().items():
@@ -265,7 +273,9 @@ class ShardPlacement(Actor):
         self._exchange.send(now_ns)
         if is_news:
             self._explain()
-        self._arm(now_ns)
+        self._is_changed, self._rested_ns = False, now_ns + REST_NS
+        due = [*self._due_ns.values(), *self._exchange.retry_ns.values(), census.next_repair_ns(now_ns)]
+        self._set_timer(min(filter(None, due), default=0), now_ns)
 
     def _expire(self, now_ns: int) -> None:
         for what in [what for what, due_ns in self._due_ns.items() if due_ns <= now_ns]:
@@ -279,9 +289,7 @@ class ShardPlacement(Actor):
         if not self.census.leaving:
             self._due_ns.pop("leaving", None)
 
-    def _arm(self, now_ns: int) -> None:
-        due = [*self._due_ns.values(), *self._exchange.retry_ns.values(), self.census.next_repair_ns(now_ns)]
-        due_ns = min(filter(None, due), default=0)
+    def _set_timer(self, due_ns: int, now_ns: int) -> None:
         if self._timer and due_ns != self._timer_ns:
             self.cancel(self._timer)
             self._timer = 0
@@ -304,7 +312,7 @@ class ShardPlacement(Actor):
             if is_wanted:
                 self._order(copy, CreateCopy(lineage=leading.lineage))
         elif own.lineage < leading.lineage:
-            self._order(copy, RemoveCopy(progress=None, keeps_files=True))
+            self._order(copy, RemoveCopy(progress=None, keeps_files=own.progress != (0, 0)))
         elif (own.flaw or not is_wanted) and own.identity not in leader.members and own.progress <= leader.committed:
             # The leader has committed all that this copy has, and members without it.
             self._order(copy, RemoveCopy(progress=leader.committed))
@@ -329,7 +337,9 @@ class ShardPlacement(Actor):
                 is_open = len(census.names) == 1
                 self._remember(replace(memory, genesis=draw_token(self.rng), has_rows=has_rows, is_open=is_open))
         else:
-            self._opens = self._opens or may_open(memory, census)
+            if not self._opens and may_open(memory, census):
+                self._opens = True
+                self._report()
             if has_failed(memory, census):
                 self._due_ns.setdefault("failed", now_ns + PATIENCE_NS["failed"])
             else:
@@ -357,7 +367,8 @@ class ShardPlacement(Actor):
                 self.memory = memory
             if self.setback is not None:
                 await clear_setback(self, of_parent=True)
-            self.setback, self._is_running = None, True
+            self.setback, self._is_running, self._rested_ns = None, True, 0
+            self._report()
         except DiskFull as error:
             self.log.error("placement_not_written", because=str(error))
             await self.sleep(FULL_S)
@@ -371,18 +382,19 @@ class ShardPlacement(Actor):
             # The only process of a node is ready when each shard serves, or has a trouble that lasts.
             if len(census.names) > 1 or verdicts.is_stopped(census, shard):
                 troubles.update({shard: text} if (text := verdicts.trouble_of(census, shard)) else {})
-        self._warnings = verdicts.warnings_of(census)
+        self._warnings = None
 
     def status(self) -> str:
-        """Show how many shards it leads, and of how many it has copies."""
-        own = self.census.reports.get(self.census.me)
-        if own is None or not own.is_open:
-            return "starting" if own is None else verdicts.why_closed(self.census)
-        leads = sum(copy.leader is not None for copy in own.held.values())
-        return f"leads {leads} of {own.shards} shards" + (f", has {len(own.held)} copies" if own.copies > 1 else "")
+        """Show how many copies it has, and a line for each shard that it leads and that lags or moves."""
+        if not self._is_running:
+            return "reads its copies"
+        leaders = {shard: each.leader for shard, copy in self._living().items() if (each := copy.summary())}
+        return verdicts.status_of(self.census, {shard: each.lags for shard, each in leaders.items() if each})
 
     def early_warnings(self, down: frozenset[str]) -> dict[str, str]:  # noqa: ARG002
         """Name the shards that are stopped, that one more loss would stop, that move, or that are damaged here."""
+        if self._warnings is None:
+            self._warnings = verdicts.warnings_of(self.census)
         damage = [f"shard {shard}: {text}" for shard, copy in self._living().items() if (text := copy.damage)]
         return self._warnings | ({"state_damaged": damage[0]} if damage else {})
 
@@ -432,9 +444,10 @@ class ShardPlacement(Actor):
         going = self._numbers(message.going) & self.census.names.keys()
         if not going or not self._is_running:
             return ResizeVerdict("pass", "it starts") if going else ResizeVerdict("yes")
-        self.census.leaving |= going
         self._due_ns["leaving"] = self.now_ns() + PATIENCE_NS["leaving"]
-        self._review()
+        if going - self.census.leaving:
+            self.census.leaving |= going
+            self._review()
         return await self._with_progress(verdicts.let_go, going)
 
     @on(interleave=True)
@@ -443,10 +456,10 @@ class ShardPlacement(Actor):
         coming = self._numbers(message.coming)
         if not coming or not self._is_running:
             return ResizeVerdict("pass", "it starts") if coming else ResizeVerdict("yes")
-        self.census.leaving -= coming
-        if self.census.me in coming:
-            self._due_ns.pop("aside", None)
-        self._review()
+        was_aside = self.census.me in coming and self._due_ns.pop("aside", None)
+        if was_aside or coming & self.census.leaving:
+            self.census.leaving -= coming
+            self._review()
         return await self._with_progress(verdicts.welcome, coming)
 
     async def _with_progress(self, judge: Any, numbers: set[int]) -> ResizeVerdict:

@@ -9,6 +9,7 @@ created. A token is never used again, so a copy that was lost cannot be mistaken
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import Literal, TypeAlias
 
 import msgspec
@@ -87,9 +88,10 @@ class ProcessReport(msgspec.Struct, frozen=True):
 
 
 class ExchangeReports(Message[ProcessReport], wire="entities.ExchangeReports"):
-    """Gives a process the report of another one. The answer is its own."""
+    """Gives a process the report of another one. The answer is its own, with `is_fresh` as of this moment."""
 
     report: ProcessReport
+    is_fresh: bool = False
 
 
 class GoOnAlone(Message[None], wire="entities.GoOnAlone"):
@@ -108,6 +110,7 @@ def identity_of(number: int, token: int) -> str:
     return f"{number}~{token:x}"
 
 
+@lru_cache(maxsize=4096)
 def number_of(identity: str) -> int:
     """Return the number of a member's process."""
     return int(identity.partition("~")[0])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 
 from zactor.entities.copies import CopyStatus, ShardStatus
 from zactor.replication.resizing import ResizeVerdict
@@ -143,6 +143,23 @@ def describe(census: Census, shard: int) -> ShardStatus:
     words = [f"{word} {census.listing(numbers)}" for word, numbers in (("from", going), ("to", coming)) if numbers]
     name = census.name(number_of(own.identity))
     return ShardStatus(shard, name, leader.term, tuple(copies), " ".join(words), trouble_of(census, shard))
+
+
+def status_of(census: Census, lags: Mapping[int, Mapping[str, int]]) -> str:
+    """Return the lines of a process for `top`. `lags` has the shards that it leads, as they are now."""
+    own = census.reports[census.me]
+    if not own.is_open:
+        return why_closed(census)
+    lines = [f"has {len(own.held)} of the copies"] * (own.copies > 1)
+    for shard in sorted(lags):
+        status, lag = describe(census, shard), {census.name(number_of(name)): n for name, n in lags[shard].items()}
+        facts = [f"moves {status.move}"] * bool(status.move)
+        for copy in status.copies:
+            if copy.state not in ("leader", "follower", "leaving"):
+                entries = f", {lag[copy.process]} entries behind" if lag.get(copy.process) else ""
+                facts.append(f"{copy.process} is {copy.state}{entries}")
+        lines += [f"shard {shard}: {'; '.join(facts)}"] * bool(facts)
+    return "\n".join(lines)
 
 
 def _progress(census: Census, shards: Collection[int]) -> str:

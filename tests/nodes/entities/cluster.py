@@ -119,7 +119,7 @@ class Cluster:
         self.counts, self.written, self.answered = Counter(), Counter(), defaultdict(set)
         self.kept_ns, self.pause_ns, self.served, self.wrongs, self.events = {}, 0, [], [], []
         sim.listen.append(self.events.append)
-        self.launcher, self._number = SimLauncher(sim, None, self._fill), 0
+        self.launcher, self._number, self._removed = SimLauncher(sim, None, self._fill), 0, {}
         self.add("operator", *self.names(range(count)))
 
     def __enter__(self):
@@ -164,6 +164,10 @@ class Cluster:
                     found[int(folder.rpartition("@")[2])].add(int(name.partition("/")[2] or 0))
         return [found[shard] for shard in range(self.shards)]
 
+    def forget(self, shard):
+        """Accept that a shard goes back."""
+        self.counts[shard], self.answered[shard] = 0, set()
+
     def logged(self, event):
         return [(node, fields) for _, _, node, name, fields in self.events if name == event]
 
@@ -201,9 +205,13 @@ class Cluster:
         return pause_ns / 1e9
 
     # --- the operator
-    def ask(self, names, message):
+    def tell(self, names, message):
+        self.until(lambda: self.launcher.members["operator"].ready)
         kernel = self.launcher.members["operator"].world.kernel
-        waits = [kernel.ask(kernel.cells["operator"], Ref(f"{name}/shards"), message, 5 * SECOND_NS) for name in names]
+        return [kernel.ask(kernel.cells["operator"], Ref(f"{name}/shards"), message, 5 * SECOND_NS) for name in names]
+
+    def ask(self, names, message):
+        waits = self.tell(names, message)
         self.until(lambda: all(wait.done for wait in waits))
         return [wait.error or wait.value for wait in waits]
 
@@ -220,6 +228,10 @@ class Cluster:
 
     def add(self, *names):
         for name in names:
+            if name in self._removed:
+                self.launcher.members[name] = self._removed.pop(name)
+                self.start(name)
+                continue
             self._number += 1
             instance = Instance(name, name.partition("/")[0], "counting", "", {}, {}, None)
             self.launcher.add(Process(name, self._number, "ipc", (instance,)))
@@ -229,7 +241,7 @@ class Cluster:
             self.launcher.stop(name)
         self.run(0.01)
         for name in names:
-            del self.launcher.members[name]
+            self._removed[name] = self.launcher.members.pop(name)
         self.launcher.publish()
 
     def resize(self, count):
@@ -245,8 +257,7 @@ class Cluster:
         return verdict
 
     def kill(self, name):
-        if self.launcher.members[name].world is not None:
-            self.launcher.stop(name)
+        self.launcher.stop(name)
         self.run(0.01)
 
     def start(self, name):

@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+import itertools
+
 import pytest
 
 from nodes.entities.layout import layout
 from tests.nodes.entities.cluster import Cluster
+from tests.nodes.entities.storms import storm
+from zactor.entities.copies import DescribeShards, RecoverShards, StepAside
+from zactor.replication.resizing import Welcome
+from zactor.sim.world import Knobs
 
 
 def places(cluster, count, zones=""):
@@ -32,3 +38,301 @@ def test_from_three_processes_to_five_and_back_no_shard_pauses(copies):
 
             assert cluster.holders() == places(cluster, count)
         assert cluster.longest_pause_s() < 0.25
+
+
+def test_growing_moves_only_the_copies_that_must():
+    with Cluster(3, 3, shards=6, write_s=0) as cluster:
+        cluster.settle()
+        before = len(cluster.logged("copy_created"))
+        cluster.resize(5)
+        cluster.settle()
+
+        created = [node.rsplit("/", 2)[0] for node, _ in cluster.logged("copy_created")[before:]]
+        assert set(created) == {"carts/3", "carts/4"}
+        assert len(created) == sum(len(row - {0, 1, 2}) for row in places(cluster, 5))
+
+
+@pytest.mark.parametrize(("count", "copies"), [(1, 1), (3, 1)])
+def test_groups_of_one_have_no_timer_while_they_are_idle(count, copies):
+    with Cluster(count, copies, write_s=0) as cluster:
+        cluster.settle()
+        cluster.run(3)
+
+        kernels = [cluster.launcher.members[name].world.kernel for name in cluster.members]
+        assert not [cell.name for kernel in kernels for cell in kernel.cells.values() if cell.timers]
+
+
+def test_copies_lie_in_different_zones_and_a_zone_may_go():
+    with Cluster(5, 3, zones="aabbc") as cluster:
+        cluster.settle()
+        assert all(sorted("aabbc"[number] for number in row) == list("abc") for row in cluster.holders())
+
+        cluster.kill("carts/0")
+        cluster.kill("carts/1")
+        cluster.until_served()
+
+
+def test_another_copy_leads_at_once_when_a_process_is_killed_and_the_risk_is_named():
+    with Cluster(3, 3) as cluster:
+        cluster.settle()
+        cluster.kill("carts/1")
+        cluster.run(1)
+
+        assert cluster.longest_pause_s() < 0.3
+        warning = cluster.warnings()["carts/0"]["quorum_at_risk"]
+        assert warning == "without carts/1, one more loss stops shards 0, 1, 2, 3"
+        cluster.start("carts/1")
+        cluster.settle()
+
+
+def test_another_copy_leads_when_a_process_hangs():
+    with Cluster(3, 3) as cluster:
+        cluster.settle()
+        cluster.launcher.members["carts/1"].world.pause()
+        cluster.run(3)
+
+        assert cluster.longest_pause_s() < 1.6
+
+
+def test_without_a_majority_the_trouble_names_shard_and_processes_and_other_shards_go_on():
+    with Cluster(5, 3, shards=6) as cluster:
+        cluster.settle()
+        stopped = [shard for shard, row in enumerate(cluster.holders()) if {3, 4} <= row]
+        cluster.kill("carts/3")
+        cluster.kill("carts/4")
+        cluster.run(2)
+
+        troubles = cluster.placement("carts/0").host.troubles
+        assert sorted(troubles) == stopped != []
+        assert troubles[stopped[0]].startswith(
+            f"shard {stopped[0]} of carts has no majority of its copies: carts/3 is missing, carts/4 is missing; "
+        )
+        cluster.until_served(set(range(6)) - set(stopped))
+        assert cluster.resize(3).word == "no"
+
+
+def test_a_missing_copy_is_made_anew_after_repair_after_and_moves_back():
+    with Cluster(4, 3, repair_s=3) as cluster:
+        cluster.settle()
+        before = cluster.holders()
+        cluster.kill("carts/0")
+        cluster.run(2.5)
+        assert cluster.holders() == before
+
+        cluster.until(lambda: not cluster.warnings())
+        cluster.kill("carts/1")
+        cluster.until_served()
+        cluster.start("carts/0")
+        cluster.start("carts/1")
+        cluster.run(1)
+        cluster.settle()
+        assert cluster.holders() == before
+
+
+@pytest.mark.parametrize("name", ["carts/0", "carts/2"])
+@pytest.mark.parametrize(("is_old", "cause"), [(False, None), (False, "lost"), (True, None), (True, "older")])
+def test_a_lost_or_older_folder_rejoins(name, is_old, cause):
+    with Cluster(3, 3, shards=2) as cluster:
+        cluster.settle()
+        old = cluster.sim.machines[name].copy()
+        cluster.run(0.5)
+        cluster.kill(name)
+        cluster.put_back(name, old if is_old else {}, cause)
+        cluster.start(name)
+        cluster.run(0.5)
+        cluster.settle()
+        cluster.kill("carts/1")
+
+        cluster.until_served()
+        assert sum(fields["is_first"] for _, fields in cluster.logged("copy_created")) == 2
+
+
+def test_new_processes_do_not_found_the_node_again():
+    with Cluster(3, 3, shards=2) as cluster:
+        cluster.settle()
+        for name in cluster.members:
+            cluster.kill(name)
+        cluster.put_back("carts/0", {})
+        served = len(cluster.served)
+        cluster.start("carts/0")
+        cluster.add("carts/3", "carts/4")
+        cluster.run(5)
+
+        assert len(cluster.served) == served
+        assert "waits for carts/1, carts/2" in cluster.warnings()["carts/3"]["no_group"]
+        cluster.start("carts/1")
+        cluster.start("carts/2")
+        cluster.settle()
+
+
+@pytest.mark.parametrize("name", ["carts/0", "carts/1"])
+def test_the_only_copy_is_never_taken_for_an_empty_shard(name):
+    with Cluster(2, 1) as cluster:
+        cluster.settle()
+        lost = [shard for shard, row in enumerate(cluster.holders()) if int(name[-1]) in row]
+        cluster.kill(name)
+        cluster.put_back(name, {})
+        served = len(cluster.served)
+        cluster.start(name)
+        cluster.run(5)
+
+        assert len(cluster.served) == served
+        assert "zactor state recover carts --empty" in cluster.warnings()[name]["state_lost"]
+        assert "--empty" in str(cluster.ask([name], RecoverShards())[0])
+        for shard in lost:
+            cluster.forget(shard)
+        (lines,) = cluster.ask([name], RecoverShards(may_be_empty=True))
+        assert lines == tuple(f"shard {shard} begins empty in {name}" for shard in lost)
+        cluster.settle()
+
+
+def test_a_node_that_has_lost_all_folders_begins_empty_only_on_request():
+    with Cluster(1, 1) as cluster:
+        cluster.settle()
+        cluster.kill("carts/0")
+        cluster.put_back("carts/0", {}, "lost")
+        cluster.start("carts/0")
+        cluster.run(2)
+
+        assert "has lost the folders of carts/0" in cluster.warnings()["carts/0"]["state_lost"]
+        for shard in range(4):
+            cluster.forget(shard)
+        assert cluster.ask(["carts/0"], RecoverShards(may_be_empty=True)) == [("carts begins empty",)]
+        cluster.settle()
+
+
+def test_an_older_folder_does_not_serve_a_shard_that_has_moved_on():
+    with Cluster(1, 1) as cluster:
+        cluster.settle()
+        old = cluster.sim.machines["carts/0"].copy()
+        cluster.resize(2)
+        moved = [shard for shard, row in enumerate(cluster.holders()) if 1 in row]
+        cluster.run(0.5)
+        cluster.kill("carts/0")
+        cluster.put_back("carts/0", old)
+        for shard in set(range(4)) - set(moved):
+            cluster.forget(shard)
+        cluster.start("carts/0")
+        cluster.run(1)
+
+        cluster.settle()
+        assert cluster.holders() == places(cluster, 2)
+
+
+@pytest.mark.parametrize("do_they_return", [False, True])
+def test_shards_go_on_from_one_copy_when_their_majority_is_gone(do_they_return):
+    with Cluster(3, 3, shards=2) as cluster:
+        cluster.settle()
+        cluster.is_writing = False
+        cluster.run(0.3)
+        for name in ("carts/0", "carts/1"):
+            cluster.kill(name)
+            if not do_they_return:
+                cluster.put_back(name, {}, "lost")
+                cluster.start(name)
+        cluster.run(2)
+
+        (lines,) = cluster.ask(["carts/2"], RecoverShards())
+        assert [line.partition(",")[0] for line in lines] == [
+            f"shard {shard} goes on from the copy of carts/2" for shard in (0, 1)
+        ]
+        cluster.is_writing = True
+        cluster.until_served()
+        cluster.start("carts/0")
+        cluster.start("carts/1")
+        cluster.run(1)
+        cluster.settle()
+        assert len(cluster.logged("copy_given_up")) == 4 * do_they_return
+
+
+@pytest.mark.parametrize("file", ["snapshot", "journal", "copy"])
+def test_a_damaged_copy_rejoins(file):
+    with Cluster(3, 3, shards=1) as cluster:
+        cluster.settle()
+        cluster.run(2)
+        cluster.kill("carts/1")
+        for (folder, name), content in cluster.sim.machines["carts/1"].files.items():
+            if folder.endswith("@0") and name.startswith(file):
+                place = len(content.rstrip(b"\0")) // 3
+                content[place : place + 8] = b"damaged!"
+        cluster.start("carts/1")
+        cluster.run(3)
+        cluster.settle()
+        cluster.kill("carts/0")
+        cluster.run(2)
+
+        cluster.until_served()
+        assert not [fields for _, fields in cluster.logged("block_damaged") if fields["rule"] != "the copy rejoins"]
+
+
+def restart(cluster, name):
+    assert cluster.agree(StepAside(), [name]).word == "yes"
+    cluster.kill(name)
+    cluster.start(name)
+    cluster.run(0.5)
+    assert cluster.agree(Welcome(coming=(name,))).word == "yes"
+
+
+def test_new_code_leads_only_when_a_majority_runs_it_and_no_shard_pauses():
+    with Cluster(3, 3) as cluster:
+        cluster.settle()
+        cluster.version = 2
+        restart(cluster, "carts/0")
+        cluster.run(1)
+        assert {version for _, _, version in cluster.served} == {1}
+
+        restart(cluster, "carts/1")
+        restart(cluster, "carts/2")
+        cluster.settle()
+        assert set(cluster.written.values()) == {2}
+        assert cluster.longest_pause_s() < 0.25
+
+
+def test_a_restart_that_would_cost_a_majority_is_refused():
+    with Cluster(3, 3) as cluster:
+        cluster.settle()
+        cluster.kill("carts/2")
+
+        verdict = cluster.agree(StepAside(), ["carts/0"])
+        assert verdict.word == "no"
+        assert "carts/2 is missing" in verdict.text
+
+
+@pytest.mark.parametrize(("before", "after"), [(1, 3), (3, 1)])
+def test_the_number_of_copies_changes(before, after):
+    with Cluster(3, before) as cluster:
+        cluster.settle()
+        cluster.copies = after
+        for name in cluster.members:
+            restart(cluster, name)
+        cluster.settle()
+
+        assert cluster.holders() == places(cluster, 3)
+
+
+def test_a_process_receives_one_snapshot_at_a_time():
+    with Cluster(1, 1, shards=6, knobs=Knobs(sync_ns=5_000_000)) as cluster:
+        cluster.settle()
+        cluster.run(3)
+        cluster.resize(2)
+
+        times = [at_ns for at_ns, _, _, event, _ in cluster.events if event == "snapshot_installed"]
+        assert len(times) >= 3
+        assert min(later - earlier for earlier, later in itertools.pairwise(times)) > 5_000_000
+
+
+def test_the_status_has_leaders_copies_and_moves():
+    with Cluster(3, 3, shards=3) as cluster:
+        cluster.settle()
+        cluster.kill("carts/2")
+        cluster.run(1)
+
+        (shards,) = cluster.ask(["carts/0"], DescribeShards())
+        assert {each.leader for each in shards} == {"carts/0", "carts/1"}
+        assert all((each.copies[2].process, each.copies[2].state) == ("carts/2", "down") for each in shards)
+        assert all(each.copies[2].lag > 5 for each in shards)
+
+
+@pytest.mark.parametrize("seed", [1, *[pytest.param(seed, marks=pytest.mark.extra) for seed in range(2, 30)]])
+def test_no_answered_record_is_lost_in_faults_and_moves(seed):
+    storm(seed)
