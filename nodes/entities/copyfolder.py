@@ -96,7 +96,9 @@ class CopyFolder:
             await self._empty(memory)
             await self._disk.remove(COPY)
             self.memory = None
-        elif setback is not None and setback.cause == "older":
+            return
+        await self._disk.remove(FIRST_ROWS)  # a crash may have left it
+        if setback is not None and setback.cause == "older":
             await self.mark(replace(memory, state="older"))
         elif setback is not None and setback.cause == "restored" and setback.wall_ns != memory.restored_ns:
             lineage = next_lineage(memory.lineage, setback.wall_ns)
@@ -127,6 +129,7 @@ class CopyFolder:
             await storage.begin(Members(()), HardState())
             found = RaftDiskState(HardState(), storage.head(members=Members(())), [], 0, [])
         await self.mark(replace(memory, state="member"))
+        await self._disk.remove(FIRST_ROWS)  # the snapshot has them
         return found
 
     async def begin_empty(self) -> RaftDiskState:
