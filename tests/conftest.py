@@ -10,6 +10,7 @@ No test asserts a time, not even how long hypothesis may take for one example on
 from __future__ import annotations
 
 import functools
+import gc
 import re
 import signal
 from collections import Counter
@@ -19,7 +20,9 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-from zactor.live.process import calm_collector
+from zactor.live.process import COLLECT_AFTER, calm_collector
+
+gc.set_threshold(COLLECT_AFTER, 20, 100)  # already while tests are imported: see `pytest_collection_finish`
 
 UNTIMED = settings(settings(), deadline=None, suppress_health_check=[HealthCheck.too_slow])
 

@@ -65,10 +65,11 @@ class OnSim:
         return await self._outside.inspect(process)
 
     async def until(self, look: Callable[[], Awaitable[A | None]]) -> A:
-        end_ns = self._simulated.now_ns + int(PATIENCE_S * SECOND_NS)
+        begun_ns = self._simulated.now_ns
         while not (value := await look()):
-            assert self._simulated.now_ns < end_ns, f"still {value!r} after {PATIENCE_S:g} s"
-            self._simulated.run(LOOK_S)
+            waited_s = (self._simulated.now_ns - begun_ns) / 1e9
+            assert waited_s < PATIENCE_S, f"still {value!r} after {PATIENCE_S:g} s"
+            self._simulated.run(max(LOOK_S, waited_s / 50))  # a mutant may never get there
         return value
 
     def _is_known(self, process: str) -> bool:

@@ -55,10 +55,11 @@ class OnVirtual:
         return await self._outside.inspect(process)
 
     async def until(self, look: Callable[[], Awaitable[A | None]]) -> A:
-        end_ns = self._virtual.now_ns + int(PATIENCE_S * 1e9)
+        begun_ns = self._virtual.now_ns
         while not (value := await look()):
-            assert self._virtual.now_ns < end_ns, f"still {value!r} after {PATIENCE_S:g} s"
-            self._virtual.run(LOOK_S)
+            waited_s = (self._virtual.now_ns - begun_ns) / 1e9
+            assert waited_s < PATIENCE_S, f"still {value!r} after {PATIENCE_S:g} s"
+            self._virtual.run(max(LOOK_S, waited_s / 50))  # a mutant may never get there
         return value
 
     def _wait_for(self, condition: Callable[[], bool]) -> None:

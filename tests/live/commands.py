@@ -35,6 +35,8 @@ LOADED = (
     " zactor.cli.commands.ps zactor.cli.commands.replay zactor.cli.commands.save zactor.cli.commands.topology"
     " zactor.cli.commands.trace zactor.cli.launch zactor.durability.kinds nodes.balancer.cli nodes.files.cli"
     " nodes.files.metaserver.namespace nodes.kv.cli nodes.kv.store nodes.paxos.cli nodes.raft.cli"
+    " nodes.files.clients.connect nodes.gateway nodes.hello nodes.ntp nodes.ptp nodes.pubsub"
+    " zactor.topology.check zactor.topology.costs zactor.topology.loading"
 )
 """Modules that many commands and nodes use. They are imported once, before the first command is forked."""
 
