@@ -23,6 +23,7 @@ from zactor.topics import Topic
 from zactor.units import TimeSpan, to_ns
 from zactor.values.copying import copied
 from zactor.values.durations import has_durations, with_durations
+from zactor.values.shapes import arms_of
 
 if typing.TYPE_CHECKING:
     from zactor.actor import Actor
@@ -365,7 +366,7 @@ def _message_classes(where: str, parameter: str, annotation: Any, batch: int) ->
     element = _element(annotation)
     if batch and element is None:
         raise TypeError(f"{where} has batch={batch}, so `{parameter}` needs a type like list[Embed], not {annotation}")
-    kinds = _arms(element if batch else annotation)
+    kinds = arms_of(element if batch else annotation)
     for kind in kinds:
         if not (isinstance(kind, type) and issubclass(kind, Message)):
             fix = "" if element is None or batch else "; for a list of messages write @on(batch=32)"
@@ -414,8 +415,8 @@ def _check_answers(where: str, kind: type[Message[Any]], returned: Any, with_uni
     if returned is expected is type(None):
         return
     for element in (_element(returned), _element(with_unit)):
-        arms = [arm for arm in _arms(element) if not (isinstance(arm, type) and issubclass(arm, Failure))]
-        if all(arm in _arms(expected) for arm in arms) and all(arm in arms for arm in _arms(expected)):
+        arms = [arm for arm in arms_of(element) if not (isinstance(arm, type) and issubclass(arm, Failure))]
+        if all(arm in arms_of(expected) for arm in arms) and all(arm in arms for arm in arms_of(expected)):
             return
     wanted = f"list[{_name(expected)}] or list[{_name(expected)} | Refused]"
     raise TypeError(f"{where} returns {_name(returned)}, but a batch of {kind.__name__} is answered by {wanted}")
@@ -426,11 +427,6 @@ def _element(annotation: Any) -> Any:
     if typing.get_origin(annotation) not in (list, Sequence) or not typing.get_args(annotation):
         return None
     return typing.get_args(annotation)[0] or type(None)
-
-
-def _arms(annotation: Any) -> tuple[Any, ...]:
-    is_union = typing.get_origin(annotation) in (typing.Union, types.UnionType)
-    return typing.get_args(annotation) if is_union else (annotation,)
 
 
 def _answered(annotation: Any) -> Any:

@@ -57,7 +57,7 @@ TIMEOUT = "10s"
 TTL = "10s"
 STATUS_S = 2.0
 
-Work = Callable[[KvClient], Coroutine[Any, Any, int]]
+Work = Callable[[KvClient], Coroutine[Any, Any, int | None]]
 
 StoreOption = Annotated[
     str | None, typer.Option("-n", "--node", metavar="NODE", help="The store, by its node; default: the only one.")
@@ -169,9 +169,8 @@ def put(
     if value == "-" and len(content) > op.VALUE_SIZE_MAX:
         raise op.value_too_large("more")
 
-    async def work(kv: KvClient) -> int:
+    async def work(kv: KvClient) -> None:
         typer.echo(f"revision {(await kv.put(key.encode(), content, lease=lease)).revision}")
-        return OK
 
     _run(work, flags, flags.timeout)
 
@@ -390,9 +389,8 @@ def grant(
 ) -> None:
     """Create a lease, and show its number."""
 
-    async def work(kv: KvClient) -> int:
+    async def work(kv: KvClient) -> None:
         typer.echo(f"lease {await kv.grant(seconds(ttl))}")
-        return OK
 
     _run(work, flags)
 
@@ -401,10 +399,9 @@ def grant(
 def keep(lease: LeaseArgument, flags: StoreFlags = ONLY) -> None:
     """Keep a lease alive: its time begins again."""
 
-    async def work(kv: KvClient) -> int:
+    async def work(kv: KvClient) -> None:
         kept = await kv.keep_alive(lease)
         typer.echo(f"lease {kept.lease} lives for {kept.ttl_ns / 1e9:g} s from now")
-        return OK
 
     _run(work, flags)
 
@@ -413,9 +410,8 @@ def keep(lease: LeaseArgument, flags: StoreFlags = ONLY) -> None:
 def revoke(lease: LeaseArgument, flags: StoreFlags = ONLY) -> None:
     """End a lease, and delete its keys."""
 
-    async def work(kv: KvClient) -> int:
+    async def work(kv: KvClient) -> None:
         typer.echo(f"{(await kv.revoke(lease)).count} deleted")
-        return OK
 
     _run(work, flags)
 
@@ -424,7 +420,7 @@ def revoke(lease: LeaseArgument, flags: StoreFlags = ONLY) -> None:
 def show(lease: LeaseArgument, flags: StoreFlags = ONLY, as_json: JsonOption = False) -> None:
     """Show how much time a lease has left, and its keys."""
 
-    async def work(kv: KvClient) -> int:
+    async def work(kv: KvClient) -> None:
         found = await kv.leased(lease)
         keys = [cli_text.text(key) for key in found.keys]
         if as_json:
@@ -434,7 +430,6 @@ def show(lease: LeaseArgument, flags: StoreFlags = ONLY, as_json: JsonOption = F
             typer.echo(f"lease {found.lease}, of {found.ttl_ns / 1e9:g} s, ends in {found.left_ns / 1e9:.1f} s")
             for key in keys:
                 typer.echo(f"  {key}")
-        return OK
 
     _run(work, flags)
 
@@ -443,7 +438,7 @@ def show(lease: LeaseArgument, flags: StoreFlags = ONLY, as_json: JsonOption = F
 def ls(flags: StoreFlags = ONLY, as_json: JsonOption = False) -> None:
     """Show the numbers of all leases."""
 
-    async def work(kv: KvClient) -> int:
+    async def work(kv: KvClient) -> None:
         after, more = 0, True
         while more:
             page = await kv.question(op.GetLeases(after))
@@ -454,7 +449,6 @@ def ls(flags: StoreFlags = ONLY, as_json: JsonOption = False) -> None:
                     typer.echo(lease)
                 after = lease
             more = page.more
-        return OK
 
     _run(work, flags)
 
@@ -539,7 +533,7 @@ def restore(
     with nullcontext(sys.stdin.buffer) if file == "-" else open(file, "rb") as lines:
         head, items = saving.read_with_head(saving.bounded_lines(lines, name), name)
 
-    async def work(kv: KvClient) -> int:
+    async def work(kv: KvClient) -> None:
         there = (await kv.status()).keys
         if there and not merge:
             raise UserError(f"the store has {there} keys already; add --merge to put those of the file over them")
@@ -549,7 +543,6 @@ def restore(
             say("the leader is of an older zactor: revisions and fencing tokens of the saved store may be given again")
         await saving.put_all(kv, items)
         typer.echo(f"{len(items)} keys")
-        return OK
 
     _run(work, flags, flags.timeout)
 
@@ -623,7 +616,7 @@ def _run(work: Work, flags: StoreFlags | TimedFlags, timeout: str = TIMEOUT) -> 
 
     from .connection import STORE
 
-    async def joined(client: TopologyClient) -> int:
+    async def joined(client: TopologyClient) -> int | None:
         kv = KvClient(client, client.replicas(*STORE, flags.node), seconds(timeout))
         try:
             return await work(kv)

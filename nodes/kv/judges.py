@@ -102,7 +102,7 @@ def _not_older_than_own(operations: Sequence[Operation]) -> None:
     for _, operation, begins in _events(operations):
         client = operation.client
         if not begins:
-            if client not in newest or _revision(operation) > _revision(newest[client]):
+            if client not in newest or revision_of(operation) > revision_of(newest[client]):
                 newest[client] = operation
         elif operation.call.function == "get_session" and operation.completed is not None and client in newest:
             _demand(operation, newest[client])
@@ -113,7 +113,7 @@ def _not_older_than_bound(operations: Sequence[Operation]) -> None:
     times = [operation.ended_ns or 0 for operation in answers]
     newest = answers[:1]
     for each in answers[1:]:
-        newest.append(max(newest[-1], each, key=_revision))
+        newest.append(max(newest[-1], each, key=revision_of))
     for read in _answered(operations, "get_bounded"):
         bound_ns = read.call.arguments[1] * 1_000_000 * DRIFT[0] // DRIFT[1]
         count = bisect_right(times, read.invoked_ns - bound_ns)
@@ -122,11 +122,12 @@ def _not_older_than_bound(operations: Sequence[Operation]) -> None:
 
 
 def _demand(read: Operation, seen: Operation) -> None:
-    if _revision(read) < _revision(seen):
-        raise Wrong(f"a read of revision {_revision(read)}, where {_revision(seen)} had to be seen", read, seen)
+    if revision_of(read) < revision_of(seen):
+        raise Wrong(f"a read of revision {revision_of(read)}, where {revision_of(seen)} had to be seen", read, seen)
 
 
-def _revision(operation: Operation) -> int:
+def revision_of(operation: Operation) -> int:
+    """Return the revision in the result of an operation."""
     revision: int = operation.call.result[0]
     return revision
 
@@ -202,7 +203,7 @@ class KnownChanges:
         for each in self._deleters.get(name, ()):
             if each.completed is None and each.invoked < (read.completed or 0):
                 return True
-            if each.completed is not None and each.call.result[1] and since < _revision(each) <= _revision(read):
+            if each.completed is not None and each.call.result[1] and since < revision_of(each) <= revision_of(read):
                 return True
         return False
 

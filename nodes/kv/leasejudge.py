@@ -19,7 +19,7 @@ from zactor.judges.history import Operation
 from zactor.judges.verdict import Verdict
 from zactor.replication.logclock import DRAWN
 
-from .judges import DRIFT, Wrong
+from .judges import DRIFT, Wrong, revision_of
 from .models import LEASES
 
 SOONER = DRIFT[0] * (DRAWN + 1), DRIFT[1] * DRAWN
@@ -75,10 +75,10 @@ class _Lease:
     def settle(self) -> None:
         """Prepare the checks after all operations were added: leave out those that prove nothing."""
         self.gone = [each for each in self.gone if (each.completed or 0) < self.revoked and self._had_key(each)]
-        self.renewals.sort(key=_revision)
+        self.renewals.sort(key=revision_of)
 
     def _had_key(self, operation: Operation) -> bool:
-        return operation.call.function != "look" or _revision(operation) >= self.attached
+        return operation.call.function != "look" or revision_of(operation) >= self.attached
 
     def check_not_early(self) -> None:
         """Check that the lease did not end before its ttl was over, counted from its last renewal. Raises `Wrong`."""
@@ -93,15 +93,15 @@ class _Lease:
     def ends(self) -> Iterator[_End]:
         """Yield the revisions at which the lease is known to have ended, each with its last renewal."""
         for operation in self.gone:
-            if _revision(operation):
-                yield _End(_revision(operation), _revision(self.renewals[-1]), operation)
+            if revision_of(operation):
+                yield _End(revision_of(operation), revision_of(self.renewals[-1]), operation)
 
     def lives(self) -> Iterator[_Life]:
         """Yield the revisions at which the lease is known to have existed, each with the last renewal before."""
-        revisions = [_revision(each) for each in self.renewals]
+        revisions = [revision_of(each) for each in self.renewals]
         for operation in self.there:
             if (operation.completed or 0) < self.doubtful:
-                revision = _revision(operation)
+                revision = revision_of(operation)
                 find = bisect_right if operation.call.function == "look" else bisect_left
                 yield _Life(revision, revisions[find(revisions, revision) - 1], operation)
 
@@ -161,8 +161,3 @@ def _latest(ends: Iterable[_End]) -> list[_End]:
 def _last_before(ends: list[_End], revision: int) -> _End | None:
     count = bisect_right(ends, revision, key=lambda each: each.revision)
     return ends[count - 1] if count else None
-
-
-def _revision(operation: Operation) -> int:
-    revision: int = operation.call.result[0]
-    return revision

@@ -66,9 +66,8 @@ def status(flags: PaxosFlags = ONLY, json: JsonOption = False) -> None:
 def resign(flags: PaxosFlags = ONLY) -> None:
     """Make the leader hand over to another replica, without an election timeout."""
 
-    async def work(operator: PaxosAdmin) -> int:
+    async def work(operator: PaxosAdmin) -> None:
         await operator.resign()
-        return OK
 
     _run(work, flags)
 
@@ -80,9 +79,8 @@ def reconfigure(
 ) -> None:
     """Make these nodes the acceptors, and no others. When the command ends, the others are no longer needed."""
 
-    async def work(operator: PaxosAdmin) -> int:
+    async def work(operator: PaxosAdmin) -> None:
         typer.echo(f"acceptors: {', '.join(await operator.reconfigure(acceptors))}")
-        return OK
 
     _run(work, flags)
 
@@ -114,11 +112,11 @@ def _row(peer: PaxosStatus) -> tuple[object, ...]:
     return (peer.role, shown(peer.ballot), peer.leader or "-", peer.chosen, slots, peer.applied)
 
 
-def _run(work: Callable[[PaxosAdmin], Coroutine[Any, Any, int]], flags: PaxosFlags) -> None:
+def _run(work: Callable[[PaxosAdmin], Coroutine[Any, Any, int | None]], flags: PaxosFlags) -> None:
     """Join the topology, call `work` with the group, and exit with its code."""
     from zactor.cli.client import run  # not needed for help
 
-    async def joined(client: TopologyClient) -> int:
+    async def joined(client: TopologyClient) -> int | None:
         members = [client.ref(name) for name in client.nodes(*KINDS)]
         if flags.node is not None or not members:
             mark = f"of kind {' or '.join(KINDS)}"

@@ -89,12 +89,11 @@ def transfer(
 ) -> None:
     """Hand leadership over, without an election timeout. The command ends when that peer leads."""
 
-    async def work(operator: RaftAdmin, _client: AsyncClient) -> int:
+    async def work(operator: RaftAdmin, _client: AsyncClient) -> None:
         if to and await operator.leader() == to:
             typer.echo(f"{to} leads already")
         else:
             typer.echo(f"{await operator.hand_over(to)} is to lead")
-        return OK
 
     _run(work, flags)
 
@@ -103,11 +102,10 @@ def transfer(
 def add(peer: PeerArgument, flags: RaftFlags = ONLY) -> None:
     """Add a node: first as a learner, then as a voter when it has caught up."""
 
-    async def work(operator: RaftAdmin, client: AsyncClient) -> int:
+    async def work(operator: RaftAdmin, client: AsyncClient) -> None:
         client.ref(peer)
         members = await operator.add_in_turn(peer)
         typer.echo(f"voters: {', '.join(members.voters)}; learners: {', '.join(members.learners) or '-'}")
-        return OK
 
     _run(work, flags)
 
@@ -116,10 +114,9 @@ def add(peer: PeerArgument, flags: RaftFlags = ONLY) -> None:
 def remove(peer: PeerArgument, flags: RaftFlags = ONLY) -> None:
     """Remove a node, unless no majority of the other voters is alive."""
 
-    async def work(operator: RaftAdmin, _client: AsyncClient) -> int:
+    async def work(operator: RaftAdmin, _client: AsyncClient) -> None:
         members = await operator.remove(peer)
         typer.echo(f"voters: {', '.join(members.voters)}; learners: {', '.join(members.learners) or '-'}")
-        return OK
 
     _run(work, flags)
 
@@ -128,9 +125,8 @@ def remove(peer: PeerArgument, flags: RaftFlags = ONLY) -> None:
 def snapshot(peer: PeerArgument, flags: RaftFlags = ONLY) -> None:
     """Make a peer write a snapshot now, and shorten its log."""
 
-    async def work(operator: RaftAdmin, client: AsyncClient) -> int:
+    async def work(operator: RaftAdmin, client: AsyncClient) -> None:
         typer.echo(f"{peer}: a snapshot up to index {await operator.snapshot(client.ref(peer))}")
-        return OK
 
     _run(work, flags)
 
@@ -151,11 +147,11 @@ def recover(
     _run(work, flags)
 
 
-def _run(work: Callable[[RaftAdmin, AsyncClient], Coroutine[Any, Any, int]], flags: RaftFlags) -> None:
+def _run(work: Callable[[RaftAdmin, AsyncClient], Coroutine[Any, Any, int | None]], flags: RaftFlags) -> None:
     """Join the topology, call `work` with the group, and exit with its code."""
     from zactor.cli.client import run  # not needed for help
 
-    async def joined(client: TopologyClient) -> int:
+    async def joined(client: TopologyClient) -> int | None:
         is_named = flags.node is not None or not client.nodes(KIND)
         kinds = (KIND, FILES) if is_named else (KIND,)
         peers = client.replicas("group", f"of kind {' or '.join(kinds)}", lambda each: each.kind in kinds, flags.node)

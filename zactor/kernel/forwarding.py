@@ -73,13 +73,7 @@ def post_ask(kernel: Kernel, link: PeerLink, wait: Wait, cause: Mail, now_ns: in
     batch = lane.batch
     count = batch.count
     assert isinstance(message, Opaque)
-    if (
-        count >= lane.fast_limit
-        or message.blobs
-        or message.is_stream
-        or target is None
-        or wait.depth > CHAIN_LENGTH_MAX
-    ):
+    if count >= lane.quota or message.blobs or message.is_stream or target is None or wait.depth > CHAIN_LENGTH_MAX:
         return False
     kind = message.name if message.layout is None else message.name + message.layout.mark
     if kind not in lane.kinds:

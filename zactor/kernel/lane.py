@@ -195,13 +195,13 @@ class Lane:
         "asked",
         "batch",
         "controls",
-        "fast_limit",
         "frames",
         "granted",
         "kinds",
         "last_ask",
         "letters_max",
         "number",
+        "quota",
         "received",
         "renewed_ns",
         "sequence",
@@ -222,7 +222,7 @@ class Lane:
         self.batch = FrameBuilder()
         self.controls = 0  # letters of the open batch that are not messages
         self.kinds: set[str] = set()  # kinds of messages already sent on this lane in this session
-        self.fast_limit = 0  # the number of letters up to which `Link.tell` fills the open batch; 0: each uses `post`
+        self.quota = 0  # the number of letters up to which `Link.tell` fills the open batch; 0: each uses `post`
         self.frames: deque[Closed] = deque()  # closed frames that wait
         self._closed_messages = 0
         self._closed_bytes = 0
@@ -296,7 +296,7 @@ class Lane:
     def close(self) -> None:
         """Close the open batch as a whole frame."""
         self.keep(self._sealed(), is_last=True)
-        self.fast_limit = 0
+        self.quota = 0
         if self.letters_max < FRAME_LETTERS:
             self.letters_max *= 2
 
@@ -330,8 +330,8 @@ class Lane:
             return closed
         if whole_frames or not self.batch.letters:
             return None
-        if self.fast_limit:
-            self.fast_limit = LETTERS_FIRST - 1
+        if self.quota:
+            self.quota = LETTERS_FIRST - 1
         # Closed only when it can be sent: while the window is full, letters collect in one frame.
         return self._sealed()
 

@@ -471,19 +471,13 @@ class PeerLink:
     def post(self, lane: Lane, *letter: Any) -> None:
         """Add a message's letter to a lane; see `Lane.post`."""
         lane.post(*letter, is_message=True)
-        if (
-            lane is self.mail
-            and not lane.fast_limit
-            and lane.batch.letters
-            and not self._is_held()
-            and lane.has_capacity()
-        ):
-            lane.fast_limit = lane.letters_max - 1
+        if lane is self.mail and not lane.quota and lane.batch.letters and not self._is_held() and lane.has_capacity():
+            lane.quota = lane.letters_max - 1
 
     def hold(self) -> None:
         """Close the fast path of `tell`: from here on it has to check before it adds a message."""
         for lane in self.lanes:
-            lane.fast_limit = 0
+            lane.quota = 0
 
     def _is_held(self) -> bool:
         return bool(
@@ -497,8 +491,8 @@ class PeerLink:
     def _reopen(self) -> None:
         """Let `tell` begin the next frame, if all letters were sent."""
         mail = self.mail
-        if not (mail.fast_limit or mail.batch.letters or mail.frames or self.ours == PARTING or self._is_held()):
-            mail.fast_limit = LETTERS_FIRST - 1
+        if not (mail.quota or mail.batch.letters or mail.frames or self.ours == PARTING or self._is_held()):
+            mail.quota = LETTERS_FIRST - 1
 
     def tell(
         self,
@@ -520,7 +514,7 @@ class PeerLink:
         lane = self.mail
         batch = lane.batch
         count = batch.count
-        if count >= lane.fast_limit:
+        if count >= lane.quota:
             return 0
         names, wire = batch.names, message.signed
         if id == batch.next and (hlc, cause, root, wire, target, sender, ask) == batch.like:
@@ -623,7 +617,7 @@ class PeerLink:
                     bulk.window.sent(sequence, bulk.unacknowledged_bytes, now_ns)
                 shipped += messages
                 self.owed = 0
-        if not (mail.fast_limit or whole_frames):
+        if not (mail.quota or whole_frames):
             self._reopen()
         if self.owed and (self.owed >= OWED_MAX or self.ours == PARTING or self.theirs == LEAVING):
             self.acknowledge(send)

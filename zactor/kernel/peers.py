@@ -264,7 +264,7 @@ class Peers:
         due, self.due = self.due, {}
         for link in due:
             kernel.shipped += link.flush(send, kernel.now_ns)
-            if self.leaving or not link.mail.fast_limit:  # else the fast path is open: no sender waits or stops
+            if self.leaving or not link.mail.quota:  # else the fast path is open: no sender waits or stops
                 kernel.mailroom.let_in(link)
                 if self.leaving or link.is_leaving:
                     self._part(link)

@@ -181,7 +181,7 @@ class Local(Engine):
         """Start a process that runs `zactor.live.main`."""
         mark = next(self._marks)
         written = Output(output, assignment.process)
-        (stdin, commands), (reports, stdout) = _pipe(), _pipe()
+        (stdin, commands), (reports, stdout) = open_pipe(), open_pipe()
         pid = 0
         try:
             with stdin, stdout:
@@ -247,7 +247,7 @@ class Local(Engine):
             self._prepared.popitem()[1].close()
 
 
-def _pipe() -> tuple[io.FileIO, io.FileIO]:
+def open_pipe() -> tuple[io.FileIO, io.FileIO]:
     """Return a pipe: its end for reading, and the one for writing."""
     read_end, write_end = os.pipe()
     return io.FileIO(read_end, "r"), io.FileIO(write_end, "w")

@@ -8,9 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import io
 import ipaddress
-import os
 import socket
 import sys
 import time
@@ -21,6 +19,7 @@ from pathlib import Path
 import msgspec
 
 from zactor.errors import UserError
+from zactor.launchers.local import open_pipe
 from zactor.launchers.remote import relay, ssh
 from zactor.launchers.remote.protocol import LINE_BYTES_MAX, AgentCommand, AgentEvent, AgentHello, AgentWelcome
 from zactor.launchers.remote.ssh import CONNECT_S, NoAnswer, Tries
@@ -126,7 +125,7 @@ class Stream:
                 raise UserError(relay.NO_POD) from None
         # With pipes of its own asyncio would see the end of ssh only when they close, and a master keeps them open.
         with contextlib.ExitStack() as theirs, contextlib.ExitStack() as ours:
-            (stdin, to_it), (from_it, stdout), (errors, stderr) = _pipe(), _pipe(), _pipe()
+            (stdin, to_it), (from_it, stdout), (errors, stderr) = open_pipe(), open_pipe(), open_pipe()
             for end, own in ((stdin, to_it), (stdout, from_it), (stderr, errors)):
                 theirs.push(end)
                 ours.push(own)
@@ -223,11 +222,6 @@ class LastWords(asyncio.Protocol):
     def ended(self, printed: bytes = b"") -> NoAnswer:
         """Return the error for the end of the program."""
         return ssh.ended(self._said, printed)
-
-
-def _pipe() -> tuple[io.FileIO, io.FileIO]:
-    read_end, write_end = os.pipe()
-    return io.FileIO(read_end, "r"), io.FileIO(write_end, "w")
 
 
 @contextlib.asynccontextmanager
