@@ -25,6 +25,7 @@ from zactor.clients.entities import check_keyed, is_routed, key_batches, node_of
 from zactor.clients.mapping import ClientTransport
 from zactor.clients.streams import AsyncStream
 from zactor.clients.subscriptions import AsyncSubscription
+from zactor.clocks.hlc import WALL_MASK
 from zactor.durability.idempotency import IdempotencyKey
 from zactor.durability.session import NumberedAsk, NumberedAsks, calls_with_key
 from zactor.errors import ActorStopped, ConnectionLost, Failure, Forbidden, OutcomeUnknown, UserError
@@ -508,6 +509,8 @@ class AsyncClient:
         joined = self._here_and_now()
         if not isinstance(message, Message):
             raise TypeError(f"{message!r} is no message; make one, such as Greet(name='world')")
+        if not joined.kernel.armed:  # its stamp is that of its last pass, and a trace would show the pause as a wait
+            joined.kernel.hlc = max(joined.kernel.hlc, time.time_ns() & WALL_MASK)
         book, name = joined.book, node if isinstance(node, str) else node.name
         routed = name not in book.nodes and is_routed(book, name)
         if not routed and isinstance(node, str) and name not in book.nodes:
