@@ -148,7 +148,7 @@ class Nemesis:
             if _is_place(name):
                 crews[names] = None
             elif fault.do in OF_COMPUTERS:
-                crews |= dict.fromkeys(map(self._sim.neighbours, names))
+                crews |= dict.fromkeys(self._sim.neighbours(each) for each in names if each in self._sim.machines)
             else:
                 crews |= dict.fromkeys((each,) for each in names)
         return [crew for crew in crews if crew]

@@ -97,7 +97,8 @@ class Procedures:
             self._machine(name).do(operation)
 
     def _can_repair(self, name: str) -> bool:
-        return self._topology.nodes[name.partition("/")[0]].repairs and len(self._replicas_of(name)) >= LEAST
+        node = self._topology.nodes[name.partition("/")[0]]
+        return node.repairs and (node.sharding.copies if node.sharding else len(node.instances())) >= LEAST
 
     # --- folders
     def _lose_folder(self, name: str, _fault: Fault) -> Steps[bool]:

@@ -31,7 +31,7 @@ from zactor.sim.heap import SECOND_NS, IntegerRng
 from zactor.sim.launcher import SimLauncher, fill
 from zactor.sim.nemesis import Nemesis
 from zactor.sim.operator import SimOperator
-from zactor.sim.procedures import Procedures
+from zactor.sim.procedures import LEAST, Procedures
 from zactor.sim.seen import ClientHistory
 from zactor.sim.timelines import timelines
 from zactor.sim.world import Knobs, Log, ProcessWorld, Simulation
@@ -70,6 +70,7 @@ class SeedPlan(msgspec.Struct, frozen=True, kw_only=True):
     replicas: dict[str, int]
     faults: tuple[Fault, ...]
     for_ns: int
+    sharding: dict[str, dict[str, int]] = {}
 
 
 class SeedResult(msgspec.Struct, kw_only=True):
@@ -96,7 +97,8 @@ def plan_of(topology: Topology, seed: int) -> SeedPlan:
     rng = IntegerRng(streams.stream("swarm"))
     clients = rng.between(max(2, trial.clients - 1), trial.clients + 2)
     replicas = {name: rng.between(*bounds) for name, bounds in trial.replicas.items()}
-    topology = with_replicas(topology, replicas)
+    sharding = {name: {key: rng.pick(each) for key, each in lists.items()} for name, lists in trial.sharding.items()}
+    topology = as_drawn(topology, replicas, sharding)
     nodes = [instance.name for process in topology.processes for instance in process.instances]
     steady = {_computer(process) for process in topology.processes if _has_any(process, trial.steady)}
     unsteady = [
@@ -118,11 +120,11 @@ def plan_of(topology: Topology, seed: int) -> SeedPlan:
         (LONGEST - 1) * trial.for_ns,
         clocks,
     )
-    if trial.away and not topology.nemesis:
-        away = _away(topology, trial.away)
+    if trial.away and not topology.nemesis and (away := _away(topology, trial.away)):
         faults = (*faults, *swarm.draw_stop(streams.stream("away"), away, trial.for_ns))
     if not topology.nemesis:
-        faults = (*faults, *swarm.draw_operations(streams.stream("operators"), trial.operators, trial.for_ns))
+        stream = streams.stream("operators")
+        faults = (*faults, *swarm.draw_operations(stream, trial.operators, trial.for_ns, trial.operators_every_ns))
     if trial.steady:
         faults = (*swarm.draw_clocks(streams.stream("clocks"), clocks), *faults)
     return SeedPlan(
@@ -132,7 +134,23 @@ def plan_of(topology: Topology, seed: int) -> SeedPlan:
         replicas=replicas,
         faults=faults,
         for_ns=trial.for_ns,
+        sharding=sharding,
     )
+
+
+def as_drawn(topology: Topology, replicas: Mapping[str, int], sharding: Mapping[str, Mapping[str, int]]) -> Topology:
+    """Return a topology with the numbers of a plan. A node with drawn copies has a process for each, unless its
+    replicas are drawn, too.
+    """
+    nodes, counts = dict(topology.nodes), {}
+    for name, numbers in sharding.items():
+        before = nodes[name].sharding
+        assert before, "the topology was checked"
+        drawn = msgspec.structs.replace(before, **numbers)
+        nodes[name] = msgspec.structs.replace(nodes[name], sharding=drawn, repairs=drawn.copies > 1)
+        if "copies" in numbers:
+            counts[name] = drawn.copies
+    return with_replicas(msgspec.structs.replace(topology, nodes=nodes), counts | dict(replicas))
 
 
 def places(topology: Topology) -> list[str]:
@@ -153,12 +171,16 @@ def _has_any(process: Process, names: Collection[str]) -> bool:
 
 def _away(topology: Topology, names: Collection[str]) -> list[str]:
     """Return the actors of which one may stay away. With hosts in the topology, return the hosts on which only such
-    actors run.
+    actors run. A shard with fewer than three copies needs them all.
     """
+    needed = {name for name, node in topology.nodes.items() if node.sharding and node.sharding.copies < LEAST}
+    names = [name for name in names if name.partition("/")[0] not in needed]
     if not topology.hosts:
         found = [each.name for process in topology.processes for each in process.instances]
         return [each for each in found if not {each, each.partition("/")[0]}.isdisjoint(names)]
-    others = {process.host for process in topology.processes if not _has_any(process, names)}
+    others = {
+        process.host for process in topology.processes if not _has_any(process, names) or _has_any(process, needed)
+    }
     return [f"host:{name}" for name in dict.fromkeys(each.host for each in topology.processes) if name not in others]
 
 
@@ -200,7 +222,8 @@ def run(
     topology: Topology, plan: SeedPlan, listen: Callable[[Log], None] | None = None, booted: Booted | None = None
 ) -> SeedResult:
     """Run a plan."""
-    whole = _Run(with_replicas(topology, plan.replicas), plan, listen, booted)  # kinds are imported before the guard
+    topology = as_drawn(topology, plan.replicas, plan.sharding)
+    whole = _Run(topology, plan, listen, booted)  # kinds are imported before the guard
     enabled = gc.isenabled()
     gc.disable()  # a cycle with a Later would be freed at another moment in each run
     try:

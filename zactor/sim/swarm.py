@@ -23,7 +23,7 @@ CLASSES_MIN = 4
 FAULTS_MAX = 400
 
 OPERATION_NS = 5 * SECOND_NS
-"""The time between two faults of operators. One takes two to four seconds, with the repair that follows."""
+"""The usual time between two faults of operators. One takes two to four seconds, with the repair that follows."""
 
 GAPS_NS = tuple(span * MILLISECOND_NS for span in (250, 600, 1500, 3000))
 LATENCIES_NS = (50_000, 200_000, 1_000_000, 5_000_000, 15_000_000)
@@ -96,15 +96,19 @@ def draw_stop(stream: random.Random, nodes: list[str], span_ns: int) -> tuple[Fa
     return (Fault(at_ns=rng.between(FIRST_NS, span_ns), do="stop", nodes=(rng.pick(nodes),)),)
 
 
-def draw_operations(stream: random.Random, operators: Mapping[str, Sequence[str]], span_ns: int) -> tuple[Fault, ...]:
+def draw_operations(
+    stream: random.Random, operators: Mapping[str, Sequence[str]], span_ns: int, every_ns: int = OPERATION_NS
+) -> tuple[Fault, ...]:
     """Draw what operators do in `span_ns`. `operators` has the kinds of faults for each node."""
     rng = IntegerRng(stream)
     known = [(kind, node) for node, kinds in operators.items() for kind in kinds]
     chosen = rng.some(known, rng.between(min(2, len(known)), len(known))) if known else []
     faults = []
-    for begin_ns in range(0, span_ns if chosen else 0, OPERATION_NS):
+    for begin_ns in range(0, span_ns if chosen else 0, max(every_ns, 2 * FIRST_NS)):
         kind, node = rng.pick(chosen)
-        faults.append(Fault(at_ns=begin_ns + rng.between(FIRST_NS, OPERATION_NS // 2), do=kind, nodes=(node,)))
+        faults.append(
+            Fault(at_ns=begin_ns + rng.between(FIRST_NS, max(every_ns // 2, FIRST_NS)), do=kind, nodes=(node,))
+        )
     return tuple(faults)
 
 

@@ -188,6 +188,7 @@ def _written(annotation: Any) -> Any:
 
 
 def _sim() -> Schema:
+    drawn = {"anyOf": [_COUNT, {"type": "array", "items": _COUNT}]}
     keys = {
         "workload": _TEXT,
         "judges": _TEXTS,
@@ -203,6 +204,8 @@ def _sim() -> Schema:
         "steady": {"anyOf": [_TEXT, _TEXTS]},
         "away": {"anyOf": [_TEXT, _TEXTS]},
         "ppm": {"type": "integer", "minimum": 1},
+        "operators_every": _DURATION,
+        "sharding": {"type": "object", "additionalProperties": _object({"copies": drawn, "shards": drawn})},
         "settings": {"type": "object"},
         "operators": {"type": "object", "additionalProperties": {"type": "array", "items": {"enum": list(OPERATIONS)}}},
     }

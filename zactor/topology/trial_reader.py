@@ -67,6 +67,8 @@ class TrialReader:
             "steady": ("steady", self._names),
             "away": ("away", self._names),
             "operators": ("operators", self._operators),
+            "operators_every": ("operators_every_ns", self._duration),
+            "sharding": ("sharding", self._sharding),
             "ppm": ("ppm", lambda each, path: self._number(each, path, 1, PPM_MAX)),
             "settings": (
                 "settings",
@@ -121,6 +123,20 @@ class TrialReader:
                 )
                 continue
             found[name] = (int(first), int(last))
+        return found
+
+    def _sharding(self, tree: SourceTree, path: str) -> dict[str, dict[str, tuple[int, ...]]]:
+        found: dict[str, dict[str, tuple[int, ...]]] = {}
+        for name, entry in (self._entries(tree, path, self._nodes) or {}).items():
+            node = self._nodes[name]
+            if not node.sharding:
+                self._report.add(tree.keys[name], join(path, name), f"{name} has neither keys nor copies")
+                continue
+            written = {"copies": node.sharding.copies, "shards": node.sharding.shards}
+            for key, numbers in (self._entries(entry, join(path, name), written) or {}).items():
+                items = numbers.value if isinstance(numbers.value, list) and numbers.value else [numbers]
+                drawn = [self._number(each, join(path, name, key), 1, written[key]) for each in items]
+                found.setdefault(name, {})[key] = tuple(drawn)
         return found
 
     def _links(self, tree: SourceTree, path: str) -> dict[str, tuple[str, ...]]:

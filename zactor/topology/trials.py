@@ -119,7 +119,8 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True):
     linked to the nodes that handle its messages. `steady` are nodes whose machines have the right time: their clocks
     get no faults, and all others begin with an offset and a drift. `ppm` is the largest drift of a clock. `away` are
     nodes of which one instance may stay away: clients must succeed without it. `operators` has for some nodes the
-    `OPERATIONS` that are drawn for them.
+    `OPERATIONS` that are drawn for them, one in each `operators_every_ns`. `sharding` has for some nodes the lists from
+    which their `copies` and `shards` are drawn.
     """
 
     workload: str
@@ -138,6 +139,8 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True):
     ppm: int = 500
     away: tuple[str, ...] = ()
     operators: dict[str, tuple[str, ...]] = {}
+    operators_every_ns: int = 5 * SECOND_NS
+    sharding: dict[str, dict[str, tuple[int, ...]]] = {}
 
 
 # Names of 0.1.0.

@@ -28,7 +28,6 @@ from zactor.sim.heap import WALL_NS
 from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.sim.world import Log, ProcessWorld
 from zactor.topology.model import Instance, Topology
-from zactor.topology.placement import with_replicas
 from zactor.values.words import encode
 
 LOG = "sim.jsonl"
@@ -78,7 +77,8 @@ def _run_into(folder: Path, topology: Topology, plan: SeedPlan, listen: Callable
     for name, memory in recordings.items():
         memory.write(folder / name)
     if boots:
-        (folder / FILE).write_bytes(encode(_note(with_replicas(topology, plan.replicas), result, boots)))
+        drawn = runner.as_drawn(topology, plan.replicas, plan.sharding)
+        (folder / FILE).write_bytes(encode(_note(drawn, result, boots)))
     return result
 
 

@@ -1,0 +1,58 @@
+# Accounts as entities that pay each other, with three copies and with one; a ledger with copies; a plain durable post.
+# Entities are passivated and snapshots are merged all the time. For trials.
+# Run with: zactor sim configs/entities-trial.yaml
+name: entities-trial
+hosts:
+  a: {address: 10.0.0.1}
+  b: {address: 10.0.0.2}
+  c: {address: 10.0.0.3}
+  d: {address: 10.0.0.4}
+  e: {address: 10.0.0.5}
+nodes:
+  accounts:
+    kind: ./payments/parties.py:Account
+    replicas: 3
+    copies: 3
+    shards: 2
+    active: 2
+    repair_after: 3s
+    hosts: [a, b, c, d]
+    links: {ledger: ledger}
+    restart: &often {when: failure, backoff: 50ms..500ms, limit: 100 in 60s}
+  savings:
+    kind: ./payments/parties.py:Account
+    replicas: 1
+    shards: 2
+    active: 2
+    hosts: [e]
+    links: {ledger: ledger}
+    restart: *often
+  ledger:
+    kind: ./payments/parties.py:Ledger
+    copies: 3
+    hosts: [a, b, c]
+    restart: *often
+  post:
+    kind: ./payments/parties.py:Post
+    hosts: [e]
+    restart: *often
+processes:
+  one: {nodes: [accounts/0, ledger/0]}
+  two: {nodes: [accounts/1, ledger/1]}
+  three: {nodes: [accounts/2, ledger/2]}
+  five: {nodes: [savings/0, post]}
+peer_timeout: 3s
+sim:
+  workload: ./payments/clients.py:Customer
+  clients: 2
+  without: [drift, double, reorder]
+  replicas: {accounts: 3..4, savings: 1..2}
+  sharding: {accounts: {shards: [1, 1, 1, 2]}, savings: {shards: [1, 2]}, ledger: {copies: [1, 1, 1, 3]}}
+  operators_every: 10s
+  away: [accounts, ledger]
+  operators:
+    accounts: [lose_folder, old_folder, lose_host, replicas]
+    savings: [replicas]
+    ledger: [lose_folder, old_folder]
+  judges: [linearizable, ./payments/statements.py:books_balance, entities.is_safe]
+  settles: [entities.at_rest, entities.are_erased]

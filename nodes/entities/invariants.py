@@ -1,0 +1,194 @@
+"""Invariants of the copies of shards: those that hold at every moment, and those when a node is at rest.
+
+See `zactor.judges.invariants`. The rows that a copy should have are computed here from the committed log, without the
+code that merges them.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
+
+from nodes.raft.core import Raft
+from nodes.raft.messages import EntryType, LogEntry
+from zactor.actor import Actor
+from zactor.durability.entries import IDEMPOTENT, PARKED
+from zactor.entities import rows
+from zactor.errors import Corrupt
+from zactor.kernel.addresses import SLOTS
+from zactor.replication.lineage import Lineage
+from zactor.values.codec import decode_any
+
+from .copy import ShardCopy
+from .records import PartJoiner
+from .reports import number_of
+
+Actors = Mapping[str, Actor]
+Rows = dict[bytes, bytes]
+
+OWN_ROWS_MAX = 4 * SLOTS
+"""Rows of a shard without entities, after a trial with few callers. Idempotency keys and parked messages have limits
+of their own."""
+
+
+class _ReadsRows:
+    """An invariant that reads the sorted files of copies."""
+
+    def see_files(self, read: Callable[[Actor, str], bytes]) -> None:
+        """Take the function that returns a file."""
+        self._read = read
+
+    def rows_of(self, copy: ShardCopy) -> Rows:
+        """Return all rows of a copy. Raises `Corrupt`."""
+        content = self._read(copy, copy.table.file)
+        return dict(copy.table.rows(lambda offset, size: content[offset : offset + size]))
+
+
+class _CommittedLog:
+    """What is known of the log of one shard: its leaders, its committed entries, and the rows after each of those."""
+
+    def __init__(self, index: int, first_rows: Rows) -> None:
+        self.index = index
+        self.leaders: dict[int, str] = {}
+        self.entries: dict[int, LogEntry] = {}
+        self.rows_at = {index: first_rows}
+        self._joiner = PartJoiner()
+
+    def add(self, entry: LogEntry) -> None:
+        """Apply the next entry."""
+        found = self.rows_at[self.index]
+        self.index += 1
+        if entry.kind == EntryType.COMMAND and (changes := self._joiner.take(self.index, entry.term, entry.body)):
+            found = found.copy()
+            for row, value in changes.items():
+                if value is None:
+                    found.pop(row, None)
+                else:
+                    found[row] = value
+        self.entries[self.index], self.rows_at[self.index] = entry, found
+
+
+class CopiesAreSafe(_ReadsRows):
+    """Each node was founded once, and each shard has one leader in a term and one committed log. After each start,
+    merge and received snapshot, a copy has the rows that follow from that log.
+    """
+
+    is_local = True
+
+    def __init__(self) -> None:
+        self._foundings: dict[str, int] = {}
+        self._logs: dict[tuple[str, int, Lineage], _CommittedLog] = {}
+        self._seen: dict[str, tuple[Raft, int, int, str]] = {}  # by copy: core, term as leader, applied index, file
+
+    def __call__(self, actors: Actors) -> str | None:
+        """Describe a violation."""
+        for name, copy in actors.items():
+            if isinstance(copy, ShardCopy) and (raft := copy.raft) is not None:
+                now = raft, raft.term if raft.leadership else 0, copy.applied_index, copy.table.file
+                before = self._seen.get(name)
+                if now != before and copy.placement.memory.is_open:
+                    self._seen[name] = now
+                    index, file = before[2:] if before is not None and before[0] is raft else (0, None)
+                    if problem := self._founding(copy) or self._check(copy, index, is_new_file=file != now[3]):
+                        return f"{name} {problem}"
+        return None
+
+    def _founding(self, copy: ShardCopy) -> str:
+        genesis = copy.placement.memory.genesis
+        return "" if self._foundings.setdefault(copy.host.node, genesis) == genesis else "is of a second founding"
+
+    def _check(self, copy: ShardCopy, checked_index: int, *, is_new_file: bool) -> str:
+        raft, key = copy.core, (copy.host.node, copy.shard, copy.lineage)
+        if key not in self._logs or self._logs[key].index < raft.log.first_index - 1:
+            self._logs[key] = _CommittedLog(copy.records.whole_index, self.rows_of(copy))
+        known = self._logs[key]
+        if raft.leadership is not None and known.leaders.setdefault(raft.term, raft.me) != raft.me:
+            return f"leads in term {raft.term}, as {known.leaders[raft.term]} has"
+        for index in range(max(checked_index + 1, raft.log.first_index), copy.applied_index + 1):
+            entry = raft.log.entry(index)
+            if index > known.index:
+                known.add(entry)
+            elif (other := known.entries.get(index, entry)) != entry:
+                return f"has applied an entry {index} of term {entry.term}, and others one of term {other.term}"
+        wanted = known.rows_at.get(copy.records.whole_index)
+        if not is_new_file or wanted is None:
+            return ""
+        try:
+            return _difference(self.rows_of(copy), wanted, f"its log up to entry {copy.records.whole_index}")
+        except Corrupt as error:
+            return f"has a file that nobody has damaged: {error}"
+
+
+class CopiesAreAtRest(_ReadsRows):
+    """The layout is reached, the copies of each shard have equal rows, and no message waits in an outbox."""
+
+    def __call__(self, actors: Actors) -> str | None:
+        """Describe what is not at rest."""
+        shards = list(_shards(actors))
+        for name, copies in shards:
+            if problem := _misplacement(copies):
+                return f"{name} {problem}"
+        for name, copies in shards:
+            first, *others = map(self.rows_of, [copy for copy in copies if copy.raft is not None])
+            for other in others:
+                if problem := _difference(other, first, "another copy"):
+                    return f"a copy of {name} {problem}"
+            if count := sum(row[:1] == rows.OUTBOX for row in first):
+                return f"{name} has {count} messages in its outboxes"
+        return None
+
+
+class EntitiesAreErased(_ReadsRows):
+    """The shards of keyed nodes have only their own rows, and not many. It holds when all keys were erased."""
+
+    def __call__(self, actors: Actors) -> str | None:
+        """Describe what is left."""
+        for name, copies in _shards(actors):
+            copy = next((each for each in copies if each.raft is not None), None)
+            if copy is not None and copy.host.is_keyed and (problem := _leftover(self.rows_of(copy))):
+                return f"{name} {problem}"
+        return None
+
+
+def _shards(actors: Actors) -> Iterator[tuple[str, list[ShardCopy]]]:
+    """Yield the name of each shard, with its actors in all processes."""
+    found: dict[str, list[ShardCopy]] = {}
+    for copy in actors.values():
+        if isinstance(copy, ShardCopy):
+            found.setdefault(f"shard {copy.shard} of {copy.host.node}", []).append(copy)
+    yield from found.items()
+
+
+def _misplacement(copies: list[ShardCopy]) -> str:
+    """Return how a shard differs from its layout, or ""."""
+    census, shard = copies[0].placement.census, copies[0].shard
+    held = [copy for copy in copies if copy.raft is not None]
+    leader = next((copy for copy in held if copy.is_serving), None)
+    if leader is None or census.wanted is None or len(copies) < len(census.names):
+        return "has no leader, or lacks a process"
+    wanted, members = census.wanted[shard], leader.core.members
+    if len(wanted) != leader.host.sharding.copies or number_of(leader.core.me) != wanted[0]:
+        return f"is led by {leader.core.me}, and its layout is {wanted}"
+    names = sorted(copy.core.me for copy in held)
+    if names != sorted(members.voters) or members.learners or sorted(map(number_of, names)) != sorted(wanted):
+        return f"has the copies {names} and the voters {members.voters}, and its layout is {wanted}"
+    if any(copy.applied_index != leader.core.log.last_index for copy in held):
+        return "has copies that lag"
+    return ""
+
+
+def _leftover(found: Rows) -> str:
+    """Describe the rows that a shard without entities should not have, or return ""."""
+    for row, value in found.items():
+        if row[:1] != rows.OWN or (row[1:2] == rows.STORED.encode() and decode_any(value)):
+            return f"still has the row {row!r}"
+    letters = Counter(chr(row[1]) for row in found if chr(row[1]) not in IDEMPOTENT + PARKED)
+    return f"has these numbers of own rows: {dict(letters)}" if letters.total() > OWN_ROWS_MAX else ""
+
+
+def _difference(found: Rows, wanted: Rows, source: str) -> str:
+    """Describe the first row that differs, or return ""."""
+    if found == wanted:
+        return ""
+    row = min(row for row in found.keys() | wanted.keys() if found.get(row) != wanted.get(row))
+    return f"has {found.get(row)!r:.80} in the row {row!r}, and {source} has {wanted.get(row)!r:.80}"
