@@ -131,6 +131,8 @@ class Session:
         deadline_ns = actor.now_ns() + to_ns(timeout_s)
         if serving is not None:
             deadline_ns = min(deadline_ns, serving.deadline_ns)
+        if actor._cell.kernel.routing.owns(target.name):
+            return await self._ask_routed(target, message, deadline_ns, idempotency_key)
         if target.name not in self._calls:
             await actor.ask(Ref(target.name), IsDurable(), timeout_s, retry=True)
             self._calls.setdefault(target.name, NumberedAsks(target.name, actor.wall_ns(), actor.rng.getrandbits(64)))
@@ -153,6 +155,17 @@ class Session:
                 await actor.sleep(verdict / 1e9)
         finally:
             call.end()
+
+    async def _ask_routed(
+        self, target: Ref[Any], message: Message[A], deadline_ns: int, key: str | IdempotencyKey | None
+    ) -> A:
+        """Ask an entity, or an actor with copies, once: the router has a session of its own, and repeats the ask."""
+        actor, left_ns = self._actor, deadline_ns - self._actor.now_ns()
+        calls = None if key is None else calls_with_key(target.name, key, message, is_durable=True)
+        if calls is None:
+            return await actor.ask(target, message, max(left_ns, 1) / 1e9)
+        value: A = await ask_numbered(actor._cell, target, message, NumberedAsk(calls, deadline_ns).numbers(), left_ns)
+        return value
 
 
 # Names of 0.1.0.
