@@ -148,10 +148,14 @@ class Nemesis:
             if _is_place(name):
                 crews[names] = None
             elif fault.do in OF_COMPUTERS:
-                crews |= dict.fromkeys(self._sim.neighbours(each) for each in names if each in self._sim.machines)
+                crews |= dict.fromkeys(self._neighbours(each) for each in names if each in self._sim.machines)
             else:
                 crews |= dict.fromkeys((each,) for each in names)
         return [crew for crew in crews if crew]
+
+    def _neighbours(self, process: str) -> tuple[str, ...]:
+        """Return the processes on the computer of this one, without those that have left the topology."""
+        return tuple(each for each in self._sim.neighbours(process) if each in self._launcher.members)
 
     def _pairs(self, fault: Fault, names: list[str]) -> list[tuple[str, str]]:
         others = self.processes(fault.others)
@@ -194,7 +198,7 @@ class Nemesis:
 
     def _may_damage(self, crew: tuple[str, ...]) -> bool:
         # The processes of a computer share its disk, so they count as one.
-        damaged = {self._sim.neighbours(each) for each in (*self.damaged, *self._stopped, *crew)}
+        damaged = {self._neighbours(each) for each in (*self.damaged, *self._stopped, *crew)}
         bounds = self._damage
         if isinstance(bounds, Mapping):
             nodes = Counter(node for names in damaged for node in self._nodes_in(names))
