@@ -35,7 +35,7 @@ class Customer(Workload):
         while True:
             await self.sleep(self.every_s - self.now_ns() / 1e9 % self.every_s)
             timeout_s = self.rng.choice((0.5, 2, 2, 5, 5, 5))
-            for operation, answer in [self.begin(timeout_s) for _ in range(4)]:
+            for operation, answer in [self.begin(timeout_s) for _ in range(5 if self.number < 2 else 2)]:
                 try:
                     self.answered(operation, await answer)
                 except OutcomeUnknown as error:
@@ -60,7 +60,7 @@ class Customer(Workload):
         elif luck < 0.81 and party != "ledger":
             function, message = "close", Close(id=name)
         elif luck < 0.85:
-            function, message = "call_off", CallOff()
+            function, message, arguments = "read", CallOff(), ()
         else:
             function, message = "pay", self.order(name)
         return self.invoke(function, *arguments, key=party), self.ask(Ref(party), message, timeout_s)

@@ -49,8 +49,8 @@ class PayNow(Message[None]):
     order: Pay
 
 
-class CallOff(Message[None]):
-    """Cancels the newest timer of a party."""
+class CallOff(Message[str]):
+    """Cancels the newest timer of a party, and is answered with its note."""
 
 
 class Payment(Message[None]):
@@ -139,12 +139,13 @@ class Party(Actor, durable=True, snapshot_bytes=4096):
         self.send_parts(message.order)
 
     @on
-    def call_off(self, _message: CallOff) -> None:
+    def call_off(self, _message: CallOff) -> str:
         if self.timers:
             name, timer = self.timers.popitem()
             was_set = self.cancel(timer)
             assert was_set, f"the timer of {name} has gone, and has not fired"
             self.give_up((name,))
+        return self.note
 
     @on
     def take(self, message: Payment, envelope: Envelope) -> None:

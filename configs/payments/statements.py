@@ -18,7 +18,7 @@ ORDERS = {"pay": "/0", "transfer": "/out", "close": ""}
 class Notes(Register):
     """A note for each party. `swap` and `close` answer with the note before; `close` leaves an empty one."""
 
-    writes = frozenset({"swap", "close", "pay", "call_off", "transfer", "signal", "audit"})
+    writes = frozenset({"swap", "close", "pay", "transfer", "signal", "audit"})
     initial = ""
 
     def step(self, state: Any, call: Call) -> tuple[bool, Any]:
