@@ -581,7 +581,8 @@ class Mailroom:
         else:
             name = kind.partition(MARK)[0]
             if Opaque not in cell.handlers:
-                own = sorted(name for name in cell.wires if MARK not in name and BUILT_IN not in name)
+                wires = cell.wires if cell.sharding is None else cell.kind._wires  # without those of launchers
+                own = sorted(name for name in wires if MARK not in name and BUILT_IN not in name)
                 known = ", ".join(own) or "nothing"
                 mail.message = _unread(kind, letter)
                 kernel.dead_letter("unhandled", mail, target, Unhandled(f"{target} handles {known}, not {name}"))

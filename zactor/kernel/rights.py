@@ -27,6 +27,9 @@ answer that its rights allow. The others are for processes, which trust each oth
 FOR_PROGRAMS = {f"{BUILT_IN}{name}" for name in ("ListKeys", "CountShard")}
 """The built-in messages of durable nodes that a client may ask."""
 
+FOR_OPERATORS = {"zactor.RecoverShards", "zactor.StepAside"}
+"""Other messages that only commands may send, since they change the shards of a node."""
+
 NAMES_MAX = 4096
 """Most names whose patterns are remembered as checked."""
 
@@ -67,7 +70,7 @@ class Rights(msgspec.Struct, frozen=True):
         wire, chain = kind.partition("#")[0], () if letter.ask is None else letter.ask.chain
         if wire == WhoLeads.wire:
             return "" if self.concern(target) else self.refusal("ask", target)
-        if kind.startswith(BUILT_IN) and wire not in FOR_PROGRAMS:
+        if (kind.startswith(BUILT_IN) and wire not in FOR_PROGRAMS) or wire in FOR_OPERATORS:
             return f"key {self.name} does not let you see or change what {target} keeps; do it where `up` was called"
         if chain and not _is_of_a_session(chain):
             return "a client asks for nobody else"

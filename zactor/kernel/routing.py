@@ -97,7 +97,9 @@ class Routing:
 
     def __init__(self, kernel: Kernel) -> None:
         self._kernel = kernel
-        self.cell = Cell(kernel, f"@routing/{kernel.process}", Actor, {})  # it owns the attempts; nobody can address it
+        # A client with a key may send only under its own name.
+        name = f"{kernel.process}/@routing" if kernel.process[:1] == "@" else f"@routing/{kernel.process}"
+        self.cell = Cell(kernel, name, Actor, {})  # it owns the attempts; nobody can address it
         self.cell.recorded = False
         self.waiting = 0
         self.on_book: dict[str, Callable[[], None]] = {}  # of the nodes here that have shards
@@ -249,7 +251,7 @@ class _NodeRoutes:
         silent = [name for name in self.kernel.routing.instances(self.name) if name not in self._answers]
         because = next(filter(None, reasons), "") or (f"no answer from {', '.join(silent)}" if silent else "it starts")
         what = self.name if route is None else f"shard {route.shard} of {self.name}"
-        self.fail(routed, NoLeader(f"{what} has no leader: {because}"))
+        self.fail(routed, NoLeader(because if because.startswith(f"{what} ") else f"{what} has no leader: {because}"))
 
     # --- leaders
     @property

@@ -478,7 +478,8 @@ class Kernel:
 
     def unhandled(self, cell: Cell, mail: Mail) -> None:
         """Make a dead letter of a message for which an actor has no handler."""
-        own = (each.message.__name__ for each in cell.handlers.values() if BUILT_IN not in each.message.wire)
+        handlers = cell.handlers if cell.sharding is None else cell.kind._handlers  # without those of launchers
+        own = (each.message.__name__ for each in handlers.values() if BUILT_IN not in each.message.wire)
         known = ", ".join(sorted(own)) or "nothing"
         self.handled -= 1
         name = type(mail.message).__name__
