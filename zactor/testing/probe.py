@@ -197,6 +197,8 @@ class Probe:
         """
         cell, name, timeout_ns = self._acting(), name_of(target), to_ns(timeout_s)
         kernel = cell.kernel
+        if self._stage.is_sharded(name):  # the kernel repeats it
+            return Answer(self._stage, kernel.ask(cell, kernel.ref(name), message, timeout_ns))
         if self.name[:1] == "@" and self._stage.is_durable(name) and not message.wire.startswith(BUILT_IN):
             if name not in self._sessions:
                 self._sessions[name] = NumberedAsks(name, kernel.world.wall_ns(), crc32c(self.name.encode()))

@@ -22,15 +22,18 @@ import msgspec
 from zactor.actor import Actor, describe
 from zactor.debug import capture
 from zactor.debug.capture.listeners import InTurns
+from zactor.entities.messages import Activate
+from zactor.kernel.addresses import parse_address
 from zactor.kernel.cell import Cell
 from zactor.kernel.scheduler import Kernel
-from zactor.message import Message, Ref, Stream
+from zactor.message import Keyed, Message, Ref, Stream
 from zactor.plugins.registry import did_you_mean
 from zactor.sim import swarm
 from zactor.sim.escapes import SimulationEscape, StandIns, guarded
 from zactor.sim.heap import SECOND_NS, Heap
 from zactor.sim.launcher import SimLauncher, fill
 from zactor.sim.world import Knobs, Simulation
+from zactor.testing import entities
 from zactor.testing.probe import Answer, Listener, Probe, StageStream, name_of
 from zactor.testing.story import StageStory
 from zactor.testing.worlds import SimulatedBackend, StageBackend, VirtualBackend
@@ -44,6 +47,9 @@ A = TypeVar("A")
 
 PATIENCE_S = 60.0
 """Virtual time in which a world has to come to rest; else the test fails."""
+
+ELECTION_S = 10.0
+"""Virtual time for which `settle` and `actor` wait for the leader of a shard."""
 
 STORM_INPUTS = 1_000_000
 STORM_NS = SECOND_NS // 10
@@ -75,6 +81,7 @@ class Stage:
         self._kinds: dict[str, tuple[type[Actor], dict[str, Any], dict[str, Any]]] = {}
         self._waiting: dict[str, list[Instance]] = {}
         self._processes: list[Process] = []
+        self._sharded: dict[str, list[Instance]] = {}  # the nodes with keys or copies
         self._subscriptions: dict[str, dict[str, Interests]] = {}
         self._libraries = InTurns(is_simulated=True, echoes=True)
         self._is_running = False
@@ -93,12 +100,16 @@ class Stage:
         return self._backend.heap.now_ns
 
     # --- who is there
-    def add(self, name: str, kind: type[Actor], *, process: str = "", **given: Any) -> Ref[Any]:
+    def add(self, name: str, kind: type[Actor], *, process: str = "", **given: Any) -> Any:
         """Add an actor, and return a ref to it. It starts with the next call that lets time pass.
 
         Args:
             process: The process that runs it. By default it has one of its own, so its messages are really encoded.
-            given: Its settings and links. A link takes names, refs or probes.
+            given: Its settings and links. A link takes names, refs or probes. As in a topology, a durable class also
+                takes `copies` and `repair_after`, and a keyed one `replicas`, `shards` and `active`.
+
+        Returns:
+            For a keyed class a `Keyed`: `carts["ada"]` is the entity `carts:ada`.
 
         Raises:
             TypeError: The class has no such setting or link.
@@ -106,12 +117,15 @@ class Stage:
         """
         about = describe(kind)
         known = about.settings.keys() | about.links.keys()
+        keys = {word: given.pop(word) for word in sorted(entities.node_keys(kind) - known) if word in given}
         for word in given.keys() - known:
             raise TypeError(f"{kind.__name__} has no setting or link {word!r}.{did_you_mean(word, known)}")
         links = {role: _names(given.pop(role)) for role in about.links.keys() & given.keys()}
-        self._kinds[name] = (kind, given, links)
-        self._place(Instance(name, name, f"{kind.__module__}:{kind.__qualname__}", "", {}, {}, None), process or name)
-        return Ref(name)
+        one = Instance(name, name, f"{kind.__module__}:{kind.__qualname__}", "", {}, {}, None)
+        for instance in (instances := entities.instances_for(one, kind, keys)):
+            self._place(instance, process or instance.name)
+            self._kinds[instance.name] = (kind, given, links)
+        return Keyed(name) if instances[0].keyed else Ref(name)
 
     def add_topology(self, file: Path | str) -> None:
         """Add all nodes of a topology's file, in their processes. Raises `UserError` for errors in the file."""
@@ -137,10 +151,11 @@ class Stage:
         """Subscribe an actor or a probe to `NODE` or `NODE.TOPIC`, as `subscribe` in a topology does."""
         name, (publisher, _, topic) = name_of(subscriber), name_of(source).partition(".")
         wanted = self._subscriptions.setdefault(name, {})
-        wanted[publisher] = (*wanted.get(publisher, ()), Interest(topic, key))
-        for kernel in self._backend.kernels().values():
-            if name in kernel.cells:
-                kernel.subscribing.subscribe(kernel.cells[name], publisher, wanted[publisher])
+        for each in [instance.name for instance in self._sharded.get(publisher, ())] or [publisher]:
+            wanted[each] = (*wanted.get(each, ()), Interest(topic, key))
+            for kernel in self._backend.kernels().values():
+                if name in kernel.cells:
+                    kernel.subscribing.subscribe(kernel.cells[name], each, wanted[each])
 
     def _place(self, instance: Instance, process: str) -> None:
         placed = [each.name for every in self._processes for each in every.instances]
@@ -150,6 +165,8 @@ class Stage:
         if process in (each.name for each in self._processes):
             raise ValueError(f"process {process!r} runs already: add its actors before time passes")
         self._waiting.setdefault(process, []).append(instance)
+        if instance.sharding:
+            self._sharded.setdefault(instance.node, []).append(instance)
 
     def begin(self) -> None:
         """Start the actors that were added. Each call that lets time pass does this first."""
@@ -167,13 +184,18 @@ class Stage:
         self._go_on(PATIENCE_S, partial(self._backend.begun, names), lambda: self._backend.begin(added))
         if not self._backend.begun(names):
             raise AssertionError(f"{', '.join(sorted(names))} did not come up in {PATIENCE_S:g} s")
+        for node in sorted({each.node for process in added for each in process.instances if each.sharding}):
+            self._go_on(PATIENCE_S, partial(self._is_served, node))
+
+    def _is_served(self, node: str) -> bool:
+        return entities.is_served(self._backend.kernels().values(), self._sharded[node])
 
     def fill(self, kernel: Kernel, process: Process) -> None:
         """Give a new kernel the actors of its process."""
         kernel.tap = self._story
         for instance in process.instances:
             if instance.name in self._kinds:
-                kernel.life.add(instance.name, *self._kinds[instance.name])
+                kernel.life.add(instance.name, *self._kinds[instance.name], sharding=instance.sharding or None)
             else:
                 fill(kernel, msgspec.structs.replace(process, instances=(instance,)))
             name = instance.name
@@ -227,11 +249,18 @@ class Stage:
         __tracebackhide__ = True
         self.begin()
         self._go_on(within, self._is_settled)
+        if self._is_settled() and self._is_searching():  # an election needs timers
+            self._go_on(ELECTION_S, lambda: self._is_settled() and not self._is_searching())
+            self._go_on(within, self._is_settled)
         if not self._is_settled():
             raise AssertionError(f"no rest in {to_seconds(within):g} s; busiest: {self._busiest()}")
 
     def _is_settled(self) -> bool:
         return self._backend.heap.every(self._backend.is_timer) and not self._is_greeting()
+
+    def _is_searching(self) -> bool:
+        """Whether a message for an entity waits for a leader."""
+        return any(kernel.routing.is_searching for kernel in self._backend.kernels().values())
 
     def _is_greeting(self) -> bool:
         """Whether mail waits for a process that can be greeted: the next HELLO waits for a timer."""
@@ -293,9 +322,52 @@ class Stage:
 
     # --- what the test may know
     def actor(self, name: Any) -> Any:
-        """Return the object of an actor, so that the test can read its state. Raises ValueError if it does not run."""
+        """Return the object of an actor, so that the test can read its state. Raises ValueError if it does not run.
+
+        An entity such as `carts:ada` is loaded if it is not active, and time passes for that. Raises `NoSuchEntity` if
+        nothing is stored for it.
+        """
+        __tracebackhide__ = True
         self.begin()
-        return self._cell(name_of(name)).actor
+        name = name_of(name)
+        if not self._is_entity(name):
+            return self._cell(name).actor
+        self.ask(name, Activate(), ELECTION_S)
+        return self._leader(name).durable.entity(parse_address(name)[1])
+
+    def keys(self, node: Any, *, prefix: str = "") -> list[str]:
+        """Return the sorted keys of the stored entities of a node. Raises ValueError if it is not keyed."""
+        __tracebackhide__ = True
+        name = name_of(node)
+        if not any(each.keyed for each in self._sharded.get(name, ())):
+            raise ValueError(f"there is no keyed node {name!r}.{did_you_mean(name, self._sharded)}")
+        return entities.stored_keys(partial(self.ask, timeout_s=ELECTION_S), name, prefix)
+
+    def leader(self, entity: Any) -> str:
+        """Return the instance that serves an entity or a node with copies now, such as `carts/1`.
+
+        Time passes while its shard has no leader. Raises ValueError if it gets none.
+        """
+        self.begin()
+        name = name_of(entity)
+        if not self._is_entity(name):
+            raise ValueError(f"{name!r} is no entity, and no node with copies; an entity is written NODE:KEY")
+        return self._leader(name).name
+
+    def _is_entity(self, name: str) -> bool:
+        node, colon, _ = name.partition(":")
+        return node in self._sharded and bool(colon) == bool(self._sharded[node][0].keyed)
+
+    def _leader(self, address: str) -> Cell:
+        instances = self._sharded[address.partition(":")[0]]
+
+        def leader() -> Cell | None:
+            return entities.leader_of(self._backend.kernels().values(), instances, address)
+
+        self._go_on(ELECTION_S, lambda: leader() is not None)
+        if (cell := leader()) is None:
+            raise ValueError(f"the shard of {address!r} has no leader now")
+        return cell
 
     def kernel(self, process: str) -> Kernel:
         """The kernel of a process that is up. Raises ValueError for one that is not."""
@@ -308,14 +380,25 @@ class Stage:
     def is_durable(self, name: Any) -> bool:
         """Whether a node is durable."""
         name = name_of(name)
+        if self.is_sharded(name):
+            return True
         if name in self._kinds:
             return self._kinds[name][0]._durability is not None
         return any(each.name == name and each.durable for process in self._processes for each in process.instances)
 
+    def is_sharded(self, name: Any) -> bool:
+        """Whether this is a node with keys or copies, one of its processes, or one of its entities."""
+        return name_of(name).partition(":")[0].partition("#")[0].partition("/")[0] in self._sharded
+
     def logged(self, event: str, node: Any = None) -> list[dict[str, Any]]:
         """Return the fields of all log events of that name, in their order. With `node`, only those of that node."""
         name = None if node is None else name_of(node)
-        return [fields for _, _, who, what, fields in self._story.logs if what == event and name in (None, who)]
+        found = [(who, fields) for _, _, who, what, fields in self._story.logs if what == event]
+        whole, _, key = (name or "").partition(":")
+        if whole not in self._sharded:
+            return [fields for who, fields in found if name in (None, who)]
+        names = {each.name for each in self._sharded[whole]}
+        return [fields for who, fields in found if who in names and (not key or fields.get("key") == key)]
 
     def tally(self) -> tuple[int, int] | None:
         """Return None: no faults are drawn here."""
@@ -364,8 +447,9 @@ def in_virtual_time() -> Stage:
 class Simulated(Stage):
     """A stage where everything can go wrong. Latency, disks, start-up and `rng` differ from seed to seed.
 
-    Faults are done to processes, which are meant by their own names and by those of their nodes. Those that have
-    no end last until `heal`. `knobs` fixes what is no fault, such as latency.
+    Faults are done to processes, which are meant by their own names and by those of their nodes. An entity, or a
+    node with copies, means the process that serves it now. Faults without an end last until `heal`.
+    `knobs` fixes what is no fault, such as latency.
     """
 
     _backend: SimulatedBackend
@@ -383,6 +467,7 @@ class Simulated(Stage):
         self._backend.nemesis.struck = self._struck
         self._drawn: list[Fault] | None = None
         self._happened: list[Fault] = []
+        self._held: dict[str, str] = {}  # the process that an entity meant when it was killed or paused
         self._rng = self._backend.heap.stream("test")
 
     @property
@@ -424,6 +509,7 @@ class Simulated(Stage):
     # --- faults
     def kill(self, node: Any, *, stay: bool = False) -> None:
         """End a process at once, as `kill -9` does. The launcher starts it again; with `stay` it waits for `start`."""
+        node = self._remembered(node)
         self.do("kill", node)
         if stay:
             self.launcher.hold(self._home(node))
@@ -434,15 +520,15 @@ class Simulated(Stage):
 
     def start(self, node: Any) -> None:
         """Start a process again that was killed with `stay=True`."""
-        self.launcher.let(self._home(node))
+        self.launcher.let(self._held.pop(name_of(node), "") or self._home(node))
 
     def pause(self, node: Any, for_s: TimeSpan | None = None) -> None:
         """Let a process run nothing, as SIGSTOP does."""
-        self.do("pause", node, for_s=for_s)
+        self.do("pause", self._remembered(node), for_s=for_s)
 
     def resume(self, node: Any) -> None:
         """Let a paused process go on, as SIGCONT does."""
-        world = self.sim.processes[self._home(node)]
+        world = self.sim.processes[self._held.pop(name_of(node), "") or self._home(node)]
         if world.missed is not None:
             with self._running():
                 world.resume()
@@ -519,10 +605,20 @@ class Simulated(Stage):
         home = self._home(name)
         return next(each.instances[0].name for each in self._processes if each.name == home)
 
+    def _remembered(self, node: Any) -> Any:
+        """Return the process of an entity, and remember it, since its shard may move. Any other name stays."""
+        self.begin()
+        if not self._is_entity(name_of(node)):
+            return node
+        home = self._held[name_of(node)] = self._home(node)
+        return home
+
     def _home(self, node: Any) -> str:
         """The process of that name, or in which a node of that name runs."""
         self.begin()
         name = name_of(node)
+        if self._is_entity(name):
+            name = self._leader(name).name
         homes = {each.name: process.name for process in self._processes for each in process.instances}
         homes |= {process.name: process.name for process in self._processes}
         if name not in homes:
