@@ -16,6 +16,7 @@ import msgspec
 from zactor.actor import Actor, describe
 from zactor.cli.client import TopologyClient
 from zactor.cli.message_args import not_handled, words_for
+from zactor.clients.entities import node_of, without_key
 from zactor.errors import (
     ActorStopped,
     AskTimeout,
@@ -56,7 +57,7 @@ class TooOld(Exception):
 
 
 class NodeAsker:
-    """Sends messages to one node of a running topology. Each step may take `timeout_s`. Raises `UserError`."""
+    """Sends messages to a node or entity of a running topology. Each step may take `timeout_s`. Raises `UserError`."""
 
     def __init__(self, client: TopologyClient, node: str, timeout_s: float, *, is_exact: bool = False) -> None:
         client.ref(node)
@@ -64,7 +65,10 @@ class NodeAsker:
         self._client, self._node, self._timeout_s = client, node, timeout_s
         self._processes = client.topology.processes
         self._instances = {each.name: each for process in self._processes for each in process.instances}
-        if node not in self._instances:
+        self._is_routed = node_of(node) in client.book.sharded
+        own = client.names(node_of(node)) if self._is_routed else [node]
+        self._own = [self._instances[name] for name in own if name in self._instances]
+        if not self._own:
             raise UserError(f"{node} is no node of the topology; only nodes can be asked from outside")
         self._classes: dict[str, type[Actor]] = {}  # the kinds that are imported here
         self._is_send = False
@@ -107,9 +111,14 @@ class NodeAsker:
         self._is_send = True
         _, message = await self._message(name, fields, body)
         await self._client.send(self._node, message, self._timeout_s)
-        await self._client.taken(self._client.book.nodes[self._node], self._timeout_s)
+        if self._is_routed:
+            await self._client.flush(self._timeout_s)
+        else:
+            await self._client.taken(self._client.book.nodes[self._node], self._timeout_s)
 
     async def _message(self, name: str, fields: Sequence[str], body: str | None) -> tuple[FoundMessage, Message[Any]]:
+        if self._client.book.sharded.get(self._node):
+            raise without_key(self._node)
         found = await self._find(name)
         if self._is_send and found.message.is_stream:
             raise UserError(f"{name} is a stream, so somebody must read it: use `zactor ask` in place of `send`")
@@ -136,7 +145,7 @@ class NodeAsker:
 
     async def _kinds(self) -> AsyncIterator[tuple[list[Instance], KindDescription]]:
         """Yield the kind of the node, then the kinds to which it passes messages on, each with its instances."""
-        groups, seen = [[self._instances[self._node]]], {self._node}
+        groups, seen = [self._own], {self._node}
         for instances in groups:  # which grows meanwhile
             kind = await self._described(instances)
             yield instances, kind
@@ -165,7 +174,7 @@ class NodeAsker:
 
         `may_fail`: nothing was sent yet, so the command can end if the node itself is out of reach.
         """
-        is_direct = may_fail and instances[0].name == self._node
+        is_direct = may_fail and instances is self._own
         try:
             return await self._first_answer(instances, query)
         except TooOld:
@@ -221,7 +230,7 @@ class NodeAsker:
                 return await self._client._ask_kernel(process, asked, deadline_s - time.monotonic())
             except Failure as failure:
                 pause_s = next(pauses) / 1e9
-                is_repeated = node in self._client.book.durable and is_passing(failure)
+                is_repeated = (self._is_routed or node in self._client.book.durable) and is_passing(failure)
                 if not is_repeated or time.monotonic() + pause_s >= deadline_s:
                     raise
                 await asyncio.sleep(pause_s)

@@ -30,7 +30,8 @@ def warn(home: Home, topology: Topology, nodes: Collection[str]) -> None:
 
 def check_states(home: Home, topology: Topology, nodes: Collection[str], timeout_s: float) -> None:
     """Raise `Refused` if the source of a durable one of these nodes cannot take its state."""
-    found = {each.name for process in topology.processes for each in process.instances if each.durable} & set(nodes)
+    instances = (each for process in topology.processes for each in process.instances)
+    found = {each.name for each in instances if each.durable or each.sharding} & set(nodes)
     if found:
         from zactor.cli.check_state import try_upgrades  # it brings the simulator along
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection
 
+from zactor.cli import check_entities
 from zactor.cli.client import TopologyClient
 from zactor.cli.commands.ps import states
 from zactor.cli.commands.state import copy_of
@@ -16,6 +17,9 @@ from zactor.plugins.apart import apart, within
 from zactor.sim.virtual import Virtual
 from zactor.topology.instances import add_instance, kinds_in
 from zactor.topology.model import Instance, Topology
+
+SHARD_S = 5.0
+"""Seconds for a shard to answer. One without a majority must not hold up the restart that repairs it."""
 
 
 def try_upgrades(home: Home, topology: Topology, names: Collection[str], timeout_s: float) -> None:
@@ -40,9 +44,23 @@ async def _try_all(home: Home, topology: Topology, names: Collection[str], timeo
         rows, _ = await states(client)
         # Nobody waits for these. A start that fails leaves the state as it is.
         idle = {row["node"]: row["state"] for row in rows if row["state"] in ("gone", "restarting", "away")}
+        for process, instance in {each.node: (process, each) for process, each in chosen if each.sharding}.values():
+            if client.book.sharded.get(instance.node) != instance.keyed:
+                continue
+            if all(name in idle or name in client.book.stopped for name in client.names(instance.node)):
+                notes.append(f"no process of {instance.node} runs, so its code was not tried on its state")
+                continue
+            try:
+                copies = await check_entities.sample_of(client, instance.node, min(timeout_s, SHARD_S))
+            except (Failure, UserError) as problem:
+                notes.append(f"{instance.node} gives no copy of its state, so its code was not tried: {problem}")
+                continue
+            with within(process.environment):
+                if because := check_entities.objection(instance, copies):
+                    return f"nothing was changed: {because}"
         for process, instance in chosen:
             name = instance.name
-            if name not in client.book.durable or name in client.book.stopped:
+            if instance.sharding or name not in client.book.durable or name in client.book.stopped:
                 continue
             if name in idle:
                 notes.append(f"{name} is {idle[name]}, so its code was not tried on its state")

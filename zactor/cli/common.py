@@ -224,5 +224,5 @@ def shown(path: Path) -> str:
 
 @functools.lru_cache(4096)
 def is_like(name: str, pattern: str | None) -> bool:
-    """Return whether `-n PATTERN` selects an actor. The name of a node also means its replicas and its children."""
-    return pattern is None or fnmatch.fnmatch(name, pattern) or name.startswith(f"{pattern}/")
+    """Return whether `-n PATTERN` selects an actor. A node's name also means its replicas, children and entities."""
+    return pattern is None or fnmatch.fnmatch(name, pattern) or name.startswith((f"{pattern}/", f"{pattern}:"))

@@ -90,6 +90,15 @@ OF_PROCESSES: tuple[tuple[str, str, str, Value], ...] = (
 )
 """The same of each process, by what it says of itself."""
 
+OF_SHARDS: tuple[tuple[str, str, Value], ...] = (
+    ("zactor_shards_led", "Shards that a process of a node leads.", lambda row: row["entities"]["shards"]),
+    ("zactor_entities_active", "Entities in the memory of a process.", lambda row: row["entities"]["active"]),
+    ("zactor_entities_stored", "Entities in the shards that a process leads.", lambda row: row["entities"]["stored"]),
+    ("zactor_shard_messages_parked", "Parked messages in those shards.", lambda row: row.get("set_aside", 0)),
+    ("zactor_workflows_waiting", "Runs in those shards that wait.", lambda row: row["entities"].get("waiting", 0)),
+)
+"""The gauges of each process of a node with keys or copies. No metric has the key of an entity."""
+
 
 def _metrics(rows: list[Mapping[str, Any]], answers: list[Mapping[str, Any]]) -> Iterator[Metric]:
     processes = [({"process": about["process"]}, about) for about in answers if "process" in about]
@@ -100,6 +109,9 @@ def _metrics(rows: list[Mapping[str, Any]], answers: list[Mapping[str, Any]]) ->
     for name, kind, about_it, value in OF_NODES:
         known = [(labels, found[row["node"]]) for labels, row in nodes if row["node"] in found]
         yield Metric(name, kind, about_it, [(labels, value(actor)) for labels, actor in known])
+    sharded = [(labels, row) for labels, row in nodes if "entities" in row]
+    for name, about_it, value in OF_SHARDS if sharded else ():
+        yield Metric(name, "gauge", about_it, [(labels, value(row)) for labels, row in sharded])
     again = {row["process"]: row["process_restarts"] for row in rows}
     starts = [({"process": process}, count) for process, count in again.items()]
     yield Metric("zactor_process_restarts_total", "counter", "Times that a process was started again.", starts)

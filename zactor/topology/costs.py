@@ -1,10 +1,12 @@
 """Warnings about placement: hosts and zones with more actors of a node than the node can lose.
 
 Kinds say how many actors they need (`Actor.needs`). A topology with one host has no choice, so it gets no warnings.
+A node with copies also gets a line about the loss of processes.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
 from zactor.actor import Need
@@ -14,10 +16,38 @@ from zactor.topology.model import Host, Topology
 
 def costs(topology: Topology) -> list[str]:
     """Return a warning for each host and zone whose loss would stop a node."""
+    copied = [f"{name}: {line}" for name in topology.nodes for line in _of_copies(topology, name)]
     if len(topology.hosts) < 2:
-        return []
+        return copied
     hosts = {each.name: process.host for process in topology.processes for each in process.instances}
-    return [f"{name}: {line}" for name, need in needs_of(topology) for line in _lost(need, hosts, topology.hosts)]
+    needs = [(name, need) for name, need in needs_of(topology) if not topology.nodes[name].sharding]
+    return [*(f"{name}: {line}" for name, need in needs for line in _lost(need, hosts, topology.hosts)), *copied]
+
+
+def _of_copies(topology: Topology, name: str) -> Iterator[str]:
+    """Yield the losses that would stop a node with copies, or one of its shards."""
+    sharding = topology.nodes[name].sharding
+    if not sharding or sharding.copies == 1:
+        return
+    copies, fatal = sharding.copies, (sharding.copies + 1) // 2
+    stops = "stops some of its shards" if topology.nodes[name].keyed else "stops it"
+    if fatal == 1:
+        yield f"2 copies need each other: the loss of one process {stops}; write `copies: 3`"
+        return
+    yield f"{copies} copies: the loss of {fatal} of its processes {stops}"
+    on_host = Counter(each.host for each in topology.processes for one in each.instances if one.node == name)
+    if len(topology.hosts) < 2:
+        return
+    zones = {host: zone_of(host, topology.hosts[host]) for host in on_host}
+    in_zone = Counter(zone for host, zone in zones.items() for _ in range(on_host[host]))
+    # The copies of a shard are spread over the zones as evenly as their processes allow.
+    most = next(most for most in range(1, copies + 1) if sum(min(each, most) for each in in_zone.values()) >= copies)
+    for zone, count in in_zone.items():
+        hosts = [host for host in on_host if zones[host] == zone and min(on_host[host], most) >= fatal]
+        places = {f"on {host}": on_host[host] for host in hosts} or ({f"in {zone}": count} if len(in_zone) > 1 else {})
+        for place, held in places.items():
+            if min(held, most) >= fatal:
+                yield f"up to {min(held, most)} of {copies} copies are {place}: its loss {stops}"
 
 
 def needs_of(topology: Topology) -> Iterator[tuple[str, Need]]:

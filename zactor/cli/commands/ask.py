@@ -26,7 +26,7 @@ app = Commands()
 
 A = TypeVar("A")
 
-NodeArgument = Annotated[str, typer.Argument(metavar="NODE", help="Such as greeter or store/0.")]
+NodeArgument = Annotated[str, typer.Argument(metavar="NODE", help="Such as greeter, store/0, or the entity carts:ada.")]
 MessageArgument = Annotated[str, typer.Argument(metavar="MESSAGE", help="The class of the message.")]
 FieldsArgument = Annotated[
     list[str] | None,

@@ -23,7 +23,7 @@ BASH = """\
 _zactor() {
     local IFS=$'\\n'
     COMPREPLY=($(ZACTOR_COMPLETE=1 "$1" ${COMP_WORDS[@]:1:COMP_CWORD-1} "${COMP_WORDS[COMP_CWORD]}" 2>/dev/null))
-    [[ ${COMPREPLY[0]} == *= ]] && compopt -o nospace
+    [[ ${COMPREPLY[0]} == *[=:] ]] && compopt -o nospace
 }
 complete -o default -F _zactor zactor bin/zactor
 """
@@ -34,8 +34,8 @@ _zactor() {
     local -a found
     found=("${(@f)$(ZACTOR_COMPLETE=1 "${words[1]}" "${(@)words[2,CURRENT-1]}" "${PREFIX}" 2>/dev/null)}")
     if [[ -n "${found[1]}" ]]; then
-        compadd -S '' -- ${(M)found:#*=}
-        compadd -- ${found:#*=}
+        compadd -S '' -- ${(M)found:#*[=:]}
+        compadd -- ${found:#*[=:]}
         return 0
     else
         _files
@@ -94,7 +94,9 @@ def print_candidates(root: Any, words: list[str]) -> None:
 
 def candidates(root: Any, words: list[str]) -> list[str]:
     """The completions of the last word, in order."""
-    *before, word = words or [""]
+    *before, word = _with_addresses(words) or [""]
+    if words[-1:] != [word] and words:  # bash has split an address, and would add to its last part
+        return []
     flag, equals, value = word.partition("=")
     if flag.startswith("--") and equals:
         return [f"{flag}={each}" for each in candidates(root, [*before, flag, value])]
@@ -110,6 +112,17 @@ def candidates(root: Any, words: list[str]) -> list[str]:
     else:
         found = _values(arguments[0], line) if arguments else []
     return [each for each in dict.fromkeys(found) if each.startswith(word)]
+
+
+def _with_addresses(words: list[str]) -> list[str]:
+    """Join what bash takes for three words: `carts`, `:` and `ada`."""
+    joined: list[str] = []
+    for index, word in enumerate(words):
+        if joined and word and ":" in (word, words[index - 1]):
+            joined[-1] += word
+        else:
+            joined.append(word)
+    return joined
 
 
 def _walk(command: Any, words: Iterable[str]) -> tuple[Any, CompletionLine, Any, list[Any]]:
@@ -182,6 +195,12 @@ def _nodes(line: CompletionLine) -> list[str]:
     return [instance.name for instance in _instances(line)]
 
 
+def _addresses(line: CompletionLine) -> list[str]:
+    """Nodes, with the beginning of an entity's address for each keyed one."""
+    instances = _instances(line)
+    return [*(f"{each.node}{':' if each.keyed else ''}" for each in instances if each.sharding), *_nodes(line)]
+
+
 def _nodes_and_groups(line: CompletionLine) -> list[str]:
     """Nodes, and the names that mean all replicas of one."""
     found = _nodes(line)
@@ -202,8 +221,10 @@ def _messages_of(line: CompletionLine) -> Mapping[str, Any]:
     from zactor.plugins.apart import ForeignCode, only_shipped
 
     node = line.get("NODE") or ""
+    instances = _instances(line)
     with contextlib.suppress(ForeignCode), only_shipped():
-        known = messages_of(node, {each.name: each for each in _instances(line)})
+        by_name = {each.node: each for each in instances if each.sharding} | {each.name: each for each in instances}
+        known = messages_of(node.partition(":")[0], by_name)
         return {name: described(message) for name, message in known.items()}
     from zactor.cli.asking import NodeAsker  # slow to import, and shipped kinds need no client
     from zactor.cli.client import TopologyClient
@@ -252,7 +273,7 @@ VALUES: dict[str, Callable[[CompletionLine], list[str]]] = {
     "KIND": _kinds,
     "MESSAGE": _messages,
     "NAME|FILE": _topologies,
-    "NODE": _nodes,
+    "NODE": _addresses,
     "NODE...": _nodes_and_groups,
     "PATTERN": _patterns,
     "RUN": _runs,

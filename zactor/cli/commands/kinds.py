@@ -101,6 +101,7 @@ def _about(name: str) -> str:
         "links": [
             {"name": each.name, "many": each.many, "optional": each.optional}
             | {"messages": [message.__name__ for message in each.messages]}
+            | ({"keyed": True} if each.keyed else {})
             for each in about.links.values()
         ],
         "messages": [
@@ -108,6 +109,8 @@ def _about(name: str) -> str:
             for each in about.messages.values()
         ],
     }
+    if kind._durability is not None:
+        found["durable"] = {"version": kind._durability.version, "keyed": kind._durability.is_keyed}
     return to_json(found | ({"topics": topics} if topics else {}))
 
 
@@ -116,6 +119,8 @@ def _page(name: str) -> tuple[str, list[list[tuple[str, ...]]]]:
     kind = registry.find(name, Path.cwd())
     about = describe(kind)
     text = f"{name}\n{_document(kind)}".rstrip("\n")
+    if kind._durability is not None and kind._durability.is_keyed:
+        text += "\n\nIt is keyed: there is one actor for each key, with the address NODE:KEY."
     readme = _readme(name, kind)
     if readme is not None:
         text += f"\n\n{readme[1]}\n({readme[0]})"
@@ -149,6 +154,5 @@ def _sends(link: ActorLink) -> str:
 
 
 def _takes(link: ActorLink) -> str:
-    if link.many:
-        return "any number"
-    return "one or none" if link.optional else "one"
+    count = "any number" if link.many else "one or none" if link.optional else "one"
+    return f"{count}, keyed" if link.keyed else count

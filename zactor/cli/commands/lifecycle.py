@@ -74,6 +74,10 @@ def kill(nodes: NodesArgument, timeout: TimeoutOption = "30s", flags: TopologyFl
 
 def _operate(verb: Verb, nodes: list[str], timeout: str | None, topology: str | None, folder: Path | None) -> None:
     timeout_s = seconds(timeout or DEFAULT_TIMEOUT)
+    if any(":" in word or "#" in word for word in nodes):
+        from zactor.cli.shards import refuse_entities  # it brings the client along
+
+        refuse_entities(nodes, verb)
     home, lock = find_running(topology, folder)
     running, meant = _meant(home, lock, nodes)
     request = Nodes(verb, tuple(nodes), timeout_s)

@@ -34,9 +34,12 @@ from zactor.cli.common import (
     lost_line,
     print_json,
     print_table,
+    say,
     seconds,
 )
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
+from zactor.cli.shards import one_line
+from zactor.clients.entities import shard_addresses
 from zactor.debug.dead_letters import DeadLetter, Losses
 from zactor.debug.runlog import Event, RunLog
 from zactor.durability.messages import GiveBack, ListAside
@@ -55,7 +58,7 @@ SINGLE_MAX = 10
 
 SET_ASIDE = "set aside"
 
-IdArgument = Annotated[str, typer.Argument(metavar="ID", help="As `lost` shows it, such as counter:1.")]
+IdArgument = Annotated[str, typer.Argument(metavar="ID", help="As `lost` shows it, such as counter:1 or carts#7.")]
 
 
 @app.callback(invoke_without_command=True)
@@ -83,7 +86,7 @@ def lost(
         losses = Losses(_noting_aside(log.read(), logged))
         found = [loss for loss in losses if first_ns <= loss.at_ns <= last_ns and is_like(loss.target, node)]
     # A node that runs knows best, also of earlier runs.
-    aside = [each for each in logged.values() if each.id.rpartition(":")[0] not in kept]
+    aside = [each for each in logged.values() if _parker(each.id) not in kept]
     aside += itertools.chain(*kept.values())
     aside = [each for each in aside if first_ns <= each.at_ns <= last_ns and is_like(each.target, node)]
     if as_json:
@@ -100,8 +103,8 @@ def lost(
                 _age(now_ns - each.at_ns),
                 each.reason,
                 each.message if each.count == 1 else f"{each.message} x {each.count:,}",
-                each.sender,
-                each.target,
+                one_line(each.sender),
+                one_line(each.target),
                 each.id,
             )
             for each in _summed(found)
@@ -116,7 +119,7 @@ def lost(
             sys.stdout.write(lost_line(process, count) + "\n")
     if aside:
         sys.stdout.write(f"{len(aside)} parked; give one back with: {command_name()} lost retry ID\n")
-        lines = [(each.id, each.message, each.sender, each.target, each.because) for each in aside]
+        lines = [(each.id, each.message, one_line(each.sender), one_line(each.target), each.because) for each in aside]
         print_table(("ID", "MESSAGE", "FROM", "TO", "REASON"), lines)
 
 
@@ -133,17 +136,28 @@ def drop(name: IdArgument, timeout: TimeoutOption = "30s", flags: TopologyFlags 
 
 
 async def _give_back(name: str, timeout_s: float, drops: bool, client: TopologyClient) -> None:
-    node, _, number = name.rpartition(":")
-    if not (node and number.isdecimal() and len(number) < 19):
-        raise UserError(f"{name!r} is no parked message, such as counter:1; other lost messages are not kept")
-    check_durable(client, node)
+    node = _parker(name)
+    number, is_sharded = name[len(node) + 1 :], name[len(node) : len(node) + 1] == "#"
+    if not (node and number.isascii() and number.isdecimal() and len(number) < 19):
+        text = "is no parked message, such as counter:1 or carts#7; other lost messages are not kept"
+        raise UserError(f"{name!r} {text}")
+    if is_sharded != (node in client.book.sharded):
+        client.ref(node)
+        raise UserError(f"a parked message of {node} has an id such as {node}{':' if is_sharded else '#'}{number}")
+    if not is_sharded:
+        check_durable(client, node)
     try:
-        await client.ask(node, GiveBack(number=int(number), drop=drops), timeout_s)
+        await client.ask(name if is_sharded else node, GiveBack(number=int(number), drop=drops), timeout_s)
     except (ActorFailed, Unhandled, Overloaded) as problem:
         raise Refused(f"{name} stays parked: {problem}") from None
     except ConnectionLost as problem:
         raise Refused(f"{node} ended meanwhile; {name} stays parked unless it was handled: {problem}") from None
     typer.echo(f"{name}: {'dropped' if drops else 'given back'}")
+
+
+def _parker(name: str) -> str:
+    """Return the node in the id of a parked message."""
+    return name.rpartition("#" if "#" in name else ":")[0]
 
 
 def _noting_aside(events: Iterable[Event], aside: dict[str, ParkedMessage]) -> Iterator[Event]:
@@ -161,10 +175,22 @@ def _noting_aside(events: Iterable[Event], aside: dict[str, ParkedMessage]) -> I
 async def _look_at(home: Home, aside: dict[str, Sequence[ParkedMessage]]) -> None:
     """Inspect the processes: each logs its sums then. One that does not answer in time has its log as it is."""
     with contextlib.suppress(NotRunning, TimeoutError, Failure):
-        async with asyncio.timeout(2 * ANSWER_S), TopologyClient(home) as client:
+        async with asyncio.timeout(4 * ANSWER_S), TopologyClient(home) as client:
             for row in (await states(client))[0]:
-                if row["state"] in ("ready", "degraded"):
+                if row["state"] in ("ready", "degraded") and row["node"].partition("/")[0] not in client.book.sharded:
                     aside[row["node"]] = await client.ask(row["node"], ListAside()) if row.get("set_aside") else ()
+            await asyncio.gather(*(_look_at_shards(client, node, aside) for node in client.book.sharded))
+
+
+async def _look_at_shards(client: TopologyClient, node: str, aside: dict[str, Sequence[ParkedMessage]]) -> None:
+    """Add the parked messages of all shards of a node, or say that they are not known."""
+    ask = partial(client.ask, timeout_s=ANSWER_S)
+    try:
+        lists = await asyncio.gather(*(ask(shard, ListAside()) for shard in await shard_addresses(ask, node)))
+    except Failure as problem:
+        say(f"the parked messages of {node} are shown as far as the log of this run has them: {problem}")
+    else:
+        aside[node] = sorted(itertools.chain(*lists), key=lambda each: each.at_ns)
 
 
 def _summed(losses: list[DeadLetter]) -> list[DeadLetter]:

@@ -7,7 +7,7 @@ import os
 import sys
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import Annotated, Any
 
 import typer
 
@@ -23,8 +23,10 @@ from zactor.cli.common import (
     print_json,
     print_table,
 )
+from zactor.clients.entities import node_of
 from zactor.errors import AskTimeout, Failure, UserError
 from zactor.home.folders import command_name
+from zactor.kernel.addresses import parse_address, shard_of
 from zactor.kernel.mailroom import TAKEN_BACK
 from zactor.values.text import harmless
 
@@ -41,6 +43,9 @@ BUSY_MS = 100
 
 @app.command()
 def ps(
+    name: Annotated[
+        str | None, typer.Argument(metavar="NODE", help="Only this node. One with keys or copies shows its shards.")
+    ] = None,
     topology: TopologyOption = None,
     node: NodeOption = None,
     as_json: JsonOption = False,
@@ -48,11 +53,33 @@ def ps(
 ) -> None:
     """Show the nodes: state, mailbox and what they wait for."""
 
+    if name is not None and node is not None:
+        raise UserError("write NODE or -n PATTERN, not both")
+
     async def main() -> None:
         async with connect(topology, folder) as client:
-            await _ps(client, node, as_json)
+            if name is not None and node_of(name) in client.book.sharded:
+                await _shards(client, name, as_json)
+            else:
+                await _ps(client, node if name is None else name, as_json)
 
     asyncio.run(main())
+
+
+async def _shards(client: TopologyClient, address: str, as_json: bool) -> None:
+    """Show the shards of a node, or the one that has an entity."""
+    from zactor.cli import shards
+
+    node, _, slot = parse_address(address)
+    client.ref(address)
+    rows = await shards.shard_rows(client, node)
+    if address != node:
+        rows = [rows[shard_of(slot, len(rows))]]
+    if as_json:
+        for row in rows:
+            print_json(row)
+    else:
+        print_table(shards.COLUMNS, map(shards.cells_of, rows))
 
 
 async def states(client: TopologyClient) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
@@ -84,6 +111,7 @@ async def _ps(client: TopologyClient, pattern: str | None, as_json: bool) -> Non
         columns.insert(2, "host")
     shown = [["-" if row[column] is None else _cell(row[column]) for column in columns] for row in rows]
     print_table([column.upper().replace("_", " ") for column in columns], shown)
+    _print_entities([row for row in rows if "entities" in row])
     books = [about["books"] for about in answers if "books" in about]
     dead = [about["dead_letters"] for about in answers if "dead_letters" in about] + [client.book.dead_letters]
     if client.book.rights is None:  # else nobody tells how much the others do
@@ -94,6 +122,14 @@ async def _ps(client: TopologyClient, pattern: str | None, as_json: bool) -> Non
     sys.stdout.writelines(f"{harmless(line)}\n" for line in _troubles(rows))
     if len(versions := _versions(every_row)) > 1:
         sys.stdout.write(f"several versions of zactor: {'; '.join(versions)}\n")
+
+
+def _print_entities(rows: list[dict[str, Any]]) -> None:
+    """Print a row for each process of a node with keys or copies."""
+    names = list({name: None for row in rows for name in row["entities"]})
+    cells = [[row["node"], *(f"{row['entities'].get(name, 0):,}" for name in names)] for row in rows]
+    if cells:
+        print_table(["NODE", *("SHARDS LED" if name == "shards" else name.upper() for name in names)], cells)
 
 
 async def _inspect(client: TopologyClient, process: str) -> dict[str, Any]:

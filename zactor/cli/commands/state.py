@@ -1,10 +1,13 @@
-"""`state`: shows, saves and restores the state of one durable node."""
+"""`state`: shows, saves and restores the state of one durable node or entity, and lists and erases entities."""
 
 from __future__ import annotations
 
+import asyncio
 import sys
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Annotated
+from urllib.parse import quote
 
 import msgspec
 import typer
@@ -13,16 +16,27 @@ from zactor.cli.client import TopologyClient, run
 from zactor.cli.common import FAILED, STANDARD, JsonOption, TimeoutOption, seconds, to_json
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.message_args import ExactOption
+from zactor.cli.shards import ask_any, one_line
+from zactor.clients.entities import node_of
+from zactor.durability.entries import TIMER, Entries, name_of
 from zactor.durability.export import attributes_of, exact_attributes_of, pieces_of, read_copy
 from zactor.durability.messages import AdoptState, GetCopy
+from zactor.durability.timers import CANCELLED, ONCE, Timer
+from zactor.entities.copies import RecoverShards
+from zactor.entities.messages import EraseEntity
 from zactor.errors import AskTimeout, ConnectionLost, Corrupt, OutcomeUnknown, Refused, UserError
 from zactor.storage.atomic import is_no_file, write_output
-from zactor.units import format_size
+from zactor.units import format_duration, format_size
 from zactor.values.words import plain
 
 app = Commands(no_args_is_help=True)
 
-NodeArgument = Annotated[str, typer.Argument(metavar="NODE", help="A durable node, such as counter or parser/0.")]
+FILE_NAME_SIZE_MAX = 200
+"""Bytes in the name of a default file. Its temporary name is longer, and file systems take 255."""
+
+NodeArgument = Annotated[
+    str, typer.Argument(metavar="NODE", help="A durable node or entity, such as counter or carts:ada.")
+]
 FileArgument = Annotated[
     Path | None, typer.Argument(metavar="FILE", help="Default: NODE.state. - is standard input or output.")
 ]
@@ -30,7 +44,40 @@ FileArgument = Annotated[
 
 @app.callback()
 def state() -> None:
-    """Show, save, restore or adopt the state of a durable node."""
+    """Show, list, save, restore or erase durable state."""
+
+
+@app.command(name="list")
+def list_keys(
+    node: Annotated[str, typer.Argument(metavar="NODE", help="A keyed node, such as carts.")],
+    prefix: Annotated[str, typer.Option("--prefix", metavar="TEXT", help="Only keys that begin with this.")] = "",
+    after: Annotated[str, typer.Option("--after", metavar="KEY", help="Only keys that follow on this one.")] = "",
+    limit: Annotated[int | None, typer.Option("--limit", metavar="N", min=1, help="At most so many.")] = None,
+    timeout: TimeoutOption = "30s",
+    as_json: JsonOption = False,
+    flags: TopologyFlags = ONLY,
+) -> None:
+    """List the keys of the stored entities of a node, sorted.
+
+    Control characters in a key are written as escapes; `--json` has each key as it is.
+    """
+    timeout_s = seconds(timeout)
+    if node.endswith(":"):  # as completion writes it
+        node = node[:-1]
+
+    def show(keys: list[str]) -> None:
+        lines = (to_json({"node": node, "key": key}) if as_json else one_line(key) for key in keys)
+        sys.stdout.writelines(f"{line}\n" for line in lines)
+
+    async def work(client: TopologyClient) -> None:
+        left = sys.maxsize if limit is None else limit
+        async for keys in client._key_batches(node, prefix, after, timeout_s):
+            await asyncio.to_thread(show, keys[:left])  # a full pipe must not stop the heartbeats of the client
+            left -= len(keys)
+            if left <= 0:
+                return
+
+    run(work, *flags)
 
 
 @app.command()
@@ -41,13 +88,81 @@ def get(
     is_exact: ExactOption = False,
     flags: TopologyFlags = ONLY,
 ) -> None:
-    """Show the attributes of a durable node, with all rows of its tables."""
+    """Show the attributes of a durable node, with all rows of its tables.
+
+    An entity also shows its timers, under `$timers`.
+    """
     timeout_s = seconds(timeout)
 
     async def work(client: TopologyClient) -> None:
         entries = read_copy(await copy_of(client, node, timeout_s))
-        text = to_json(exact_attributes_of(entries) if is_exact else plain(attributes_of(entries)))
+        found = exact_attributes_of(entries) if is_exact else plain(attributes_of(entries))
+        if ":" in node and (timers := _timers_of(entries)):
+            found |= {"$timers": timers}
+        text = to_json(found)
         sys.stdout.write((text if as_json else msgspec.json.format(text)) + "\n")
+
+    run(work, *flags)
+
+
+def _timers_of(entries: Entries) -> list[dict[str, str]]:
+    timers = sorted(Timer(*values) for _, values in entries.of(TIMER))
+    return [
+        {"message": name_of(each.kept), "due": datetime.fromtimestamp(each.due_ns // 10**9, UTC).isoformat()}
+        | ({} if each.sort == ONCE else {"every": format_duration(each.span_ns)})
+        for each in timers
+        if each.sort != CANCELLED
+    ]
+
+
+@app.command()
+def erase(
+    entities: Annotated[list[str], typer.Argument(metavar="NODE:KEY...", help="Entities, such as carts:ada.")],
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask before they are erased.")] = False,
+    timeout: TimeoutOption = "30s",
+    flags: TopologyFlags = ONLY,
+) -> None:
+    """Erase entities with their attributes, tables and timers. Their code does not run."""
+    timeout_s = seconds(timeout)
+    what = one_line(entities[0]) if len(entities) == 1 else f"{len(entities):,} entities"
+    for address in entities:
+        if ":" not in address:
+            raise UserError(f"{one_line(address)} is no entity; write NODE:KEY, and see the keys by: zactor state list")
+    if not yes and not sys.stdin.isatty():
+        raise UserError(f"this erases {what}; add --yes if that is meant")
+    if not yes and not typer.confirm(f"Erase {what}?", err=True):
+        raise typer.Exit(FAILED)
+
+    async def work(client: TopologyClient) -> None:
+        for address in entities:
+            check_durable(client, address)
+        for address in entities:
+            was_stored = await client.ask(address, EraseEntity(), timeout_s)
+            typer.echo(f"{one_line(address)}: {'erased' if was_stored else 'nothing is stored'}")
+
+    run(work, *flags)
+
+
+@app.command()
+def recover(
+    node: Annotated[str, typer.Argument(metavar="NODE", help="A node with keys or copies.")],
+    may_be_empty: Annotated[bool, typer.Option("--empty", help="A shard without any copy begins empty.")] = False,
+    is_dry: Annotated[bool, typer.Option("--dry-run", help="Only show what would be done.")] = False,
+    timeout: TimeoutOption = "20s",
+    flags: TopologyFlags = ONLY,
+) -> None:
+    """Let shards whose majority is gone for good go on from their most advanced copy.
+
+    That copy may lack changes that were answered. Start the missing processes instead if they can come back.
+    """
+    timeout_s = seconds(timeout)
+
+    async def work(client: TopologyClient) -> None:
+        if node not in client.book.sharded:
+            others = ", ".join(client.book.sharded) or "none"
+            raise UserError(f"{one_line(node)} has no shards; the nodes with keys or copies are: {others}")
+        for line in await ask_any(client, node, RecoverShards(may_be_empty=may_be_empty, is_dry=is_dry), timeout_s):
+            typer.echo(line)
 
     run(work, *flags)
 
@@ -70,7 +185,7 @@ def save(
             write_output(path, [content])
         except OSError as problem:
             raise UserError(f"{path}: cannot be written: {problem.strerror}") from None
-        typer.echo(f"{node}: saved {format_size(len(content))} in {path}", err=is_no_file(path))
+        typer.echo(f"{one_line(node)}: saved {format_size(len(content))} in {path}", err=is_no_file(path))
 
     run(work, *flags)
 
@@ -100,7 +215,7 @@ def restore(
         raise UserError(f"{source}: {problem}") from None
     if not yes and not sys.stdin.isatty():
         raise UserError(f"this replaces the state of {node}; add --yes if that is meant")
-    if not yes and not typer.confirm(f"Replace the state of {node}?", err=True):
+    if not yes and not typer.confirm(f"Replace the state of {one_line(node)}?", err=True):
         raise typer.Exit(FAILED)
 
     async def work(client: TopologyClient) -> None:
@@ -112,7 +227,7 @@ def restore(
             raise Refused(f"{node} keeps the state that it has: {problem}") from None
         except (AskTimeout, ConnectionLost) as problem:
             raise OutcomeUnknown(f"{node} has its old state or all of the new one; try again: {problem}") from None
-        typer.echo(f"{node}: restored from {source}")
+        typer.echo(f"{one_line(node)}: restored from {source}")
 
     run(work, *flags)
 
@@ -120,10 +235,17 @@ def restore(
 def check_durable(client: TopologyClient, node: str) -> None:
     """Raise `UserError` unless this is a durable node that is meant to run."""
     client.ref(node)
-    if node not in client.book.durable:
-        others = ", ".join(client.book.durable[:10]) or "none"
+    book = client.book
+    if book.sharded.get(node):
+        raise UserError(f"{node} is keyed: write {node}:KEY, and see the keys by: zactor state list {node}")
+    if node_of(node) in book.sharded and not node.startswith(f"{node_of(node)}#"):
+        return
+    if (whole := node_of(node).partition("/")[0]) in book.sharded:
+        raise UserError(f"{one_line(node)} is only a part of {whole}: write {whole}{':KEY' * book.sharded[whole]}")
+    if node not in book.durable:
+        others = ", ".join([*book.sharded, *book.durable][:10]) or "none"
         raise UserError(f"{node} is not durable, see `zactor help durable`; the durable nodes are: {others}")
-    if node in client.book.stopped:
+    if node in book.stopped:
         raise UserError(f"{node} is stopped; start it first: zactor start {node}")
 
 
@@ -133,6 +255,8 @@ def adopt(node: NodeArgument, timeout: TimeoutOption = "30s", flags: TopologyFla
     timeout_s = seconds(timeout)
 
     async def work(client: TopologyClient) -> None:
+        if node_of(node) in client.book.sharded:
+            raise UserError(f"{node_of(node)} has shards, which adopt nothing; see: zactor state recover --help")
         check_durable(client, node)
         await client.ask(node, AdoptState(), timeout_s)
         typer.echo(f"{node}: goes on with the state that it has")
@@ -152,4 +276,10 @@ async def copy_of(client: TopologyClient, node: str, timeout_s: float) -> bytes:
 
 
 def _file_of(node: str) -> Path:
-    return Path(f"{node.replace('/', '.')}.state")
+    """Return the default file of a state. Different keys get different names, and none leads to another folder."""
+    node, colon, key = node.partition(":")
+    escaped = "".join(each if each.isalnum() else quote(each, safe="", errors="surrogateescape") for each in key)
+    name = f"{node.replace('/', '.')}{'.' * len(colon)}{escaped}.state"
+    if len(name.encode()) > FILE_NAME_SIZE_MAX:
+        raise UserError("this key is too long for the name of a file; give a FILE")
+    return Path(name)

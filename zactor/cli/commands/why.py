@@ -17,10 +17,13 @@ from zactor.cli.commands.ps import states
 from zactor.cli.commands.runs import fetch_hosts, home_and_run, nodes_of
 from zactor.cli.common import DirOption, JsonOption, RunOption, TopologyOption, clock_of, print_json, say, shown
 from zactor.cli.loglines import show_event
+from zactor.cli.shards import copies_text, one_line, shard_at
+from zactor.clients.entities import is_routed, node_of
 from zactor.debug.crashes import Reports
 from zactor.debug.runlog import Event, RunLog, stamp_of, time_ns
 from zactor.errors import UserError
 from zactor.home.folders import Home, command_name
+from zactor.kernel.addresses import parse_address
 from zactor.live.logs import PRINTED
 from zactor.plugins.registry import did_you_mean
 from zactor.units import format_duration
@@ -53,7 +56,9 @@ class NodeHistory(msgspec.Struct):
 
 @app.command()
 def why(
-    node: Annotated[str, typer.Argument(metavar="NODE", help="A node, such as store/0.")],
+    node: Annotated[
+        str, typer.Argument(metavar="NODE", help="A node such as store/0, or an entity such as carts:ada.")
+    ],
     topology: TopologyOption = None,
     run: RunOption = "latest",
     as_json: JsonOption = False,
@@ -62,15 +67,16 @@ def why(
     """Show why a node is as it is: what it waits for, its mailbox, its last failure, and what was decided about it."""
     home, where = home_and_run(topology, folder, run, only_logs=True)
     nodes = nodes_of(where)
+    lock = None if home is None else home.running()
+    is_live = home is not None and lock is not None and where == home.run_folder(lock.run)
+    if node not in nodes and home is not None and is_live and asyncio.run(_of_entity(home, where, node, as_json)):
+        return
     if node not in nodes:
         raise UserError(
             f"there is no node {node!r}.{did_you_mean(node, nodes)} The nodes are {', '.join(sorted(nodes))}"
         )
     process = nodes[node]
-    lock = None if home is None else home.running()
-    now = {}
-    if home is not None and lock is not None and where == home.run_folder(lock.run):
-        now = asyncio.run(_now(home, node))
+    now = asyncio.run(_now(home, node)) if home is not None and is_live else {}
     with RunLog(where) as log:
         history = history_of(log.read(is_last=True), node, process)
     report = _report(home, where, node, process)
@@ -80,6 +86,31 @@ def why(
         )
         return
     _show(node, process, now, history, report)
+
+
+async def _of_entity(home: Home, where: Path, address: str, as_json: bool) -> bool:
+    """Show the shard and the last failure of an entity, or of a node with copies. Return False for another name."""
+    async with TopologyClient(home) as client:
+        if client.book.sharded.get(address):
+            hint = f"name an entity, {address}:KEY, or a process; `{command_name()} ps {address}` shows the shards"
+            raise UserError(f"{address} is keyed: {hint}")
+        if not is_routed(client.book, address):
+            return False
+        shard, instances = await shard_at(client, address), client.names(node_of(address))
+    key = parse_address(address)[1]
+    with RunLog(where) as log:
+        failures = (each for each in log.read(is_last=True) if each.get("event") == "handler_failed")
+        own = deque((each for each in failures if each.get("node") in instances and each.get("key", "") == key), 1)
+    failure = own[0] if own else None
+    if as_json:
+        print_json({"node": address, "shard": shard, "failure": failure})
+        return True
+    leader = f"led by {shard.leader}" if shard.leader else "without a leader"
+    sys.stdout.write(f"{one_line(address)}  in shard {shard.shard}, {leader}\n")
+    lines = {"copies": copies_text(shard.copies), "trouble": shard.trouble, "move": shard.move}
+    sys.stdout.writelines(f"{name:10} {harmless(text)}\n" for name, text in lines.items() if text)
+    _show_failure(failure)
+    return True
 
 
 def _report(home: Home | None, where: Path, node: str, process: str) -> Path | None:
@@ -153,11 +184,7 @@ def _show(node: str, process: str, now: dict[str, Any], history: NodeHistory, re
             sys.stdout.write(f"mailbox    {now['mailbox']} waiting, {now['handled']} handled\n")
     else:
         sys.stdout.write(f"{node}  does not run now\n")
-    if history.failure is None:
-        sys.stdout.write("last failure: none\n")
-    else:
-        sys.stdout.write("last failure:\n")
-        show_event(history.failure, as_json=False)
+    _show_failure(history.failure)
     if report is not None:
         sys.stdout.write(f"report     {harmless(shown(report))}\n")
     if history.decisions:
@@ -171,6 +198,14 @@ def _show(node: str, process: str, now: dict[str, Any], history: NodeHistory, re
         sys.stdout.write("printed last:\n")
     for event in history.printed:
         sys.stdout.write(f"  {clock_of(time_ns(event))}  {harmless(event['text'][:PRINTED_LENGTH_MAX])}\n")
+
+
+def _show_failure(failure: Event | None) -> None:
+    if failure is None:
+        sys.stdout.write("last failure: none\n")
+    else:
+        sys.stdout.write("last failure:\n")
+        show_event(failure, as_json=False)
 
 
 def _waits(now: dict[str, Any]) -> str:
