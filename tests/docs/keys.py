@@ -59,7 +59,8 @@ KEYS: dict[str, dict[str, Key]] = {
         ),
         "replicas": Key(
             "replicas: 3",
-            "How many actors the node has. They are called `store/0`, `store/1`, ...",
+            "How many actors the node has. They are called `store/0`, `store/1`, ... "
+            "For a keyed node: its processes, by default as many as `copies`.",
             "one, called `store`",
         ),
         "settings": Key(
@@ -93,6 +94,10 @@ KEYS: dict[str, dict[str, Key]] = {
         "was": Key(
             "was: welcomer", "The name that the node had before. It gets the [state](operating.md) of that name."
         ),
+        "copies": Key("copies: 3", "The [copies](copies.md) of the state of a durable node.", "`1`"),
+        "shards": Key("shards: 24", "The shards of a [keyed](entities.md) node. Its first start fixes them.", "`12`"),
+        "active": Key("active: 1000", "The most entities of a keyed node in the memory of each process.", "`10000`"),
+        "repair_after": Key("repair_after: 10m", "How long a copy may be missing before it is made anew.", "`60s`"),
     },
     "resources": {
         "cpu": Key("cpu: 0.5", "The cores that are reserved for it. It may use more.", "`0.05`"),
@@ -191,6 +196,10 @@ class X(Actor):
     salutation: str = "Hello"
     greeter: Ref[Greet] | None
     news: Topic
+
+
+class Cart(Actor, durable=True, keyed=True):
+    pass
 """,
 }
 """The files that the frame and the examples name."""
@@ -205,6 +214,9 @@ PLACES: dict[str, tuple[tuple[str, ...], dict[str, Any]]] = {
     "sim": (("sim",), {"workload": "files.workload"}),
 }
 """Where the examples of a table stand in the frame, and what must stand beside them."""
+
+KEYED_PLACE = (("nodes", "carts"), {"kind": "./x.py:Cart"})
+"""Where the examples of the keys for keyed nodes stand."""
 
 WORDS = {
     "node": "node: store/0",

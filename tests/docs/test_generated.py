@@ -14,8 +14,9 @@ import pytest
 from ruamel.yaml import YAML
 
 from tests.docs.generated import TOPOLOGIES, sections, topologies
-from tests.docs.keys import FAULT_EFFECTS, FILES, FRAME, KEYS, PLACES, WORDS
+from tests.docs.keys import FAULT_EFFECTS, FILES, FRAME, KEYED_PLACE, KEYS, PLACES, WORDS
 from zactor.topology.read import load
+from zactor.topology.sharding import SHARDING_KEYS
 from zactor.topology.trials import FAULTS
 
 EXAMPLES = [(part, key) for part, keys in KEYS.items() for key in keys]
@@ -35,7 +36,7 @@ def test_every_key_and_fault_is_described() -> None:
 
 @pytest.mark.parametrize(("part", "key"), EXAMPLES, ids=lambda each: each)
 def test_the_example_of_a_key_is_accepted(part: str, key: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    path, beside = PLACES[part]
+    path, beside = KEYED_PLACE if key in SHARDING_KEYS else PLACES[part]
     example = beside | YAML(typ="safe").load(KEYS[part][key].example)
     assert key in example
 
