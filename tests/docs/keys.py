@@ -165,6 +165,13 @@ KEYS: dict[str, dict[str, Key]] = {
         "operators": Key(
             "operators: {store: [lose_folder]}", "What [operators](testing.md#operators) do to these nodes.", "-"
         ),
+        "operators_every": Key("operators_every: 10s", "The time between two things that operators do."),
+        "sharding": Key(
+            "sharding: {}",
+            "By node, lists from which the seed draws `copies` and `shards`, up to those of the node: "
+            "`{carts: {copies: [1, 3]}}`.",
+            "-",
+        ),
         "ppm": Key("ppm: 25", "The largest drift of a clock, in parts per million."),
     },
 }
