@@ -107,6 +107,7 @@ class Candidacy:
         is_outdated = raft.members.voters == (raft.me,) and self._furthest[0] > raft.term
         if copy.progress >= self._furthest or (copy.now_ns() >= self._wary_ns and not is_outdated):
             self.is_wary = False
+            copy.placement.note_change()
             self.hurry()
 
     def hurry(self) -> None:

@@ -110,8 +110,9 @@ class Census:
 
     @property
     def going(self) -> set[int]:
-        """The processes that are being emptied, by their own word or that of `up`."""
-        return self.leaving | {number for number, report in self.reports.items() if report.is_leaving}
+        """The processes that are being emptied, by their own word or that of an operator."""
+        drained = {number for report in self.present.values() for number in report.drained if number in self.names}
+        return self.leaving | drained | {number for number, report in self.reports.items() if report.is_leaving}
 
     def next_repair_ns(self, now_ns: int) -> int | None:
         """Return when the next silent process is given up."""

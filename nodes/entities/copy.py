@@ -40,6 +40,7 @@ from .copyfolder import CopyFolder, InvitedJoining
 from .pilot import GroupPilot
 from .replica import ShardReplica
 from .reports import CopyReport, Flaw, identity_of, number_of, token_of
+from .storage import READS
 
 if TYPE_CHECKING:
     from .placement import ShardPlacement
@@ -95,13 +96,16 @@ class ShardCopy(ShardReplica):
         self._routes: dict[str, tuple[int, Ref[Any], Lineage]] = {}
         self._sources: dict[Lineage, str] = {}
         self._flaw: Flaw = ""
+        self._checked: tuple[object, str] = None, ""
         self._unfit_ns = self.handover_ns = 0
         self.is_busy = False
         await folder.prepare(placement.setback)
-        try:
-            await super().on_start()
-        except Corrupt as error:
-            folder.damage = str(error)
+        for attempts in reversed(range(READS)):
+            try:
+                await super().on_start()
+                break
+            except Corrupt as error:
+                folder.damage = folder.damage if attempts else str(error)
         if folder.memory is not None and folder.memory.state == "alone":
             await self._begin_alone()
         elif folder.damage:
@@ -213,11 +217,15 @@ class ShardCopy(ShardReplica):
     @property
     def damage(self) -> str:
         """The reason why its files, or some of their keys, cannot be read; or ""."""
-        return self._folder.damage or (self.damage_warning() if self._core is not None else "")
+        if self._core is not None and self._checked[0] != (self.table.file, len(self._damage)):
+            text = self.early_warnings(frozenset()).get("state_damaged", "")  # it looks at each block
+            self._checked = (self.table.file, len(self._damage)), text
+        return self._folder.damage or self._checked[1]
 
-    def damage_warning(self) -> str:
-        """Return the warning about damaged blocks, or ""."""
-        return self.early_warnings(frozenset()).get("state_damaged", "")
+    @property
+    def is_wary(self) -> bool:
+        """Whether it has not caught up since its start."""
+        return self._candidacy.is_wary
 
     @property
     def has_rows(self) -> bool:

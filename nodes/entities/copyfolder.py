@@ -6,6 +6,7 @@ A folder is marked before its other files are written or removed. So a start fin
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Literal, TypeVar
 
 import msgspec
@@ -24,7 +25,7 @@ from zactor.storage.journal import record, scan
 from zactor.storage.setbacks import Setback
 
 from .reports import identity_of
-from .storage import FIRST_ROWS
+from .storage import FIRST_ROWS, READS
 
 if TYPE_CHECKING:
     from .copy import ShardCopy
@@ -51,11 +52,15 @@ class CopyMemory(msgspec.Struct, frozen=True):
 
 async def read_note(disk: Disk, file: str, kind: type[T]) -> T | None:
     """Return the value in a small file, or None if there is none. Raises `Corrupt`."""
-    content = await disk.read(file)
-    records = scan(content).records
-    if content and len(records) != 1:
-        raise Corrupt(f"the file {file} is damaged")
-    return msgspec.msgpack.decode(records[0], type=kind) if content else None
+    for _ in range(READS):  # a read that went wrong must not cost a copy
+        content = await disk.read(file)
+        records = scan(content).records
+        if not content:
+            return None
+        if len(records) == 1:
+            with suppress(msgspec.MsgspecError):
+                return msgspec.msgpack.decode(records[0], type=kind)
+    raise Corrupt(f"the file {file} is damaged")
 
 
 async def write_note(disk: Disk, file: str, value: object) -> None:

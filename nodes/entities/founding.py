@@ -23,7 +23,7 @@ class PlacementMemory(msgspec.Struct, frozen=True):
     """The file of a process. `genesis` and `is_open` are as in `ProcessReport`; `zones` has all that are known.
 
     `has_rows`: the groups were founded with imported rows, so they must not be founded again. `is_lost`: this folder
-    replaces one that was lost, and does not have its copies yet.
+    replaces one that was lost, and does not have its copies yet. `drained`: the other processes that get no copies.
     """
 
     shards: int
@@ -32,6 +32,7 @@ class PlacementMemory(msgspec.Struct, frozen=True):
     has_rows: bool = False
     is_lost: bool = False
     zones: dict[int, str] = {}
+    drained: tuple[int, ...] = ()
 
 
 def founding_step(memory: PlacementMemory, census: Census) -> PlacementMemory | Literal["found", "undo"] | None:

@@ -11,7 +11,7 @@ from typing import Any, ClassVar
 from msgspec.structs import replace
 
 from zactor.actor import Actor, Down, Up, on
-from zactor.entities.copies import DescribeShards, RecoverShards, ShardStatus, StepAside
+from zactor.entities.copies import DescribeShards, DrainProcesses, RecoverShards, ShardStatus, StepAside
 from zactor.entities.store import PLACEMENT_NAME, ShardHost, host_of, wake
 from zactor.errors import Corrupt, DiskFull, Refused, UserError
 from zactor.message import Message, Ref
@@ -67,6 +67,7 @@ class ShardPlacement(Actor):
         self.memory = await self._recall()
         self.setback = await read_setback(self, of_parent=True)
         self.census.zones = self.memory.zones | {self.census.me: sharding.zone}
+        self._drained = set(self.memory.drained)
         self._exchange = ReportExchange(self, self.census)
         self._copies: dict[int, ShardCopy] = {}
         self._refs: dict[tuple[int, int], Ref[Any]] = {}
@@ -80,6 +81,7 @@ class ShardPlacement(Actor):
         self._is_changed = self._is_woken = self._is_writing = self._is_running = self._opens = self._undoes = False
         self._warnings: dict[str, str] | None = {"state_outdated": "it reads its copies"}
         self._follow_instances()
+        self._report()
         host.on_instances(lambda: wake(self, self._follow_instances) if self._cell is not None else None)
         for shard in range(sharding.shards):
             self._spawn(shard)
@@ -157,6 +159,7 @@ class ShardPlacement(Actor):
             self._exchange.forget(number_in(name))
             self.watch(Ref(name))
         self._watched, self._is_changed = others, True
+        self._drained &= self.census.names.keys()
         self._refs.clear()
 
     @on
@@ -227,12 +230,17 @@ class ShardPlacement(Actor):
             is_aside="aside" in self._due_ns,
             held=held,
             received=self._received,
+            drained=memory.drained,
         )
         census.hear(report)
         if (gist := census.own_gist) != self._said:
             self._said, self._is_changed = gist, True
             self._exchange.news += 1
         return report
+
+    @property
+    def _wary(self) -> list[int]:
+        return [shard for shard, copy in self._living().items() if copy.is_wary]
 
     def _living(self) -> dict[int, ShardCopy]:
         return {shard: copy for shard, copy in self._copies.items() if copy._cell is not None}
@@ -263,7 +271,7 @@ class ShardPlacement(Actor):
         self._report()
         census.lay_out(now_ns)
         self._follow_founding(now_ns)
-        known = (census.gist, self.is_informed)
+        known = (census.gist, self.is_informed, self._wary)
         is_news, self._known = known != self._known, known
         for shard, copy in self._living().items():
             if not copy.is_busy and self.memory.genesis and not self._undoes:
@@ -307,7 +315,7 @@ class ShardPlacement(Actor):
         if found is None:
             return
         leading, leader = found
-        is_wanted = census.me in leader.wanted and census.me not in census.leaving
+        is_wanted = census.me in leader.wanted and census.me not in census.going
         if own is None:
             if is_wanted:
                 self._order(copy, CreateCopy(lineage=leading.lineage))
@@ -347,6 +355,7 @@ class ShardPlacement(Actor):
             wanted = step or memory
             is_lost = wanted.is_lost and not (wanted.is_open and census.wanted and not verdicts.awaited_here(census))
             wanted = replace(wanted, is_lost=is_lost, zones=dict(census.zones) if wanted.genesis else wanted.zones)
+            wanted = replace(wanted, drained=tuple(sorted(self._drained)))
             if wanted != memory:
                 self._remember(wanted)
 
@@ -394,7 +403,7 @@ class ShardPlacement(Actor):
     def early_warnings(self, down: frozenset[str]) -> dict[str, str]:  # noqa: ARG002
         """Name the shards that are stopped, that one more loss would stop, that move, or that are damaged here."""
         if self._warnings is None:
-            self._warnings = verdicts.warnings_of(self.census)
+            self._warnings = verdicts.warnings_of(self.census, self._wary)
         damage = [f"shard {shard}: {text}" for shard, copy in self._living().items() if (text := copy.damage)]
         return self._warnings | ({"state_damaged": damage[0]} if damage else {})
 
@@ -436,7 +445,8 @@ class ShardPlacement(Actor):
         if not going or not self._is_running:
             return ResizeVerdict("pass", "it starts") if going else ResizeVerdict("yes")
         coming = self._numbers(message.coming)
-        return self._patiently(verdicts.may_go(self.census, going, coming), "wait")
+        verdict = verdicts.may_go(self.census, going, coming)
+        return verdict if verdict.word == "no" else self._patiently(verdict, "wait")
 
     @on(interleave=True)
     async def let_go(self, message: LetGo) -> ResizeVerdict:
@@ -451,39 +461,59 @@ class ShardPlacement(Actor):
         return await self._with_progress(verdicts.let_go, going)
 
     @on(interleave=True)
+    async def drain_processes(self, message: DrainProcesses) -> ResizeVerdict:
+        """Keep all copies away from these processes. Those that stay remember it, since they see the others go."""
+        going = self._numbers(message.going) & self.census.names.keys()
+        if not self._is_running or self.census.me in going:
+            return ResizeVerdict("pass", "it goes" if self._is_running else "it starts")
+        if message.only_asks and not going.issubset(self.memory.drained):
+            return ResizeVerdict("no", f"{self.census.listing(going.difference(self.memory.drained))} was not drained")
+        if going - self._drained:
+            self._drained |= going
+            self._review()
+        if not going.issubset(self.memory.drained):
+            return ResizeVerdict("wait")
+        return await self._with_progress(verdicts.let_go, going)
+
+    @on(interleave=True)
     async def welcome(self, message: Welcome) -> ResizeVerdict:
         """Give these processes their share of the copies."""
         coming = self._numbers(message.coming)
         if not coming or not self._is_running:
             return ResizeVerdict("pass", "it starts") if coming else ResizeVerdict("yes")
-        was_aside = self.census.me in coming and self._due_ns.pop("aside", None)
-        if was_aside or coming & self.census.leaving:
+        was_aside = self._due_ns.pop("aside", 0) if self.census.me in coming else 0
+        if was_aside or coming & (self.census.leaving | self._drained):
             self.census.leaving -= coming
+            self._drained -= coming
             self._review()
         return await self._with_progress(verdicts.welcome, coming)
 
     async def _with_progress(self, judge: Any, numbers: set[int]) -> ResizeVerdict:
         """Return a verdict. One process describes the progress, with fresh numbers."""
         verdict: ResizeVerdict = judge(self.census, numbers)
-        if verdict.word == "wait" and self.census.me != min(self.census.present):
+        if verdict.word == "wait" and self.census.me != min(self.census.present.keys() - self.census.going, default=0):
             return ResizeVerdict("wait")
         if verdict.word == "wait":
             await self._refresh()
             verdict = judge(self.census, numbers)
         return verdict
 
-    @on
-    def step_aside(self, message: StepAside) -> ResizeVerdict:  # noqa: ARG002
+    @on(interleave=True)
+    async def step_aside(self, message: StepAside) -> ResizeVerdict:
         """Hand over the shards that this process leads, since it is about to be restarted."""
         if not self._is_running or not self.memory.is_open:
             return ResizeVerdict("yes")
-        self._due_ns["aside"] = self.now_ns() + PATIENCE_NS["aside"]
+        await self._refresh()
+        found = verdicts.step_aside(self.census)
+        verdict = self._patiently(found, "no")
+        if message.only_asks:
+            return verdict if found.word == "no" else ResizeVerdict("yes")
+        was_aside = self._due_ns.pop("aside", None)
+        if found.word != "no":
+            self._due_ns["aside"] = self.now_ns() + PATIENCE_NS["aside"]
         self._review()
-        verdict = self._patiently(verdicts.step_aside(self.census), "no")
-        if verdict.word == "no":
-            del self._due_ns["aside"]
-            self._is_changed = True
-        return ResizeVerdict("wait") if verdict.word == "yes" and not self._exchange.is_known else verdict
+        # A leader that does not know of it yet could still hand a shard over to this process.
+        return verdict if verdict.word != "yes" or (was_aside and self._exchange.is_known) else ResizeVerdict("wait")
 
     # --- when a majority is gone for good
     @on(interleave=True)

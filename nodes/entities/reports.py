@@ -58,7 +58,8 @@ class ProcessReport(msgspec.Struct, frozen=True):
 
     `genesis`: the founding that it belongs to, or 0. `is_open`: that founding is final, and shards may have served.
     `opens`: the founder asks the others to make it final. `zones`: all that it knows, by number.
-    `is_aside`: it is about to be restarted. `received`: bytes of snapshots since its start.
+    `is_aside`: it is about to be restarted. `received`: bytes of snapshots since its start. `drained` is as in
+    `PlacementMemory`.
     """
 
     number: int
@@ -76,6 +77,7 @@ class ProcessReport(msgspec.Struct, frozen=True):
     is_aside: bool = False
     held: dict[int, CopyReport] = {}
     received: int = 0
+    drained: tuple[int, ...] = ()
 
     @property
     def gist(self) -> object:

@@ -80,8 +80,8 @@ def awaited_here(census: Census) -> list[int]:
     return late
 
 
-def warnings_of(census: Census) -> dict[str, str]:
-    """Return the early warnings of a process."""
+def warnings_of(census: Census, wary: Collection[int]) -> dict[str, str]:
+    """Return the early warnings of a process. Its copies of the shards `wary` have not caught up since their start."""
     me = census.reports[census.me]
     if not me.is_open:
         is_lost = me.is_lost and is_all_lost(census)
@@ -96,7 +96,7 @@ def warnings_of(census: Census) -> dict[str, str]:
     if at_risk:
         away = census.listing(number for shard in at_risk for number in weak[shard])
         found["quorum_at_risk"] = f"{f'without {away}, ' if away else ''}one more loss stops {shards_text(at_risk)}"
-    late = awaited_here(census)
+    late = sorted({*awaited_here(census), *wary})
     if late:
         is_lost = me.is_lost or any(shard in stopped and not census.silent_ns for shard in late)
         hopeless = [shard for shard in late if shard in stopped]
@@ -107,8 +107,9 @@ def warnings_of(census: Census) -> dict[str, str]:
         found["shards_moving"] = f"the copies of {shards_text(moving)} are not all in their places"
     if census.strangers:
         found["wrong_folder"] = "; ".join(census.strangers.values())
-    if me.is_leaving:
-        found["drained"] = f"it is emptied for its removal; if it stays, call: zactor restart {census.name(census.me)}"
+    if census.me in census.going:
+        undo = f"zactor state drain --undo {census.name(census.me)}"
+        found["drained"] = f"it is emptied for its removal; if it stays, call: {undo}"
     return found
 
 
@@ -171,7 +172,7 @@ def _progress(census: Census, shards: Collection[int]) -> str:
         filter(None, [f"shard {first.shard}", first.move, f"lacks {lag} entries" if lag else ""])
     )
     sent = f", {received >> 20} MiB received" if received >> 20 else ""
-    return f"{len(shards)} of {census.shards} shards are not in their places yet ({detail}{sent})"
+    return f"{len(shards)} of {census.shards} shards are not ready for that yet ({detail}{sent})"
 
 
 # --- for `up` and `restart`
@@ -182,6 +183,8 @@ def may_go(census: Census, going: set[int], coming: set[int]) -> ResizeVerdict:
     for shard in range(census.shards):
         if trouble := trouble_of(census, shard):
             return ResizeVerdict("wait", trouble)
+    if census.names.keys() <= going | census.going and not coming:
+        return ResizeVerdict("no", f"no process of {census.node} would be left")
     away = census.silent_ns.keys() - going
     if away and len({*census.present, *coming} - going) < min(census.copies, len({*census.names, *coming} - going)):
         names = census.listing(away)
@@ -220,7 +223,7 @@ def welcome(census: Census, coming: set[int]) -> ResizeVerdict:
 
 
 def step_aside(census: Census) -> ResizeVerdict:
-    """Say whether this process can be stopped without a pause. `no` may become `yes` when others have caught up."""
+    """Say whether this process can be stopped without a pause. `no` may become `yes` when others have started."""
     me, waits = census.me, []
     for shard in range(census.shards):
         voters, weak = set(map(number_of, census.voters_of(shard))), weak_voters(census, shard)
@@ -228,15 +231,11 @@ def step_aside(census: Census) -> ResizeVerdict:
             continue
         found = census.leader_of(shard)
         if census.copies > 2 and me not in weak and 2 * len(voters - weak - {me}) <= len(voters):
-            absent = weak & census.silent_ns.keys()
+            absent = weak & census.down
             if absent:
                 names = census.listing(absent)
                 return ResizeVerdict("no", f"shard {shard} would have no majority: {names} is missing; start it first")
             waits.append(shard)
         elif found is None or (number_of(found[0].identity) == me and voters - weak - {me}):
             waits.append(shard)
-    return (
-        ResizeVerdict("wait", f"it waits for the other copies of {shards_text(waits)}")
-        if waits
-        else ResizeVerdict("yes")
-    )
+    return ResizeVerdict("wait", _progress(census, waits)) if waits else ResizeVerdict("yes")

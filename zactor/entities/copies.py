@@ -37,11 +37,23 @@ class DescribeShards(Message[tuple[ShardStatus, ...]], wire="zactor.DescribeShar
 
 
 class StepAside(Message[ResizeVerdict], wire="zactor.StepAside", idempotent=True):
-    """Asks a process that is about to be restarted to hand over the shards that it leads. Repeat it while it says
-    `wait`.
+    """Asks a process that is about to be restarted to hand over its shards. Repeat it while it says `wait`.
 
     `yes`: it leads nothing that another could lead, and its shards have a majority without it. `no`: they have none.
+    With `only_asks` it hands nothing over, and says `no` or `yes`.
     """
+
+    only_asks: bool = False
+
+
+class DrainProcesses(Message[ResizeVerdict], wire="zactor.DrainProcesses", idempotent=True):
+    """A `LetGo` that outlasts restarts: these processes get no copies until they leave the topology, or are welcomed.
+
+    With `only_asks` nothing is changed, and `yes` says that this was done.
+    """
+
+    going: tuple[str, ...]
+    only_asks: bool = False
 
 
 class RecoverShards(Message[tuple[str, ...]], wire="zactor.RecoverShards"):

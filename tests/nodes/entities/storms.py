@@ -35,7 +35,7 @@ def _heal(cluster):
 
 
 def _crash(cluster, rng):
-    for name in rng.sample(cluster.members, rng.choice([1, 1, 2, 3])):
+    for name in rng.sample(cluster.members, rng.choice([1, 1, 2, len(cluster.members)])):
         cluster.launcher.stop(name)
         if rng.random() < 0.5 and name in cluster.sim.machines:
             cluster.sim.machines[name].lose_power()
