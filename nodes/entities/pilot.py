@@ -31,6 +31,7 @@ class GroupPilot:
         self._trust_ns = copy.now_ns() + TRUST_NS
         self._transfer_ns = 0  # until when a handover is in progress
         self._has_given_up = False
+        self._full = tuple(copy.without_free_space)
         self._said = LeaderReport(copy.core.term, (0, 0), (), (), (), is_settled=False)
         self.is_steering = True
 
@@ -48,9 +49,10 @@ class GroupPilot:
         return LeaderReport(raft.term, committed, members, said.wanted, said.behind, said.is_settled, lags)
 
     def check(self, now_ns: int) -> None:
-        """Begin to steer if a member has fallen silent or behind."""
+        """Begin to steer if a member has fallen silent or behind, or if the disk of one has become full or free."""
+        full, self._full = self._full, tuple(self._copy.without_free_space)
         if not self.is_steering:
-            self.is_steering = len(self._current(now_ns)) < len(self._raft.members.all)
+            self.is_steering = full != self._full or len(self._current(now_ns)) < len(self._raft.members.all)
 
     def give_up(self, because: str) -> None:
         """End the term, by a handover if another voter is able to lead."""
