@@ -114,7 +114,7 @@ MUTANTS = (
         "        self._store.repaired(chunk)\n"
         "        try:\n            await self._written(fetch(self, self._store, message))\n"
         "        finally:\n            del self._copying[chunk]\n",
-        21,
+        51,
     ),
     Mutant(
         "what is set aside is called damaged when that is done",
@@ -125,7 +125,7 @@ MUTANTS = (
         "        if place.segment:\n            self.segments.lost(chunk)\n            self.damaged[chunk] = None\n"
         "            return\n        file = self.files.take_out(chunk)\n        assert file is not None\n"
         "        await self._quarantine_file(file)\n        self.damaged[chunk] = None\n",
-        21,
+        51,
     ),
     # --- along the chain
     Mutant(
@@ -187,7 +187,6 @@ MUTANTS = (
         CLIENT,
         "                    if submit.may_be_done:\n                        raise OutcomeUnknown",
         "                    if False:\n                        raise OutcomeUnknown",
-        10,
     ),
     Mutant(
         "answers are acknowledged before they came",
@@ -220,7 +219,7 @@ MUTANTS = (
         "        if known is not None and name in known.servers:\n            self._heal(name, chunk)\n",
         "        if known is not None and name in known.servers:\n"
         '            self._drop(name, [chunk], "damaged", actions)\n            self._heal(name, chunk)\n',
-        37,
+        51,
     ),
     Mutant(
         "what was partial when a server was asked is taken to be so still",
@@ -360,7 +359,6 @@ MUTANTS = (
         SERVICE,
         "Deposed(because, error.detail)",
         "Failure.from_wire('Refused', because, '')",
-        38,
     ),
     Mutant(
         "a follower tells a planner that it does not have of a lost server",

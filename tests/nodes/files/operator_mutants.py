@@ -15,11 +15,11 @@ OPERATORS = TRIAL.with_name("files-operators-trial.yaml")
 BY_FAULT = {
     "lose_folder": (
         Mutant(
-            "the check of a lost folder waits for puts that have ended",
+            "the check of a lost folder never ends if several puts are in flight",
             HEALTH,
             "for inode in self._puts if inode in puts}",
-            "for inode in self._puts}",
-            1,
+            "for inode in self._puts if inode in puts or len(self._puts) > 1}",
+            5,
         ),
     ),
     "old_folder": (
@@ -28,7 +28,7 @@ BY_FAULT = {
             REPAIR,
             "comparison.found += self._heal(server.name, chunk.chunk)",
             "comparison.found += len(self._namespace.writes.puts) > 2 or self._heal(server.name, chunk.chunk)",
-            1,
+            8,
         ),
     ),
     "remove": (

@@ -10,7 +10,6 @@ from tests.nodes.files.test_trials import SEEDS_TRIED
 from tests.support.mutation import checkout, hunt_in, patched
 from zactor.sim.runner import plan_of, run
 from zactor.topology.read import load
-from zactor.topology.trials import OPERATIONS
 
 
 @pytest.mark.extra
@@ -31,6 +30,6 @@ def test_a_mutant_is_found_under_operators_and_not_without_them(mutant: Mutant) 
 
 
 def test_each_fault_of_operators_has_a_mutant_that_fits_the_code() -> None:
-    assert set(BY_FAULT) == set(OPERATIONS)
+    assert set(BY_FAULT) == {fault for faults in load(OPERATORS).sim.operators.values() for fault in faults}
     for mutant in MUTANTS:
         compile(patched(mutant), mutant.file, "exec")

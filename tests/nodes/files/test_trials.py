@@ -11,7 +11,7 @@ import pytest
 from nodes.files.metaserver.repair import RepairPlanner
 from tests.nodes.files.mutants import LEFT_BEHIND, MOVING, MUTANTS, Mutant
 from tests.support.mutants import mistaken
-from tests.support.mutation import TRIAL, checkout, hunt_in, patched
+from tests.support.mutation import TRIAL, WRONG, checkout, hunt_in, patched
 from zactor.sim.heap import SECOND_NS
 from zactor.sim.runner import plan_of, run
 from zactor.sim.world import Log
@@ -23,6 +23,7 @@ FOUND = [mutant for mutant in MUTANTS if mutant.seed]
 
 USUAL = frozenset(
     [
+        "a chunk that is being healed is not called damaged any more",
         "a copy whose answer is lost is taken for made",
         "a seal is answered before the servers behind are done",
     ]
@@ -39,6 +40,14 @@ UNEQUAL = TRIAL.with_name("moving-trial.yaml")
 
 SEEDS_TRIED = 100
 """A mutant's seed is where its hunt begins. After a change of the simulator a later seed finds it."""
+
+SESSIONS_LOST = [
+    f"{{at: {at + later}ms, do: partition, between: [metadata, '@client-{client}'], {how}}}"
+    for at in range(1_000, 20_000, 5_000)
+    for later, how in ((0, "for: 1s, one_way: true"), (500, "for: 3500ms"))
+    for client in range(4)
+]
+"""Faults that few seeds draw: the answers to a client are lost, and then it is cut off until its session has ended."""
 
 LONG_LIFE = 8
 """A seed in which a client makes more changes by one session than its window has places."""
@@ -144,6 +153,19 @@ def test_a_mistake_is_found_under_faults_and_not_without_them(mutant: Mutant, th
         found = hunt_in(copy, mutant.seed, mutant.seed + SEEDS_TRIED, TRIAL, () if thorough else None)
 
     assert found.counts()
+
+
+@pytest.mark.extra
+def test_a_change_that_is_made_again_in_the_next_session_is_found() -> None:
+    (mutant,) = [each for each in MUTANTS if "session was lost" in each.name]
+    with checkout(mutant) as copy:
+        trial = copy / "configs" / "scheduled.yaml"
+        trial.write_text(f"{TRIAL.read_text()}nemesis: [{', '.join(SESSIONS_LOST)}]\n")
+        found = hunt_in(copy, 1, 5, trial)
+        assert found.counts()
+        topology = load(trial)
+
+        assert run(topology, plan_of(topology, found.seed)).verdict not in WRONG
 
 
 @pytest.mark.extra

@@ -17,28 +17,34 @@ BOOTSTRAP, REGROUPING, SESSIONS = (f"zactor/replication/{stem}.py" for stem in (
 
 SHARED = (
     Mutant(
-        "remove: a peer that is down counts as alive",
-        REGROUPING,
-        "if (has_answered or timeouts > 1) and heard_ns > max(since_ns, self._down_ns.get(node, since_ns))",
-        "if has_answered or timeouts > 1",
-    ),
-    Mutant(
-        "replicas: a new peer joins only if `up` says so",
-        REGROUPING,
-        "((self.eligible - self._actor.followed) | self._welcomed) - self.leaving",
-        "self._welcomed - self.leaving",
-    ),
-    Mutant(
-        "recover: the group keeps its identity",
+        "old_folder: an older copy that has caught up stays out of elections",
         BOOTSTRAP,
-        "await self.remember(lineage=lineage, followed=",
-        "await self.remember(followed=",
+        "(has_caught_up or not doubt.because)",
+        "(not doubt.because)",
     ),
     Mutant(
-        "restore: revisions jump by a fixed number",
+        "remove: a peer counts as alive again one timeout after it has ended",
+        REGROUPING,
+        "heard_ns > max(since_ns, self._down_ns.get(node, since_ns))",
+        "(heard_ns > since_ns or node in self._down_ns) and self._down_ns.get(node, 0) < max(heard_ns, since_ns)",
+    ),
+    Mutant(
+        "replicas: a running peer links only first members",
+        "zactor/replication/member.py",
+        "for other in others}",
+        "for other in others if not self.has_group or other.name in self._founding.known.genesis}",
+    ),
+    Mutant(
+        "recover: a group that went back before keeps its identity",
         BOOTSTRAP,
-        "next_lineage(known.lineage, setback.wall_ns)",
-        "next_lineage(known.lineage, 0)",
+        "next_lineage(self._known.lineage, actor.wall_ns(), actor.applied)",
+        "self._known.lineage or next_lineage(self._known.lineage, actor.wall_ns(), actor.applied)",
+    ),
+    Mutant(
+        "restore: the save of a group that was restored before keeps its revisions",
+        BOOTSTRAP,
+        "setback.wall_ns != known.restored_ns",
+        "not known.restored_ns",
     ),
     Mutant(
         "restore: watchers are not told",
@@ -55,32 +61,20 @@ RAFT = (
         "with_newcomer(raft.members, message.identity, self._actor.node_of)",
         "with_newcomer(raft.members, message.identity, lambda name: node if name == message.identity else name)",
     ),
-    Mutant(
-        "old_folder: what an older copy lacks is owed in the next term",
-        "nodes/raft/core.py",
-        "self._owed = (self.term, index)",
-        "self._owed = (self.term + 1, index)",
-    ),
     *SHARED,
 )
 
 PAXOS = (
     Mutant(
-        "lose_folder: an acceptor that has forgotten its promises is not replaced",
+        "lose_folder: only the first acceptors are replaced",
         "nodes/paxos/regrouping.py",
-        "if node in after or node in adding}",
-        "if node in adding}",
-    ),
-    Mutant(
-        "old_folder: an older copy that has caught up stays out of elections",
-        BOOTSTRAP,
-        "(has_caught_up or not doubt.because)",
-        "not doubt.because",
+        "node in after or node in adding",
+        "(node in after and actor.core.configs.known[-1].first_slot == 1) or node in adding",
     ),
     *SHARED,
 )
 
-SEEDS: dict[str, tuple[int, ...]] = {"raft": (13, 6, 6, 17, 2, 1, 1), "paxos": (1, 3, 6, 38, 2, 1, 1)}
+SEEDS: dict[str, tuple[int, ...]] = {"raft": (13, 3, 6, 4, 2, 1, 1), "paxos": (4, 3, 6, 4, 2, 1, 1)}
 """For each, the first of the seeds with its fault that finds it."""
 
 MUTANTS = {
@@ -90,24 +84,16 @@ MUTANTS = {
 
 TRIALS = {name: ROOT / "configs" / f"{name}-operators-trial.yaml" for name in MUTANTS}
 
-STORIES = tuple(
-    f"tests/{stem}.py" for stem in ("replication/test_operators", "replication/test_founders", "nodes/kv/test_rewinds")
-)
-"""They cause the same faults as a trial does, one by one."""
-
-ACTORS = ("tests/replication", "tests/nodes/kv/test_client.py", "tests/nodes/kv/test_store.py")
-"""With `test_peer.py`, the unit tests that run more than a pure core and its files."""
+CRASHES = {"raft": "tests/nodes/raft/test_storage.py", "paxos": "tests/nodes/paxos/test_crashes.py"}
 
 
-def units_of(name: str, mutant: Mutant) -> tuple[str, ...]:
-    """Return the unit tests that can run the patched line. Those that draw faults at random are trials."""
-    own = f"tests/nodes/{name}" + ("" if mutant.file.endswith("core.py") else "/test_peer.py")
-    left_out = (*STORIES, *(f"tests/nodes/{name}/test_{stem}.py" for stem in ("at_random", "explorer", "trials")))
-    return own, *ACTORS, *(f"--ignore={path}" for path in left_out), "-k=not whatever_goes_wrong", "-m=not live"
+def units_of(name: str) -> tuple[str, ...]:
+    """Return the unit tests of an algorithm and of the store. Those that draw faults at random are trials."""
+    left_out = (f"--ignore-glob=*/test_{stem}.py" for stem in ("at_random", "explorer", "trials"))
+    folders = (f"tests/nodes/{name}", "tests/nodes/kv", "tests/replication")
+    return *folders, *left_out, f"--ignore={CRASHES[name]}", "-k=not whatever_goes_wrong", "-m=not live"
 
 
 if __name__ == "__main__":
     for name, mutants in MUTANTS.items():
-        for units in dict.fromkeys(units_of(name, each) for each in mutants):
-            alike = [each for each in mutants if units_of(name, each) == units]
-            main(sys.argv[1:], Ground(TRIALS[name], alike, units, STORIES))
+        main(sys.argv[1:], Ground(TRIALS[name], mutants, units_of(name), (CRASHES[name],)))
