@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from zactor.clients.streams import AsyncStream, BlockingStream
     from zactor.context import Later
     from zactor.durability.idempotency import IdempotencyKey, IdempotencyKeyReused
+    from zactor.durability.outcomes import NotStorable
     from zactor.durability.session import Session
     from zactor.entities.messages import NoSuchEntity
     from zactor.errors import (
@@ -67,6 +68,17 @@ if TYPE_CHECKING:
     from zactor.topology.build import Node, Topology
     from zactor.units import ByteSize, Duration, LocalAddress, Nanoseconds, UdpAddress
     from zactor.values.secret import Secret
+    from zactor.workflows.messages import (
+        CancelRun,
+        GetResult,
+        GetStatus,
+        RunCancelled,
+        RunEnded,
+        RunParked,
+        RunStatus,
+        start_of,
+    )
+    from zactor.workflows.workflow import Workflow
 
 moved.lend_names(
     __name__,
@@ -76,6 +88,9 @@ moved.lend_names(
         "zactor.clients.blocking": "AsyncClient Client ClientClosed",
         "zactor.context": "Later",
         "zactor.durability.session": "Session",
+        "zactor.durability.outcomes": "NotStorable",
+        "zactor.workflows.messages": "CancelRun GetResult GetStatus RunCancelled RunEnded RunParked RunStatus start_of",
+        "zactor.workflows.workflow": "Workflow",
         "zactor.errors": "AskCancelled WorkerLost DeadlineExceeded NotBegun"
         " ActorFailed ActorStopped AskCycle AskTimeout Cancelled ConnectionLost"
         " Corrupt DiskFailed DiskFull Failure Forbidden NeverAnswered"
@@ -118,6 +133,7 @@ __all__ = [
     "BlockingStream",
     "Bulk",
     "ByteSize",
+    "CancelRun",
     "Cancelled",
     "Client",
     "ClientClosed",
@@ -133,6 +149,8 @@ __all__ = [
     "Envelope",
     "Failure",
     "Forbidden",
+    "GetResult",
+    "GetStatus",
     "IdempotencyKey",
     "IdempotencyKeyReused",
     "Journal",
@@ -151,6 +169,7 @@ __all__ = [
     "NodeConfig",
     "NotBegun",
     "NotRunning",
+    "NotStorable",
     "Opaque",
     "OutcomeUnknown",
     "Overloaded",
@@ -159,6 +178,10 @@ __all__ = [
     "Refs",
     "Refused",
     "Replicated",
+    "RunCancelled",
+    "RunEnded",
+    "RunParked",
+    "RunStatus",
     "Secret",
     "Session",
     "SessionClient",
@@ -176,6 +199,7 @@ __all__ = [
     "Up",
     "UserError",
     "WorkerLost",
+    "Workflow",
     "Workload",
     "Zone",
     "clear_setback",
@@ -184,4 +208,5 @@ __all__ = [
     "link",
     "on",
     "read_setback",
+    "start_of",
 ]

@@ -383,6 +383,7 @@ class Actor:
         stream: signatures.StreamMethod | Any
         iterate: signatures.IterateMethod | Any
         map: signatures.MapMethod | Any
+        step: signatures.StepMethod | Any
     else:
 
         def publish(self, topic: Topic[M], message: M) -> None:
@@ -409,6 +410,32 @@ class Actor:
             if cell.durable is not None:
                 return cell.durable.stepping().timers.every(span_ns, message)
             return cell.kernel.waits.every(cell, span_ns, message)
+
+        def step(self, function, /, *values, then, retries=0, pause_s=1.0, timeout_s=600.0, **named) -> str:
+            """Call the outside world from a durable actor: when this turn is committed, and at least once.
+
+                self.step(charge, message.cents, then=Charged(order=17), retries=5)
+
+            A `def` runs in a thread, and an `async def` on the loop of the process. The function stands at the top of
+            a file, and its arguments can be stored. If it has a parameter `idempotency_key`, that gets the step's key.
+
+            Args:
+                then: The message that this actor gets once, or its class. Its field `result` has the result, and its
+                    field `error` the text of the last exception. Without a field `error`, a failed step is parked.
+                retries: Further attempts after an exception or a timeout. A `Refused` is final.
+                pause_s: The pause before the second attempt. It doubles, up to a minute.
+                timeout_s: The time for each attempt.
+
+            Returns:
+                The key of the step: a text that is the same in all its attempts, and in no other step.
+
+            Raises:
+                TypeError: The actor is not durable, or the function or `then` does not fit.
+            """
+            if self._cell.durable is None:
+                raise TypeError(f"{type(self).__name__} is not durable, so it has no self.step; use self.call")
+            context = self._cell.durable.stepping()
+            return context.call_outside(function, values, named, then, retries, pause_s, timeout_s)
 
         def forward(self, later, target, message, done, tag) -> Awaitable[Opaque]:
             """Pass a request on undecoded, as a balancer does, and call `done(tag, answer, error)` with its outcome.

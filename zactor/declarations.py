@@ -36,8 +36,10 @@ WITH_ENVELOPE = 4
 RENAMED_HOOKS = {"check_config": "misplaced", "disk_bytes": "room_on_disk"}
 """Class methods that a kind may define, with their names in 0.1.0."""
 
-COMMON_NAMES = ("count", "every", "forward", "iterate", "map", "observe", "publish", "stream", *RENAMED_HOOKS)
+COMMON_NAMES = ("count", "every", "forward", "iterate", "map", "observe", "publish", "step", "stream", *RENAMED_HOOKS)
 """Methods of `Actor` whose names a kind may use for settings, attributes and handlers of its own."""
+
+_BASES = ("zactor.actor", "zactor.workflows.workflow")
 
 COUNT_MAX = 100_000
 """The highest `concurrency` and `batch`. It is ten times the default size of a mailbox."""
@@ -219,7 +221,7 @@ def describe(kind: type[Actor]) -> Description:
             topics[name] = read_topic(f"{kind.__name__}.{name}", annotation)
             continue
         default = getattr(kind, name, msgspec.UNSET)
-        if name in COMMON_NAMES and (inspect.ismethod(default) or getattr(default, "__module__", "") == "zactor.actor"):
+        if name in COMMON_NAMES and (inspect.ismethod(default) or getattr(default, "__module__", "") in _BASES):
             default = msgspec.UNSET
         found_link = read_link(name, annotation, default)
         if found_link is not None:

@@ -13,9 +13,12 @@ from typing import Any, Protocol, Self, TypeAlias
 
 from zactor.actor import WITH_ENVELOPE, Handler
 from zactor.durability.attributes import Attributes
+from zactor.durability.durable_asks import DurableAsk, serve_ask
 from zactor.durability.entries import CLASS, RNG, Entries, Kept, name_of
 from zactor.durability.outbox import MESSAGES_MAX, SIZE_MAX, is_too_much
 from zactor.durability.parked import CRASH_MARKER
+from zactor.durability.step_runner import StepRunner, step_options
+from zactor.durability.steps import begin_step
 from zactor.durability.timers import Timers
 from zactor.errors import Failure, Overloaded, Refused, TooLarge, Unhandled, UserError
 from zactor.kernel.addresses import channel_of
@@ -59,6 +62,8 @@ class DurableContext:
     common: Entries
     timers: Timers
     delivery: Outboxes
+    asker: DurableAsk | None = None  # while the ask of a workflow is handled
+    is_asked = False
     _actor: Any
     _attributes: Attributes
     _store: Any  # it has the `crash_marker`
@@ -74,6 +79,17 @@ class DurableContext:
 
     def hold(self, function: Callable[..., None], *values: Any) -> None:
         """Call a function when all that has happened until the end of this turn is committed."""
+        raise NotImplementedError
+
+    def post(self, message: Message[Any]) -> None:
+        """Give the object a message from itself that is not stored, between two of its steps."""
+        raise NotImplementedError
+
+    def step_runner(self) -> StepRunner:
+        """Return the runner of its calls of the outside world."""
+        raise NotImplementedError
+
+    def _add_parked(self, kept: Kept, because: str) -> None:
         raise NotImplementedError
 
     # --- starts
@@ -111,6 +127,11 @@ class DurableContext:
     # --- steps
     def handle(self, handler: Handler, message: Message[Any], *, is_asked: bool = False) -> Outcome:
         """Run the handler of the current mail."""
+        if message.__class__ is DurableAsk:
+            error = serve_ask(self, message, NoRoom)
+            self._store.crash_marker[-1] = 0
+            return None, None, error
+        self.is_asked = is_asked
         values: tuple[Any, ...] = (message,)
         if handler.mode & WITH_ENVELOPE:
             mail = self._kernel.current
@@ -235,6 +256,16 @@ class DurableContext:
         check_topic(self.cell.kind, topic.name, message.__class__)
         self.common.message(message)
         self._effects.append((self.hold, (self._publish, topic.name, detached(message))))
+
+    def call_outside(
+        self, function: Any, values: tuple[Any, ...], named: dict[str, Any], then: Any, *options: Any
+    ) -> str:
+        """Do an `Actor.step`."""
+        return begin_step(self._actor, function, values, named, then, step_options(*options))
+
+    def park(self, message: Message[Any], because: str) -> None:
+        """Park a message for the object itself, when the handler has ended."""
+        self._effects.append((self._add_parked, (self.common.message(message), because)))
 
     def rng(self) -> random.Random:
         """Return the random stream of this step, which follows from the state."""

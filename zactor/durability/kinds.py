@@ -15,8 +15,11 @@ from typing import Any
 import msgspec
 
 from zactor.actor import SYNC, Actor, Handler, describe
+from zactor.durability.durable_asks import AskProbe, DurableAsk
 from zactor.durability.messages import AdoptState, Due, GetCopy, GiveBack, ListAside, PutCopy, WentBack
 from zactor.durability.shell import HELD, DurableShell
+from zactor.durability.step_runner import StepEnded
+from zactor.durability.steps import StepDue, step_due, step_ended
 from zactor.durability.store import SNAPSHOT_BYTES, SNAPSHOT_BYTES_MIN
 from zactor.kernel.cell import Cell
 from zactor.message import Message, Opaque, Ref, decoder
@@ -36,7 +39,8 @@ REFUSED = {
         "later": "cannot keep an asker waiting; answer at once, or let a plain actor beside it wait",
         "spawn": f"has no children; {BESIDE}",
         "disk": f"has no disk of its own; use its attributes, or {BESIDE}",
-        "call in_thread zeromq udp": f"makes no calls to the outside, which nobody could undo; {BESIDE}",
+        "call in_thread": "cannot undo a call of the outside; use self.step, which makes it after the commit",
+        "zeromq udp": f"makes no calls to the outside, which nobody could undo; {BESIDE}",
         "watch unwatch": f"watches nobody; {BESIDE}",
         "stop": "does not stop itself; keep in an attribute that it is done",
     }.items()
@@ -164,11 +168,16 @@ def make_durable(kind: type[Actor], options: dict[str, Any]) -> None:
     is_keyed = options.get("keyed", getattr(kind._durability, "is_keyed", False))
     if is_keyed.__class__ is not bool:
         raise TypeError(f"{kind.__name__} has keyed={is_keyed!r}; expected True or False")
-    _check(kind, version)
-    if is_keyed:
-        _make_keyed(kind)
-    elif getattr(kind._durability, "is_keyed", False):
-        raise TypeError(f"{kind.__name__} has keyed=False and a keyed base; give both a base without keys instead")
+    if hasattr(kind, "_declare_handlers"):  # a `Workflow` waits, and has a context and checks of its own
+        kind._handlers = kind._handlers | kind._declare_handlers()
+        _check_messages(kind)
+    else:
+        _check(kind, version)
+        if is_keyed:
+            _make_keyed(kind)
+        elif getattr(kind._durability, "is_keyed", False):
+            raise TypeError(f"{kind.__name__} has keyed=False and a keyed base; give both a base without keys instead")
+    kind._handlers = _STEPS_AND_ASKS | kind._handlers
     kind._durability = Durable(kind, version, snapshot_bytes, is_keyed)
     for name, value in _CONTEXT.items():
         if inspect.getattr_static(kind, name) is vars(Actor)[name]:
@@ -203,8 +212,16 @@ def _serve(actor: Actor, message: Message[Any]) -> Any:
     return HELD
 
 
+def _ignore(_actor: Actor, _message: Message[Any]) -> None:
+    """Do nothing: only a workflow waits for others."""
+
+
 _MESSAGES: tuple[Any, ...] = (Due, GetCopy, PutCopy, ListAside, GiveBack, AdoptState, WentBack)
 _BUILT_IN = {kind: Handler(_due if kind is Due else _serve, SYNC, kind, decoder(kind), False) for kind in _MESSAGES}
+
+_FUNCTIONS: dict[Any, Any] = {StepDue: step_due, StepEnded: step_ended, DurableAsk: _ignore, AskProbe: _ignore}
+_STEPS_AND_ASKS = {kind: Handler(each, SYNC, kind, decoder(kind), False) for kind, each in _FUNCTIONS.items()}
+"""Handlers that run as those of users do. The context itself unwraps a `DurableAsk`."""
 
 
 def _members(kind: type) -> Iterator[tuple[str, Any]]:
@@ -243,6 +260,12 @@ def _check(kind: type[Actor], version: int) -> None:
         if code.co_flags & inspect.CO_COROUTINE:
             where = f"{code.co_filename}:{code.co_firstlineno}: {code.co_qualname}"
             raise TypeError(f"{where} is async, but a durable actor cannot wait; {BESIDE}")
+    _check_messages(kind)
+
+
+def _check_messages(kind: type[Actor]) -> None:
+    for handler in kind._handlers.values():
+        _check_message(kind, handler.message)
     try:
         about = describe(kind)
     except NameError:

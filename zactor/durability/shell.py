@@ -25,6 +25,7 @@ from zactor.durability.context import Outcome as Outcome
 from zactor.durability.continuity import ACKNOWLEDGED as ACKNOWLEDGED
 from zactor.durability.continuity import Continuity
 from zactor.durability.delivery import Delivery
+from zactor.durability.durable_asks import DurableAsk
 from zactor.durability.entries import CLASS, EPOCH, LAYOUT, OWN, RNG, SHAPES, STRIKES, Entries, Kept, name_of
 from zactor.durability.idempotency import IdempotencyKeyReused, parts_of
 from zactor.durability.idempotent_answers import IdempotentAnswers, message_hash
@@ -33,6 +34,7 @@ from zactor.durability.messages import Due
 from zactor.durability.operating import Operating
 from zactor.durability.parked import CRASH_MARKER, PARKED_MAX, STRIKES_MAX, ParkedMessages
 from zactor.durability.published import Publications
+from zactor.durability.step_runner import StepRunner
 from zactor.durability.store import store_of
 from zactor.durability.timers import ONCE, Timers
 from zactor.errors import (
@@ -73,6 +75,7 @@ class DurableShell(DurableContext):
     """Runs the object in a cell as a durable actor. It is new with each start of the actor."""
 
     delivery: Delivery
+    _runner: StepRunner | None = None
 
     def __init__(self, cell: Cell, actor: Actor) -> None:
         super().__init__(cell)
@@ -288,6 +291,21 @@ class DurableShell(DurableContext):
         else:
             self.must_write = True
 
+    def post(self, message: Message[Any]) -> None:
+        """Handle the end of a step now."""
+        mail = self._kernel.current
+        self._kernel.current = Mail(message, mail.id, mail.cause, mail.root, mail.hlc, self.name)
+        self.handle(self._about.handlers[message.__class__], message)
+        self._kernel.current = mail
+
+    def step_runner(self) -> StepRunner:
+        """Return the runner of its calls of the outside world."""
+        self._runner = self._runner or StepRunner(self.cell, self.hold)
+        return self._runner
+
+    def _add_parked(self, kept: Kept, because: str) -> None:
+        self.parked.add(kept, self.name, self.name, because)
+
     def _may_try(self, source: str, number: int) -> bool:
         """Write a message on the crash marker, unless it has killed the process too often."""
         checksum = crc32c(source.encode())
@@ -322,7 +340,7 @@ class DurableShell(DurableContext):
     def handle(self, handler: Handler, message: Message[Any], *, is_asked: bool = False) -> Outcome:
         """Run the handler of the current mail."""
         self._has_stepped = True
-        if handler.mode & WITH_ENVELOPE:
+        if handler.mode & WITH_ENVELOPE or message.__class__ is DurableAsk:
             return super().handle(handler, message, is_asked=is_asked)
         return self._step(handler.function, (message,), handler.message if is_asked else None)
 

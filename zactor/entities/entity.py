@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.durability.attributes import Attributes
 from zactor.durability.context import DurableContext, refusal_of_a_copy
-from zactor.durability.entries import CLASS, NUMBER, RNG, TIMER, Entries
+from zactor.durability.entries import CLASS, NUMBER, RNG, TIMER, Entries, Kept
+from zactor.durability.step_runner import StepRunner
 from zactor.durability.timers import CANCELLED, Timer, Timers
 from zactor.entities import rows
 from zactor.errors import Failure, TooLarge
@@ -208,6 +209,24 @@ class Entity(DurableContext):
     def post(self, message: Message[Any]) -> None:
         """Give this entity a message soon, from any turn. The message is not stored, and ends with the shard's term."""
         self.shard.post(self.key, message)
+
+    def step_runner(self) -> StepRunner:
+        """Return the runner of its shard's term."""
+        shard = self.shard
+        runner: StepRunner = shard.steps or StepRunner(self.cell, shard.hold)
+        shard.steps = runner
+        return runner
+
+    def wake_askers(self) -> None:
+        """Handle the asks again that it has answered by `NotYet`."""
+        self.shard.askers.wake(self.key)
+
+    def release(self) -> None:
+        """Leave the memory when this turn is committed."""
+        self.shard.hold(self.shard.host.release, self)
+
+    def _add_parked(self, kept: Kept, because: str) -> None:
+        self.shard.parked.add_in(self.slot, kept, self.name, self.name, because)
 
     def hold(self, function: Callable[..., None], *values: Any) -> None:
         """Call a function when all that its shard has done until the end of this turn is committed."""

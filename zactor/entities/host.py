@@ -335,6 +335,11 @@ class EntityHost:
         entity.shard.active -= 1
         entity.close()
 
+    def release(self, entity: Entity) -> None:
+        """Passivate an entity that expects no message soon, unless it has had one meanwhile."""
+        if self.active.get(entity.key) is entity and entity.record <= entity.shard.committed:
+            self.passivate(entity)
+
     @property
     def is_syncing(self) -> bool:
         """Whether answers or messages wait for a commit."""

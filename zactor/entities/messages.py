@@ -34,6 +34,20 @@ class ListKeys(Message[KeyPage], wire=f"{BUILT_IN}ListKeys", idempotent=True):
     limit: int = 1000
 
 
+class RowPage(msgspec.Struct, frozen=True, array_like=True):
+    """The rows of whole entities, or else the key of one that is too `large`. An empty `start` means the end."""
+
+    rows: list[tuple[bytes, bytes]]
+    large: str
+    start: bytes
+
+
+class ReadEntities(Message[RowPage], wire=f"{BUILT_IN}ReadEntities", idempotent=True):
+    """Asks a shard for the rows of its next entities, from the `start` of the page before. None is activated."""
+
+    start: bytes = b""
+
+
 class EraseEntity(Message[bool], wire=f"{BUILT_IN}EraseEntity"):
     """Erases an entity without running its code. The answer is whether anything was stored."""
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import bisect
+import itertools
 from typing import TYPE_CHECKING, Any
 
 from zactor.durability.entries import RNG, Entries
@@ -17,6 +19,8 @@ from zactor.entities.messages import (
     KeyPage,
     ListKeys,
     NoSuchEntity,
+    ReadEntities,
+    RowPage,
     ShardCounts,
 )
 from zactor.errors import Forbidden, Refused, Unhandled
@@ -28,11 +32,27 @@ if TYPE_CHECKING:
     from zactor.entities.receiving import ShardRequest
     from zactor.entities.shard import Shard
 
-SERVED = (Activate, AdoptState, CountShard, EraseEntity, GetCopy, GiveBack, ListAside, ListKeys, PutCopy, WentBack)
+SERVED = (
+    Activate,
+    AdoptState,
+    CountShard,
+    EraseEntity,
+    GetCopy,
+    GiveBack,
+    ListAside,
+    ListKeys,
+    PutCopy,
+    ReadEntities,
+    WentBack,
+)
 
 
 def _not_stored(entity: Entity) -> NoSuchEntity:
     return NoSuchEntity(f"nothing is stored for {entity.name}")
+
+
+PAGE_ROWS, PAGE_SIZE = 1024, 2 << 20
+"""Rows and bytes in one answer to `ReadEntities`."""
 
 
 class ShardOperating:
@@ -54,6 +74,8 @@ class ShardOperating:
                 return self._count()
             case _ if sender[:1] != "@":
                 raise Forbidden(f"only a command may ask that of {self._host.node}, and not through {sender}")
+            case ReadEntities():
+                return self._read(message.start)
             case AdoptState():
                 return shard.continuity.adopt()
             case ListAside():
@@ -96,6 +118,16 @@ class ShardOperating:
             found, start = self._shard.scan(start, end, 2 * limit)
             keys = dict.fromkeys(rows.key_in(row) for row, _ in found)
         return KeyPage(tuple(keys)[:limit], start < end or len(keys) > limit)
+
+    def _read(self, start: bytes) -> RowPage:
+        end = rows.key_prefix("") + rows.END
+        found, reached = self._shard.scan(max(start, rows.key_prefix("")), end, PAGE_ROWS)
+        count = bisect.bisect(list(itertools.accumulate(len(value) for _, value in found)), PAGE_SIZE)
+        if not found or (reached == end and count == len(found)):
+            return RowPage(found, "", b"" if reached == end else reached)
+        key = rows.key_in(found[min(count, len(found) - 1)][0])  # the first entity that may have further rows
+        whole = [each for each in found if each[0] < rows.head_of(key)]
+        return RowPage(whole, "", rows.head_of(key)) if whole else RowPage([], key, rows.head_of(key) + rows.END)
 
     def _count(self) -> ShardCounts:
         shard, shards = self._shard, self._host.sharding.shards

@@ -18,6 +18,7 @@ import msgspec
 
 from zactor.durability.continuity import ACKNOWLEDGED, last_number_in
 from zactor.durability.delivery import ANSWER_NS, PAUSE_NS_MAX, PAUSE_NS_MIN, PLAIN_NS, is_a_child
+from zactor.durability.durable_asks import key_of_ask
 from zactor.durability.entries import Kept
 from zactor.durability.outbox import is_too_much
 from zactor.entities import rows
@@ -86,6 +87,11 @@ class EntityOutboxes:
 
     def tell_once(self, sender: Cell, target: str, message: Message[Any]) -> None:
         """Tell a plain actor. If its mailbox is full, the message is a dead letter, since its handler has ended."""
+        if key := key_of_ask(message):
+            shard = self._host.shards.get(self._host.shard_of(sender.name.partition(":")[2]))
+            if shard is not None and shard.steps is not None:
+                shard.steps.ask_once(key)
+            return
         cell = self._kernel.cells.get(target)
         if cell is not None and isinstance(message, Opaque) and message.name in cell.wires:
             with contextlib.suppress(Exception):  # the kernel then refuses it by name

@@ -20,7 +20,7 @@ from zactor.durability.inbox import Inbox
 from zactor.entities.operating import ShardOperating
 from zactor.entities.sessions import ShardSessions
 from zactor.errors import Corrupt, Failure, OutcomeUnknown, Overloaded, Refused, Unhandled
-from zactor.kernel.addresses import INSPECTED, REPEATED, SENT, OutOfOrder, SessionDropped, channel_of
+from zactor.kernel.addresses import INSPECTED, REPEATED, SENT, WAITING, NotYet, OutOfOrder, SessionDropped, channel_of
 from zactor.kernel.cell import Mail, sender_name
 from zactor.kernel.wire import TOLD, Chain
 from zactor.message import detached
@@ -64,6 +64,11 @@ class Receiving:
             value, error = None, OutOfOrder("its time was over")
         elif sort == INSPECTED:
             value, _, error = self._serve(request)
+        elif sort == WAITING:
+            value, _, error = self._run(request, request.key, ask.id, is_asked=True)
+            if isinstance(error, NotYet):
+                self._shard.askers.add(request)
+                return True
         elif sort == TOLD:
             value, error = self._told(request, source, number, lowest)
         else:

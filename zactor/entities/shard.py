@@ -21,6 +21,7 @@ from zactor.durability.entries import CLASS, LAYOUT, RNG, Entries, Kept, name_of
 from zactor.durability.parked import PARKED_MAX, ParkedMessages
 from zactor.durability.shell import RECORDS_MAX, UNWRITTEN_MAX, Effect
 from zactor.entities import rows
+from zactor.entities.askers import WaitingAskers
 from zactor.entities.entity import Entity
 from zactor.entities.outboxes import ShardOutboxes
 from zactor.entities.receiving import Receiving, ShardRequest
@@ -80,6 +81,7 @@ class Shard:
         self.host, self.store, self.cell, self._kernel = host, store, host.cell, host.cell.kernel
         self.entries = Entries({})
         self.timers, self.outboxes = ShardTimers(self), ShardOutboxes(self)
+        self.askers = WaitingAskers(self)
         self.steps: Any = None  # the calls of the outside world that are in flight; it is closed with the term
         self.is_running, self.is_loaded, self.must_write = True, False, False
         self.next_record, self.committed = 1, 0
@@ -129,7 +131,7 @@ class Shard:
             if function == self.host.answer:
                 self._kernel.current = mail
                 self.host.answer(values[0], None, NotServed(f"{name}: {because}", "deposed"))
-        for request in self._waiting:
+        for request in (*self._waiting, *self.askers.take_all()):
             self.host.answer(request.mail.ask, None, NotServed(f"{name}: {because}"))
         self._kernel.current = before
         self._turns, self._held, self._waiting = deque(), [], deque()
@@ -167,6 +169,11 @@ class Shard:
             mail = Mail(message, 0, current.id, current.root, 0, None)
             self._waiting.append(ShardRequest(mail, handler, key, slot_of(key), ()))
             self.wake()
+
+    def take_again(self, requests: Iterable[ShardRequest]) -> None:
+        """Handle asks again that have waited for their entity."""
+        self._waiting.extend(requests)
+        self.wake()
 
     def _handled(self, request: ShardRequest) -> bool:
         """Handle a message. Return False if it has to wait, and nothing has happened."""

@@ -15,7 +15,7 @@ from __future__ import annotations
 import msgspec
 from crc32c import crc32c
 
-from zactor.errors import ActorStopped, Failure, UserError
+from zactor.errors import ActorStopped, Failure, Refused, UserError
 from zactor.message import BUILT_IN, KEY_SIZE_MAX, NAME_LENGTH_MAX, Message, check_key
 
 SLOTS = 64
@@ -23,9 +23,10 @@ SLOTS = 64
 NODE_LENGTH_MAX = NAME_LENGTH_MAX - KEY_SIZE_MAX - 1
 """Most characters in the name of a keyed node, so that each address fits into a frame."""
 
-ROUTED = ASKED, REPEATED, SENT, INSPECTED = "$asked", "$repeated", "$sent", "$inspected"
+ROUTED = ASKED, REPEATED, SENT, INSPECTED, WAITING = "$asked", "$repeated", "$sent", "$inspected", "$waiting"
 """The sorts of messages to a shard besides `TOLD`: an ask in a session; the same while an earlier attempt may still
 arrive; a tell in a session; a question of a tool.
+An ask that was answered by `NotYet` comes again as `WAITING`, outside of its session, and its shard holds it.
 
 The chain of such an ask is `(session, number), (sort, lowest), (place, previous)`, and then that of an idempotency key
 if there is one. `place` is the address without its node. `lowest` is the oldest number that the session waits for, and
@@ -75,7 +76,11 @@ class SessionDropped(Failure):
     """The shard may have forgotten this session. `detail` is an id above which it has forgotten none."""
 
 
-for _kind in (NotServed, NoLeader, OutOfOrder, SessionDropped):
+class NotYet(Refused):
+    """The run of a workflow has no result so far. To handle the ask again does no harm, so the router does that."""
+
+
+for _kind in (NotServed, NotYet, NoLeader, OutOfOrder, SessionDropped):
     _kind.wire = f"zactor.{_kind.__name__}"
     Failure.by_wire[_kind.wire] = _kind
 

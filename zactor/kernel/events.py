@@ -5,8 +5,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeAlias
 
 from zactor.context import with_traceback
@@ -44,6 +46,19 @@ class LogOutlet(Protocol):
 
 outlet: LogOutlet | None = None
 """The outlet of this process, while events of libraries are captured (`zactor.debug.capture`)."""
+
+is_muted: ContextVar[bool] = ContextVar("is_muted", default=False)
+"""True while a workflow is replayed or unloaded. What its code logs by a library is dropped."""
+
+
+@contextlib.contextmanager
+def muted() -> Iterator[None]:
+    """Set `is_muted` within a `with`."""
+    token = is_muted.set(True)
+    try:
+        yield
+    finally:
+        is_muted.reset(token)
 
 
 def log(kernel: Kernel, level: Level, cell: Cell, event: str, fields: dict[str, Any], is_own: bool = False) -> None:

@@ -12,7 +12,7 @@ from typing import Literal
 
 import msgspec
 
-from zactor.kernel.addresses import ASKED, INSPECTED, REPEATED, ROUTED, SENT, WhoLeads
+from zactor.kernel.addresses import ASKED, INSPECTED, REPEATED, ROUTED, SENT, WAITING, WhoLeads
 from zactor.kernel.wire import AGAIN, CREDIT, FIRST, Chain, Letter
 from zactor.message import BUILT_IN, CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS
 
@@ -24,7 +24,7 @@ CONTROLS = frozenset((*_OWN, CREDIT, "$taken", "$layouts", "$inspect", "$progres
 """Letters between kernels that any client may send: each concerns only its own asks and its own connection, or gets an
 answer that its rights allow. The others are for processes, which trust each other."""
 
-FOR_PROGRAMS = {f"{BUILT_IN}{name}" for name in ("ListKeys", "CountShard")}
+FOR_PROGRAMS = {f"{BUILT_IN}{name}" for name in ("ListKeys", "CountShard", "StartRun")}
 """The built-in messages of durable nodes that a client may ask."""
 
 FOR_OPERATORS = {"zactor.RecoverShards", "zactor.StepAside"}
@@ -74,7 +74,8 @@ class Rights(msgspec.Struct, frozen=True):
             return f"key {self.name} does not let you see or change what {target} keeps; do it where `up` was called"
         if chain and not _is_of_a_session(chain):
             return "a client asks for nobody else"
-        if chain and chain[1][0] != INSPECTED and not all(_may_use(self.name, *each) for each in chain[::3]):
+        has_session = bool(chain) and chain[1][0] not in (INSPECTED, WAITING)
+        if has_session and not all(_may_use(self.name, *each) for each in chain[::3]):
             return "a client uses only its own idempotency keys"
         what: Right = "tell" if letter.ask is None or (chain and chain[1][0] == SENT) else "ask"
         return "" if self.allow(what, target) else self.refusal(what, target)

@@ -33,9 +33,11 @@ from zactor.kernel.addresses import (
     INSPECTED,
     REPEATED,
     SENT,
+    WAITING,
     Leaders,
     NoLeader,
     NotServed,
+    NotYet,
     OutOfOrder,
     SessionDropped,
     WhoLeads,
@@ -244,6 +246,9 @@ class _NodeRoutes:
         """Fail an ask whose time is over."""
         route = routed.route
         is_served = route is not None and route.leader is not None and route.leader.name in self._answers
+        if is_served and routed.sort == WAITING:
+            self.fail(routed, AskTimeout(f"{self.name}{routed.place} has not ended in time; it goes on"))
+            return
         if route is not None and is_served:
             self.fail(routed, AskTimeout(f"shard {route.shard} of {self.name} gave no answer in time"))
             return
@@ -438,7 +443,7 @@ class _ShardRoute:
         kernel, mail, sort, number = self._kernel, routed.mail, routed.sort, routed.number
         if sort == TOLD:
             numbers = (*routed.given, (routed.place, 0))
-        elif sort == INSPECTED:
+        elif sort in (INSPECTED, WAITING):
             numbers = (("$", 0), (sort, 0), (routed.place, 0))
         else:
             self._session = self._session or self._new_session(0)
@@ -465,7 +470,9 @@ class _ShardRoute:
         error, is_current = attempt.error, in_round == self._round
         if is_current:
             self.heard_ns = self._kernel.now_ns
-        if not isinstance(error, _AGAIN):
+        if isinstance(error, NotYet):
+            self._wait(routed, is_current=is_current)
+        elif not isinstance(error, _AGAIN):
             if attempt.id != routed.newest:
                 return  # if it has changed nothing, the later attempt is done anew, and may have another outcome
             if isinstance(error, Unhandled | Forbidden) and routed.open > 1:  # the kernel there has refused it
@@ -488,6 +495,16 @@ class _ShardRoute:
                 return
         if self._unsent or self._is_broken:
             self.go_on()
+
+    def _wait(self, routed: RoutedMessage, *, is_current: bool) -> None:
+        """Ask again outside of the session, where a long wait holds up no other message."""
+        if routed.wait is not None and routed.wait.id not in self._kernel.pending:  # its asker has gone
+            self._node.finish(routed, None, None)
+        elif is_current and not routed.is_over:
+            routed.sort = WAITING
+            self._ordered.pop(routed.number, None)
+            self._flying.pop(routed.number, None)
+            self._unsent.append(routed)
 
 
 _AGAIN = (NotServed, OutOfOrder, SessionDropped, ConnectionLost, ActorStopped, AskTimeout)

@@ -39,6 +39,11 @@ if TYPE_CHECKING:
             tag: A,
         ) -> Awaitable[Opaque]: ...
 
+    class StepMethod(Any):  # type: ignore[misc]
+        """The signature of `Actor.step`."""
+
+        def __call__(self, function: Callable[..., Any], /, *values: Any, then: Any, **named: Any) -> str: ...
+
     class MapMethod(Any):  # type: ignore[misc]
         """The signature of `Actor.map`."""
 

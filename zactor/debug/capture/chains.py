@@ -107,6 +107,8 @@ def _naming(make: Callable[..., Any]) -> Callable[..., Any]:
 
 def _with_our_end(bound: Any) -> Any:
     """Return a bound logger whose chain ends in `_end`, if the caller is a part of a node."""
+    if events.is_muted.get():
+        raise _structlog.DropEvent
     found = listeners.find()
     if found is None:
         return bound

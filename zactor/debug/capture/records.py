@@ -16,6 +16,7 @@ from typing import Any
 from zactor.debug.capture import chains, listeners
 from zactor.debug.capture.fields import Fields, as_rendered, event_of
 from zactor.debug.capture.listeners import Write
+from zactor.kernel import events
 
 _OF_ALL_RECORDS = frozenset({*vars(logging.makeLogRecord({})), "message", "asctime", "taskName"})
 
@@ -65,6 +66,8 @@ def hook() -> None:
     call_handlers, handle = logging.Logger.callHandlers, logging.Handler.handle
 
     def deliver(logger: logging.Logger, record: logging.LogRecord) -> None:
+        if events.is_muted.get():
+            return
         is_extra = record.levelno < logging.WARNING and logger.getEffectiveLevel() is _INFO
         found = listeners.find()
         if found is None:

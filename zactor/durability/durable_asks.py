@@ -1,0 +1,127 @@
+"""A workflow's ask travels as a told message with a return address, and its answer comes back as another one.
+
+So both directions have the guarantees of a durable tell: exactly once, and in order with all other messages between the
+two. The receiver's own handler runs as for any ask.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from zactor.durability.entries import Entries
+from zactor.errors import Failure, Unhandled
+from zactor.kernel.addresses import NotYet
+from zactor.kernel.layouts import Layout
+from zactor.kernel.versions import read_answer, read_body, read_message
+from zactor.message import BUILT_IN, Message, Opaque
+from zactor.values.text import readable
+
+TEXT_LENGTH_MAX = 10_000
+
+
+class WrappedValue(msgspec.Struct, frozen=True, array_like=True):
+    """An encoded message or answer with its layout, so that any version of its class can read it."""
+
+    wire: str
+    body: bytes
+    mark: str = ""
+    layout: bytes = b""
+
+    def opaque(self) -> Opaque:
+        """Return it for the kernel's readers."""
+        layout = Layout(self.mark, self.layout) if self.mark else None
+        return Opaque(name=self.wire, body=msgspec.Raw(self.body), layout=layout)
+
+    def answer(self, kind: type[Message[Any]]) -> Any:
+        """Decode the answer to a message of that class. Raises one of `UNDECODABLE`, or `LayoutMismatch`."""
+        return read_answer(kind, msgspec.Raw(self.body), (), self.mark, self.opaque().layout)
+
+
+class DurableAsk(Message[None], wire=f"{BUILT_IN}DurableAsk"):
+    """Asks a durable actor for the workflow `asker`. `key` names the ask."""
+
+    message: WrappedValue
+    asker: str
+    key: str
+
+
+class AskAnswered(Message[None], wire=f"{BUILT_IN}AskAnswered"):
+    """Has the answer to a `DurableAsk`, or else the wire name, the text and the detail of its failure."""
+
+    key: str
+    value: WrappedValue | None = None
+    failure: tuple[str, str, str] = ("", "", "")
+
+
+class AskProbe(Message[None], wire=f"{BUILT_IN}AskProbe"):
+    """Follows asks that wait for each other, to find a ring. `path` has the asker and the key of each."""
+
+    path: tuple[tuple[str, str], ...]
+
+
+def wrapped(message: Message[Any]) -> WrappedValue:
+    """Encode a message, or take what an `Opaque` holds. Raises TypeError and `TooLarge`."""
+    if not isinstance(message, Opaque):
+        entries = Entries({})
+        message = entries.opaque(entries.message(message))
+    return WrappedValue(message.name, bytes(message.body), *(message.layout or ()))
+
+
+def unwrapped(cell: Any, value: WrappedValue) -> Message[Any]:
+    """Decode a message for an actor. Raises `Unhandled`."""
+    name = value.wire.rpartition(".")[2]
+    if value.wire not in cell.wires or value.wire.startswith(BUILT_IN):
+        known = ", ".join(sorted({each.__name__ for each in cell.handlers if not each.wire.startswith(BUILT_IN)}))
+        raise Unhandled(f"{cell.kind.__name__} handles {known or 'nothing'}, not {name}")
+    try:
+        return read_message(cell, value.opaque())
+    except Exception as problem:
+        raise Unhandled(f"{cell.kind.__name__} cannot read {name}: {problem}") from None
+
+
+def answer_of(key: str, kind: type[Message[Any]], value: Any) -> AskAnswered:
+    """Return the message that brings an answer. Raises TypeError and `TooLarge`."""
+    entries = Entries({})
+    return AskAnswered(key=key, value=wrapped(entries.opaque(entries.answer(kind, value))))
+
+
+def failure_of(key: str, error: Failure) -> AskAnswered:
+    """Return the message that brings a failure."""
+    text, detail = readable(str(error))[:TEXT_LENGTH_MAX], readable(error.detail)[-TEXT_LENGTH_MAX:]
+    return AskAnswered(key=key, failure=(error.wire, text, detail))
+
+
+def serve_ask(context: Any, ask: DurableAsk, passing: type[Failure]) -> Failure | None:
+    """Run the handler of an ask, and tell the asker its outcome. Return a `passing` error: the ask comes again then.
+
+    A handler that raises `NotYet` has noted `context.asker`, and answers later.
+    """
+    error: Failure | None
+    try:
+        message = unwrapped(context.cell, ask.message)
+    except Unhandled as problem:
+        kept, error = None, problem
+    else:
+        context.asker = ask
+        _, kept, error = context.handle(context.cell.kind._durability.handlers[type(message)], message, is_asked=True)
+        context.asker = None
+    if isinstance(error, passing):
+        return error
+    if not isinstance(error, NotYet):
+        answer = (
+            failure_of(ask.key, error)
+            if error
+            else AskAnswered(key=ask.key, value=wrapped(context.common.opaque(kept)))
+        )
+        context.delivery.add(ask.asker, context.common.message(answer), answer)
+    context.must_write = True
+    return None
+
+
+def key_of_ask(message: Message[Any]) -> str:
+    """Return the key of a `DurableAsk`, which may be in an `Opaque`; "" for any other message."""
+    if isinstance(message, Opaque) and message.name == DurableAsk.wire:
+        message = read_body(DurableAsk, message)
+    return message.key if isinstance(message, DurableAsk) else ""

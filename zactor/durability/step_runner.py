@@ -1,0 +1,293 @@
+"""The runner makes the attempts of steps, for one durable actor or one term of a shard. It stores nothing.
+
+The owner of a step keeps it in its state, and a durable timer as a watchdog. In each turn of that timer it gives the
+step to `add` again: the runner knows it, unless a crash has lost the attempt. The end of an attempt comes to the owner
+as the message `StepEnded`. Invariant: an attempt begins only when the turn that gave it is committed, and not after
+its owner has taken a result.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import inspect
+from collections import deque
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+
+from zactor.durability.outcomes import stored_error, stored_value
+from zactor.errors import Failure, OutcomeUnknown, Refused, Unhandled
+from zactor.kernel.cell import NOTHING, Cell, Mail, Wait, without_ask
+from zactor.kernel.wire import IsDurable
+from zactor.message import BUILT_IN, Message, Ref
+from zactor.units import TimeSpan, to_ns
+from zactor.world import Call, InThread, Threads
+
+RUNNING_MAX = 256
+"""Attempts of one actor or shard that run at once. Further ones wait, and their time has not begun."""
+
+WATCHDOG_NS_MIN, WATCHDOG_NS_MAX = 1_000_000_000, 10_000_000_000
+"""The times between two turns of a watchdog. It grows with the age of an attempt, since each turn writes a record."""
+
+PAUSE_NS_MAX = 60_000_000_000
+"""Pauses between attempts double up to this, unless the first one is longer."""
+
+SPAN_NS_MAX = 1 << 61
+LOOK_NS = 1_000_000_000
+"""The longest sleep between two checks for timeouts. An actor that waits for something gets no checkpoint."""
+
+PLAIN_ASK_NS = 86_400_000_000_000
+"""The timeout of a workflow's ask of a plain actor, if it has none of its own."""
+
+KEY_PARAMETER = "idempotency_key"
+
+
+class StepEnded(Message[None], wire=f"{BUILT_IN}StepEnded"):
+    """An attempt has ended. `body` is its result, or with `has_failed` its exception. `step` is a name, for traces."""
+
+    step: str
+    key: str
+    attempt: int
+    body: bytes
+    has_failed: bool = False
+    is_final: bool = False
+
+
+class StepOptions(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The options of `self.step`."""
+
+    retries: int
+    pause_ns: int
+    timeout_ns: int
+
+    def pause_after(self, attempt: int) -> int:
+        """Return the nanoseconds between a failed attempt and the next one."""
+        return min(self.pause_ns << min(attempt - 1, 40), max(self.pause_ns, PAUSE_NS_MAX))
+
+
+@functools.lru_cache(256, typed=True)
+def step_options(retries: int, pause_s: TimeSpan, timeout_s: TimeSpan) -> StepOptions:
+    """Check the options of `self.step`. Raises TypeError and ValueError."""
+    if retries.__class__ is not int or not 0 <= retries < 1 << 62:
+        raise ValueError(f"self.step has retries={retries!r}; expected a whole number from 0 on")
+    timeout_ns = span_ns("timeout_s", timeout_s)
+    if not timeout_ns:
+        raise ValueError(f"self.step has timeout_s={timeout_s!r}; expected seconds above 0")
+    return StepOptions(retries, span_ns("pause_s", pause_s), timeout_ns)
+
+
+def span_ns(name: str, span: Any) -> int:
+    """Return a time between 0 and 73 years. Raises TypeError and ValueError."""
+    if isinstance(span, str | bytes) or span != span:
+        raise TypeError(f"{name} is {span!r}; expected seconds as a number, a timedelta or a Duration setting")
+    return SPAN_NS_MAX if span == float("inf") else max(0, min(to_ns(span), SPAN_NS_MAX))
+
+
+def step_name(function: Any) -> str:
+    """Return the name of a step's function. Raises TypeError for what is no function."""
+    if not callable(function):
+        if inspect.iscoroutine(function):
+            function.close()
+        hint = "write self.step(function, arguments), and do not call the function yourself"
+        raise TypeError(f"self.step takes a function, and got a {type(function).__name__}: {hint}")
+    while isinstance(function, functools.partial):
+        function = function.func
+    return getattr(function, "__name__", None) or type(function).__name__
+
+
+class StepJob(msgspec.Struct, eq=False):
+    """An attempt of a step of `owner`. With `target` it is a workflow's ask, and `function` is the message.
+
+    An ask without a message was begun before a crash.
+    """
+
+    owner: str
+    post: Callable[[Message[Any]], None]
+    name: str
+    key: str
+    attempt: int
+    function: Any
+    values: tuple[Any, ...] = ()
+    named: dict[str, Any] = {}
+    timeout_ns: int = 0
+    target: str = ""
+    mail: Mail | None = None
+    wait: Wait | None = None
+    deadline_ns: int = 0
+    ended: StepEnded | None = None
+
+
+class StepRunner:
+    """The attempts that have not been taken by their owners, by their keys. `hold` waits for the commit."""
+
+    def __init__(self, cell: Cell, hold: Callable[..., None]) -> None:
+        self._cell, self._kernel, self._hold = cell, cell.kernel, hold
+        self._jobs: dict[str, StepJob] = {}
+        self._running: dict[StepJob, None] = {}
+        self._waiting: deque[StepJob] = deque()
+        self._threads = Threads(f"steps of {cell.name}", RUNNING_MAX)
+        self._look_ns = 0
+
+    def add(self, job: StepJob) -> None:
+        """Make an attempt when this turn is committed, unless it is known."""
+        known = self._jobs.setdefault(job.key, job)
+        if known is job:
+            self._hold(self._admit, job)
+        elif known.ended is not None:  # its owner has not taken the result: an outbox was full, for instance
+            self._hold(known.post, known.ended)
+
+    def forget(self, key: str, attempt: int) -> None:
+        """Note that the owner has taken the end of an attempt."""
+        job = self._jobs.get(key)
+        if job is not None and job.attempt == attempt:
+            del self._jobs[key]
+
+    def close(self) -> None:
+        """Give up all attempts. Functions that threads have begun run on."""
+        self._jobs.clear()
+        self._waiting.clear()
+        for job in list(self._running):
+            self._stop(job)
+
+    # --- steps
+    def _admit(self, job: StepJob) -> None:
+        job.mail = without_ask(self._kernel.current)
+        if job.target:
+            if job.function is None:
+                self._find_out(job)
+        elif len(self._running) < RUNNING_MAX:
+            self._begin(job)
+        else:
+            self._waiting.append(job)
+
+    def _begin(self, job: StepJob) -> None:
+        if self._jobs.get(job.key) is not job:
+            return
+        kernel, named = self._kernel, job.named
+        is_async, takes_key = _traits(job.function)
+        if takes_key and KEY_PARAMETER not in named and len(job.values) < takes_key:
+            named = named | {KEY_PARAMETER: job.key}
+        if kernel.log_debug:
+            self._log("debug", "step_began", job, {})
+        operation = (
+            Call(job.function, job.values, named)
+            if is_async
+            else InThread(job.function, job.values, named, self._threads)
+        )
+        self._running[job] = None
+        job.deadline_ns = kernel.now_ns + job.timeout_ns
+        job.wait = wait = kernel.waits.operate(self._cell, operation, None)
+        wait.mail, wait.notify = job.mail, functools.partial(self._returned, job)
+        if not 0 < self._look_ns <= job.deadline_ns:
+            self._look_at(job.deadline_ns)
+
+    def _returned(self, job: StepJob, wait: Wait) -> None:
+        if job in self._running:
+            del self._running[job]
+            self._end(job, wait.value, wait.error)
+            self._admit_waiting()
+
+    def _admit_waiting(self) -> None:
+        while self._waiting and len(self._running) < RUNNING_MAX:
+            self._begin(self._waiting.popleft())
+
+    def _stop(self, job: StepJob) -> None:
+        del self._running[job]
+        assert job.wait is not None
+        if job.wait.id in self._kernel.pending:
+            self._kernel.world.cancel(job.wait.id)
+            self._kernel.settle(job.wait, None, None)
+
+    def _look_at(self, deadline_ns: int) -> None:
+        kernel = self._kernel
+        self._look_ns = look_ns = min(deadline_ns, kernel.now_ns + LOOK_NS)
+        kernel.waits.sleep(self._cell, look_ns - kernel.now_ns).notify = lambda _wait: self._look(look_ns)
+
+    def _look(self, look_ns: int) -> None:
+        """End the attempts whose time is over."""
+        if look_ns != self._look_ns:
+            return
+        self._look_ns = 0
+        for job in [each for each in self._running if each.deadline_ns <= self._kernel.now_ns]:
+            self._stop(job)
+            self._kernel.current = job.mail or NOTHING
+            self._end(job, None, TimeoutError(f"the step {job.name} has not ended in {job.timeout_ns / 1e9:g} s"))
+        if self._running and not self._look_ns:
+            self._look_at(min(each.deadline_ns for each in self._running))
+        self._admit_waiting()
+
+    def _end(self, job: StepJob, value: Any, error: BaseException | None) -> None:
+        if self._jobs.get(job.key) is not job:
+            return
+        is_final = isinstance(error, Refused) or bool(job.target)
+        if error is None:
+            try:
+                body = stored_value(value, f"the {'answer to' if job.target else 'result of the step'} {job.name}")
+            except Failure as problem:
+                error, is_final = problem, True
+        if error is not None:
+            body = stored_error(error)
+            if not (job.target or isinstance(error, Refused)):
+                self._log("warning", "step_failed", job, {"exc_info": error})
+        job.ended = StepEnded(
+            step=job.name, key=job.key, attempt=job.attempt, body=body, has_failed=error is not None, is_final=is_final
+        )
+        job.wait, job.function, job.values, job.named = None, None, (), {}
+        job.post(job.ended)
+
+    def _log(self, level: Any, event: str, job: StepJob, fields: dict[str, Any]) -> None:
+        key = {"key": job.owner.partition(":")[2]} if ":" in job.owner else {}
+        own = {"step": job.name, "idempotency_key": job.key, "attempt": job.attempt}
+        self._kernel.log(level, self._cell, event, key | own | fields)
+
+    # --- asks of plain actors
+    def ask_once(self, key: str) -> None:
+        """Make an ask whose turn in its outbox has come, since its target is plain. After a crash it is dropped."""
+        job, kernel = self._jobs.get(key), self._kernel
+        if job is None or job.function is None or job.wait is not None:
+            return
+        before, kernel.current = kernel.current, without_ask(kernel.current)
+        try:
+            job.wait = wait = kernel.ask(self._cell, Ref(job.target), job.function, job.timeout_ns or PLAIN_ASK_NS)
+            wait.mail, wait.notify = kernel.current, lambda asked: self._end(job, asked.value, asked.error)
+        finally:
+            kernel.current = before
+
+    def _find_out(self, job: StepJob) -> None:
+        """End an ask from before a crash if its target is plain. A durable one will answer it."""
+
+        def found(asked: Wait) -> None:
+            if isinstance(asked.error, Unhandled):
+                text = f"{job.target} may have handled {job.name} or not: the process of {job.owner} ended meanwhile"
+                self._end(job, None, OutcomeUnknown(text))
+            elif asked.error is not None and self._jobs.get(job.key) is job:
+                del self._jobs[job.key]  # the watchdog brings it again
+
+        if self._jobs.get(job.key) is job:
+            before, self._kernel.current = self._kernel.current, job.mail or NOTHING
+            wait = self._kernel.ask(self._cell, Ref(job.target), IsDurable(), WATCHDOG_NS_MAX)
+            wait.mail, wait.notify, self._kernel.current = job.mail, found, before
+
+
+_known_traits: dict[Any, tuple[bool, int]] = {}
+
+
+def _traits(function: Any) -> tuple[bool, int]:
+    """Return whether a function is async, and the place of its parameter for the key: from 1 on, or 0 without one."""
+    own = inspect.unwrap(getattr(function, "__func__", function))
+    outer = getattr(getattr(function, "__func__", function), "__code__", None)
+    known_as = outer, getattr(own, "__code__", None), inspect.ismethod(function)
+    if known_as in _known_traits:
+        return _known_traits[known_as]
+    place = 0
+    with contextlib.suppress(ValueError, TypeError):  # some built-in functions have no signature
+        for number, each in enumerate(inspect.signature(function).parameters.values(), 1):
+            is_bound = KEY_PARAMETER in getattr(function, "keywords", ())
+            if each.name == KEY_PARAMETER and each.kind is not each.POSITIONAL_ONLY and not is_bound:
+                place = 1 << 30 if each.kind is each.KEYWORD_ONLY else number
+    traits = any(map(inspect.iscoroutinefunction, (function, own, type(function).__call__))), place
+    if None not in known_as:
+        _known_traits[known_as] = traits
+    return traits

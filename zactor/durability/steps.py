@@ -1,0 +1,181 @@
+"""`self.step` of a durable actor: a call of the outside world, whose one result comes back as a message.
+
+The steps without a result are rows of the table `_steps`, an ordinary attribute. So they are undone, copied and erased
+with the rest of the state. Each has one timer: the watchdog of its attempt, or the pause before the next one.
+"""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+import importlib
+from typing import Any
+
+import msgspec
+
+from zactor.clocks.hlc import WALL_MASK
+from zactor.durability.entries import Entries
+from zactor.durability.outcomes import error_text, stored_value
+from zactor.durability.step_runner import (
+    WATCHDOG_NS_MAX,
+    WATCHDOG_NS_MIN,
+    StepEnded,
+    StepJob,
+    StepOptions,
+    step_name,
+)
+from zactor.errors import Failure, Forbidden
+from zactor.kernel.cell import sender_name
+from zactor.message import BUILT_IN, Message
+from zactor.table import Table
+from zactor.values.stored import dumps, loads
+
+STEPS = "_steps"
+
+RESULT, ERROR = "result", "error"
+"""The fields of the message of `then` that a step fills in."""
+
+
+class StepDue(Message[None], wire=f"{BUILT_IN}StepDue"):
+    """The timer of a step. A step that has failed is parked as this message, with its row."""
+
+    step: str
+    key: str
+    span_ns: int = 0
+    row: bytes = b""
+
+
+def begin_step(
+    actor: Any, function: Any, values: tuple[Any, ...], named: dict[str, Any], then: Any, options: StepOptions
+) -> str:
+    """Do an `Actor.step`."""
+    context, name = actor._cell.durable.stepping(), step_name(function)
+    kind, fields = _message_of(actor, then)
+    row = {
+        "function": _path_of(function, name),
+        "arguments": (values, named),
+        "then": kind.wire,
+        "fields": fields,
+        "options": msgspec.structs.astuple(options),
+        "attempt": 1,
+    }
+    row = loads(stored_value(row, f"an argument of the step {name}"))
+    # With the time, since a state that was restored draws the same numbers again, for other steps.
+    lot = f"{context.name} {context.cell.kernel.hlc & WALL_MASK} {context.rng().getrandbits(128)}"
+    key = hashlib.blake2b(lot.encode(), digest_size=16).hexdigest()
+    vars(actor).setdefault(STEPS, Table())[key] = row
+    _attempt(context, key, row, WATCHDOG_NS_MIN)
+    return key
+
+
+def step_due(actor: Any, message: StepDue) -> None:
+    """Make sure that the attempt of a step runs."""
+    context = own_context(actor)
+    if message.row:
+        vars(actor).setdefault(STEPS, Table())[message.key] = loads(message.row)
+    row = vars(actor).get(STEPS, {}).get(message.key)
+    if row is not None:
+        _attempt(context, message.key, row, min(2 * message.span_ns or WATCHDOG_NS_MIN, WATCHDOG_NS_MAX))
+
+
+def step_ended(actor: Any, message: StepEnded) -> None:
+    """Take the end of an attempt: pause before the next one, or give the actor its message."""
+    context, key = own_context(actor), message.key
+    context.effect(context.step_runner().forget, key, message.attempt)
+    steps = vars(actor).get(STEPS, {})
+    row = steps.get(key)
+    if row is None or row["attempt"] != message.attempt:
+        return
+    context.timers.cancel(row["timer"])
+    options = StepOptions(*row["options"])
+    if message.has_failed and not message.is_final and message.attempt <= options.retries:
+        row["attempt"] += 1
+        row["timer"] = context.timers.after(options.pause_after(message.attempt), StepDue(step=message.step, key=key))
+        return
+    del steps[key]
+    because = error_text(message.body) if message.has_failed else ""
+    handler = context.cell.wires.get(row["then"])
+    if handler is None:
+        because = f"{type(actor).__name__} has no handler for {row['then']} any more"
+    elif not because:
+        try:
+            context.timers.after(0, _filled(handler.message, row["fields"], RESULT, loads(message.body)))
+        except (TypeError, ValueError, Failure) as problem:
+            because = f"NotStorable: the result of the step {message.step} cannot be stored: {problem}"
+    if because and handler is not None and ERROR in handler.message.__struct_fields__:
+        context.timers.after(0, _filled(handler.message, row["fields"], ERROR, because))
+    elif because:
+        again = StepDue(step=message.step, key=key, row=dumps(row | {"attempt": 1}))
+        context.park(again, f"the step {message.step} has failed: {because}")
+
+
+def own_context(actor: Any) -> Any:
+    """Return the context for a message that only an actor itself may send."""
+    context = actor._cell.durable.stepping()
+    if sender_name(context.cell.kernel.current) != context.name:
+        raise Forbidden(f"only {context.name} itself sends that message")
+    return context
+
+
+def _attempt(context: Any, key: str, row: dict[str, Any], span_ns: int) -> None:
+    name = row["function"].rpartition(".")[2].rpartition(":")[2]
+    row["timer"] = context.timers.after(span_ns, StepDue(step=name, key=key, span_ns=span_ns))
+    values, named = row["arguments"]
+    function, timeout_ns = _function_at(row["function"]), StepOptions(*row["options"]).timeout_ns
+    job = StepJob(context.name, context.post, name, key, row["attempt"], function, values, named, timeout_ns)
+    context.effect(context.step_runner().add, job)
+
+
+def _path_of(function: Any, name: str) -> str:
+    path = f"{getattr(function, '__module__', '')}:{getattr(function, '__qualname__', '')}"
+    if _function_at(path) != function:
+        hint = "define it at the top of a file, and give it what it needs as arguments"
+        raise TypeError(f"the function {name} of a step would not be found again after a crash: {hint}")
+    return path
+
+
+def _function_at(path: str) -> Any:
+    """Return the function of a step, or one that fails since it is gone."""
+    module, _, name = path.partition(":")
+    try:
+        return functools.reduce(getattr, name.split("."), importlib.import_module(module))
+    except (ImportError, AttributeError, ValueError):
+        return functools.partial(_gone, path)
+
+
+def _gone(path: str, /, *_values: Any, **_named: Any) -> None:
+    raise LookupError(f"there is no function {path} any more: keep that name until its steps have ended")
+
+
+def _message_of(actor: Any, then: Any) -> tuple[Any, dict[str, Any]]:
+    """Return the class of `then`, and the fields that it gives. Raises TypeError."""
+    kind = then if isinstance(then, type) else type(then)
+    if not issubclass(kind, Message):
+        raise TypeError(f"self.step has then={then!r}; expected the class of a message, or a message")
+    if kind not in actor._cell.handlers:
+        raise TypeError(f"{type(actor).__name__} has no handler for {kind.__name__}")
+    fields = {} if then is kind else msgspec.structs.asdict(then)
+    declared = msgspec.structs.fields(kind)  # type: ignore[arg-type]
+    for each in declared:
+        if each.required and each.name not in (*fields, RESULT, ERROR):
+            hint = f"call it `{RESULT}` if the step is to fill it, or write then={kind.__name__}({each.name}=...)"
+            raise TypeError(f"{kind.__name__}.{each.name} would have no value: {hint}")
+    if any(each.name == ERROR for each in declared):
+        try:
+            _filled(kind, fields, ERROR, "text")
+        except TypeError as problem:
+            hint = f"let `{ERROR}` be a str, and give `{RESULT}` a default"
+            raise TypeError(f"{kind.__name__} cannot say that its step has failed ({problem}): {hint}") from None
+    return kind, fields
+
+
+def _filled(kind: Any, fields: dict[str, Any], name: str, value: Any) -> Any:
+    """Return the message with a result or an error. The other of the two has its default, or None, or ""."""
+    declared = {each.name: each for each in msgspec.structs.fields(kind)}
+    fields = {each: item for each, item in (fields | {name: value}).items() if each in declared}
+    other = ERROR if name == RESULT else RESULT
+    if other in declared and other not in fields and declared[other].required:
+        fields[other] = "" if other == ERROR and declared[other].type is str else None
+    message = kind(**fields)
+    Entries({}).message(message)
+    return message

@@ -1,0 +1,49 @@
+"""The asks of one shard that wait for the end of a run. They are only in memory, and keep no entity there.
+
+An ask that its entity has answered by `NotYet` is handled again when the entity says so. After some time it goes back
+to its router, which knows whether the asker still waits.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from zactor.kernel.addresses import NotYet
+
+if TYPE_CHECKING:
+    from zactor.entities.receiving import ShardRequest
+    from zactor.entities.shard import Shard
+
+HOLD_NS = 30_000_000_000
+"""The longest time for which an ask is held."""
+
+
+class WaitingAskers:
+    """The asks that wait, by the keys of their entities."""
+
+    def __init__(self, shard: Shard) -> None:
+        self._shard = shard
+        self._requests: dict[str, list[ShardRequest]] = {}
+        self._has_alarm = False
+
+    def add(self, request: ShardRequest) -> None:
+        """Hold an ask."""
+        self._requests.setdefault(request.key, []).append(request)
+        if not self._has_alarm:
+            cell, self._has_alarm = self._shard.cell, True
+            cell.kernel.waits.sleep(cell, HOLD_NS).notify = self._give_back
+
+    def wake(self, key: str) -> None:
+        """Have the asks for an entity handled again."""
+        if key in self._requests:
+            self._shard.take_again(self._requests.pop(key))
+
+    def take_all(self) -> list[ShardRequest]:
+        """Remove all asks, and return them."""
+        requests, self._requests = self._requests, {}
+        return [each for waiting in requests.values() for each in waiting]
+
+    def _give_back(self, _wait: object) -> None:
+        self._has_alarm = False
+        for request in self.take_all():
+            self._shard.host.answer(request.mail.ask, None, NotYet("ask again"))

@@ -1,0 +1,1 @@
+"""Workflows: coroutines that outlive crashes, since they are run again from a history. The README has the design."""

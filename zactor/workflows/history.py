@@ -1,0 +1,96 @@
+"""The stored form of a run: a header, and a history with one row for each turn. Pure.
+
+A *turn* gives the coroutine one event, and lets it go on until it waits again. Its row has that event, and the
+*commands* that the code gave meanwhile. Commands are numbered from 0 in their order; marks of `patched` do not count.
+New fields go at the end of these structs, with a default.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+
+ENTRIES_MAX = 10_000
+"""Commands and repeated attempts of one run. A replay goes through all of them."""
+
+SIZE_MAX = 12 << 20
+"""Bytes of a history. An entity has at most 16 MiB."""
+
+HEADER, HISTORY, SIGNALS, ARRIVALS, ASKERS = "_run", "_history", "_signals", "_arrivals", "_askers"
+"""The attributes of the entity. All but the first are tables, and exist only once they are needed."""
+
+STEP, ASK, SLEEP, RECEIVE, TELL, PUBLISH, PATCH = range(7)
+"""Sorts of commands."""
+
+VERBS = ("step", "ask", "sleep", "receive", "tell", "publish", "patched")
+
+STARTED, RETURNED, RAISED, RETRYING, CANCELLED = range(5)
+"""Sorts of events: the first message; the result or the exception of a command; a failed attempt; a cancellation."""
+
+UNSTARTED, RUNNING, PARKED, DONE, REFUSED, WITHDRAWN = "", "running", "parked", "done", "refused", "cancelled"
+"""The statuses of a run. One that is not started only has signals that came early."""
+
+ENDED = (DONE, REFUSED, WITHDRAWN)
+
+NO_TIME = -1
+
+
+class RunCommand(msgspec.Struct, array_like=True, gc=False):
+    """One call of `self` that a replay has to repeat. `span_ns` is the time of a sleep or a timeout."""
+
+    sort: int
+    name: str
+    target: str
+    place: str
+    span_ns: int = NO_TIME
+
+    def __str__(self) -> str:
+        return self.name if self.sort == STEP else f"{VERBS[self.sort]} {self.name}".rstrip()
+
+
+class RunTurn(msgspec.Struct, array_like=True, gc=False):
+    """A row of a history. `body` is a value or an exception, and `number` the command that it belongs to.
+
+    `waits_for` and `place` say where the code stands afterwards. The last turn has the `outcome` of the run instead.
+    `pause_ns` is the time until the next attempt of a step.
+    """
+
+    at_ns: int
+    event: int
+    number: int
+    body: bytes
+    pause_ns: int = 0
+    commands: list[RunCommand] = []
+    waits_for: str = ""
+    place: str = ""
+    outcome: bytes = b""
+
+
+class RunHeader(msgspec.Struct, array_like=True, gc=False):
+    """The part of a run that changes in place. `nonce` is drawn anew for each history, and begins its keys.
+
+    `alarm` is the run's only timer, or 0. `error` says why the run is parked, and `place` where.
+    """
+
+    status: str = UNSTARTED
+    nonce: str = ""
+    started_ns: int = 0
+    ended_ns: int = 0
+    alarm: int = 0
+    alarm_ns: int = 0
+    signals: int = 0
+    is_cancelled: bool = False
+    error: str = ""
+    place: str = ""
+
+
+stored = msgspec.msgpack.Encoder().encode
+read_turn = msgspec.msgpack.Decoder(RunTurn).decode
+read_header = msgspec.msgpack.Decoder(RunHeader).decode
+
+
+def last_turn(history: Mapping[Any, bytes]) -> RunTurn | None:
+    """Return the newest row of a history."""
+    return read_turn(history[len(history) - 1]) if history else None

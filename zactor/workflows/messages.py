@@ -1,0 +1,72 @@
+"""Messages to the run of a workflow, besides its first message and its signals."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from zactor.durability.durable_asks import WrappedValue, wrapped
+from zactor.errors import Refused
+from zactor.message import BUILT_IN, Message
+
+
+class RunCancelled(Refused):
+    """The run was cancelled, so it has no result."""
+
+
+class RunParked(Refused):
+    """The run has no result so far: it has failed, and waits for `zactor lost retry`."""
+
+
+class RunEnded(Refused):
+    """A signal came after the end of its run."""
+
+
+class RunStatus(msgspec.Struct, frozen=True):
+    """The status of a run: "running", "parked", "done", "refused" or "cancelled".
+
+    A running one `waits_for` a command at the line `place`, such as `shop.py:41`. `error` says why a run is parked or
+    was refused. Times are nanoseconds since 1970; `ended_ns` is 0 until the end.
+    """
+
+    status: str
+    place: str = ""
+    waits_for: str = ""
+    started_ns: int = 0
+    ended_ns: int = 0
+    error: str = ""
+
+
+class GetStatus(Message[RunStatus], wire="zactor.GetStatus", idempotent=True):
+    """Asks a run for its status. A key without a run raises `NoSuchEntity`."""
+
+
+class GetResult(Message[Any], wire="zactor.GetResult", idempotent=True):
+    """Asks a run for its result, and waits until it has one.
+
+    The ask raises the `Refused` that has ended the run, or `RunCancelled`, `RunParked` or `NoSuchEntity`.
+    """
+
+
+class CancelRun(Message[RunStatus], wire="zactor.CancelRun", idempotent=True):
+    """Raises `Cancelled` at the await of a run, once. The answer does not wait for its compensation."""
+
+
+class StartRun(Message[RunStatus], wire=f"{BUILT_IN}StartRun"):
+    """Starts a run unless its key has one, and does not wait for its result. `start_of` makes it."""
+
+    message: WrappedValue
+
+
+class RunAlarm(Message[None], wire=f"{BUILT_IN}RunAlarm"):
+    """The only timer of a run: a sleep, a timeout or a pause is over, or the watchdog of its steps is due."""
+
+
+class ResumeRun(Message[None], wire=f"{BUILT_IN}ResumeRun"):
+    """Stands for a parked run among the parked messages. `zactor lost retry` gives it back."""
+
+
+def start_of(message: Message[Any]) -> StartRun:
+    """Return the message that starts a run with this first message, and is answered at once by its `RunStatus`."""
+    return StartRun(message=wrapped(message))

@@ -1,0 +1,105 @@
+"""Finds the signals of a workflow: the classes that its code gives to `receive`.
+
+A kernel decodes only the messages that a class declares, and commands and gateways list them. So the bytecode of the
+methods is read when the class is made, and that of the functions and classes which they name.
+"""
+
+from __future__ import annotations
+
+import dis
+import inspect
+import sys
+import typing
+from collections.abc import Iterator
+from types import CodeType, ModuleType
+from typing import Any
+
+from zactor.message import Message
+
+_LIBRARIES = frozenset({"zactor", *sys.stdlib_module_names})
+
+
+def message_classes(kinds: Any) -> tuple[Any, ...]:
+    """Return the classes of a union or of a tuple, or the one class."""
+    if isinstance(kinds, tuple):
+        return tuple(each for kind in kinds for each in message_classes(kind))
+    return (kinds,) if isinstance(kinds, type) else typing.get_args(kinds) or (kinds,)
+
+
+def signals_in(classes: list[type]) -> list[type[Message[Any]]]:
+    """Return the signals that the methods of these classes receive. Raises NameError for one that comes later."""
+    found: dict[Any, None] = {}
+    todo = [each for kind in classes for each in _code_of(kind)]
+    seen = {code for code, _ in todo}
+    while todo:
+        code, names = todo.pop(0)
+        if "receive" in code.co_names:
+            found |= dict.fromkeys(_received(code, names))
+        inner = [(each, names) for each in code.co_consts if isinstance(each, CodeType)]
+        for each in (*inner, *_named(code, names)):
+            if each[0] not in seen:
+                seen.add(each[0])
+                todo.append(each)
+    return [each for each in found if isinstance(each, type) and issubclass(each, Message)]
+
+
+def _code_of(value: Any) -> Iterator[tuple[CodeType, dict[str, Any]]]:
+    """Yield the code of a function or of the methods of a class, each with the names that it sees."""
+    if isinstance(value, type) and value.__module__.partition(".")[0] not in _LIBRARIES:
+        for member in vars(value).values():
+            if not isinstance(member, type):
+                yield from _code_of(member.__func__ if isinstance(member, staticmethod | classmethod) else member)
+    while inspect.isfunction(value):
+        if value.__globals__.get("__name__", "").partition(".")[0] not in _LIBRARIES and _may_wait(value.__code__):
+            cells = dict(zip(value.__code__.co_freevars, value.__closure__ or (), strict=True))
+            filled = {name: cell.cell_contents for name, cell in cells.items() if "empty" not in repr(cell)}
+            yield value.__code__, value.__globals__ | filled if filled else value.__globals__
+        value = getattr(value, "__wrapped__", None)
+
+
+def _may_wait(code: CodeType) -> bool:
+    """Return whether code can lead to a `receive`. Other functions are left out, and with them most libraries."""
+    return bool(code.co_flags & (inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR)) or "receive" in code.co_names
+
+
+def _named(code: CodeType, names: dict[str, Any]) -> Iterator[tuple[CodeType, dict[str, Any]]]:
+    for name in (*code.co_names, *code.co_freevars):
+        value = names.get(name)
+        if isinstance(value, ModuleType):
+            yield from (each for inner in code.co_names for each in _code_of(vars(value).get(inner)))
+        elif name in names:
+            yield from _code_of(value)
+        else:
+            yield from ((each, names) for each in _later_code(names) if each.co_name == name)
+
+
+def _later_code(names: dict[str, Any]) -> Iterator[CodeType]:
+    """Yield the functions and classes of a module that is being imported, also those that are not made yet."""
+    frame: Any = sys._getframe()
+    while frame is not None:
+        if frame.f_code.co_name == "<module>" and frame.f_globals.get("__name__") == names.get("__name__"):
+            yield from (each for each in frame.f_code.co_consts if isinstance(each, CodeType))
+        frame = frame.f_back
+
+
+def _received(code: CodeType, names: dict[str, Any]) -> Iterator[Any]:
+    """Yield what the names at the beginning of the arguments of each `receive` mean."""
+    values: list[Any] | None = None
+    for each in dis.get_instructions(code):
+        is_attribute = each.opname in ("LOAD_ATTR", "LOAD_METHOD")
+        if is_attribute and each.argval == "receive":
+            values = []
+        elif values is None or each.opname in ("BINARY_OP", "PUSH_NULL", "EXTENDED_ARG"):
+            continue
+        elif each.opname in ("LOAD_GLOBAL", "LOAD_DEREF"):
+            if not values and each.argval not in names and any(c.co_name == each.argval for c in _later_code(names)):
+                where = f"{code.co_filename}:{each.positions and each.positions.lineno}"
+                raise NameError(
+                    f"{where}: the signal {each.argval} comes later in the file: define it before this class"
+                )
+            values.append(names.get(each.argval))
+        elif is_attribute and values:
+            values[-1] = getattr(values[-1], each.argval, None)
+        else:
+            yield from message_classes(tuple(values))
+            values = None

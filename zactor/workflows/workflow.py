@@ -1,0 +1,343 @@
+"""`Workflow` is the base class of workflows. Its methods give commands to the execution of one run.
+
+The class has two sorts of objects. The entity is one: it has the stored attributes, and the handlers of `driver.py`.
+The `self` of `run` is another one, with the same settings and links. Its attributes are never stored.
+"""
+
+from __future__ import annotations
+
+import inspect
+import random
+import sys
+import typing
+from collections.abc import Awaitable, Callable
+from typing import Any, ClassVar, NoReturn, TypeVar, overload
+
+from zactor.actor import SYNC, Actor, Handler
+from zactor.context import BoundLog
+from zactor.declarations import place_of
+from zactor.durability.outcomes import stored_value
+from zactor.durability.step_runner import span_ns, step_name, step_options
+from zactor.message import Message, Ref, check_sendable, decoder, detached, is_stream
+from zactor.topics import Topic
+from zactor.units import Duration, TimeSpan
+from zactor.workflows import awaiting, driver
+from zactor.workflows.execution import ContinueAsNew, Execution
+from zactor.workflows.history import ASK, NO_TIME, PUBLISH, RECEIVE, SLEEP, STEP, TELL, RunCommand
+from zactor.workflows.signals import message_classes, signals_in
+
+A = TypeVar("A")
+M = TypeVar("M", bound=Message[Any])
+
+_REFUSED = {
+    name: because
+    for names, because in {
+        "after every cancel": "has no timers; use await self.sleep, or the timeout_s of self.receive",
+        "call in_thread iterate disk zeromq udp": "calls the outside only by self.step, whose result is kept",
+        "ask_soon then take_back forward later map stream": "asks with self.ask, and several with self.gather",
+        "send": "cannot wait for a full mailbox; use self.tell, whose messages are kept",
+        "clock": "has the time of its history; use self.wall_ns",
+        "spawn watch unwatch": "has no children and watches nobody; start another workflow by its first message",
+        "stop erase": "ends by returning from `run`, and is erased after its `retention`",
+    }.items()
+    for name in names.split()
+}
+
+_HOOKS = ("__init__", "on_start", "on_stop", "on_turn_end", "upgrade", "checkpoint", "from_checkpoint", "supervision")
+
+
+class _RunLog(BoundLog):
+    """`self.log` of a workflow, which is silent in a replay."""
+
+    __slots__ = ("_execution",)
+
+    def __init__(self, workflow: Any, fields: dict[str, Any]) -> None:
+        super().__init__(workflow._cell, fields)
+        self._execution = workflow._execution
+
+    def _write(self, level: Any, event: str, fields: dict[str, Any]) -> None:
+        if self._execution.is_live:
+            super()._write(level, event, fields)
+
+    def bind(self, **fields: Any) -> BoundLog:
+        return _RunLog(self._execution.workflow, self.fields | fields)
+
+    def unbind(self, *names: str) -> BoundLog:
+        return _RunLog(
+            self._execution.workflow, {name: each for name, each in self.fields.items() if name not in names}
+        )
+
+
+class _OwnLog:
+    def __get__(self, workflow: Any, kind: type | None = None) -> Any:
+        return self if workflow is None else _RunLog(workflow, {})
+
+
+class _Refusal:
+    def __init__(self, name: str) -> None:
+        self._name = name
+
+    def __get__(self, workflow: Any, kind: type) -> Any:
+        if workflow is None:
+            return self
+        raise TypeError(f"{kind.__name__} uses self.{self._name}, but a workflow {_REFUSED[self._name]}")
+
+
+class Workflow(Actor):
+    """The base class of workflows. Each key has one run of the coroutine `run`, which outlives crashes.
+
+        class Checkout(Workflow):
+            stock: Keyed[Reserve]
+
+            async def run(self, order: Place) -> str:
+                await self.ask(self.stock[order.item], Reserve())
+                await self.receive(Approve, timeout_s=86_400)
+                return await self.step(charge, order.cents, retries=5)
+
+    After a crash `run` is called again, and gets the same results from its history. So it takes time, randomness and
+    all else of the outside only through `self`. `Refused` ends a run, and any other exception parks it. See
+    `zactor help workflows`.
+    """
+
+    retention: Duration = 7 * 86_400 * 10**9
+    """The time for which a run that has ended keeps its result. Then it is erased, and its key is free."""
+
+    signals: ClassVar[tuple[type[Message[Any]], ...]] = ()
+    """Signals besides those that the code names in its calls of `receive`."""
+
+    _first: ClassVar[tuple[type[Message[Any]], ...]] = ()
+    _signal_classes: ClassVar[frozenset[type[Message[Any]]]] = frozenset()
+    if typing.TYPE_CHECKING:
+        _execution: Execution
+
+        async def run(self, message: Any, /) -> Any:
+            """Do the work. The type of its parameter is the first message, which starts a run."""
+
+    def __init_subclass__(cls, *, durable: bool = True, keyed: bool = True, **options: Any) -> None:
+        if not (durable and keyed):
+            raise TypeError(f"{cls.__name__} is a workflow, which is always durable and keyed; remove that option")
+        super().__init_subclass__(durable=True, keyed=True, **options)
+
+    @classmethod
+    def _declare_handlers(cls) -> dict[type, Handler]:
+        """Check the class, and return its handlers. `make_durable` calls this in the place of its own checks."""
+        own = [base for base in cls.__mro__ if base not in Workflow.__mro__]
+        _check_members(cls, own)
+        cls._first = _first_messages(cls) if hasattr(cls, "run") else ()
+        declared = cls.signals if isinstance(cls.signals, tuple | list) else (cls.signals,)
+        signals = dict.fromkeys((*signals_in(own), *message_classes(tuple(declared))))
+        for kind in signals:
+            if not (isinstance(kind, type) and issubclass(kind, Message)) or kind.answer not in (None, type(None)):
+                hint = "a signal is only acknowledged: let it be a Message[None]"
+                raise TypeError(f"{cls.__name__} receives {getattr(kind, '__name__', kind)}, but {hint}")
+        cls._signal_classes = frozenset(signals)
+        functions = dict.fromkeys((*cls._first, *signals), driver.take_message) | driver.HANDLERS
+        for kind in (*cls._first, *signals):
+            check_sendable(kind)
+        return {kind: Handler(function, SYNC, kind, decoder(kind), False) for kind, function in functions.items()}
+
+    # --- what a run awaits
+    @overload
+    def step(self, function: Callable[..., Awaitable[A]], /, *values: Any, **named: Any) -> Awaitable[A]: ...
+    @overload
+    def step(self, function: Callable[..., A], /, *values: Any, **named: Any) -> Awaitable[A]: ...
+    def step(
+        self,
+        function: Any,
+        /,
+        *values: Any,
+        retries: int = 0,
+        pause_s: TimeSpan = 1.0,
+        timeout_s: TimeSpan = 600.0,
+        **named: Any,
+    ) -> Awaitable[Any]:
+        """Call the outside world when this turn is committed, at least once. One result is kept in the history.
+
+            receipt = await self.step(charge, order.cents, retries=5)
+
+        A `def` runs in a thread, and an `async def` on the loop of the process. If the function has a parameter
+        `idempotency_key`, that gets a text which is the same in all attempts of this step, and in no other step.
+
+        Args:
+            retries: Further attempts after an exception or a timeout. A `Refused` is final.
+            pause_s: The pause before the second attempt. It doubles, up to a minute.
+            timeout_s: The time for each attempt.
+
+        Raises:
+            Exception: At the await: that of the last attempt, `TimeoutError`, `NotStorable` or `TooLarge`.
+        """
+        command = RunCommand(STEP, step_name(function), "", _caller())
+        details = function, *driver.own_copy(values, named), step_options(retries, pause_s, timeout_s)
+        return self._execution.command(command, details)
+
+    def ask(self, target: Ref[Any], message: Message[A], timeout_s: TimeSpan | None = None) -> Awaitable[A]:  # type: ignore[override]
+        """Send a message when this turn is committed, and return an awaitable for its answer.
+
+        A durable actor, an entity or a workflow handles it exactly once, however long that takes. A plain actor handles
+        it at most once.
+
+        Raises:
+            Failure: At the await: the `Refused` of the handler; `ActorFailed`, `Unhandled` or `AskCycle`; `AskTimeout`,
+                after which the message still takes effect; `OutcomeUnknown` if a crash came while a plain actor had it.
+        """
+        time_ns = NO_TIME if timeout_s is None else span_ns("timeout_s", timeout_s)
+        command = RunCommand(ASK, type(message).__name__, _name_of("ask", target, message), _caller(), time_ns)
+        return self._execution.command(command, detached(message))
+
+    def sleep(self, seconds: TimeSpan) -> Awaitable[None]:
+        """Pause the run, also for months. The time counts from this call, and goes on while the process is down."""
+        return self._execution.command(RunCommand(SLEEP, "", "", _caller(), span_ns("seconds", seconds)), None)
+
+    @overload
+    def receive(self, kind: type[M], timeout_s: TimeSpan | None = None) -> Awaitable[M]: ...
+    @overload
+    def receive(self, kind: Any, timeout_s: TimeSpan | None = None) -> Awaitable[Any]: ...
+    def receive(self, kind: Any, timeout_s: TimeSpan | None = None) -> Awaitable[Any]:
+        """Wait for a signal of a class, or of one in a union: `await self.receive(Approve | Reject)`.
+
+        The oldest one that has come is taken, also if it came before this call.
+
+        Raises:
+            TimeoutError: At the await, if none has come after `timeout_s`.
+        """
+        kinds = message_classes(kind)
+        for each in kinds:
+            if each not in self._signal_classes:
+                name = getattr(each, "__name__", None) or repr(each)
+                hint = f"give it a class of messages, and write `signals = ({name},)` in {type(self).__name__}"
+                raise TypeError(f"{name} is not known as a signal of {type(self).__name__}: {hint}")
+        time_ns = NO_TIME if timeout_s is None else span_ns("timeout_s", timeout_s)
+        name = " | ".join(sorted(each.__name__ for each in kinds))
+        return self._execution.command(RunCommand(RECEIVE, name, "", _caller(), time_ns), {e.wire for e in kinds})
+
+    async def gather(self, *awaitables: Awaitable[Any], return_exceptions: bool = False) -> list[Any]:
+        """Wait for several steps, asks, sleeps, signals or coroutines together. Return their results in this order.
+
+        The first exception cancels the others, as in `first`, and is raised.
+
+        Args:
+            return_exceptions: Wait for all of them, and return each exception in the place of its result.
+        """
+        return await awaiting.gather(self._execution, awaitables, return_exceptions)
+
+    async def first(self, *awaitables: Awaitable[Any]) -> tuple[int, Any]:
+        """Wait for the first of several to end. Return its index and its result, or raise its exception.
+
+            index, value = await self.first(self.receive(Approve), self.sleep(60))
+
+        The other coroutines get `Cancelled`, and this waits until they have ended. Another `receive` takes no signal,
+        and another step begins no new attempt, unless they are awaited again.
+        """
+        return await awaiting.first(self._execution, awaitables)
+
+    # --- what does not wait
+    def tell(self, target: Ref[M], message: M) -> None:
+        """Send a message when this turn is committed: exactly once to a durable actor, at most once to a plain one."""
+        command = RunCommand(TELL, type(message).__name__, _name_of("tell", target, message), _caller())
+        self._execution.command(command, (target, detached(message)))
+
+    def publish(self, topic: Topic[M], message: M) -> None:
+        """Send a message to the subscribers of a topic when this turn is committed, at most once."""
+        command = RunCommand(PUBLISH, type(message).__name__, getattr(topic, "name", ""), _caller())
+        self._execution.command(command, (topic, detached(message)))
+
+    def patched(self, name: str) -> bool:
+        """Return whether this run takes the new branch of a change. It is False for a run that passed here before.
+
+            if self.patched("fee"):
+                await self.step(fee, order)
+
+        A run gets the same answer for a name in all its calls. Remove the call when no old run is left.
+        """
+        return self._execution.patched(str(name), _caller())
+
+    def continue_as_new(self, message: Message[Any]) -> NoReturn:
+        """End this history, and call `run` again with this message. Signals that wait stay, and so do callers."""
+        if type(message) not in self._first:
+            expected = " or ".join(each.__name__ for each in self._first)
+            raise TypeError(f"self.continue_as_new takes a {expected}, not a {type(message).__name__}")
+        raise ContinueAsNew(stored_value(message, type(message).__name__))
+
+    @property
+    def history_length(self) -> int:
+        """The entries in the history so far: commands and repeated attempts. It may have 10,000."""
+        return self._execution.length
+
+    @property
+    def key(self) -> str:  # type: ignore[override]
+        """The key of this run."""
+        return self._execution.address.partition(":")[2]
+
+    @property
+    def ref(self) -> Ref[Any]:
+        """The address of this run, such as `checkouts:17`."""
+        return Ref(self._execution.address)
+
+    def wall_ns(self) -> int:
+        """Return the nanoseconds since 1970 at which the run was last woken. They never go back."""
+        return self._execution.now_ns
+
+    def now_ns(self) -> int:
+        """Return the same as `wall_ns`: no other clock outlives a process."""
+        return self._execution.now_ns
+
+    @property
+    def rng(self) -> random.Random:
+        """A `random.Random` that gives the same numbers in each replay."""
+        return self._execution.rng
+
+    def count(self, name: str, by: float = 1) -> None:
+        """Add to a counter of this node, except in a replay."""
+        if self._execution.is_live:
+            self._cell.measured().count(name, by)
+
+    def observe(self, name: str, value: float) -> None:
+        """Add a value to a histogram of this node, except in a replay."""
+        if self._execution.is_live:
+            self._cell.measured().observe(name, value)
+
+    if not typing.TYPE_CHECKING:
+        log = _OwnLog()
+
+
+for _name in _REFUSED:
+    setattr(Workflow, _name, _Refusal(_name))
+
+
+def _caller() -> str:
+    """Return the file and the line that has called a method of `Workflow`."""
+    frame = sys._getframe(2)
+    return f"{frame.f_code.co_filename.rpartition('/')[2]}:{frame.f_lineno}"
+
+
+def _name_of(method: str, target: Any, message: Any) -> str:
+    if not isinstance(target, Ref) or not isinstance(message, Message) or is_stream(message):
+        found = f"a {type(target).__name__} and a {type(message).__name__}"
+        raise TypeError(f"self.{method} takes a Ref and a Message, and got {found}")
+    return target.name
+
+
+def _check_members(kind: type, own: list[type]) -> None:
+    for base in own:
+        for name, value in vars(base).items():
+            if hasattr(value, "__zactor_interleave__"):
+                hint = "take the message in `run`, with await self.receive(...)"
+                raise TypeError(
+                    f"{place_of(value)}: {kind.__name__}.{name} is a handler, but a workflow has none: {hint}"
+                )
+            if name in _HOOKS and getattr(value, "__module__", "") != "zactor.durability.kinds":
+                raise TypeError(f"{kind.__name__} has {name}, but a workflow does all its work in `run`; remove it")
+
+
+def _first_messages(kind: Any) -> tuple[Any, ...]:
+    """Return the classes of the first message. Raises TypeError."""
+    function = inspect.unwrap(kind.run)
+    expected = "async def run(self, message: YourMessage)"
+    if not inspect.iscoroutinefunction(function) or len(inspect.signature(function).parameters) != 2:
+        where = f"{place_of(function)}: " if inspect.isfunction(function) else ""
+        raise TypeError(f"{where}{kind.__name__}.run has another form than `{expected}`")
+    parameter = list(inspect.signature(function).parameters)[1]
+    kinds = message_classes(typing.get_type_hints(function, None, {kind.__name__: kind}).get(parameter))
+    if not all(isinstance(each, type) and issubclass(each, Message) and not is_stream(each) for each in kinds):
+        raise TypeError(f"{place_of(function)}: `{parameter}` needs the type of a Message, as in `{expected}`")
+    return kinds
