@@ -11,7 +11,7 @@ from tests.nodes.raft.ledger import Ledger
 from tests.nodes.raft.peers import Await, Do, Open, Peers, Unknown
 from zactor.errors import AskTimeout, Failure
 from zactor.message import decoder
-from zactor.replication.messages import NoSpace, NotLeader, Query, Submit, Unavailable
+from zactor.replication.messages import Deposed, NoSpace, NotLeader, Query, Submit, Unavailable
 from zactor.testing.stage import Simulated
 
 _items = decoder(tuple[bytes, ...])
@@ -70,6 +70,19 @@ def test_another_leads_when_the_leader_is_gone_and_nothing_is_lost(peers: Peers,
     assert peers.leaders()[-1] != old or fault in ("kill", "power")
     stage.heal()
     assert peers.until_equal() == [b"before", b"after"]
+
+
+def test_a_deposed_leader_does_not_refuse_a_change_that_the_next_one_commits(peers: Peers) -> None:
+    stage = peers.stage
+    session = stage.ask("user", Open())
+    old = peers.leader()
+    for other in {*peers.names} - {old}:
+        stage.sim.network.shut(other, old)
+
+    with pytest.raises(Deposed):
+        stage.ask(old, Submit(session=session, sequence=1, acknowledged_below=1, bodies=(b"x",)), 3.0)
+
+    assert peers.look() == (b"x",)
 
 
 def test_a_leader_that_was_cut_off_answers_no_linearizable_query(peers: Peers) -> None:
