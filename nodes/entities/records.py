@@ -112,29 +112,26 @@ class RecordService(Service):
         """Forget the records that are not committed: the shard has ended. Those in the log may still be applied."""
         self._changes: RowChanges = {}  # of the records that wait
         self._dones: list[Callable[[], None]] = []
+        self.may_propose = False  # it is their turn
         self._bodies: deque[bytes] = deque()  # of the newest batch, which the log has not taken yet
         self._batches: deque[tuple[RowChanges, list[Callable[[], None]]]] = deque()
         self._in_flight = 0  # the number of records in the batches
 
-    @property
-    def is_idle(self) -> bool:
-        """Whether all records are committed."""
-        return not (self._dones or self._batches)
-
-    def keep(self, changes: RowChanges, done: Callable[[], None]) -> None:
-        """Take a record for the next entry."""
+    def keep(self, changes: RowChanges, done: Callable[[], None]) -> bool:
+        """Take a record for the next entry. Return whether it is the first one for that."""
         self._changes.update(changes)
         self._dones.append(done)
+        return len(self._dones) == 1
 
     def propose(self, order: Callable[[bytes], tuple[int, object] | None], no_space: NoSpace | None) -> None:
         """Put the waiting records into the log, as far as it takes them. See `Service.propose` for their number."""
         if no_space is not None:
             return
-        if not self._bodies and len(self._dones) >= max(1, OVERLAP * self._in_flight):
+        if self.may_propose and not self._bodies and len(self._dones) >= max(1, OVERLAP * self._in_flight):
             self._bodies += bodies_of(self._changes)
             self._batches.append((self._changes, self._dones))
             self._in_flight += len(self._dones)
-            self._changes, self._dones = {}, []
+            self._changes, self._dones, self.may_propose = {}, [], False
         while self._bodies and order(self._bodies[0]) is not None:
             self._bodies.popleft()
 

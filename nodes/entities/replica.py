@@ -7,9 +7,11 @@ gets a `LeaderStore` for one term, and discards the shard when that ends. A subc
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Any, ClassVar
 
 from nodes.raft.actor import RaftPeer
+from nodes.raft.core import RaftReady
 from nodes.raft.members import Members
 from nodes.raft.membership import Joining
 from nodes.raft.messages import StandAlone, Survived
@@ -28,7 +30,8 @@ from zactor.replication.service import Service
 from zactor.units import ByteSize, Duration
 
 from .blocks import RowBlock, describe_damage
-from .merging import ShardCutting, ShardSnapshots
+from .merging import InstallSnapshot, ShardCutting, ShardSnapshots
+from .pacing import CommitPacer, pacer_of
 from .records import RecordService
 from .storage import WINDOW_SIZE, ShardStorage, machine_name
 from .table import RowTable
@@ -55,7 +58,9 @@ class ShardReplica(RaftPeer):
 
     _storage: ShardStorage
     _service: RecordService
+    _snapshots: ShardSnapshots
     _host: ShardHost
+    _pacer: CommitPacer
     _store: LeaderStore | None = None
     _misses: list[tuple[LeaderStore, NotCached, Callable[[], None]]]
     _damage: set[str]
@@ -64,6 +69,7 @@ class ShardReplica(RaftPeer):
     async def on_start(self) -> None:
         """Open the files, and go on in the group or look for it. Raises `Corrupt`, `UserError`."""
         self._host = host = self.find_host()
+        self._pacer = pacer_of(host)
         self._is_claiming_name = self._is_woken = False
         self._misses, self._damage = [], set()
         self.snapshot_bytes = host.snapshot_bytes
@@ -188,6 +194,11 @@ class ShardReplica(RaftPeer):
         await self._joining.recover(self._stand_alone)
         return Survived(self.core.log.last_index - 1, 0)
 
+    @on(interleave=True)
+    async def install_snapshot(self, message: InstallSnapshot) -> None:
+        """Check and use the snapshot of a leader, for as long as that takes."""
+        await self._snapshots.install(message.source)
+
     # --- the term
     def serve(self) -> None:
         """Let the host run the shard: all is applied that was committed before this copy led."""
@@ -210,35 +221,51 @@ class ShardReplica(RaftPeer):
             self._host.end(store, because)
 
     # --- for its store; these are called in the turns of other actors
-    def keep(self, changes: RowChanges, done: Callable[[], None]) -> None:
-        """Commit a record: at once if it is alone in a group of one, else in a turn of this actor."""
-        is_lone = self._service.is_idle and self._may_save_now()
-        self._service.keep(changes, done)
-        if is_lone:
-            self._commit_now()
-        else:
+    def keep(self, store: LeaderStore, changes: RowChanges, done: Callable[[], None]) -> None:
+        """Commit a record with all others that wait, when it is this shard's turn."""
+        if not self._service.keep(changes, done):
+            return  # it goes with one before it
+        if self._pacer.ask(self._cell.kernel, partial(self._commit_soon, store)):
+            self._commit()
+
+    def _commit_soon(self, store: LeaderStore) -> None:
+        if store.is_open:
+            wake(self, lambda: self._commit() if store.is_open else None)
+
+    def _commit(self) -> None:
+        """Let the waiting records into the log. A group of one commits them before this returns, if it can."""
+        raft, service = self.core, self._service
+        service.may_propose = True
+        is_alone = raft.leadership is not None and not raft.leadership.progress
+        if not is_alone or raft.log.last_index != self.applied_index or not self._may_save_now:
             self._wake()
-
-    def _may_save_now(self) -> bool:
-        raft, saving = self.core, self._saving
-        if raft.leadership is None or raft.leadership.progress or raft.log.last_index != self.applied_index:
-            return False
-        if saving.is_writing or saving.is_held or saving.is_full:
-            return False
-        turning = self._cell.kernel.turning
-        return turning is None or not turning.mailbox  # else further records could share the sync
-
-    def _commit_now(self) -> None:
-        raft = self.core
-        self._service.propose(self.order, None)
+            return
+        service.propose(self.order, None)
         ready = raft.ready()
-        if ready.save is None:
-            self._wake()
-        elif self._storage.save_now(raft.hard_state, ready.save):
-            raft.persisted(ready.save.number)
+        if self._save_now(ready):
             self.apply(raft.ready())
         else:
-            self.save(ready)
+            super().save(ready)
+
+    @property
+    def _may_save_now(self) -> bool:
+        saving = self._saving
+        return not (saving.is_writing or saving.is_held or saving.is_full)
+
+    def _save_now(self, ready: RaftReady) -> bool:
+        raft, save = self.core, ready.save
+        if save is None or save.first_index <= self._saved_index or not self._storage.save_now(raft.hard_state, save):
+            return False
+        self._saved_index = save.first_index + len(save.entries) - 1
+        raft.persisted(save.number)
+        return True
+
+    def save(self, ready: RaftReady) -> None:
+        """Make hard state and entries durable: a follower at once if it can, since its leader waits."""
+        raft = self.core
+        is_follower = raft.leadership is None and raft.election is None
+        if ready.save is not None and not (is_follower and self._may_save_now and self._save_now(ready)):
+            super().save(ready)
 
     def confirm(self, done: Callable[[], None]) -> None:
         """Call `done` when a majority has confirmed that this copy leads."""
@@ -339,7 +366,7 @@ class LeaderStore:
     def keep(self, changes: RowChanges, done: Callable[[], None]) -> None:
         """Commit a record. `done` may be called before this returns."""
         if self.is_open:
-            self._copy.keep(changes, done)
+            self._copy.keep(self, changes, done)
 
     def confirm(self, done: Callable[[], None]) -> None:
         """Call `done` when a majority has confirmed, after now, that this process leads."""

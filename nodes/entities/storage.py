@@ -7,6 +7,7 @@ snapshot, and an older one is removed only after that.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 
 from nodes.raft.core import HardState, RaftSave
@@ -123,6 +124,13 @@ class ShardStorage(RaftStorage):
         return None
 
     async def _read_index(self, file: str) -> tuple[BlockIndex, int]:
+        """Return the index of a file, and its size. Raises `Corrupt`."""
+        for _ in range(READS // 2 - 1):  # each attempt reads both copies
+            with suppress(Corrupt):
+                return await self._find_index(file)
+        return await self._find_index(file)
+
+    async def _find_index(self, file: str) -> tuple[BlockIndex, int]:
         size = await self._disk.size(file) or 0
         steps = find_index(file, size)
         try:

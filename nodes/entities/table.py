@@ -110,7 +110,9 @@ class RowTable:
             block = blocks[number]
             rows = self._rows_of(block)
             if rows is None:
-                raise NotCached(self.file, [*blocks[first:number], *self._ahead(number, end, limit - len(found))])
+                # Where many rows are removed, each miss reads as much again as the scan has passed.
+                count = limit - len(found) + sum(each.count for each in blocks[first:number])
+                raise NotCached(self.file, [*blocks[first:number], *self._ahead(number, end, count)])
             keys, values = rows
             low, high = bisect_left(keys, start), bisect_left(keys, end)
             stored = zip(keys[low:high], values[low:high], strict=True)

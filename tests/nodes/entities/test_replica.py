@@ -8,11 +8,13 @@ from random import Random
 import pytest
 
 from nodes.entities import records
+from nodes.entities.storage import ShardStorage
 from nodes.raft import actor as raft_actor
 from nodes.raft.core import RaftSettings
 from nodes.raft.messages import TakeSnapshotNow
 from tests.nodes.entities.replicas import Keep, KeepMany, Replicas, Scan
 from zactor.errors import Corrupt, Refused
+from zactor.replication.snapshot_transfer import CHUNK_S
 from zactor.testing.stage import Simulated
 
 
@@ -182,3 +184,22 @@ def test_a_file_that_arrives_damaged_is_refused_and_its_sender_finds_the_damage(
     simulated.run(2.0)
     assert simulated.logged("block_damaged", leader)
     assert group.rows_at(away) == rows
+
+
+def test_a_file_that_takes_longer_to_check_than_its_sender_waits_is_installed_once(simulated, monkeypatch):
+    check_taken = ShardStorage.check_taken
+
+    async def slowly(storage):
+        await storage._disk._cell.actor.sleep(CHUNK_S + 1)
+        return await check_taken(storage)
+
+    monkeypatch.setattr(ShardStorage, "check_taken", slowly)
+    group = Replicas(simulated, 3)
+    away = next(name for name in group.names if name != group.leader())
+    simulated.kill(away, stay=True)
+    rows = fill(group)
+    simulated.start(away)
+    simulated.until(lambda: bool(simulated.logged("snapshot_installed", away)))
+    simulated.run(1.0)
+    assert group.rows_at(away) == rows
+    assert len(simulated.logged("snapshot_sent")) == 1

@@ -1,0 +1,50 @@
+"""The shards of one process take turns to commit: one in each pass of the kernel, in the order in which they asked.
+
+Each commit costs a sync, and with copies some messages. A busy process touches most of its shards in every pass. If
+they all committed each time, each commit would have one or two messages, and the process would mostly wait for its
+disk. In turns, the records of the others grow meanwhile. A process with little to do makes its passes at once.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from zactor.entities.store import ShardHost
+
+
+class CommitPacer:
+    """The queue of the shards that want to commit."""
+
+    def __init__(self) -> None:
+        self._waiting: deque[Callable[[], None]] = deque()
+        self._last_ns = -1  # the time of the turn or pass in which the last one began
+
+    def ask(self, kernel: Any, commit: Callable[[], None]) -> bool:
+        """Return whether a shard may commit now. If not, `commit` is called in a later pass, outside of all turns."""
+        if not self._waiting and kernel.now_ns != self._last_ns:
+            self._last_ns = kernel.now_ns
+            return True
+        if not self._waiting:
+            self._plan(kernel)
+        self._waiting.append(commit)
+        return False
+
+    def _plan(self, kernel: Any) -> None:
+        kernel.waits.at(kernel.now_ns + 1, lambda: self._release(kernel))
+
+    def _release(self, kernel: Any) -> None:
+        self._last_ns = kernel.now_ns
+        self._waiting.popleft()()
+        if self._waiting:
+            self._plan(kernel)
+
+
+_PACERS: WeakKeyDictionary[ShardHost, CommitPacer] = WeakKeyDictionary()
+
+
+def pacer_of(host: ShardHost) -> CommitPacer:
+    """Return the pacer that the copies of a host share."""
+    return _PACERS.setdefault(host, CommitPacer())

@@ -1,0 +1,94 @@
+"""Damaged files under a real host and placement: keys fail by name without copies, and nothing does with them."""
+
+from __future__ import annotations
+
+import pytest
+
+from nodes.entities.blocks import LOCATOR_SIZE
+from tests.launchers.shardkeepers import Add, Cart
+from zactor.errors import Corrupt, Failure
+
+KEYS = [f"k{number:02}" for number in range(30)]
+
+
+def filled(stage, **keys) -> None:
+    stage.add("carts", Cart, shards=1, active=2, **keys)
+    for _ in range(2):
+        for key in KEYS:
+            stage.ask(f"carts:{key}", Add(), 30.0)
+    stage.run(1.0)
+
+
+def copy_in(stage, process: str):
+    return stage.kernel(process).cells[f"{process}/shards/0"].actor
+
+
+def files_of(stage, process: str) -> dict[str, bytearray]:
+    files = stage.sim.processes[process]._machine.files
+    return {name: content for (folder, name), content in files.items() if folder == f"{process}/@shards/@0"}
+
+
+def totals(stage) -> dict[str, int | str]:
+    found = {}
+    for key in KEYS:
+        try:
+            found[key] = stage.ask(f"carts:{key}", Add(), 60.0)
+        except Corrupt as error:
+            found[key] = str(error)
+    return found
+
+
+def test_without_copies_a_damaged_block_fails_its_keys_by_name_and_no_others(simulated):
+    filled(simulated)
+    copy = copy_in(simulated, "carts")
+    file = files_of(simulated, "carts")[copy.table.file]
+    lost = [block for block in copy.table.blocks if not block.twin][1]
+    for block in (lost, *(block for block in copy.table.blocks if block.twin)):
+        file[block.offset + 3] ^= 1
+    keys = [key for key in KEYS if lost.first <= b"e%s\0\0" % key.encode() <= lost.last]
+    assert 0 < len(keys) < 10
+    for total in (3, 4):
+        found = totals(simulated)
+        for key in keys:
+            assert found.pop(key).startswith(f"carts:{key} cannot be read: snapshot.")
+        assert set(found.values()) == {total}
+        simulated.kill("carts")
+    assert len(simulated.logged("block_damaged")) <= 2
+
+
+def leader_of(stage) -> str:
+    return next(name for name in ("carts/0", "carts/1", "carts/2") if copy_in(stage, name).is_serving)
+
+
+@pytest.mark.parametrize("damage", ["block", "empty", "cut"])
+def test_with_copies_a_damaged_file_costs_no_call_and_its_copy_rejoins(simulated, damage):
+    filled(simulated, replicas=3, copies=3)
+    leader = leader_of(simulated)
+    copy = copy_in(simulated, leader)
+    file = files_of(simulated, leader)[copy.table.file]
+    if damage == "block":
+        for block in copy.table.blocks:
+            file[block.offset + 3] ^= 1
+    else:
+        del file[LOCATOR_SIZE * (damage == "cut") :]
+        simulated.kill(leader)
+    assert set(totals(simulated).values()) == {3}
+
+    def has_rejoined() -> bool:
+        raft = getattr(copy_in(simulated, leader), "_core", None)
+        return len(simulated.logged("copy_created")) == 4 and raft is not None and raft.me in raft.members.voters
+
+    simulated.until(has_rejoined)
+    simulated.kill(next(name for name in ("carts/0", "carts/1") if name != leader), stay=True)
+    assert set(totals(simulated).values()) == {4}
+
+
+def test_a_copy_alone_whose_index_is_gone_says_so_and_keeps_its_files(simulated):
+    filled(simulated)
+    files = files_of(simulated, "carts")
+    del files[copy_in(simulated, "carts").table.file][LOCATOR_SIZE:]
+    simulated.kill("carts")
+    with pytest.raises(Failure, match=r"shard 0 .*damaged"):
+        simulated.ask("carts:k01", Add(), 20.0)
+    assert files_of(simulated, "carts").keys() == files.keys()
+    assert "zactor restore" in simulated.logged("copy_damaged")[0]["because"]
