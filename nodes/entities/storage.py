@@ -45,8 +45,8 @@ AHEAD_MAX = 64 << 10
 WINDOW_SIZE = 256 << 10
 """Bytes that are read at a time to go through a whole file."""
 
-READS = 3
-"""Reads of a block before it counts as damaged. A read that went wrong must not make a merge lose it."""
+READS = 16
+"""Reads before a block or a file counts as damaged. A few reads that went wrong must not make a merge lose a block."""
 
 
 def machine_name(shard: int, shards: int, *, is_keyed: bool) -> str:
