@@ -109,6 +109,7 @@ async def test_a_change_that_a_state_cannot_follow_is_refused_by_name(operator: 
 
 
 @pytest.mark.parametrize("how", ["running", "down", "hosts", "restore"])
+@pytest.mark.share(4)
 @story
 async def test_a_durable_actor_that_gets_copies_keeps_its_state_and_its_messages(operator: Operator, how) -> None:
     def nodes(**keys) -> dict:
@@ -164,6 +165,7 @@ async def test_a_durable_actor_that_gets_copies_keeps_its_state_and_its_messages
     ],
     ids=lambda how: how[1],
 )
+@pytest.mark.extra
 @story
 async def test_an_import_that_is_interrupted_is_finished_by_the_next_up(operator: Operator, how) -> None:
     await operator.up({"ledger": node("Ledger")})
@@ -194,6 +196,7 @@ async def test_an_import_that_is_interrupted_is_finished_by_the_next_up(operator
     ],
     ids=["shards", "same", "copies", "fewer", "more"],
 )
+@pytest.mark.share(5)
 @story
 async def test_a_save_comes_back_with_its_timers_also_in_other_shards_and_processes(operator: Operator, how) -> None:
     before, after = carts(**how[0]), carts(**how[1])
@@ -216,6 +219,7 @@ async def test_a_save_comes_back_with_its_timers_also_in_other_shards_and_proces
     assert [key async for key in operator.client.keys("carts")] == sorted([*KEYS, "timed"])
 
 
+@pytest.mark.extra
 @story
 async def test_a_save_that_does_not_fit_or_lacks_a_shard_replaces_nothing(operator: Operator) -> None:
     await operator.up(carts(replicas=2))

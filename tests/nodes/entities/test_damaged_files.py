@@ -61,6 +61,7 @@ def leader_of(stage) -> str:
 
 
 @pytest.mark.parametrize("damage", ["block", "empty", "cut"])
+@pytest.mark.share(3)
 def test_with_copies_a_damaged_file_costs_no_call_and_its_copy_rejoins(simulated, damage):
     filled(simulated, replicas=3, copies=3)
     leader = leader_of(simulated)
@@ -83,6 +84,7 @@ def test_with_copies_a_damaged_file_costs_no_call_and_its_copy_rejoins(simulated
     assert set(totals(simulated).values()) == {4}
 
 
+@pytest.mark.extra
 def test_a_copy_alone_whose_index_is_gone_says_so_and_keeps_its_files(simulated):
     filled(simulated)
     files = files_of(simulated, "carts")

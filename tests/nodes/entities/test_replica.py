@@ -28,6 +28,7 @@ def changed(rows, changes):
 
 
 @pytest.mark.parametrize(("count", "seed"), [(1, 1), (1, 2), (3, 3)])
+@pytest.mark.share(3)
 def test_committed_rows_outlive_power_failures_and_full_disks(count, seed):
     with Simulated(seed) as stage:
         group, rng, rows = Replicas(stage, count), Random(seed), {}
@@ -60,6 +61,7 @@ def test_scans_take_both_ways_in_the_simulator(simulated):
 
 
 @pytest.mark.parametrize("seed", range(4))
+@pytest.mark.share(4)
 def test_a_record_of_several_entries_is_whole_or_absent_after_the_leader_fails(seed, monkeypatch):
     monkeypatch.setattr(records, "PART_SIZE", 200)
     monkeypatch.setattr(raft_actor, "RaftSettings", partial(RaftSettings, uncommitted_size_max=500))
@@ -146,6 +148,7 @@ def fill(group: Replicas) -> dict[bytes, bytes]:
     return rows
 
 
+@pytest.mark.extra
 def test_a_copy_alone_names_a_damaged_block_and_goes_on(simulated):
     group = Replicas(simulated)
     rows, copy = fill(group), simulated.actor("rows/0")
@@ -160,6 +163,7 @@ def test_a_copy_alone_names_a_damaged_block_and_goes_on(simulated):
     assert copy.host.ends == []
 
 
+@pytest.mark.extra
 def test_a_leader_with_a_damaged_block_lets_another_copy_answer(simulated):
     group = Replicas(simulated, 3)
     rows, leader = fill(group), group.leader()
@@ -172,6 +176,7 @@ def test_a_leader_with_a_damaged_block_lets_another_copy_answer(simulated):
     assert not any(block.is_lost for block in copy.table.blocks)
 
 
+@pytest.mark.extra
 def test_a_file_that_arrives_damaged_is_refused_and_its_sender_finds_the_damage(simulated):
     group = Replicas(simulated, 3)
     leader = group.leader()
@@ -186,6 +191,7 @@ def test_a_file_that_arrives_damaged_is_refused_and_its_sender_finds_the_damage(
     assert group.rows_at(away) == rows
 
 
+@pytest.mark.extra
 def test_a_file_that_takes_longer_to_check_than_its_sender_waits_is_installed_once(simulated, monkeypatch):
     check_taken = ShardStorage.check_taken
 
