@@ -15,6 +15,12 @@ from zactor.replication.snapshot_transfer import SnapshotPart, Snapshots, TakeSn
 if TYPE_CHECKING:
     from .replica import ShardReplica
 
+SHARE = 16
+"""No merge begins before the journal has this part of the file's size. So merges write at most 16 times as much."""
+
+ENTRIES_MAX = 4096
+"""Entries after which a journal is merged, even if they are small: a start takes 10 µs for each."""
+
 
 class InstallSnapshot(Message[None]):
     """A timer message: the snapshot of that member is here."""
@@ -54,8 +60,6 @@ class ShardCutting(RaftSnapshots):
 class ShardSnapshots(Snapshots[RaftHead]):
     """Merges, sends and receives the sorted files of one copy."""
 
-    share = 16
-
     _actor: ShardReplica
     _is_suspect = False  # another copy has found the file damaged
     _installed: Any = None  # the wait for the end of an installation
@@ -64,11 +68,20 @@ class ShardSnapshots(Snapshots[RaftHead]):
 
     def look(self) -> None:
         """Merge if the journal is long, or the file has to be checked. The parts of one record are not separated."""
-        if self._is_suspect and not self._is_busy:
+        if (self._is_suspect or self._is_long) and not self._is_busy:
             self._is_suspect, self._is_taking = False, True
             self._actor.after(0.0, TakeSnapshot())
-        elif not self._actor.records.joiner.first_index:
-            super().look()
+
+    @property
+    def _is_long(self) -> bool:
+        actor = self._actor
+        storage, enough = actor.storage, actor.snapshot_bytes
+        if storage.grown <= max(self._due, storage.snapshot_size // SHARE) or actor.records.joiner.first_index:
+            return False
+        if not storage.snapshot_number:
+            # Shards grow alike. Their first merges are spread, or all would have their most in memory at one time.
+            enough = enough * (actor.shard + 1) // actor.host.sharding.shards
+        return storage.grown > enough or actor.applied_index - storage.snapshot_index > ENTRIES_MAX
 
     async def take(self) -> None:
         """Merge. A copy that can rejoin gives the merge up at a damaged block, so that the damage does not spread."""

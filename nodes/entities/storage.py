@@ -80,6 +80,8 @@ class ShardStorage(RaftStorage):
         """Begin with an empty folder, and without rows."""
         super().forget()
         self.table = RowTable(self._read_cached)
+        self.snapshot_index = 0
+        """The last entry of the log that the table's file has."""
         self._taken: Sequence[RowBlock] = ()
 
     def _check_origin(self, file: str, written_format: int, machine: str) -> None:
@@ -120,6 +122,7 @@ class ShardStorage(RaftStorage):
             head = self._head_of(index, file)
             self.table.replace(file, index.blocks)
             self._restored(number, size)
+            self.snapshot_index = head.index
             return head
         return None
 
@@ -219,7 +222,7 @@ class ShardStorage(RaftStorage):
         await disk.rename(UNFINISHED, f"{SNAPSHOT}{number}")
         await disk.sync_folder()
         table.end_merge(f"{SNAPSHOT}{number}", index.blocks)
-        self.snapshot_number, self.snapshot_size = number, writer.size
+        self.snapshot_number, self.snapshot_size, self.snapshot_index = number, writer.size, head.index
         await self._remove_older()
 
     # --- a snapshot from another copy
@@ -238,7 +241,7 @@ class ShardStorage(RaftStorage):
     def use_adopted(self) -> None:
         """Give the table the rows of the snapshot that was adopted."""
         self.table.replace(f"{SNAPSHOT}{self.snapshot_number}", self._taken)
-        self._taken = ()
+        self._taken, self.snapshot_index = (), self._incoming_index
 
 
 class BlockReader:

@@ -137,8 +137,6 @@ class Cutting(Protocol[H]):
 class Snapshots(Generic[H]):
     """Takes, sends and receives snapshots. `is_installing`: its state is being replaced."""
 
-    share = SHARE
-
     def __init__(self, actor: Member[Any], storage: SnapshotFiles[H], log: Cutting[H]) -> None:
         self._actor = actor
         self._storage = storage
@@ -152,7 +150,7 @@ class Snapshots(Generic[H]):
     # --- taken
     def look(self) -> None:
         """Take a snapshot if the journal is long, unless one is being sent, which the next would replace."""
-        usual = max(self._actor.snapshot_bytes, self._storage.snapshot_size // self.share)
+        usual = max(self._actor.snapshot_bytes, self._storage.snapshot_size // SHARE)
         due = max(self._due, min(usual, JOURNAL_SIZE_MAX))
         if self._storage.grown > due and not self._is_busy:
             self._is_taking = True

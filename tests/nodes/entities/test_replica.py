@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from nodes.entities import records
+from nodes.entities import merging, records
 from nodes.entities.storage import ShardStorage
 from nodes.raft import actor as raft_actor
 from nodes.raft.core import RaftSettings
@@ -209,3 +209,12 @@ def test_a_file_that_takes_longer_to_check_than_its_sender_waits_is_installed_on
     simulated.run(1.0)
     assert group.rows_at(away) == rows
     assert len(simulated.logged("snapshot_sent")) == 1
+
+
+def test_many_small_records_are_merged_before_the_journal_has_its_size(virtual, monkeypatch):
+    monkeypatch.setattr(merging, "ENTRIES_MAX", 10)
+    group = Replicas(virtual, merge_bytes=1 << 20)
+    for number in range(25):
+        group.keep({b"e%d" % number: b""})
+    virtual.run(0.1)
+    assert len(virtual.logged("snapshot_taken")) == 2
