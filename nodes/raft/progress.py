@@ -97,8 +97,9 @@ class Progress(msgspec.Struct, eq=False):
         self.snapshot_index = index
 
     def give_up_snapshot(self) -> None:
-        """Find out what the peer lacks, since the snapshot could not be sent."""
+        """Find out what the peer lacks, since the snapshot could not be sent. That waits until the peer answers."""
         self._become(ProgressState.PROBE, self.match_index + 1)
+        self.is_waiting = True
 
     def _become(self, state: ProgressState, next_index: int) -> None:
         self.state, self.next_index, self.is_waiting = state, next_index, False
