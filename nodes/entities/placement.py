@@ -35,6 +35,7 @@ REST_NS = 10_000_000
 
 SECOND_NS = 10**9
 PATIENCE_NS = {
+    "starting": SECOND_NS // 2,  # for copies that catch up after a start, before the process is `degraded`
     "informed": SECOND_NS,  # for the first reports of the others, after a start
     "failed": 3 * SECOND_NS,  # for a group without a majority, before the node is open
     "refusal": 5 * SECOND_NS,  # for an election or a start, before `up` is refused
@@ -82,6 +83,9 @@ class ShardPlacement(Actor):
         self._warnings: dict[str, str] | None = {"state_outdated": "it reads its copies"}
         self._follow_instances()
         self._report()
+        if len(self.census.names) > 1:
+            self._due_ns["starting"] = self.now_ns() + PATIENCE_NS["starting"]
+            self._set_timer(self._due_ns["starting"], self.now_ns())
         host.on_instances(lambda: wake(self, self._follow_instances) if self._cell is not None else None)
         for shard in range(sharding.shards):
             self._spawn(shard)
@@ -250,6 +254,8 @@ class ShardPlacement(Actor):
     def review_placement(self, message: ReviewPlacement) -> None:  # noqa: ARG002
         """Review everything, since a time has passed."""
         self._timer, self._is_changed = 0, True
+        if not self._is_running:
+            self._due_ns.pop("starting", None)
 
     def on_turn_end(self) -> None:
         """Do what follows from the changes of this turn."""
@@ -405,7 +411,10 @@ class ShardPlacement(Actor):
         if self._warnings is None:
             self._warnings = verdicts.warnings_of(self.census, self._wary)
         damage = [f"shard {shard}: {text}" for shard, copy in self._living().items() if (text := copy.damage)]
-        return self._warnings | ({"state_damaged": damage[0]} if damage else {})
+        found = self._warnings | ({"state_damaged": damage[0]} if damage else {})
+        if "starting" in self._due_ns and "state_outdated" in found:
+            found["starting"] = found.pop("state_outdated")
+        return found
 
     def _check_running(self) -> None:
         if not self._is_running:

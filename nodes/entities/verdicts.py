@@ -211,6 +211,8 @@ def welcome(census: Census, coming: set[int]) -> ResizeVerdict:
     unheard = coming - census.present.keys()
     if unheard or census.wanted is None:
         return ResizeVerdict("wait", f"{census.listing(unheard or census.silent_ns)} has not answered yet")
+    if coming & census.going:
+        return ResizeVerdict("wait", f"{census.listing(coming & census.going)} still counts as going")
     late = []
     for shard, wanted in enumerate(census.wanted):
         found = census.leader_of(shard)
