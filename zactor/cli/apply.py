@@ -26,6 +26,7 @@ from zactor.live.commandline import hide_overrides
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
 from zactor.topology.resizes import predecessors, resizes
+from zactor.topology.staying import staying
 from zactor.values.text import harmless
 
 
@@ -65,10 +66,10 @@ def show_changes(
     if lock is None:
         from zactor.launchers.state.custodian import StateCustodian  # slow to import
 
+        custodian = StateCustodian(home)
+        topology = staying(topology, custodian.memory.last)
         started = (new(process, each.name) for process in topology.processes for each in process.instances)
-        plan = ChangePlan(
-            tuple(started), notes=tuple(StateCustodian(home).plan_launch(topology, consent, {}).state.notes)
-        )
+        plan = ChangePlan(tuple(started), notes=tuple(custodian.plan_launch(topology, consent, {}).state.notes))
     else:
         plan = _preview(topology, home, lock, timeout_s, consent)
     _show(plan)

@@ -16,6 +16,7 @@ from zactor.launchers.changes import NodeChange, differences
 from zactor.launchers.process_state import STOPPED_FILE, RequestOutcome
 from zactor.launchers.remote.engine import Hosts, survey
 from zactor.topology.model import Topology
+from zactor.topology.staying import staying
 
 
 class Left(NamedTuple):
@@ -39,7 +40,7 @@ def find_left(wanted: Topology, home: Home, *, may_start: bool = False) -> Left 
             return None
         raise UserError(f"{wanted.name} runs on no host that answers; start it with {command_name()} up")
     running = _moved(msgspec.json.decode(newest.topology, type=Topology), wanted)
-    return Left(newest.book.run, running, differences(running, wanted, {}))
+    return Left(newest.book.run, running, differences(running, staying(wanted, running), {}))
 
 
 def _moved(running: Topology, here: Topology) -> Topology:

@@ -9,14 +9,17 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, NamedTuple, Self
 
+from zactor.errors import UserError
 from zactor.home.folders import command_name
 from zactor.launchers.changes import NodeChange
 from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.resizer import STOPPED, Resizer
+from zactor.launchers.rolling import Turns, holding_back, not_restarted, sharded, to_empty, turns_of
 from zactor.launchers.state.memory import Consent
 from zactor.launchers.state.plan import StatePlan, Wish
 from zactor.topology.model import Topology
 from zactor.topology.resizes import Resize, placed, predecessors, resizes, widened
+from zactor.topology.staying import staying
 
 if TYPE_CHECKING:
     from zactor.launchers.run import Run
@@ -43,7 +46,7 @@ class Changing:
         note: Callable[[str], None],
         forced: Collection[str] = (),
     ) -> None:
-        self._run, self._wanted, self._timeout_s = run, wanted, timeout_s
+        self._run, self._wanted, self._timeout_s = run, staying(wanted, run.topology), timeout_s
         self._discard, self._adopt = set[str](), set[str]()
         self._up = f"{command_name()} up"
         if run.custodian is not None:
@@ -71,6 +74,7 @@ class Changing:
         self._going = list(dict.fromkeys(name for resize in self._resizes.values() for name in resize.going))
         step = await self._step(self._wanted, run.plan(self._wanted))
         await self._asking.may_go(self._resizes, self._up)
+        await self._check_turns(step)
         return step
 
     async def carry_out(self, step: ChangeStep) -> RequestOutcome:
@@ -84,10 +88,58 @@ class Changing:
                 stay = dict.fromkeys(self._going, "it goes on, since the actors that take over are not there")
                 return RequestOutcome(failed=stay | outcome.failed, late=outcome.late)
             step = await self._step(self._wanted, self._run.plan(self._wanted))
-        outcome = await self._run.take_step(step, self._timeout_s, self._going)
+        outcome = await self._take_in_turns(step)
         self._note_leaving(self._going, are_leaving=False)
         started = {node: [name for name in names if name not in outcome.failed] for node, names in coming.items()}
         return outcome.and_then(await self._welcome(started))
+
+    def _turns(self, step: ChangeStep) -> Turns:
+        """Return the processes of sharded nodes that a step restarts one at a time."""
+        if step.state.renames:
+            return {}  # nodes that know each other by their names change together
+        restarted = [change.node for change in self._run.plan(step.topology) if change.sign == "~"]
+        turns = turns_of(self._run, restarted, step.topology)
+        return {name: turn for name, turn in turns.items() if (self._discard | self._adopt).isdisjoint(turn)}
+
+    async def _check_turns(self, step: ChangeStep) -> None:
+        """Raise `UserError` if a restart would cost a shard its majority, and nothing starts that could mend that."""
+        held = [name for turn in self._turns(step).values() for name in turn]
+        helped = {change.node.partition("/")[0] for change in step.changes if change.node not in held}
+        asked = [name for name in sharded(held, self._run.topology) if name.partition("/")[0] not in helped]
+        for name, because in (await self._asking.step_aside(asked, only_asks=True)).failed.items():
+            raise UserError(f"nothing was changed: {name} has to be restarted\n  {because.partition(': ')[2]}")
+
+    async def _take_in_turns(self, step: ChangeStep) -> RequestOutcome:
+        """Take the last step. The processes that take turns follow after all others."""
+        run, turns = self._run, self._turns(step)
+        if not turns:
+            return await run.take_step(step, self._timeout_s, self._going)
+        changes = run.plan(step.topology)
+        held = {name for turn in turns.values() for name in turn}
+        first = [change for change in changes if change.node not in held]
+        between = holding_back(run.topology, step.topology, turns)
+        outcome = await run.take_step(await self._step(between, first), self._timeout_s, self._going)
+        for process in list(turns):
+            names = turns[process]
+            own = [change for change in changes if change.node in names]
+            between = holding_back(run.topology, step.topology, turns.keys() - {process})
+            taken = await self._take_turn(names, between, own)
+            if taken.failed:
+                return outcome.and_then(not_restarted(turns, taken))
+            del turns[process]
+        return outcome
+
+    async def _take_turn(self, names: list[str], topology: Topology, changes: list[NodeChange]) -> RequestOutcome:
+        """Restart one process, when it has handed over. One that has the only copies is emptied before it moves."""
+        emptied = to_empty(names, self._run.topology, topology)
+        nodes = {name.partition("/")[0]: (name,) for name in emptied}
+        self._note_leaving(emptied, are_leaving=True)
+        outcome = await self._asking.let_go({node: Resize(going, ()) for node, going in nodes.items()})
+        if not outcome.failed:
+            outcome = await self._asking.step_aside(sharded(names, topology))
+        if not outcome.failed:
+            outcome = await self._run.take_step(await self._step(topology, changes, set()), self._timeout_s)
+        return outcome.and_then(await self._welcome(nodes))
 
     async def _bring_in(self, coming: dict[str, tuple[str, ...]]) -> RequestOutcome:
         """Start the new nodes beside those that go, and have them taken in. Remove these from `coming`."""

@@ -14,7 +14,7 @@ import select
 import socket
 import struct
 import time
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import msgspec
@@ -231,6 +231,9 @@ class Control:
                 return await self._take_image(reader, writer)
             if isinstance(request, Admit | RevokeRequest):
                 return await self._change_programs(request)
+            if isinstance(request, Nodes) and request.verb == "restart":
+                with _showing_life(writer, request.timeout_s):
+                    return ControlDone(await self._operate(request))
             return ControlDone(await self._operate(request))
         except (Busy, Late) as problem:
             return Refusal(str(problem), late=True)
@@ -272,20 +275,11 @@ class Control:
                 parts = (tuple(each for each in changes if (each.sign == "=") == goes_on) for goes_on in (False, True))
                 writer.write(encode_line(ChangePlan(next(parts), next(parts), tuple(notes), keeps_state=True)))
 
-        async def show_life() -> None:
-            """Keep the client waiting while state is moved or drained, which may take longer than its timeout."""
-            while True:
-                await asyncio.sleep(request.timeout_s + GRACE_S / 2)
-                show(())
-
-        alive = asyncio.create_task(show_life())
-        try:
+        with _showing_life(writer, request.timeout_s):
             if request.only_show:
                 show(*await run.preview(wanted, request.timeout_s, consent))
                 return ControlDone(RequestOutcome())
             outcome = await run.change(wanted, show, request.timeout_s, consent, lambda text: show((), [text]))
-        finally:
-            alive.cancel()
         self._home.note(run.id, file_of(wanted))
         return ControlDone(outcome)
 
@@ -337,6 +331,23 @@ def fault_of(
     far = [name for name in others if name == "*" or name[:1] == "@"]
     nodes = [name for name in others if name not in far]
     return between(fault, run.processes_of(names), [*far, *run.processes_of(chosen(nodes, run.nodes))])
+
+
+@contextlib.contextmanager
+def _showing_life(writer: asyncio.StreamWriter, timeout_s: float) -> Iterator[None]:
+    """Keep a client waiting while state is moved or processes take turns, which may take longer than its timeout."""
+
+    async def show_life() -> None:
+        while True:
+            await asyncio.sleep(timeout_s + GRACE_S / 2)
+            if not writer.is_closing():
+                writer.write(encode_line(ChangePlan((), (), (), keeps_state=True)))
+
+    alive = asyncio.create_task(show_life())
+    try:
+        yield
+    finally:
+        alive.cancel()
 
 
 async def _send(writer: asyncio.StreamWriter, reply: ControlDone | Refusal) -> None:

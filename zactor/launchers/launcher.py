@@ -29,6 +29,7 @@ from zactor.live.book import Book
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
 from zactor.topology.resizes import placed
+from zactor.topology.staying import staying
 
 ANNOUNCE_S = 60.0
 """Seconds between two renewals of the note, since systems remove old files from their temporary folders."""
@@ -132,7 +133,8 @@ class Launcher:
 
         The processes of hosts that are `away` start when these answer.
         """
-        run, custodian, wanted = self.run, self._custodian, self.run.topology
+        run, custodian = self.run, self._custodian
+        wanted = staying(run.topology, custodian.memory.last)
         try:
             launch = await asyncio.to_thread(custodian.plan_launch, wanted, self._consent, away)
         except StateUnreadable as problem:
@@ -144,7 +146,7 @@ class Launcher:
         await custodian.carry_out(launch.state, launch.first)
         await custodian.name_founders(launch.founders)
         run.is_moving_state = False
-        if launch.first is not wanted:
+        if launch.first is not run.topology:
             run.use(launch.first)
         custodian.use(launch.first)
         run.prepared.set()

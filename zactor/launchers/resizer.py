@@ -9,6 +9,7 @@ from typing import Any
 
 from zactor.actor import Actor
 from zactor.durability.messages import AdoptState
+from zactor.entities.copies import StepAside
 from zactor.errors import Refused, Unhandled, UserError
 from zactor.home.folders import command_name
 from zactor.kernel.cell import Wait
@@ -62,7 +63,7 @@ class Resizer:
         for node, (going, coming) in resizes.items():
             if not going:
                 continue
-            verdict = await self._poll(node, MayGo(going=going, coming=coming))
+            verdict = await self.poll(node, MayGo(going=going, coming=coming))
             if verdict.word != "yes" and self._is_forced(node, going, verdict):
                 continue
             if verdict.word != "yes":
@@ -78,7 +79,7 @@ class Resizer:
         for node, (going, _) in resizes.items():
             if not going or node in self._unwilling:
                 continue
-            verdict = await self._poll(node, LetGo(going=going))
+            verdict = await self.poll(node, LetGo(going=going))
             if verdict.word == "yes":
                 self._note(f"{node} has let {listing(going)} go" + (f": {verdict.text}" if verdict.text else ""))
             elif not self._is_forced(node, going, verdict):
@@ -91,7 +92,7 @@ class Resizer:
         """Have the kinds of these nodes take in actors. One that is not taken in counts as failed."""
         outcome = RequestOutcome()
         for node, names in coming.items():
-            verdict = await self._poll(node, Welcome(coming=tuple(names))) if names else ResizeVerdict("yes")
+            verdict = await self.poll(node, Welcome(coming=tuple(names))) if names else ResizeVerdict("yes")
             if verdict.word != "yes":
                 outcome.failed |= dict.fromkeys(names, f"it runs, and {node} has not taken it in: {verdict.text}")
                 outcome.late |= verdict.word != "no"
@@ -99,9 +100,20 @@ class Resizer:
                 self._note(verdict.text)
         return outcome
 
-    async def draining(self, name: str, going: tuple[str, ...]) -> AsyncIterator[str]:
-        """Have one actor let others go, and yield its progress. It ends when the actor agrees, or does not answer."""
-        while (verdict := await self._ask(name, "", LetGo(going=going))).word == "wait":
+    async def step_aside(self, names: Collection[str], *, only_asks: bool = False) -> RequestOutcome:
+        """Have processes of sharded nodes hand over before their restart. A silent one is not waited for."""
+        for name in names:
+            verdict = await self.poll(name.partition("/")[0], StepAside(only_asks=only_asks), name)
+            if verdict.word in ("no", "wait"):
+                command = command_name()
+                hint = f"or accept a pause: {command} stop {name}, and then {command} start {name} or {command} up"
+                because = f"it runs as before: {verdict.text.removeprefix(f'{name}: ')}, {hint}"
+                return RequestOutcome(failed={name: because}, late=verdict.word == "wait")
+        return RequestOutcome()
+
+    async def draining(self, name: str, message: Message[ResizeVerdict]) -> AsyncIterator[str]:
+        """Ask one actor again and again, and yield its progress. It ends when the actor decides, or does not answer."""
+        while (verdict := await self._ask(name, "", message)).word == "wait":
             yield verdict.text
             await asyncio.sleep(ROUND_S)
 
@@ -119,13 +131,13 @@ class Resizer:
         self._note(f"{listing(going)}: discarded, though {node} does not agree: {verdict.text}")
         return True
 
-    async def _poll(self, node: str, message: Message[ResizeVerdict]) -> ResizeVerdict:
-        """Ask the replicas of a node until they agree or refuse. Returns `wait` or `pass` at its timeout."""
+    async def poll(self, node: str, message: Message[ResizeVerdict], only: str = "") -> ResizeVerdict:
+        """Ask a node's replicas, or `only` one, until they agree or refuse. Returns `wait` or `pass` at its timeout."""
         loop = asyncio.get_running_loop()
         heard: set[str] = set()
         shown_s = moved_s = loop.time()
         while True:
-            replicas = self._replicas(node)
+            replicas = {only: ""} if only else self._replicas(node)
             if all(because == STOPPED for because in replicas.values()):
                 return ResizeVerdict("pass", f"{node} does not run; start it with: {command_name()} start {node}")
             answers = await asyncio.gather(*(self._ask(name, because, message) for name, because in replicas.items()))
@@ -136,7 +148,11 @@ class Resizer:
                 if verdict.text and moved_s - shown_s >= PROGRESS_S:
                     shown_s = moved_s
                     self._note(verdict.text)
-            if verdict.word in ("yes", "no") or loop.time() - moved_s >= self._patience_s:
+            if (
+                verdict.word in ("yes", "no")
+                or (only and verdict.word == "pass")
+                or loop.time() - moved_s >= self._patience_s
+            ):
                 return verdict
             await asyncio.sleep(ROUND_S)
 

@@ -30,6 +30,7 @@ from zactor.launchers.processes import Tell as Tell
 from zactor.launchers.processes import file_stem as file_stem
 from zactor.launchers.remote import shipping
 from zactor.launchers.resizer import Resizer
+from zactor.launchers.rolling import Turns, not_restarted, sharded, turns_of
 from zactor.launchers.state.custodian import StateCustodian
 from zactor.launchers.state.memory import NO_CONSENT, Consent, StatePlace
 from zactor.launchers.state.plan import StatePlan
@@ -104,13 +105,34 @@ class Run(Processes):
     async def restart_nodes(
         self, names: Collection[str], because: str, timeout_s: float, renewed: Collection[Process] = ()
     ) -> RequestOutcome:
-        """Stop nodes in order, and start their next incarnations."""
+        """Stop nodes in order, and start their next incarnations. The processes of a sharded node take turns."""
         async with self._one_at_a_time(timeout_s) as deadline_s:
             self._check_startable(names)
             self._renew(renewed)
-            stopped = await self._stop(dict.fromkeys(names, because), names, deadline_s)
-            started = await self._start([name for name in names if name not in stopped.failed], deadline_s)
-            return stopped.and_then(started).with_words(dict.fromkeys(names, "restarted"))
+            turns = turns_of(self, names, self._topology)
+            held = {name for turn in turns.values() for name in turn}
+            outcome = await self._restart([name for name in names if name not in held], because, deadline_s)
+            if turns:
+                outcome = outcome.and_then(await self._take_turns(turns, because, timeout_s))
+            return outcome.with_words(dict.fromkeys(names, "restarted"))
+
+    async def _restart(self, names: Collection[str], because: str, deadline_s: float) -> RequestOutcome:
+        stopped = await self._stop(dict.fromkeys(names, because), names, deadline_s)
+        return stopped.and_then(await self._start([name for name in names if name not in stopped.failed], deadline_s))
+
+    async def _take_turns(self, turns: Turns, because: str, timeout_s: float) -> RequestOutcome:
+        resizer = Resizer(lambda: self.book, lambda _node: {}, self.note, timeout_s, ())
+        try:
+            for process in list(turns):
+                outcome = await resizer.step_aside(sharded(turns[process], self._topology))
+                if not outcome.failed:
+                    deadline_s = asyncio.get_running_loop().time() + timeout_s
+                    outcome = await self._restart(turns.pop(process), because, deadline_s)
+                if outcome.failed:
+                    return not_restarted(turns, outcome)
+            return RequestOutcome()
+        finally:
+            await resizer.close()
 
     async def kill_nodes(self, names: Collection[str], because: str, timeout_s: float) -> RequestOutcome:
         """Kill the processes of nodes, and wait until they have ended. Their policies decide about restarts."""

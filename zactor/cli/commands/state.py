@@ -14,6 +14,7 @@ import typer
 
 from zactor.cli.client import TopologyClient, run
 from zactor.cli.common import FAILED, STANDARD, JsonOption, TimeoutOption, seconds, to_json
+from zactor.cli.drain import drain
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.message_args import ExactOption
 from zactor.cli.shards import ask_any, one_line
@@ -165,6 +166,9 @@ def recover(
             typer.echo(line)
 
     run(work, *flags)
+
+
+app.command()(drain)
 
 
 @app.command()

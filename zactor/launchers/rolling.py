@@ -1,0 +1,87 @@
+"""Rolling restarts: the processes of a sharded node are restarted one at a time. Pure; `Run` and `Changing` do it.
+
+Each first hands over the shards that it leads, and waits until the others can do without it
+(`zactor.entities.copies.StepAside`). A process that does not run has nothing to hand over, and is not made to wait.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from zactor.launchers.process_state import RequestOutcome
+from zactor.topology.model import Instance, Topology
+from zactor.topology.resizes import placed
+
+if TYPE_CHECKING:
+    from zactor.launchers.run import Run
+
+Turns = dict[str, list[str]]
+"""The processes that take turns, each with its nodes that are restarted."""
+
+
+def turns_of(run: Run, names: Collection[str], wanted: Topology) -> Turns:
+    """Return the turns for a restart of these nodes, which then run as in `wanted`. The others have no turn."""
+    before, after, nodes = placed(run.topology), placed(wanted), run.nodes
+    homes: dict[str, set[str]] = {}
+    for process, instance in after.values():
+        homes.setdefault(instance.node, set()).add(process.name)
+    turns: Turns = {}
+    for name in names:
+        if name not in before or name not in after or nodes[name].state != "ready":
+            continue
+        (old, instance), (new, coming) = before[name], after[name]
+        is_alike = old.name == new.name and _names(old.instances) == _names(new.instances)
+        if is_alike and instance.sharding and coming.sharding and len(homes[coming.node]) > 1:
+            host = run.topology.hosts.get(old.host)
+            if old.host not in run.book.away and wanted.hosts.get(old.host, host) == host:
+                turns[old.name] = [each.name for each in old.instances if each.name in names]
+    return turns
+
+
+def sharded(names: Iterable[str], topology: Topology) -> list[str]:
+    """Return those of these nodes that have shards."""
+    there = placed(topology)
+    return [name for name in names if there[name][1].sharding]
+
+
+def holding_back(running: Topology, wanted: Topology, processes: Collection[str]) -> Topology:
+    """Return `wanted`, but with these processes as they run."""
+    if not processes:
+        return wanted
+    old = {process.name: process for process in running.processes if process.name in processes}
+    hosts = {process.host: running.hosts[process.host] for process in old.values() if process.host}
+    return replace(
+        wanted, processes=tuple(old.get(each.name, each) for each in wanted.processes), hosts=wanted.hosts | hosts
+    )
+
+
+def to_empty(names: Iterable[str], running: Topology, wanted: Topology) -> list[str]:
+    """Return those of these instances whose shards have to move away before they go to another host.
+
+    With three copies the others serve meanwhile. A shard that has run new code cannot move back to old code.
+    """
+    before, after = placed(running), placed(wanted)
+    return [
+        name
+        for name in names
+        if (sharding := before[name][1].sharding)
+        and sharding.copies < min(3, len(wanted.nodes[after[name][1].node].instances()))
+        and before[name][0].host != after[name][0].host
+        and before[name][1].version == after[name][1].version
+    ]
+
+
+def not_restarted(turns: Mapping[str, list[str]], outcome: RequestOutcome) -> RequestOutcome:
+    """Add the nodes of the turns that were not taken to the failures."""
+    waiting = (name for names in turns.values() for name in names)
+    failed = dict.fromkeys(waiting, f"it runs as before, since {next(iter(outcome.failed))} was not restarted well")
+    return replace(
+        outcome, failed=outcome.failed | {name: failed[name] for name in failed if name not in outcome.failed}
+    )
+
+
+def _names(instances: Iterable[Instance]) -> set[str]:
+    return {each.name for each in instances}
