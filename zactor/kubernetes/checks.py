@@ -147,7 +147,13 @@ def of_nodes(made: Manifests, nodes: list[Object]) -> Iterator[str]:
             )
     for quorum in () if made.options.together else made.quorums:
         count = max(fitting[component] for component in quorum.components)
-        if count and 0 < quorum.spare < (most := -(-quorum.pods // count)):
+        if quorum.copies:
+            if count and quorum.copies > 2 and 2 * (most := -(-quorum.copies // count)) >= quorum.copies:
+                yield (
+                    f"{quorum.components[0]}: one computer would hold {most} of the {quorum.copies} copies of a shard, "
+                    f"since the cluster has {count}: its loss stops it; add computers, or accept it with --together"
+                )
+        elif count and 0 < quorum.spare < (most := -(-quorum.pods // count)):
             yield (
                 f"{', '.join(quorum.components)}: one computer would hold {most} of {quorum.pods} {quorum.who}, since "
                 f"the cluster has {count}: its loss {quorum.otherwise}; add computers, or accept it with --together"

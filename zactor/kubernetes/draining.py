@@ -1,7 +1,8 @@
 """A pod that ends has its nodes drained first, by the nodes that send them work.
 
 Kubernetes asks nobody before it ends a pod, and does not say whether the pod comes back. So a pod asks only the kinds
-with `only_drains`, such as the balancer: their `LetGo` waits for work in flight, and has no effect that lasts.
+with `only_drains`, such as the balancer: their `LetGo` waits for work in flight, and has no effect that lasts. A
+process of a sharded node hands over the shards that it leads.
 """
 
 from __future__ import annotations
@@ -10,8 +11,11 @@ import asyncio
 import contextlib
 from collections.abc import Callable
 
+from zactor.entities.copies import StepAside
 from zactor.launchers.resizer import Resizer
 from zactor.live.book import Book
+from zactor.message import Message
+from zactor.replication.resizing import LetGo, ResizeVerdict
 from zactor.topology.model import Process, Topology
 
 
@@ -32,15 +36,18 @@ async def drain(process: Process, topology: Topology, book: Callable[[], Book]) 
     drainers, left = drainers_of(process, topology), dict[str, str]()
     resizer = Resizer(book, lambda _node: {}, lambda _text: None, 0.0, ())
 
-    async def ask(name: str, going: tuple[str, ...]) -> None:
-        async for text in resizer.draining(name, going):
+    async def ask(name: str, message: Message[ResizeVerdict]) -> None:
+        async for text in resizer.draining(name, message):
             left[name] = f"{name}: {text}"
         left.pop(name, None)
 
     try:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(process.stop_timeout_ns / 1e9):
-                await asyncio.gather(*map(ask, drainers, drainers.values()))
+                asks = [ask(name, LetGo(going=going)) for name, going in drainers.items()]
+                await asyncio.gather(
+                    *asks, *(ask(each.name, StepAside()) for each in process.instances if each.sharding)
+                )
     finally:
         await resizer.close()
     return "; ".join(left.values())

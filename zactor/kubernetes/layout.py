@@ -34,13 +34,17 @@ class PodSet(NamedTuple):
 
 
 class Quorum(NamedTuple):
-    """Sets whose `pods` stand in for each other. `spare` of them may be lost; the rest is as in `Need`."""
+    """Sets whose `pods` stand in for each other. `spare` of them may be lost; the rest is as in `Need`.
+
+    `copies` is that of a sharded node, or 0. Such a quorum has one spare pod, whatever its number of pods.
+    """
 
     components: tuple[str, ...]
     pods: int
     spare: int
     who: str
     otherwise: str
+    copies: int = 0
 
 
 def name_of(*parts: str) -> str:
@@ -126,4 +130,19 @@ def quorums_of(topology: Topology) -> list[Quorum]:
             components, spare = components.union(other.components), min(spare, other.spare)
         count = sum(sizes[component] for component in components)
         found.append(Quorum(tuple(sorted(components)), count, spare, need.who, need.otherwise))
-    return found
+    return _with_sharded(found, sets)
+
+
+def _with_sharded(quorums: list[Quorum], sets: list[PodSet]) -> list[Quorum]:
+    """Add a quorum for the set of each sharded node, unless it is a part of another one."""
+    taken = {component for quorum in quorums for component in quorum.components}
+    for each in sets:
+        sharding = each.processes[0].instances[0].sharding
+        if (
+            sharding
+            and each.component not in taken
+            and each.processes[0].name == f"{each.processes[0].instances[0].node}/0"
+        ):
+            pods = len(each.processes)
+            quorums.append(Quorum((each.component,), pods, 1, "processes", "stops some of its shards", sharding.copies))
+    return quorums

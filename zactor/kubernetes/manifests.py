@@ -239,7 +239,9 @@ class Manifests:
         own = [anywhere, self.topology.peer_timeout_ns, sources_of(instances, self.topology if reads else None).name]
         own += filter(None, (pods.processes[0].environment, self._mounts.keys_of(nodes)))
         grace_s = int(seconds_to_stop(instances)) + GRACE_S
-        if any(drainers_of(process, self.topology) for process in pods.processes):
+        if any(drainers_of(process, self.topology) for process in pods.processes) or any(
+            each.sharding for each in instances
+        ):
             grace_s += math.ceil(pods.processes[0].stop_timeout_ns / 1e9)
         pod = self._pod(pods.component, command, container, own, nodes, grace_s)
         pod["spec"] |= self._apart(pods.component)
@@ -270,6 +272,9 @@ class Manifests:
         quorum = next((each for each in self.quorums if component in each.components), None)
         selector = self._selector(*(quorum.components if quorum else [component]))
         spare = 0 if quorum is None or self.options.together else quorum.spare
+        if quorum is not None and quorum.copies and spare:
+            # The copies of a shard avoid each other's computers by themselves, if there are pods on enough of them.
+            spare = 2 if quorum.copies > 2 else 0
         # The scheduler gives no score for soft constraints to a computer that lacks the label of one of them. So only
         # zones have a soft one, and computers an affinity.
         rules = ({NODE: "DoNotSchedule"} if spare > 1 else {}) | {ZONE: "ScheduleAnyway"}

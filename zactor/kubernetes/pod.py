@@ -33,6 +33,7 @@ from zactor.launchers.remote.agent import Agent
 from zactor.launchers.remote.protocol import FILES, STATE_MODE, AgentMemory, ProcessRecord
 from zactor.live import http as status
 from zactor.live.exit import end_after
+from zactor.live.health import LOOK_S
 from zactor.live.logs import OLDER
 from zactor.live.net import addresses
 from zactor.live.net.tunnel import TunnelCaller
@@ -50,6 +51,9 @@ SHOW_S = 0.25
 
 SERVICE_S = 2.0
 """Seconds for which a gateway goes on after SIGTERM, since Kubernetes takes its pod out of the Service only then."""
+
+COPIES_S = 1.5 * LOOK_S
+"""Seconds after its start by which a process of a sharded node has said that it is `degraded`, if its copies lag."""
 
 
 class Pod:
@@ -73,6 +77,7 @@ class Pod:
         self._logs = home.run_folder(given.keys.run)
         self._shown = {each.st_ino: each.st_size for each in map(Path.stat, self._logs.glob("*.jsonl"))}
         self._said = ""
+        self._ready = 0, 0.0  # the incarnation that was ready last, and since when
         launcher = addresses.join(given.launcher, HANDS_PORT)
         self._caller = TunnelCaller(launcher, given.keys.key, self._card, self._provide, ipv6=":" in given.address)
 
@@ -165,7 +170,14 @@ class Pod:
         states = {report.node: report.state for report in kept.reports.values()}
         late = [each.name for each in self._process.instances if states.get(each.name) != "ready"]
         degraded = [f"{each.node} is degraded: {each.degraded}" for each in kept.reports.values() if each.degraded]
-        return f"waiting for {', '.join(late)}" if late else "; ".join(degraded)
+        if late or degraded:
+            return f"waiting for {', '.join(late)}" if late else "; ".join(degraded)
+        if self._ready[0] != kept.incarnation:
+            self._ready = kept.incarnation, time.monotonic()
+        is_early = (
+            any(each.sharding for each in self._process.instances) and time.monotonic() < self._ready[1] + COPIES_S
+        )
+        return "it looks whether its copies have caught up" if is_early else ""
 
     def _show(self) -> None:
         """Copy new lines of the logs to standard output, for `kubectl logs`; and say why the pod is not ready."""
