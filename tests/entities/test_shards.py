@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import pytest
 
 from tests.entities.memory import memory_placement
@@ -150,7 +152,7 @@ class World:
 def world(virtual, monkeypatch):
     kind = memory_placement()
     monkeypatch.setattr(host, "placement_kind", lambda: kind)
-    monkeypatch.setattr(host, "Sharding", lambda: Sharding(shards=3, active=2))
+    monkeypatch.setattr("zactor.testing.entities.Sharding", partial(Sharding, shards=3, active=2))
     return World(virtual, kind)
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.entities.carts import KEYS, Add, Added, Cart, Front, Items, Ledger, Order, Remind
-from zactor import NoSuchEntity, Unhandled
+from zactor import Actor, Down, Message, NoSuchEntity, Unhandled, on
 from zactor.testing import Simulated, Stage
 
 
@@ -38,6 +38,37 @@ def test_settle_waits_for_tells_through_links_and_not_for_timers(virtual: Stage)
     assert virtual.actor("ledger").items == virtual.actor("carts:ada").items == ["tea"]
     virtual.run(6)
     assert virtual.keys(carts) == []
+
+
+class Tick(Message[None]):
+    pass
+
+
+class Clock(Actor, durable=True):
+    def on_start(self) -> None:
+        self.ticks = 0
+        self.every(1, Tick())
+
+    @on
+    def tick(self, message: Tick) -> None:
+        self.ticks += 1
+
+
+def test_a_durable_actor_with_copies_starts_without_a_message(virtual: Stage) -> None:
+    virtual.add("single", Clock)
+    virtual.add("copied", Clock, copies=3)
+
+    virtual.run(3.5)
+
+    assert virtual.actor("copied").ticks == virtual.actor("single").ticks == 3
+
+
+def test_a_watch_of_an_entity_names_the_processes_to_watch(virtual: Stage) -> None:
+    carts, probe = virtual.add("carts", Cart, replicas=2, shards=2), virtual.probe()
+
+    probe.watch(carts["ada"])
+
+    assert probe.expect(Down).reason == "carts:ada cannot be watched; watch the processes: carts/0, carts/1"
 
 
 def test_a_probe_subscribes_to_all_processes_of_a_keyed_node(virtual: Stage) -> None:

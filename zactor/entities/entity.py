@@ -142,7 +142,8 @@ class Entity(DurableContext):
             self._store.crash_marker[-1] = 0
             self.close()
             return self._failed(error, "on_start")
-        if self.is_stored:
+        if self.is_stored or not self.key:  # the first start of an actor without keys counts at once
+            self.must_write |= not self.is_stored
             self._finish()
         else:
             self._first = len(self._effects), dict(self.timers.changes), self._stream and self._stream.getstate()

@@ -83,7 +83,7 @@ class Receiving:
         except Corrupt:
             return
         self._host.feed(entity, mail.message, mail.root, mail.cause)
-        if request.handler is not None and entity.open() is None:
+        if entity.open() is None and request.handler is not None:
             shard.stepped(entity).handle(request.handler, mail.message)
 
     def _in_session(self, request: ShardRequest, session: str, number: int, lowest: int) -> tuple[Any, Any]:

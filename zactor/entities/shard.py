@@ -23,6 +23,7 @@ from zactor.durability.shell import RECORDS_MAX, UNWRITTEN_MAX, Effect
 from zactor.entities import rows
 from zactor.entities.askers import WaitingAskers
 from zactor.entities.entity import Entity
+from zactor.entities.messages import Activate
 from zactor.entities.outboxes import ShardOutboxes
 from zactor.entities.receiving import Receiving, ShardRequest
 from zactor.entities.store import NotCached, RowChanges, ShardStore
@@ -120,6 +121,8 @@ class Shard:
         self.stored = sum(count for _, count in self.entries.of(rows.STORED))
         self.parked, self.continuity = ShardParked(self.cell, self.entries), Continuity(self)
         self.receiving, self.is_loaded = Receiving(self), True
+        if not self.host.is_keyed:  # a durable actor starts without a message, also with copies
+            self._waiting.appendleft(ShardRequest(Mail(Activate(), 0, 0, 0, 0, None), None, "", 0, ()))
 
     def end(self, because: str) -> None:
         """End the term. The asks that wait go back to their routers."""

@@ -45,7 +45,11 @@ class Watching:
                 self.notice(cell.name, Down(ref=Ref(name), reason=f"{name} is not running", final=True))
             return
         if process in ("", kernel.process):
-            self.notice(cell.name, Down(ref=Ref(name), reason="there is no such actor", final=True))
+            reason = "there is no such actor"
+            if kernel.routing.owns(name):
+                node = name.partition(":")[0]
+                reason = f"{name} cannot be watched; watch the processes: {', '.join(kernel.routing.instances(node))}"
+            self.notice(cell.name, Down(ref=Ref(name), reason=reason, final=True))
             return
         self._far.setdefault(name, set()).add(cell.name)
         link, gone = peers.links.get(process), peers.gone(process)

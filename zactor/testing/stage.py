@@ -331,6 +331,8 @@ class Stage:
         self.begin()
         name = name_of(name)
         if not self._is_entity(name):
+            if name in self._sharded:
+                raise ValueError(f"{name} is keyed: write {name}:KEY")
             return self._cell(name).actor
         self.ask(name, Activate(), ELECTION_S)
         return self._leader(name).durable.entity(parse_address(name)[1])
