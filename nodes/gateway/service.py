@@ -123,7 +123,9 @@ class GatewayService:
         elif replicas := [each for each, other in served if other == name and each.startswith(f"{node}/")]:
             hint = f" Name one of its replicas, such as {replicas[0]}."
         else:
-            hint = did_you_mean(f"{node}/{name}", [f"{each}/{other}" for each, other in served])
+            keyed = {} if right == "watch" else self.client.book.sharded
+            paths = [f"{each}{':KEY' if keyed.get(each) else ''}/{other}" for each, other in served]
+            hint = did_you_mean(f"{node}/{name}", paths)
         return GatewayError(404, "NotFound", f"this gateway does not serve {name[:100]} at {node[:100]}.{hint}")
 
     def _warnings(self) -> dict[str, str]:

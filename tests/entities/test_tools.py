@@ -166,6 +166,7 @@ def test_http_reaches_each_key_by_its_encoded_path(http: httpx.Client) -> None:
         ("ledger:ada/Items", 400, "ledger is not keyed"),
         ("front:ada/Order", 400, "front is not keyed"),
         ("carts:ada%2FWhose", 404, "/v1/NODE/Message"),
+        ("carts/ada/Whose", 404, "Did you mean 'carts:KEY/Whose'?"),
         ("carts/0/Whose", 404, "does not serve"),
         ("carts%230/Whose", 404, "does not serve"),
         ("carts:ada/EraseEntity", 404, "does not serve"),
@@ -252,6 +253,7 @@ def test_state_shows_lists_saves_erases_and_restores_an_entity(shop: Served, cli
         ("kill carts:ada", "an entity has no process of its own"),
         ("lost retry carts:7", "such as carts#7"),
         ("lost drop carts#999", "no message carts#999 is parked"),
+        ("key new one --node carts:ada", "write --node carts"),
         ("why carts", "name an entity, carts:KEY"),
     ],
 )

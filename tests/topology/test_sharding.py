@@ -11,6 +11,7 @@ from tests.topology.test_read import load, refusal
 from zactor.kernel.addresses import NODE_LENGTH_MAX, Sharding
 from zactor.launchers.changes import differences
 from zactor.topology import build, graph
+from zactor.topology.costs import costs
 from zactor.topology.resizes import Resize, placed, resizes, widened
 from zactor.topology.stopping import waves_of
 
@@ -131,6 +132,25 @@ def test_a_topology_in_python_has_the_same_keys(shop: Path) -> None:
     topology = build.load(build.Topology(name="t", nodes={"carts": node}), inline=True)
 
     assert [each.sharding for each in topology.processes[0].instances] == [Sharding(8, 3, 2, 5 * 10**9)] * 4
+
+
+@pytest.mark.parametrize(
+    ("keys", "lines"),
+    [
+        ("copies: 3, hosts: [a, b, c]", ["up to 2 of 3 copies are in north: its loss stops some of its shards"]),
+        ("copies: 3, hosts: [a, c, d]", []),
+        ("copies: 3, replicas: 6, hosts: [a, b, c, d]", []),
+        ("copies: 3, hosts: [c, d]", ["up to 2 of 3 copies are on c: its loss stops some of its shards"]),
+    ],
+)
+def test_check_says_which_loss_would_stop_a_node(shop: Path, keys: str, lines: list[str]) -> None:
+    zones = {"a": "north", "b": "north", "c": "south", "d": "west"}
+    hosts = [f"{name}: {{address: {name}.example.org, zone: {zone}}}" for name, zone in zones.items()]
+
+    found = costs(load(shop, file(f"carts: {{kind: .Cart, {keys}}}", head=f"hosts: {{{', '.join(hosts)}}}\n")))
+
+    first = "3 copies: the loss of 2 of its processes stops some of its shards"
+    assert found == [f"carts: {line}" for line in (first, *lines)]
 
 
 CARTS, LEDGER = "carts: {kind: .Cart, replicas: 2}", "ledger: {kind: .Ledger, copies: 3}"

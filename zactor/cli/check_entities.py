@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import itertools
 import random
 from functools import partial
 
@@ -15,7 +14,7 @@ from zactor.cli.commands.state import copy_of
 from zactor.cli.shards import one_line
 from zactor.clients.entities import shard_addresses
 from zactor.durability.export import read_copy
-from zactor.entities.messages import ListKeys, NoSuchEntity
+from zactor.entities.messages import KeyPage, ListKeys, NoSuchEntity
 from zactor.errors import Refused
 from zactor.kernel.addresses import Sharding
 from zactor.sim.virtual import Virtual
@@ -38,16 +37,19 @@ async def sample_of(client: TopologyClient, node: str, timeout_s: float) -> dict
     ask = partial(client.ask, timeout_s=timeout_s)
     shards = await shard_addresses(ask, node)
     pages = await asyncio.gather(*(ask(shard, ListKeys(limit=SAMPLE_COUNT)) for shard in shards))
-    keys = list(itertools.chain.from_iterable(page.keys for page in pages))
-    chosen, copies = random.sample(keys, min(len(keys), SAMPLE_COUNT)), dict[str, bytes]()
-    size = 0
-    # One after the other: a shard keeps one copy in flight for each client.
-    for key in chosen:
-        with contextlib.suppress(NoSuchEntity):  # it was erased meanwhile
-            copies[key] = await copy_of(client, f"{node}:{key}", timeout_s)
-            size += len(copies[key])
-        if size > SAMPLE_SIZE_MAX:
-            break
+    keys = [key for page in pages for key in page.keys]
+    chosen, copies, size = set(random.sample(keys, min(len(keys), SAMPLE_COUNT))), dict[str, bytes](), 0
+
+    async def read(page: KeyPage) -> None:
+        nonlocal size
+        for key in chosen.intersection(page.keys):  # in turn: a shard keeps one copy in flight for each client
+            if size > SAMPLE_SIZE_MAX:
+                return
+            with contextlib.suppress(NoSuchEntity):  # it was erased meanwhile
+                copies[key] = await copy_of(client, f"{node}:{key}", timeout_s)
+                size += len(copies[key])
+
+    await asyncio.gather(*map(read, pages))
     return copies
 
 

@@ -418,8 +418,8 @@ class NodeProcess:
         return max((each.stop_timeout_ns for each in self._instances.values()), default=0) / 1e9
 
     def report_unfinished(self, what: str) -> None:
-        """Report work that the end of the process has cut short, under the name of its first node."""
-        for node in list(self._instances)[:1]:
+        """Report work that the end of the process has cut short, under the name of its first node without shards."""
+        for node in sorted(self._instances, key=lambda name: bool(self._instances[name].sharding))[:1]:
             self._report(
                 ProcessReport(
                     "life", node=node, state="stopped", because=UNFINISHED + what, keeps=node in self._keeping

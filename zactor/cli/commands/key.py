@@ -222,6 +222,9 @@ def _nodes(topology: Topology, patterns: list[str]) -> tuple[str, ...]:
 
     names = [instance.name for process in topology.processes for instance in process.instances]
     for pattern in patterns:
+        node, colon, _ = pattern.partition(":")
+        if colon and node in topology.nodes:
+            raise UserError(f"a right is for a whole node with all its entities: write --node {node}")
         chosen([pattern], names)
     return tuple(patterns)
 

@@ -39,13 +39,14 @@ from zactor.cli.common import (
 )
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.shards import one_line
-from zactor.clients.entities import shard_addresses
+from zactor.clients.entities import node_of
 from zactor.debug.dead_letters import DeadLetter, Losses
 from zactor.debug.runlog import Event, RunLog
 from zactor.durability.messages import GiveBack, ListAside
 from zactor.durability.parked import ParkedMessage
 from zactor.errors import ActorFailed, ConnectionLost, Failure, Overloaded, Refused, Unhandled, UserError
 from zactor.home.folders import Home, NotRunning, command_name
+from zactor.kernel.addresses import Sharding, slots_of
 from zactor.units import format_duration
 
 app = Commands()
@@ -86,8 +87,8 @@ def lost(
         losses = Losses(_noting_aside(log.read(), logged))
         found = [loss for loss in losses if first_ns <= loss.at_ns <= last_ns and is_like(loss.target, node)]
     # A node that runs knows best, also of earlier runs.
-    aside = [each for each in logged.values() if _parker(each.id) not in kept]
-    aside += itertools.chain(*kept.values())
+    known = {name: each for name, each in logged.items() if _parker(name) not in kept}
+    aside = list((known | {each.id: each for each in itertools.chain(*kept.values())}).values())
     aside = [each for each in aside if first_ns <= each.at_ns <= last_ns and is_like(each.target, node)]
     if as_json:
         for one in aside:
@@ -183,26 +184,34 @@ async def _look_at(home: Home, aside: dict[str, Sequence[ParkedMessage]]) -> Non
 
 
 async def _look_at_shards(client: TopologyClient, node: str, aside: dict[str, Sequence[ParkedMessage]]) -> None:
-    """Add the parked messages of all shards of a node, or say that they are not known."""
-    ask = partial(client.ask, timeout_s=ANSWER_S)
-    try:
-        lists = await asyncio.gather(*(ask(shard, ListAside()) for shard in await shard_addresses(ask, node)))
-    except Failure as problem:
-        say(f"the parked messages of {node} are shown as far as the log of this run has them: {problem}")
-    else:
-        aside[node] = sorted(itertools.chain(*lists), key=lambda each: each.at_ns)
+    """Add the parked messages of the shards of a node. They stand under its name only if all have answered."""
+    shards = (client.topology.nodes[node].sharding or Sharding()).shards
+    asks = (client.ask(f"{node}#{slots_of(shard, shards)[0]}", ListAside(), ANSWER_S) for shard in range(shards))
+    answers = await asyncio.gather(*asks, return_exceptions=True)
+    found = [each for answer in answers if not isinstance(answer, BaseException) for each in answer]
+    silent = [answer for answer in answers if isinstance(answer, BaseException)]
+    if silent:
+        say(f"parked messages of earlier runs may be missing, since {silent[0]}")
+    aside[f"some shards of {node}" if silent else node] = sorted(found, key=lambda each: each.at_ns)
 
 
 def _summed(losses: list[DeadLetter]) -> list[DeadLetter]:
-    """Return one row for many losses that are alike."""
+    """Return one row for many losses that are alike. The entities of a node are alike."""
     alike: dict[tuple[str, ...], list[DeadLetter]] = {}
     for each in losses:
-        alike.setdefault((each.reason, each.message, each.sender, each.target), []).append(each)
+        alike.setdefault((each.reason, each.message, node_of(each.sender), node_of(each.target)), []).append(each)
     rows: list[DeadLetter] = []
     for group in alike.values():
         count = sum(each.count for each in group)
-        rows += group if count <= SINGLE_MAX else [msgspec.structs.replace(group[-1], count=count)]
+        ends = {"sender": _common({each.sender for each in group}), "target": _common({each.target for each in group})}
+        rows += group if count <= SINGLE_MAX else [msgspec.structs.replace(group[-1], count=count, **ends)]
     return sorted(rows, key=lambda each: each.at_ns)
+
+
+def _common(names: set[str]) -> str:
+    """Return the only name, or `NODE:*` for several entities."""
+    first = min(names)
+    return first if len(names) == 1 else f"{node_of(first)}:*"
 
 
 def _age(age_ns: int) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import sys
 from collections import deque
 from collections.abc import Iterable
@@ -21,9 +22,10 @@ from zactor.cli.shards import copies_text, one_line, shard_at
 from zactor.clients.entities import is_routed, node_of
 from zactor.debug.crashes import Reports
 from zactor.debug.runlog import Event, RunLog, stamp_of, time_ns
-from zactor.errors import UserError
+from zactor.entities.copies import ShardStatus
+from zactor.errors import Failure, UserError
 from zactor.home.folders import Home, command_name
-from zactor.kernel.addresses import parse_address
+from zactor.kernel.addresses import instances_of, parse_address
 from zactor.live.logs import PRINTED
 from zactor.plugins.registry import did_you_mean
 from zactor.units import format_duration
@@ -69,8 +71,11 @@ def why(
     nodes = nodes_of(where)
     lock = None if home is None else home.running()
     is_live = home is not None and lock is not None and where == home.run_folder(lock.run)
-    if node not in nodes and home is not None and is_live and asyncio.run(_of_entity(home, where, node, as_json)):
-        return
+    if node not in nodes and (instances := instances_of(node_of(node), list(nodes))):
+        shard = asyncio.run(_shard_of(home, node)) if home is not None and is_live else None
+        if shard is not None or ":" in node:
+            _show_entity(where, node, instances, shard, as_json)
+            return
     if node not in nodes:
         raise UserError(
             f"there is no node {node!r}.{did_you_mean(node, nodes)} The nodes are {', '.join(sorted(nodes))}"
@@ -88,15 +93,19 @@ def why(
     _show(node, process, now, history, report)
 
 
-async def _of_entity(home: Home, where: Path, address: str, as_json: bool) -> bool:
-    """Show the shard and the last failure of an entity, or of a node with copies. Return False for another name."""
+async def _shard_of(home: Home, address: str) -> ShardStatus | None:
+    """Return the shard of an entity or of a node with copies; None for another name, or if no process answers."""
     async with TopologyClient(home) as client:
         if client.book.sharded.get(address):
             hint = f"name an entity, {address}:KEY, or a process; `{command_name()} ps {address}` shows the shards"
             raise UserError(f"{address} is keyed: {hint}")
-        if not is_routed(client.book, address):
-            return False
-        shard, instances = await shard_at(client, address), client.names(node_of(address))
+        with contextlib.suppress(Failure):
+            return await shard_at(client, address) if is_routed(client.book, address) else None
+    return None
+
+
+def _show_entity(where: Path, address: str, instances: list[str], shard: ShardStatus | None, as_json: bool) -> None:
+    """Show the shard and the last failure of an entity, or of a node with copies."""
     key = parse_address(address)[1]
     with RunLog(where) as log:
         failures = (each for each in log.read(is_last=True) if each.get("event") == "handler_failed")
@@ -104,13 +113,15 @@ async def _of_entity(home: Home, where: Path, address: str, as_json: bool) -> bo
     failure = own[0] if own else None
     if as_json:
         print_json({"node": address, "shard": shard, "failure": failure})
-        return True
-    leader = f"led by {shard.leader}" if shard.leader else "without a leader"
-    sys.stdout.write(f"{one_line(address)}  in shard {shard.shard}, {leader}\n")
-    lines = {"copies": copies_text(shard.copies), "trouble": shard.trouble, "move": shard.move}
-    sys.stdout.writelines(f"{name:10} {harmless(text)}\n" for name, text in lines.items() if text)
+        return
+    if shard is None:
+        sys.stdout.write(f"{one_line(address)}  no process of {node_of(address)} answers now\n")
+    else:
+        leader = f"led by {shard.leader}" if shard.leader else "without a leader"
+        sys.stdout.write(f"{one_line(address)}  in shard {shard.shard}, {leader}\n")
+        lines = {"copies": copies_text(shard.copies), "trouble": shard.trouble, "move": shard.move}
+        sys.stdout.writelines(f"{name:10} {harmless(text)}\n" for name, text in lines.items() if text)
     _show_failure(failure)
-    return True
 
 
 def _report(home: Home | None, where: Path, node: str, process: str) -> Path | None:
