@@ -20,6 +20,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from nodes.entities import blocks
 from nodes.files import operations as files
 from nodes.files.chunkserver import actor as server
 from nodes.files.metaserver import migrate
@@ -59,6 +60,7 @@ KINDS: dict[str, Any] = {
     "log.batch": migrate.FormerBatch,
     "log.head": migrate.FormerHead,
     "identity": identity.PeerMemory,
+    "entities.index": blocks.BlockIndex,
 }
 """What is stored, by a name. Of a union each struct has an example."""
 

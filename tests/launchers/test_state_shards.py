@@ -221,6 +221,16 @@ async def test_a_save_comes_back_with_its_timers_also_in_other_shards_and_proces
 
 @pytest.mark.extra
 @story
+async def test_a_save_may_be_taken_with_the_new_file(operator: Operator) -> None:
+    await operator.up(carts(replicas=2))
+    await add_to_all(operator)
+    await saved(operator, carts(shards=3))
+    await restored(operator, carts(shards=3))
+    assert await add_to_all(operator) == {2}
+
+
+@pytest.mark.extra
+@story
 async def test_a_save_that_does_not_fit_or_lacks_a_shard_replaces_nothing(operator: Operator) -> None:
     await operator.up(carts(replicas=2))
     await add_to_all(operator)

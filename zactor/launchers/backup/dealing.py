@@ -6,7 +6,8 @@ copies move from there. A node that is as it was saved gets its files back uncha
 
 from __future__ import annotations
 
-import tempfile
+import re
+import shutil
 from collections import deque
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -31,8 +32,10 @@ from zactor.storage.statefolder import DURABLE, STATE_NOTE
 from zactor.topology.model import NodeSpec, Topology
 from zactor.topology.statekinds import KEYED, state_kind, stored_shards
 
-DEALING = "dealing."
-"""The beginning of the name of a folder in which dealt rows wait, in the topology's own folder."""
+DEALING = "dealing.part"
+"""The folder in which dealt rows wait, in the topology's own folder."""
+
+_HOLDS_ROWS = re.compile(r"/@shards/@\d+/(journal\.\d+|first\.rows)$")
 
 
 class DealtSave:
@@ -54,7 +57,10 @@ class DealtSave:
             raise UserError(f"nothing was restored: {because}")
 
     def _sources(self, node: NodeSpec) -> list[str]:
-        return [name for name in self.saved.plain if _stem(name) == node.name and name in self.head.nodes]
+        """Return the saved folders of a node. One that the saved file lacks counts if it was not emptied."""
+        names = [name for name in self.saved.plain if _stem(name) == node.name]
+        holds = {file.path.partition("/@")[0] for file in self._files if _HOLDS_ROWS.search(file.path)}
+        return [name for name in names if name in self.head.nodes or name in holds]
 
     def _is_dealt(self, node: NodeSpec) -> bool:
         if not node.sharding:
@@ -64,10 +70,8 @@ class DealtSave:
             return node.name in self.saved.durable and not node.keyed
         if len(kinds) > 1 or not stored_shards(kind := kinds.pop()) or kind.startswith(KEYED) != bool(node.keyed):
             return False
-        return kind != state_kind(node) or {*node.instances()} != {*self._instances(node)}
-
-    def _instances(self, node: NodeSpec) -> list[str]:
-        return [name for name in self.head.nodes if _stem(name) == node.name]
+        processes = {*self._sources(node), *(name for name in self.head.nodes if _stem(name) == node.name)}
+        return kind != state_kind(node) or processes != {*node.instances()}
 
     @contextmanager
     def dealt(self, home: Home) -> Iterator[None]:
@@ -76,12 +80,15 @@ class DealtSave:
             yield
             return
         make_folder(home.folder)
-        with tempfile.TemporaryDirectory(prefix=DEALING, dir=home.folder) as part:
-            self._part = Path(part)
+        self._part = part = home.folder / DEALING
+        shutil.rmtree(part, ignore_errors=True)  # a restore that was killed may have left it
+        try:
             for node in self._dealt.values():
-                self._deal(node, self._part)
-            self._describe(states_in(self._part))
+                self._deal(node, part)
+            self._describe(states_in(part))
             yield
+        finally:
+            shutil.rmtree(part, ignore_errors=True)
 
     def _deal(self, node: NodeSpec, part: Path) -> None:
         assert node.sharding, "it was chosen so"
