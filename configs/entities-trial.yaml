@@ -1,5 +1,5 @@
-# Accounts as entities that pay each other, with three copies and with one; a ledger with copies; a plain durable post.
-# Entities are passivated and snapshots are merged all the time. For trials.
+# Accounts as entities that pay each other, with three copies and with one; transfers as workflows; a ledger with
+# copies; a plain durable post. Entities are passivated and snapshots are merged all the time. For trials.
 # Run with: zactor sim configs/entities-trial.yaml
 name: entities-trial
 hosts:
@@ -32,14 +32,24 @@ nodes:
     copies: 3
     hosts: [a, b, c]
     restart: *often
+  transfers:
+    kind: ./payments/transfers.py:Transfer
+    replicas: 3
+    copies: 3
+    shards: 1
+    active: 2
+    hosts: [a, b, c]
+    links: {ledger: ledger}
+    settings: {retention: 1s}
+    restart: *often
   post:
     kind: ./payments/parties.py:Post
     hosts: [e]
     restart: *often
 processes:
-  one: {nodes: [accounts/0, ledger/0]}
-  two: {nodes: [accounts/1, ledger/1]}
-  three: {nodes: [accounts/2, ledger/2]}
+  one: {nodes: [accounts/0, ledger/0, transfers/0]}
+  two: {nodes: [accounts/1, ledger/1, transfers/1]}
+  three: {nodes: [accounts/2, ledger/2, transfers/2]}
   five: {nodes: [savings/0, post]}
 peer_timeout: 3s
 sim:
@@ -47,12 +57,16 @@ sim:
   clients: 2
   without: [drift, double, reorder]
   replicas: {accounts: 3..4, savings: 1..2}
-  sharding: {accounts: {shards: [1, 1, 1, 2]}, savings: {shards: [1, 2]}, ledger: {copies: [1, 1, 1, 3]}}
+  sharding: {accounts: {shards: [1, 1, 1, 2]}, savings: {shards: [1, 2]}, ledger: {copies: [1, 1, 1, 3]}, transfers: {copies: [1, 1, 3]}}
   operators_every: 10s
-  away: [accounts, ledger]
+  away: [accounts, ledger, transfers]
   operators:
     accounts: [lose_folder, old_folder, lose_host, replicas]
     savings: [replicas]
-    ledger: [lose_folder, old_folder]
-  judges: [linearizable, ./payments/statements.py:books_balance, entities.is_safe]
+    ledger: [lose_folder]
+    transfers: [old_folder]
+  sometimes:
+    [answered_again, told_again, message_set_aside, snapshot_taken, snapshot_installed, snapshot_failed, log_cut, log_full,
+    copy_removed, transfer_begun, step_failed]
+  judges: [linearizable, ./payments/statements.py:books_balance, entities.is_safe, ./payments/transfers.py:StepsAreInTime]
   settles: [entities.at_rest, entities.are_erased]

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
+import contextlib
+from functools import partial
 from typing import Any
 
 from parties import BROKEN, Audit, CallOff, Close, CountExpected, Line, Pay, Read, Swap
 from statements import differences
+from transfers import STAGES, Approve, Order
 
-from zactor import Failure, Message, OutcomeUnknown, Ref, Session, Workload
+from zactor import CancelRun, Failure, GetResult, Message, NoSuchEntity, OutcomeUnknown, Ref, Session, Workload, on
 
 ACCOUNTS = (
     *(f"accounts:{key}" for key in ("ada", "bo", "cy", "é/: 1", "eve")),
@@ -20,11 +22,27 @@ ACCOUNTS = (
 
 PARTIES = (*ACCOUNTS, "ledger", "post")
 
+TRANSFERS = ("transfers:1", "transfers:2", "transfers:3")
+"""So few that two clients start the same run at times, and that a key is used again after its retention."""
+
+MOODS = ("quick", "quick", "quick", "slow", "slow", "late", "late", "down", "declines")
+
 PATIENCE_S = 20
 
 
+class StartTransfer(Message[None]):
+    id: str
+
+
+class SwapTwice(Message[None]):
+    party: str
+    note: str
+
+
 class Customer(Workload):
-    """Asks several things at once. All clients begin at the same moments, so that their operations meet."""
+    """Asks several things at once, without waiting. The first two clients do so at the same moments, so that their
+    operations meet.
+    """
 
     every_s: float = 1.0
     model = "./payments/statements.py:Notes"
@@ -32,38 +50,42 @@ class Customer(Workload):
 
     async def run(self) -> None:
         self.session, self.orders = Session(self), 0
+        is_busy = self.number < 2
         while True:
-            await self.sleep(self.every_s - self.now_ns() / 1e9 % self.every_s)
-            timeout_s = self.rng.choice((0.5, 2, 2, 5, 5, 5))
-            for operation, answer in [self.begin(timeout_s) for _ in range(5 if self.number < 2 else 2)]:
-                try:
-                    self.answered(operation, await answer)
-                except OutcomeUnknown as error:
-                    self.unknown(operation, error)
-                except Failure as error:
-                    self.failed(operation, error)
+            await self.sleep(self.every_s * (1.001 - self.now_ns() / 1e9 / self.every_s % 1 if is_busy else 0.9))
+            for _ in range(5 if is_busy else 1):
+                self.operate()
 
-    def begin(self, timeout_s: float) -> tuple[int, Awaitable[Any]]:
-        """Send an operation. Return its number and its answer."""
+    def operate(self) -> None:
         self.orders += 1
         name, luck = f"{self.number}.{self.orders}", self.rng.random()
         party = self.rng.choice((*ACCOUNTS[:2], *ACCOUNTS[:2], *ACCOUNTS, "ledger"))
-        message: Message[Any]
-        arguments: tuple[Any, ...] = (name,)
-        if luck < 0.36:
-            function, message, arguments = "read", Read(), ()
+        if luck < 0.33:
+            self.begin(party, Read(), "read")
+        elif luck < 0.37:
+            self.begin(party, CallOff(), "read")
+        elif luck < 0.67:
+            self.begin(party, Swap(note=name, if_even=luck > 0.52, fails=luck < 0.38), "swap", name, luck > 0.52)
         elif luck < 0.70:
-            function, message = "swap", Swap(note=name, if_even=luck > 0.52, fails=luck < 0.37)
-            arguments = name, message.if_even
-        elif luck < 0.74:
-            return self.invoke("swap", name, False, key=party), self.swap_twice(party, name)
-        elif luck < 0.81 and party != "ledger":
-            function, message = "close", Close(id=name)
-        elif luck < 0.85:
-            function, message, arguments = "read", CallOff(), ()
+            self.tell(self.ref, SwapTwice(party=party, note=name))
+        elif luck < 0.735:
+            self.tell(self.ref, StartTransfer(id=name))
+        elif luck < 0.83 and party != "ledger":
+            self.begin(party, Close(id=name), "close", name)
         else:
-            function, message = "pay", self.order(name)
-        return self.invoke(function, *arguments, key=party), self.ask(Ref(party), message, timeout_s)
+            self.begin(party, self.order(name), "pay", name)
+
+    def begin(self, party: str, message: Message[Any], function: str, *arguments: Any) -> None:
+        operation = self.invoke(function, *arguments, key=party)
+        self.then(self.ask(Ref(party), message, self.rng.choice((0.5, 2, 5, 5, 10))), partial(self.end, operation))
+
+    def end(self, operation: int, answer: Any, error: Exception | None) -> None:
+        if error is None:
+            self.answered(operation, answer)
+        elif isinstance(error, OutcomeUnknown):
+            self.unknown(operation, error)
+        else:
+            self.failed(operation, error)
 
     def order(self, name: str) -> Pay:
         route = self.rng.choices((*PARTIES, "post"), k=self.rng.choice((1, 1, 2)))
@@ -78,26 +100,49 @@ class Customer(Workload):
             after_s=after_s,
         )
 
-    async def swap_twice(self, party: str, name: str) -> str:
-        """Ask twice with one idempotency key, as a program that has crashed in between."""
-        before = await self.session.ask(Ref(party), Swap(note=name), idempotency_key=name)
+    @on(interleave=True)
+    async def transfer(self, message: StartTransfer) -> None:
+        """Start a run, approve or cancel it at times, and wait for its end. It may be the run of another order."""
+        name, run, rng = message.id, Ref[Any](self.rng.choice(TRANSFERS)), self.rng
+        source, target = rng.sample(PARTIES, 2)
+        moods, needs_approval = tuple(rng.choices(MOODS, k=len(STAGES))), rng.random() < 0.3
+        order = Order(id=name, amount=7, source=source, target=target, moods=moods, needs_approval=needs_approval)
+        operation, result = self.invoke("transfer", name, key=run.name), self.ask(run, order, PATIENCE_S)
+        if needs_approval or rng.random() < 0.2:
+            await self.sleep(rng.random())
+            with contextlib.suppress(Failure):
+                await self.ask(run, Approve() if needs_approval else CancelRun())
         try:
-            again = await self.session.ask(Ref(party), Swap(note=name), idempotency_key=name)
-        except Failure:
-            return before
-        if again != before:
-            self.bad_answer(f"the idempotency key {name} of {party} gave {before!r}, and then {again!r}")
-        return before
+            self.answered(operation, await result == name)
+        except Failure as error:
+            self.unknown(operation, error)
+
+    @on(interleave=True)
+    async def swap_twice(self, message: SwapTwice) -> None:
+        """Ask twice with one idempotency key, as a program that has crashed in between."""
+        name, answers = message.note, set()
+        operation = self.invoke("swap", name, False, key=message.party)
+        for timeout_s in (0.5, PATIENCE_S):
+            with contextlib.suppress(Failure):
+                answers.add(
+                    await self.session.ask(Ref(message.party), Swap(note=name), timeout_s, idempotency_key=name)
+                )
+        if len(answers) > 1:
+            self.bad_answer(f"the idempotency key {name} of {message.party} gave the answers {sorted(answers)}")
+        self.end(operation, min(answers, default=None), None if answers else OutcomeUnknown("no answer in time"))
 
 
 class Auditor(Workload):
-    """Waits for all timers, and closes all accounts until the ledger and the post have all lines."""
+    """Waits for all transfers and timers, and closes all accounts until the ledger and the post have all lines."""
 
     rounds: int = 8
     model = Customer.model
 
     async def run(self) -> None:
         self.session = Session(self)
+        for result in [self.ask(Ref(run), GetResult(), PATIENCE_S) for run in TRANSFERS]:
+            with contextlib.suppress(NoSuchEntity):
+                await result
         while await self.session.ask(Ref("post"), CountExpected(), PATIENCE_S):
             await self.sleep(0.3)
         audit = self.invoke("audit")

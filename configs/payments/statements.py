@@ -18,7 +18,7 @@ ORDERS = {"pay": "/0", "transfer": "/out", "close": ""}
 class Notes(Register):
     """A note for each party. `swap` and `close` answer with the note before; `close` leaves an empty one."""
 
-    writes = frozenset({"swap", "close", "pay", "transfer", "signal", "audit"})
+    writes = frozenset({"swap", "close", "pay", "transfer", "audit"})
     initial = ""
 
     def step(self, state: Any, call: Call) -> tuple[bool, Any]:
@@ -68,8 +68,8 @@ def books_balance(operations: Sequence[Operation]) -> Verdict:
     for each in operations:
         if each.call.function in ORDERS:
             count = done.pop(each.call.arguments[0] + ORDERS[each.call.function], 0)
-            is_done = each.outcome == "ok" and each.call.result is not False  # a transfer may find another one
-            if count != is_done and not (count == 1 and each.outcome in ("unknown", "pending")):
+            is_done = each.outcome == "ok" and each.call.result is not False  # a transfer may have found another one
+            if not is_done <= count <= (each.outcome != "failed"):
                 return Verdict("violation", f"this operation is {each.outcome}, and was done {count} times", (each,))
     for name in done:
         if name.endswith("/0"):
