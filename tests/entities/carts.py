@@ -103,3 +103,11 @@ class Front(Actor):
     @on
     def order(self, message: Order) -> None:
         self.tell(self.carts[message.key], Add(item=message.item))
+
+
+class Leaver(Actor):
+    carts: Keyed[Add]
+
+    def on_stop(self) -> None:
+        for number in range(20):
+            self.tell(self.carts[f"bye{number}"], Add(item="bye"))

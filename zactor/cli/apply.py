@@ -96,6 +96,8 @@ def _preview(topology: Topology, home: Home, lock: LockFile, timeout_s: float, c
             raise
         raise _too_old(home, "--discard-state and --adopt-state") from None
     plan = plans[-1]
+    if not plan.knows_shards and (sharded := [name for name, node in topology.nodes.items() if node.sharding]):
+        raise _too_old(home, f"the keys or copies of {listing(sharded)}")
     if not plan.keeps_state:
         stopped = {change.node for change in plan.changes if change.sign == "-"}
         going = (name for resize in resizes(home.read_run(lock.run), topology).values() for name in resize.going)

@@ -139,13 +139,15 @@ class ChangePlan(msgspec.Struct, frozen=True, tag="plan"):
     """The changes by which a topology is applied; this reply comes before they are made. Later ones have only notes.
 
     `following` are the changes with `=`, which an older command does not know. `keeps_state` is False from an older
-    launcher, which neither asks kinds nor moves state.
+    launcher, which neither asks kinds nor moves state. `knows_shards` is False from one that would start a node with
+    keys or copies as a plain one.
     """
 
     changes: tuple[NodeChange, ...]
     following: tuple[NodeChange, ...] = ()
     notes: tuple[str, ...] = ()
     keeps_state: bool = False
+    knows_shards: bool = False
 
 
 class SnapshotNumber(msgspec.Struct, frozen=True, tag="taken"):
@@ -273,7 +275,9 @@ class Control:
         def show(changes: Sequence[NodeChange], notes: Sequence[str] = ()) -> None:
             if not writer.is_closing():
                 parts = (tuple(each for each in changes if (each.sign == "=") == goes_on) for goes_on in (False, True))
-                writer.write(encode_line(ChangePlan(next(parts), next(parts), tuple(notes), keeps_state=True)))
+                writer.write(
+                    encode_line(ChangePlan(next(parts), next(parts), tuple(notes), keeps_state=True, knows_shards=True))
+                )
 
         with _showing_life(writer, request.timeout_s):
             if request.only_show:

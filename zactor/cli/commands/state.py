@@ -242,7 +242,9 @@ def check_durable(client: TopologyClient, node: str) -> None:
     book = client.book
     if book.sharded.get(node):
         raise UserError(f"{node} is keyed: write {node}:KEY, and see the keys by: zactor state list {node}")
-    if node_of(node) in book.sharded and not node.startswith(f"{node_of(node)}#"):
+    if (whole := node_of(node)) in book.sharded and not node.startswith(f"{whole}#"):
+        if all(name in book.stopped for name in client.names(whole)):
+            raise UserError(f"{whole} is stopped; start it first: zactor start {whole}")
         return
     if (whole := node_of(node).partition("/")[0]) in book.sharded:
         raise UserError(f"{one_line(node)} is only a part of {whole}: write {whole}{':KEY' * book.sharded[whole]}")
