@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from zactor.clients.sidecar import GatewayClient, Layout
+from zactor.clients.sidecar import GatewayClient, GetResult, Layout
 from zactor.contracts.model import FailureContract, GetContract, MessageContract, NodeContract
 from zactor.errors import ActorStopped, ConnectionLost, Failure, Refused, UserError
 from zactor.message import Message
@@ -124,6 +124,13 @@ class Catalog:
         """Return why a message of a node is never served, or ""."""
         contracts = (self._contracts.get(node) for node in self._reached(_node_of(actor)))
         return next((each.left_out[message] for each in contracts if each and message in each.left_out), "")
+
+    def starts_run(self, route: MessageRoute) -> bool:
+        """Return whether a message begins the run of a workflow, and has its result as the answer."""
+        contract, own = self._contracts.get(route.kind_at), route.contract
+        result = None if contract is None else contract.handled.get(GetResult.__name__)
+        is_workflow = result is not None and result.wire == GetResult.wire
+        return is_workflow and own.output is not None and not own.wire.startswith("zactor.")
 
     def unmatched(self) -> Iterator[tuple[str, str]]:
         """Yield each pattern that serves nothing although its nodes are known, with one of these nodes."""

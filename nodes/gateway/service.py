@@ -197,7 +197,7 @@ class GatewayService:
         return self.client.book.sharded.get(route.node, False)
 
     def ask(
-        self, route: MessageRoute, message: Opaque, key: str | None = None, owner: str = "", body: bytes = b""
+        self, route: MessageRoute, message: Any, key: str | None = None, owner: str = "", body: bytes = b""
     ) -> tuple[int, Awaitable[Opaque]]:
         """Ask the node. Return the id of the message and the future of its answer, whose `cancel` ends the handler.
 
@@ -218,6 +218,8 @@ class GatewayService:
         self, route: MessageRoute, message: Opaque, key: str | None = None, owner: str = "", body: bytes = b""
     ) -> tuple[int, Awaitable[object]]:
         """Tell the node. The result is there when its process has the message; at a durable node, when it is done."""
+        if self.catalog.starts_run(route):  # an ask of it would wait for the end; its key makes it idempotent
+            return self.ask(route, sidecar.start_of(message))
         if self.is_durable(route) or (key is not None and not message.is_idempotent):
             return self.ask(route, message, key, owner, body)
         self._check_running(route)

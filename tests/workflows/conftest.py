@@ -9,7 +9,6 @@ from tests.workflows import kinds
 from zactor import GetResult, GetStatus
 from zactor.durability.messages import GiveBack, ListAside
 from zactor.entities import host
-from zactor.kernel.addresses import Sharding
 
 
 class Runs:
@@ -61,22 +60,11 @@ def _no_calls():
 def shards(virtual, monkeypatch):
     placement = memory_placement()
     monkeypatch.setattr(host, "placement_kind", lambda: placement)
-    prepare = host.prepare
-
-    def with_one_shard(cell):
-        cell.sharding = Sharding(shards=1, active=2)
-        prepare(cell)
-
-    monkeypatch.setattr(host, "prepare", with_one_shard)
     return Runs(virtual, placement)
 
 
 @pytest.fixture
 def runs(virtual, shards):
-    virtual.add("stock", kinds.Stock, **one_shard(virtual))
-    virtual.add("runs", kinds.Scripted, stock="stock", other="other", **one_shard(virtual))
+    virtual.add("stock", kinds.Stock, shards=1, active=2)
+    virtual.add("runs", kinds.Scripted, stock="stock", other="other", shards=1, active=2)
     return shards
-
-
-def one_shard(stage):
-    return {"shards": 1} if hasattr(stage, "leader") else {}

@@ -8,7 +8,6 @@ import pytest
 import structlog
 
 from tests.workflows import kinds
-from tests.workflows.conftest import one_shard
 from tests.workflows.kinds import Approve, Declined, Go, Note, Place, Reject, Release, Reserve, calls, charge, fee
 from zactor import (
     Actor,
@@ -38,7 +37,7 @@ DAY = 86_400
 
 @pytest.fixture
 def shop(virtual, runs):
-    virtual.add("checkouts", kinds.Checkout, stock="stock", **one_shard(virtual))
+    virtual.add("checkouts", kinds.Checkout, stock="stock", shards=1, active=2)
     return runs
 
 
@@ -289,7 +288,7 @@ def test_a_run_that_differs_is_parked_with_both_lines_and_has_no_effect(runs):
     runs.tell(Approve(by="ada"))
 
     lines = [f"test_runs.py:{each.__code__.co_firstlineno + 1}" for each in (new, old)]
-    text = "the run did `charge` here; the new code does `tell Release` ({}), where the old one had {}"
+    text = "the run did `charge` here; the new code does `tell Release` ({}); the old line was {}"
     assert runs.status().error == text.format(*lines)
     assert (len(calls), runs.left()) == (1, 10)
     runs.script(old)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from tests.workflows import kinds
-from tests.workflows.conftest import one_shard
 from tests.workflows.kinds import Declined, calls, charge
 from zactor import Actor, ActorFailed, Message, on
 from zactor.durability.messages import GiveBack, ListAside
@@ -76,7 +75,7 @@ class Tills(Till, keyed=True):
 
 @pytest.fixture(params=["till", "till:1"])
 def till(request, virtual, shards):
-    virtual.add("till", Till) if request.param == "till" else virtual.add("till", Tills, **one_shard(virtual))
+    virtual.add("till", Till) if request.param == "till" else virtual.add("till", Tills, shards=1, active=2)
     return request.param
 
 
@@ -139,7 +138,7 @@ def test_without_a_field_for_its_error_a_failed_step_is_parked(virtual, till):
 
 
 def test_a_step_begins_after_the_commit_and_again_after_a_crash(virtual, shards):
-    virtual.add("till", Tills, **one_shard(virtual))
+    virtual.add("till", Tills, shards=1, active=2)
     virtual.ask("till:1", Seen())
     store = shards.placement.stores["till", 0]
     store.is_held = True
@@ -155,7 +154,7 @@ def test_a_step_begins_after_the_commit_and_again_after_a_crash(virtual, shards)
 
 
 def test_the_result_of_an_erased_entity_does_not_reach_its_successor(virtual, shards):
-    virtual.add("till", Tills, **one_shard(virtual))
+    virtual.add("till", Tills, shards=1, active=2)
     for message in (Pay(cents=1), Forget(), Pay(cents=2)):
         virtual.tell("till:1", message)
     assert seen(virtual, "till:1") == ["Charged(order=17, result='receipt-2', error='')"]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection
 
-from zactor.cli import check_entities
+from zactor.cli import check_entities, workflow_runs
 from zactor.cli.client import TopologyClient
 from zactor.cli.commands.ps import states
 from zactor.cli.commands.state import copy_of
@@ -57,6 +57,12 @@ async def _try_all(home: Home, topology: Topology, names: Collection[str], timeo
                 continue
             with within(process.environment):
                 if because := check_entities.objection(instance, copies):
+                    return f"nothing was changed: {because}"
+                try:
+                    because = await workflow_runs.objection_of_runs(client, instance, min(timeout_s, SHARD_S))
+                except Failure as problem:
+                    notes.append(f"{instance.node} gives no copy of its runs, so its code was not tried: {problem}")
+                if because:
                     return f"nothing was changed: {because}"
         for process, instance in chosen:
             name = instance.name

@@ -25,6 +25,7 @@ from zactor.clients.entities import check_keyed, is_routed, key_batches, node_of
 from zactor.clients.mapping import ClientTransport
 from zactor.clients.streams import AsyncStream
 from zactor.clients.subscriptions import AsyncSubscription
+from zactor.clients.workflows import AsyncRunCalls
 from zactor.clocks.hlc import WALL_MASK
 from zactor.durability.idempotency import IdempotencyKey
 from zactor.durability.session import NumberedAsk, NumberedAsks, calls_with_key
@@ -74,7 +75,7 @@ class ClientClosed(RuntimeError):
     """The client was closed, and can begin nothing more."""
 
 
-class AsyncClient:
+class AsyncClient(AsyncRunCalls):
     """Talks to a running topology from a program that uses asyncio: `async with AsyncClient("quickstart") as client`.
 
     `topology` is its name or its file, None for the only one that runs, the folder of one run (or the book in it), or

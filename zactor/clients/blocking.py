@@ -30,6 +30,7 @@ from zactor.clients.connection import CLOSE_S
 from zactor.clients.mapping import ClientTransport, blocking_map
 from zactor.clients.streams import AsyncStream, BlockingStream
 from zactor.clients.subscriptions import AsyncSubscription as AsyncSubscription
+from zactor.clients.workflows import RunCalls
 from zactor.durability.idempotency import IdempotencyKey
 from zactor.errors import OutcomeUnknown
 from zactor.home.folders import Home
@@ -48,7 +49,7 @@ BATCH_MAX = 128
 """Published messages that pass from the client's thread to the program's at a time."""
 
 
-class Client:
+class Client(RunCalls):
     """Talks to a running topology from plain code: `with Client("quickstart") as client`.
 
     `topology` is as for `AsyncClient`, whose methods it has; here they wait. It may be used from several threads at

@@ -28,6 +28,8 @@ from zactor.live.listeners import borrowed
 from zactor.live.world import LiveWorld
 from zactor.message import Message, Opaque
 from zactor.topics import Interest
+from zactor.workflows.messages import GetResult as GetResult
+from zactor.workflows.messages import start_of as start_of
 
 A = TypeVar("A")
 

@@ -7,11 +7,12 @@ becomes its nearest base.
 from __future__ import annotations
 
 import contextlib
+import functools
 from typing import Any
 
 from zactor.errors import Failure, TooLarge
 from zactor.values.classes import class_named
-from zactor.values.stored import Unkeepable, dumps, loads
+from zactor.values.stored import Unkeepable, dumps, loads, refuse
 from zactor.values.text import readable
 
 VALUE_SIZE_MAX = 900 << 10
@@ -19,9 +20,10 @@ VALUE_SIZE_MAX = 900 << 10
 
 TEXT_LENGTH_MAX = 10_000
 PART_SIZE_MAX = 16 << 10
-"""Bytes of the arguments of an exception, and of each of its attributes. Larger ones are left out."""
+"""Bytes of one argument or attribute of an exception. Larger ones are left out."""
 
-ATTRIBUTES_MAX = 32
+ATTRIBUTES_MAX, DEPTH_MAX = 24, 2
+"""Arguments and attributes of an exception, and the depth of the exceptions in them."""
 
 
 class NotStorable(Failure):
@@ -40,36 +42,46 @@ def stored_value(value: Any, what: str) -> bytes:
     return content
 
 
-def stored_error(error: BaseException) -> bytes:
+def stored_error(error: BaseException, depth: int = 0) -> bytes:
     """Encode any exception."""
-    text = _text_of(error)
     classes = [(each.__module__, each.__qualname__) for each in type(error).__mro__ if issubclass(each, BaseException)]
-    attributes = {name: _part(value) for name, value in list(vars(error).items())[:ATTRIBUTES_MAX]}
-    arguments = error.__reduce__()[1] if type(error).__module__ == "builtins" else error.args  # has `filename`
+    attributes = {name: _part(value, depth) for name, value in list(vars(error).items())[:ATTRIBUTES_MAX]}
+    arguments: Any = OSError.__reduce__(error)[1] if isinstance(error, OSError) else error.args  # with `filename`
+    parts = [_part(each, depth) for each in arguments[:ATTRIBUTES_MAX]]
     wire = error.wire if isinstance(error, Failure) else ""
-    return dumps((classes, text, _part(arguments), {name: each for name, each in attributes.items() if each}, wire))
+    return dumps((classes, _text_of(error), parts, {name: each for name, each in attributes.items() if each}, wire))
 
 
 def error_from(content: bytes) -> BaseException:
-    """Return a new exception like the one that was encoded. Its `__init__` may take anything, so it is not called."""
-    classes, text, arguments, attributes, wire = loads(content)
+    """Return a new exception like the one that was encoded."""
+    classes, text, parts, attributes, wire = loads(content)
     own = Failure.by_wire.get(wire) or class_named(*classes[0])
     for kind in (own, *(class_named(*each) for each in classes[1:])):
         with contextlib.suppress(Exception):  # the class is gone or has changed: its base comes next
-            assert kind is not None
-            assert issubclass(kind, BaseException)
-            values = loads(arguments) if arguments and kind is own else (text,)
-            base = next(each for each in kind.__mro__ if each.__module__ == "builtins")
-            error: BaseException = base.__new__(kind, *values)
-            base.__init__(error, *values)  # type: ignore[misc]
-            for name, value in attributes.items():
-                with contextlib.suppress(ValueError):
-                    vars(error)[name] = loads(value)
-            if _text_of(error) != text:  # its text was made of something that is not stored
-                error.args = (text,)
-            str(error)
+            values = tuple(map(_read_part, parts)) if all(parts) and kind is own else (text,)
+            error = _made(kind, values, attributes)
+            if _text_of(error) != text and not wire:  # its text is made of something that is not stored
+                error = _made(_with_stored_text(kind), values, attributes)
+                vars(error)["_stored_text"] = text
             return error
     return RuntimeError(text)
+
+
+def _made(kind: Any, values: tuple[Any, ...], attributes: dict[str, bytes]) -> BaseException:
+    """Make an exception without the `__init__` of its class, which may take anything."""
+    base = next(each for each in kind.__mro__ if each.__module__ == "builtins" and issubclass(each, BaseException))
+    error: BaseException = base.__new__(kind, *values)
+    base.__init__(error, *values)
+    for name, value in attributes.items():
+        with contextlib.suppress(ValueError):
+            vars(error)[name] = _read_part(value)
+    return error
+
+
+@functools.lru_cache(256)
+def _with_stored_text(kind: type) -> type:
+    names = {"__module__": kind.__module__, "__qualname__": kind.__qualname__}
+    return type(kind.__name__, (kind,), names | {"__str__": lambda error: error._stored_text})
 
 
 def error_text(content: bytes) -> str:
@@ -86,9 +98,18 @@ def _text_of(error: BaseException) -> str:
         return type(error).__name__
 
 
-def _part(value: Any) -> bytes:
+def _part(value: Any, depth: int) -> bytes:
+    """Encode an argument or an attribute, which may hold further exceptions. Return b"" if it cannot be stored."""
+
+    def inner(each: Any) -> bytes:
+        return stored_error(each, depth + 1) if isinstance(each, BaseException) and depth < DEPTH_MAX else refuse(each)
+
     try:
-        content = dumps(value)
+        content = dumps(value, inner)
     except Exception:
         return b""
     return content if len(content) <= PART_SIZE_MAX else b""
+
+
+def _read_part(content: bytes) -> Any:
+    return loads(content, error_from)

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from zactor.entities.receiving import ShardRequest
     from zactor.entities.shard import Shard
 
-HOLD_NS = 30_000_000_000
+HOLD_NS = 3_600_000_000_000
 """The longest time for which an ask is held."""
 
 
@@ -28,7 +28,11 @@ class WaitingAskers:
 
     def add(self, request: ShardRequest) -> None:
         """Hold an ask."""
-        self._requests.setdefault(request.key, []).append(request)
+        waiting = self._requests.setdefault(request.key, [])
+        waiting.append(request)
+        if not len(waiting) & (len(waiting) - 1):  # whenever their number has doubled: callers that poll leave many
+            now_ns = self._shard.cell.kernel.now_ns
+            waiting[:] = [each for each in waiting if each.mail.ask is not None and each.mail.ask.deadline_ns > now_ns]
         if not self._has_alarm:
             cell, self._has_alarm = self._shard.cell, True
             cell.kernel.waits.sleep(cell, HOLD_NS).notify = self._give_back

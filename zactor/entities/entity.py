@@ -319,6 +319,7 @@ class Entity(DurableContext):
             shard.count_stored(self.slot, -1)
             shard.must_write, self.record = True, shard.next_record
         self.grow(-self.size)
+        self.wake_askers()
         self.entries, self._shared, self._counters = EntityEntries({}), "", []
 
     def grow(self, size: int) -> None:

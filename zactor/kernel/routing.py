@@ -294,8 +294,8 @@ class _NodeRoutes:
         self._lost_ns = 0
         if any(now_ns - route.heard_ns >= SILENT_NS for route in busy):
             self._ask_all()
-        if busy:
-            self.look_within(LOOK_NS_MAX)
+        if busy:  # the silence of a shard whose asks all wait for the ends of runs means less, the longer it is
+            self.look_within(max(LOOK_NS_MAX, min(route.rest_ns(now_ns) for route in busy) // 4))
 
     def _ask_all(self) -> None:
         kernel = self.kernel
@@ -362,11 +362,12 @@ class _ShardRoute:
         self._ordered: OrderedDict[int, None] = OrderedDict()  # the messages of the session
         self._flying: OrderedDict[int, None] = OrderedDict()  # those of them that were sent in this round
         self._unsent: deque[RoutedMessage] = deque()
+        self._waiting = 0  # the count of messages of the sort `WAITING`
         self._is_broken = False  # a message of this round was not taken, so none after it will be
 
     def add(self, routed: RoutedMessage) -> None:
         """Number a message, and send it if that is possible."""
-        if not self.messages:
+        if len(self.messages) == self._waiting:
             self.heard_ns = self._kernel.now_ns
             self._node.look_within(SILENT_NS)
         routed.route = self
@@ -380,8 +381,14 @@ class _ShardRoute:
     def remove(self, routed: RoutedMessage) -> None:
         """Forget a message that has its outcome."""
         del self.messages[routed.number]
+        self._waiting -= routed.sort == WAITING
         self._ordered.pop(routed.number, None)
         self._flying.pop(routed.number, None)
+
+    def rest_ns(self, now_ns: int) -> int:
+        """Return for how long it has had only messages that its shard holds, or 0."""
+        is_resting = self._waiting == len(self.messages) and not (self._unsent or self._is_broken)
+        return now_ns - self.heard_ns if is_resting else 0
 
     def hear(self, name: str, term: int | None) -> None:
         """Note that a process serves this shard in that term, or does not."""
@@ -501,6 +508,7 @@ class _ShardRoute:
         if routed.wait is not None and routed.wait.id not in self._kernel.pending:  # its asker has gone
             self._node.finish(routed, None, None)
         elif is_current and not routed.is_over:
+            self._waiting += routed.sort != WAITING
             routed.sort = WAITING
             self._ordered.pop(routed.number, None)
             self._flying.pop(routed.number, None)

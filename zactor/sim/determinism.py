@@ -1,9 +1,9 @@
 """Checks of the source of kinds for calls that no simulation can repeat, such as clocks and sockets. No handler is run.
 
 Checked are the methods of a kind, and all functions and classes that they name in the same package or folder. A name is
-looked up in the loaded module, so that an alias hides nothing. A function that is given to `self.call` or
-`self.in_thread` may do anything. Calls by other ways, such as methods of a library's object, are found by `guarded`
-while a simulation runs.
+looked up in the loaded module, so that an alias hides nothing. A function that is given to `self.call`,
+`self.in_thread` or `self.step` may do anything. Calls by other ways, such as methods of a library's object, are found
+by `guarded` while a simulation runs.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from zactor.plugins import registry
 from zactor.sim.escapes import CHANCE, CLOCK, DISK, FORBIDDEN, MESSAGES, THREAD
 from zactor.topology.diagnostics import Diagnostic
 from zactor.topology.model import Topology
+from zactor.workflows.workflow import Workflow
 
 _MORE: list[tuple[str, str, tuple[str, ...], str]] = [
     ("time", "", ("localtime", "gmtime", "ctime", "process_time", "process_time_ns", "thread_time"), CLOCK),
@@ -42,6 +43,17 @@ _MORE: list[tuple[str, str, tuple[str, ...], str]] = [
     ("socket", "", ("socket", "create_connection", "create_server", "socketpair"), MESSAGES),
 ]
 """Module, class in it, names, and the replacement to suggest. These add to those that `guarded` finds."""
+
+STEP = "self.step(function, ...)"
+_IN_A_WORKFLOW = {CLOCK: "self.wall_ns() and self.sleep(...)", DISK: STEP, THREAD: STEP, MESSAGES: STEP}
+_TASKS = ("asyncio.gather", "asyncio.create_task", "asyncio.wait", "asyncio.as_completed", "asyncio.TaskGroup")
+_OF_A_PROCESS = {
+    "hash": hash,
+    "id": id,
+    **{f"os.{name}": getattr(importlib.import_module("os"), name) for name in ("environ", "getenv", "getpid")},
+    **{name: getattr(importlib.import_module("asyncio"), name.partition(".")[2]) for name in _TASKS},
+}
+"""Further names that a workflow must not use, since another process gets other values of them."""
 
 _PATH_METHODS = frozenset({"open", "read_text", "read_bytes", "write_text", "write_bytes", "unlink", "mkdir"})
 
@@ -65,7 +77,7 @@ def escapes_in(kind: type[Actor]) -> Iterator[Diagnostic]:
     seen = set(map(id, todo))
     while todo:
         piece = todo.pop(0)
-        look = _Look(sys.modules[piece.__module__], piece.__qualname__)
+        look = _Look(sys.modules[piece.__module__], piece.__qualname__, is_replayed=issubclass(kind, Workflow))
         yield from look.found
         for other in look.named:
             if id(other) not in seen and _is_near(other, house):
@@ -88,7 +100,9 @@ def _is_near(piece: Any, house: ModuleType) -> bool:
 class _Look(ast.NodeVisitor):
     """Visits one function or class, and collects its forbidden calls and the functions and classes that it names."""
 
-    def __init__(self, module: ModuleType, name: str) -> None:
+    def __init__(self, module: ModuleType, name: str, *, is_replayed: bool) -> None:
+        self._is_replayed = is_replayed
+        self._sets: set[str] = set()  # the variables that were given a set
         self.found: list[Diagnostic] = []
         self.named: list[Any] = []
         self._file = str(module.__file__)
@@ -97,8 +111,9 @@ class _Look(ast.NodeVisitor):
         self._path = [name]
         piece = _piece(tree, name.split("."))
         if isinstance(piece, ast.ClassDef):  # the body outside of methods runs at import
+            steps = _steps_in(piece) if is_replayed else ()
             for each in piece.body:
-                if isinstance(each, ast.FunctionDef | ast.AsyncFunctionDef):
+                if isinstance(each, ast.FunctionDef | ast.AsyncFunctionDef) and each.name not in steps:
                     self._look_into(each)
         elif isinstance(piece, ast.FunctionDef | ast.AsyncFunctionDef):
             self._path = name.split(".")[:-1]
@@ -113,12 +128,16 @@ class _Look(ast.NodeVisitor):
         for node in ast.walk(function):
             if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store):
                 own.add(node.id)
+            if isinstance(node, ast.Assign) and self._is_set(node.value):
+                self._sets.update(each.id for each in node.targets if isinstance(each, ast.Name))
         self._known = {name: value for name, value in outer.items() if name not in own}
         body = function.body if isinstance(function.body, list) else [function.body]
+        steps = _steps_in(function) if self._is_replayed else ()
         if not isinstance(function, ast.Lambda):
             self._path.append(function.name)
         for each in body:
-            self.visit(each)
+            if getattr(each, "name", None) not in steps:
+                self.visit(each)
         if not isinstance(function, ast.Lambda):
             self._path.pop()
         self._known = outer
@@ -135,6 +154,21 @@ class _Look(ast.NodeVisitor):
     def visit_AnnAssign(self, node: ast.AnnAssign) -> None:
         if node.value is not None:
             self.visit(node.value)
+
+    def visit_For(self, node: ast.For | ast.comprehension) -> None:
+        if self._is_replayed and self._is_set(node.iter):
+            self._add(node.iter, "the order of a set", "sorted(...)")
+        self.generic_visit(node)
+
+    def visit_ListComp(self, node: ast.ListComp) -> None:
+        self.visit(node.elt)
+        for each in node.generators:
+            self.visit_For(each)
+
+    def _is_set(self, node: ast.expr) -> bool:
+        if isinstance(node, ast.Call):
+            return any(self._meaning(node.func)[0] is kind for kind in (set, frozenset))
+        return isinstance(node, ast.Set | ast.SetComp) or (isinstance(node, ast.Name) and node.id in self._sets)
 
     def visit_Import(self, node: ast.Import) -> None:
         for each in node.names:
@@ -154,7 +188,7 @@ class _Look(ast.NodeVisitor):
 
     def visit_Call(self, node: ast.Call) -> None:
         function = node.func
-        is_door = isinstance(function, ast.Attribute) and function.attr in ("call", "in_thread")
+        is_door = isinstance(function, ast.Attribute) and function.attr in ("call", "in_thread", "step")
         if isinstance(function, ast.Attribute) and function.attr in _PATH_METHODS and self._is_path(function.value):
             self._add(node, f"pathlib.Path.{function.attr}", DISK)
         self.visit(function)
@@ -181,6 +215,8 @@ class _Look(ast.NodeVisitor):
         by_value, by_owner = _forbidden()
         name = node.attr if isinstance(node, ast.Attribute) else node.id
         reached = by_owner.get((id(owner), name)) or by_value.get(id(value))
+        if reached is None and self._is_replayed:
+            reached = next(((shown, STEP) for shown, each in _OF_A_PROCESS.items() if each is value), None)
         if reached is not None:
             self._add(node, *reached)
         else:
@@ -201,7 +237,18 @@ class _Look(ast.NodeVisitor):
         line = self._lines[node.lineno - 1]
         column = len(line.encode()[: node.col_offset].decode(errors="replace")) + 1
         where, message = ".".join(self._path), f"{name}: an actor cannot use it in a simulation"
+        if self._is_replayed:
+            message, instead = f"{name}: a replay of a workflow would differ", _IN_A_WORKFLOW.get(instead, instead)
+            instead = "self.gather(...) or self.first(...)" if name in _TASKS else instead
         self.found.append(Diagnostic(self._file, node.lineno, column, where, message, f"; use {instead}", line))
+
+
+def _steps_in(piece: ast.AST) -> set[str]:
+    """Return the last names of the functions that are given to `step`, such as `charge` for `self.charge`."""
+    calls = [
+        each for each in ast.walk(piece) if isinstance(each, ast.Call) and getattr(each.func, "attr", "") == "step"
+    ]
+    return {getattr(each.args[0], "attr", getattr(each.args[0], "id", "")) for each in calls if each.args}
 
 
 @cache

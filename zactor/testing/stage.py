@@ -20,6 +20,7 @@ from typing import Any, Self, TypeVar
 import msgspec
 
 from zactor.actor import Actor, describe
+from zactor.clients.workflows import RunCalls
 from zactor.debug import capture
 from zactor.debug.capture.listeners import InTurns
 from zactor.entities.messages import Activate
@@ -34,6 +35,7 @@ from zactor.sim.heap import SECOND_NS, Heap
 from zactor.sim.launcher import SimLauncher, fill
 from zactor.sim.world import Knobs, Simulation
 from zactor.testing import entities
+from zactor.testing.crashes import crash_after_turns
 from zactor.testing.probe import Answer, Listener, Probe, StageStream, name_of
 from zactor.testing.story import StageStory
 from zactor.testing.worlds import SimulatedBackend, StageBackend, VirtualBackend
@@ -65,7 +67,7 @@ FOR_EVER_NS = 1 << 60
 """A fault without an end is taken back by `heal`."""
 
 
-class Stage:
+class Stage(RunCalls):
     """A world in virtual time for a test: the fixture `virtual`. Time passes only within the calls of the stage.
 
         greeter = virtual.add("greeter", Greeter)
@@ -86,6 +88,7 @@ class Stage:
         self._libraries = InTurns(is_simulated=True, echoes=True)
         self._is_running = False
         self._escapes: list[str] = []
+        self._logs_debug: set[str] = set()  # the nodes whose processes do
         self._backend = backend(self, self._story)
         self._outside = self.client(OUTSIDE)
 
@@ -194,6 +197,7 @@ class Stage:
         """Give a new kernel the actors of its process."""
         kernel.tap = self._story
         for instance in process.instances:
+            kernel.log_debug |= instance.name in self._logs_debug
             if instance.name in self._kinds:
                 kernel.life.add(instance.name, *self._kinds[instance.name], sharding=instance.sharding or None)
             else:
@@ -520,9 +524,23 @@ class Simulated(Stage):
         """End a process by a power failure: what was not synced is lost, or torn."""
         self.do("power", node)
 
-    def start(self, node: Any) -> None:
-        """Start a process again that was killed with `stay=True`."""
-        self.launcher.let(self._held.pop(name_of(node), "") or self._home(node))
+    def start(self, node: Any, message: Message[Any] | None = None, timeout_s: TimeSpan = 5.0) -> Any:
+        """Start a process again that was killed with `stay=True`. With a message, start the run of a workflow."""
+        if message is not None:
+            return super().start(node, message, timeout_s)
+        return self.launcher.let(self._held.pop(name_of(node), "") or self._home(node))
+
+    def crash_at_every_await(self, node: Any) -> None:
+        """From now on, end the process of a workflow whenever one of its runs has committed an await or its end.
+
+        The process starts again at once. So each run is replayed at each await, and each step is made twice.
+        """
+        self.begin()
+        if name_of(node) not in self._sharded:
+            raise ValueError(f"there is no workflow {name_of(node)!r}.{did_you_mean(name_of(node), self._sharded)}")
+        names = {each.name for each in self._sharded[name_of(node)]}
+        self._logs_debug |= names
+        crash_after_turns(self.sim, self.launcher, names, self._struck)
 
     def pause(self, node: Any, for_s: TimeSpan | None = None) -> None:
         """Let a process run nothing, as SIGSTOP does."""

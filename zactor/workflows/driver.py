@@ -164,7 +164,7 @@ class RunDriver:
         """Begin the run, unless this key has one."""
         if type(message) not in self._entity._first:
             expected = " or ".join(each.__name__ for each in self._entity._first) or "no message, since it has no `run`"
-            raise Unhandled(
+            raise Refused(
                 f"a run of {type(self._entity).__name__} begins with {expected}, not {type(message).__name__}"
             )
         if self.header.status == UNSTARTED:
@@ -612,7 +612,11 @@ def take_message(entity: Any, message: Message[Any]) -> Any:
 
 def _start(entity: Any, message: StartRun) -> RunStatus:
     driver = RunDriver(entity)
-    driver.start(unwrapped(entity._cell, message.message))
+    try:
+        first = unwrapped(entity._cell, message.message)
+    except Unhandled as problem:  # the caller's mistake, and no failure of the workflow
+        raise Refused(str(problem)) from None
+    driver.start(first)
     return driver.status()
 
 

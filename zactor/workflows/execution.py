@@ -56,7 +56,7 @@ class RunDiffers(Exception):
         did, old_place, does, new_place = self.args
         now, before = (
             f" ({new_place})" if new_place else "",
-            f", where the old one had {old_place}" if old_place else "",
+            f"; the old line was {old_place}" if old_place else "",
         )
         return f"{did} here; the new code {does}{now}{before}{self.targets}"
 

@@ -43,6 +43,7 @@ _REFUSED = {
     for name in names.split()
 }
 
+_OWN_NAMES = {"ask", "continue_as_new", "first", "gather", "key", "patched", "receive", "sleep", "step", "tell"}
 _HOOKS = ("__init__", "on_start", "on_stop", "on_turn_end", "upgrade", "checkpoint", "from_checkpoint", "supervision")
 
 
@@ -319,6 +320,10 @@ def _name_of(method: str, target: Any, message: Any) -> str:
 
 def _check_members(kind: type, own: list[type]) -> None:
     for base in own:
+        for name in sorted(_OWN_NAMES & {*vars(base), *inspect.get_annotations(base)}):
+            raise TypeError(
+                f"{kind.__name__} has {name}, but a workflow needs this name for itself; choose another one"
+            )
         for name, value in vars(base).items():
             if hasattr(value, "__zactor_interleave__"):
                 hint = "take the message in `run`, with await self.receive(...)"

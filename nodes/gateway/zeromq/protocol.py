@@ -29,6 +29,7 @@ class ZeroMQRequest(NamedTuple):
     name: str
     fields: dict[Any, Any]
     idempotency_key: str | None
+    waits: bool = True  # for the result of the run that it starts
 
 
 def parse(body: bytes) -> ZeroMQRequest | None:
@@ -45,12 +46,16 @@ def parse(body: bytes) -> ZeroMQRequest | None:
         if fields not in (None, []):  # PHP and Lua write an empty map as an empty list
             raise malformed(f"the fields are a map of their names; {_FORM}")
         fields = {}
-    return ZeroMQRequest(node, name, fields, None if options in (None, []) else _key_in(options))
+    if options in (None, []):
+        return ZeroMQRequest(node, name, fields, None)
+    return ZeroMQRequest(node, name, fields, _key_in(options), options.get("wait", True))
 
 
 def _key_in(options: Any) -> str | None:
-    if options.__class__ is not dict or options.keys() - {"idempotency_key"}:
-        raise malformed('the only option is {"idempotency_key": TEXT}')
+    if options.__class__ is not dict or options.keys() - {"idempotency_key", "wait"}:
+        raise malformed('the only option is {"idempotency_key": TEXT}, or {"wait": false} to start a workflow')
+    if options.get("wait", True).__class__ is not bool:
+        raise malformed("the option wait is true or false")
     key = options.get("idempotency_key")
     if key is not None and key.__class__ is not str:
         raise malformed("an idempotency_key is a text")

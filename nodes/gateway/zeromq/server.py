@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-from collections.abc import Coroutine
+from collections.abc import Awaitable, Coroutine
 from functools import partial
 from typing import Any
 
@@ -202,7 +202,12 @@ class ZeroMQServer:
 
     def _begin(self, work: _Work, request: ZeroMQRequest, route: MessageRoute, message: Opaque) -> None:
         service, key = self._service, request.idempotency_key
-        if not message.is_stream:
+        if not request.waits and route.contract.output is not None:
+            if not service.catalog.starts_run(route):
+                raise malformed(f"{route.name} starts no workflow, so it takes no option wait")
+            work.id, started = service.tell(route, message)
+            self._in_task(work, self._acknowledge(work, started))
+        elif not message.is_stream:
             fingerprint = b"" if key is None else protocol.item(request.fields)
             work.id, work.awaited = service.ask(route, message, key, work.owner, fingerprint)
             work.awaited.add_done_callback(partial(self._on_answer, work, route))
@@ -224,6 +229,10 @@ class ZeroMQServer:
                 self._end(work, protocol.answer(value, work.id))
         except Exception as problem:
             self._fail(work, problem)
+
+    async def _acknowledge(self, work: _Work, started: Awaitable[object]) -> None:
+        await started
+        self._end(work, protocol.answer(None, work.id))
 
     async def _render(self, work: _Work, route: MessageRoute, answer: Opaque) -> None:
         self._end(work, protocol.answer(await self._service.plain(route, answer), work.id))

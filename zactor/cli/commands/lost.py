@@ -39,7 +39,7 @@ from zactor.cli.common import (
 )
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.shards import one_line
-from zactor.clients.entities import node_of
+from zactor.clients.entities import node_of, shard_addresses
 from zactor.debug.dead_letters import DeadLetter, Losses
 from zactor.debug.runlog import Event, RunLog
 from zactor.durability.messages import GiveBack, ListAside
@@ -125,9 +125,15 @@ def lost(
 
 
 @app.command()
-def retry(name: IdArgument, timeout: TimeoutOption = "30s", flags: TopologyFlags = ONLY) -> None:
-    """Give a parked message back to its durable node. If it fails again, it stays parked."""
-    client.run(partial(_give_back, name, seconds(timeout), False), *flags)
+def retry(
+    name: IdArgument,
+    is_all: Annotated[bool, typer.Option("--all", help="ID is a node: give back all that it has parked.")] = False,
+    timeout: TimeoutOption = "30s",
+    flags: TopologyFlags = ONLY,
+) -> None:
+    """Give a parked message back to its durable node, or go on with a parked run. If it fails, it stays parked."""
+    timeout_s = seconds(timeout)
+    client.run(partial(_retry_all, name, timeout_s) if is_all else partial(_give_back, name, timeout_s, False), *flags)
 
 
 @app.command()
@@ -154,6 +160,21 @@ async def _give_back(name: str, timeout_s: float, drops: bool, client: TopologyC
     except ConnectionLost as problem:
         raise Refused(f"{node} ended meanwhile; {name} stays parked unless it was handled: {problem}") from None
     typer.echo(f"{name}: {'dropped' if drops else 'given back'}")
+
+
+async def _retry_all(node: str, timeout_s: float, client: TopologyClient) -> None:
+    ask = partial(client.ask, timeout_s=timeout_s)
+    if node not in client.book.sharded:
+        check_durable(client, node)
+    refusals = []
+    for place in await shard_addresses(ask, node) if node in client.book.sharded else [node]:
+        for each in sorted(await ask(place, ListAside()), key=lambda parked: parked.at_ns):
+            try:
+                await _give_back(each.id, timeout_s, False, client)
+            except Refused as problem:
+                refusals.append(problem)
+    if refusals:
+        raise Refused(f"{refusals[0]}" + f"; in all {len(refusals):,} stay parked" * (len(refusals) > 1))
 
 
 def _parker(name: str) -> str:

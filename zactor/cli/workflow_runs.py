@@ -10,16 +10,30 @@ from collections.abc import AsyncIterator
 from functools import partial
 from typing import Any
 
+from zactor.actor import assemble
 from zactor.cli.client import TopologyClient
+from zactor.cli.common import print_json, print_table
+from zactor.cli.shards import one_line
 from zactor.clients.entities import shard_addresses
 from zactor.durability.export import read_copy
 from zactor.durability.messages import GetCopy
 from zactor.entities.messages import NoSuchEntity, ReadEntities
+from zactor.errors import UserError
 from zactor.sim.virtual import Virtual
 from zactor.topology.instances import add_instance
 from zactor.topology.model import Instance
-from zactor.workflows.history import PARKED, RUNNING
+from zactor.workflows.history import ENDED, PARKED, RUNNING
+from zactor.workflows.messages import GetResult
 from zactor.workflows.stored_runs import RunCheck, StoredRun, run_of, runs_in
+from zactor.workflows.workflow import Workflow
+
+STATUSES = (RUNNING, PARKED, *ENDED)
+
+
+def is_workflow(client: TopologyClient, node: str) -> bool:
+    """Return whether a node of the running topology is a workflow."""
+    nodes = client.topology.nodes
+    return node in nodes and node in client.book.sharded and GetResult.wire in nodes[node].handles
 
 
 async def stored_runs(client: TopologyClient, node: str, timeout_s: float) -> AsyncIterator[list[StoredRun]]:
@@ -61,11 +75,35 @@ async def count_runs(client: TopologyClient, node: str, prefix: str, timeout_s: 
     return [{"runs": counts[each], **dict(zip(names, each, strict=True)), "example": examples[each]} for each in groups]
 
 
+def show_counts(counts: list[dict[str, Any]], *, as_json: bool) -> None:
+    """Print the result of `count_runs`."""
+    if as_json:
+        for each in counts:
+            print_json(each)
+    else:
+        lines = ([one_line(str(value)) or "-" for value in each.values()] for each in counts)
+        print_table(("RUNS", "STATUS", "LINE", "WAITS FOR", "EXAMPLE"), lines)
+
+
+async def keys_of_runs(client: TopologyClient, node: str, status: str, timeout_s: float) -> list[str]:
+    """Return the sorted keys of the runs that have a status."""
+    if not is_workflow(client, node):
+        raise UserError(f"--status is for workflows, and {node[:80]!r} is none")
+    pages = stored_runs(client, node, timeout_s)
+    return sorted([run.key async for runs in pages for run in runs if run.header.status == status])
+
+
 async def objection_of_runs(client: TopologyClient, instance: Instance, timeout_s: float) -> str:
     """Return why the code of a workflow would strand runs that wait, or "". Raises what an ask does."""
+    if not is_workflow(client, instance.node):
+        return ""
     kernel = Virtual().add("trial")
     add_instance(kernel.life, instance)
-    check = RunCheck(instance.node, kernel.cells[instance.name].actor)
+    cell = kernel.cells[instance.name]
+    entity = assemble(cell.kind, cell, cell.given)
+    if not isinstance(entity, Workflow):
+        return f"{instance.node} has runs, and {type(entity).__name__} is no Workflow; give that node another name"
+    check = RunCheck(instance.node, entity)
     async for runs in stored_runs(client, instance.node, timeout_s):
         with contextlib.redirect_stdout(io.StringIO()):  # the code may print
             for run in runs:

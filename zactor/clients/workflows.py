@@ -1,0 +1,73 @@
+"""The calls of clients for the runs of workflows. Each is one ask."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable
+from typing import TYPE_CHECKING, Any
+
+from zactor.message import Message, Ref
+from zactor.units import TimeSpan
+from zactor.workflows.messages import CancelRun, GetResult, GetStatus, RunStatus, start_of
+
+NO_END_S = 10 * 365 * 86_400.0
+
+
+class RunCalls:
+    """A base of `Client` and of the stages of tests."""
+
+    if TYPE_CHECKING:
+        ask: Any
+
+    def start(self, run: str | Ref[Any], message: Message[Any], timeout_s: TimeSpan = 5.0) -> RunStatus:
+        """Start the run of a workflow, unless its key has one: `client.start("checkouts:17", Place(item="tea"))`.
+
+        It returns the status when the start is committed. So after any error the same call may be made again.
+        """
+        status: RunStatus = self.ask(run, start_of(message), timeout_s)
+        return status
+
+    def result(self, run: str | Ref[Any], timeout_s: TimeSpan = NO_END_S) -> Any:
+        """Wait until a run has ended, and return its result. To give up does not cancel it.
+
+        Raises:
+            Refused: The one that has ended the run; or `RunCancelled`, `RunParked` or `NoSuchEntity`.
+            AskTimeout: The run has not ended within `timeout_s`.
+        """
+        return self.ask(run, GetResult(), timeout_s)
+
+    def status(self, run: str | Ref[Any], timeout_s: TimeSpan = 5.0) -> RunStatus:
+        """Return the status of a run, and the line where it waits. Raises `NoSuchEntity` for a key without a run."""
+        status: RunStatus = self.ask(run, GetStatus(), timeout_s)
+        return status
+
+    def cancel(self, run: str | Ref[Any], timeout_s: TimeSpan = 5.0) -> RunStatus:
+        """Raise `Cancelled` at the await of a run, once, and return its status. `result` waits for its compensation."""
+        status: RunStatus = self.ask(run, CancelRun(), timeout_s)
+        return status
+
+
+class AsyncRunCalls:
+    """A base of `AsyncClient`."""
+
+    if TYPE_CHECKING:
+        ask: Any
+
+    def start(self, run: str | Ref[Any], message: Message[Any], timeout_s: TimeSpan = 5.0) -> Awaitable[RunStatus]:
+        """Start the run of a workflow, unless its key has one, as `Client.start` does."""
+        status: Awaitable[RunStatus] = self.ask(run, start_of(message), timeout_s)
+        return status
+
+    def result(self, run: str | Ref[Any], timeout_s: TimeSpan = NO_END_S) -> Awaitable[Any]:
+        """Wait for the result of a run, as `Client.result` does. To cancel this does not cancel the run."""
+        result: Awaitable[Any] = self.ask(run, GetResult(), timeout_s)
+        return result
+
+    def status(self, run: str | Ref[Any], timeout_s: TimeSpan = 5.0) -> Awaitable[RunStatus]:
+        """Return the status of a run, as `Client.status` does."""
+        status: Awaitable[RunStatus] = self.ask(run, GetStatus(), timeout_s)
+        return status
+
+    def cancel(self, run: str | Ref[Any], timeout_s: TimeSpan = 5.0) -> Awaitable[RunStatus]:
+        """Raise `Cancelled` at the await of a run, as `Client.cancel` does."""
+        status: Awaitable[RunStatus] = self.ask(run, CancelRun(), timeout_s)
+        return status
