@@ -12,6 +12,7 @@ from urllib.parse import quote
 import msgspec
 import typer
 
+from zactor.cli import workflow_runs
 from zactor.cli.client import TopologyClient, run
 from zactor.cli.common import FAILED, STANDARD, JsonOption, TimeoutOption, seconds, to_json
 from zactor.cli.drain import drain
@@ -29,6 +30,7 @@ from zactor.errors import AskTimeout, ConnectionLost, Corrupt, OutcomeUnknown, R
 from zactor.storage.atomic import is_no_file, write_output
 from zactor.units import format_duration, format_size
 from zactor.values.words import plain
+from zactor.workflows.stored_runs import described, run_of
 
 app = Commands(no_args_is_help=True)
 
@@ -54,15 +56,24 @@ def list_keys(
     prefix: Annotated[str, typer.Option("--prefix", metavar="TEXT", help="Only keys that begin with this.")] = "",
     after: Annotated[str, typer.Option("--after", metavar="KEY", help="Only keys that follow on this one.")] = "",
     limit: Annotated[int | None, typer.Option("--limit", metavar="N", min=1, help="At most so many.")] = None,
+    status: Annotated[
+        str | None,
+        typer.Option(
+            "--status", metavar="STATUS", help="Keys of runs: running, parked, done, refused, cancelled, all."
+        ),
+    ] = None,
     timeout: TimeoutOption = "30s",
     as_json: JsonOption = False,
     flags: TopologyFlags = ONLY,
 ) -> None:
-    """List the keys of the stored entities of a node, sorted.
+    """List the keys of the stored entities of a node, sorted; or count the runs of a workflow.
 
-    Control characters in a key are written as escapes; `--json` has each key as it is.
+    Runs are counted by status and by the line where they wait. Control characters in a key are written as escapes;
+    `--json` has each key as it is.
     """
     timeout_s = seconds(timeout)
+    if status not in (None, "all", *workflow_runs.STATUSES):
+        raise UserError(f"--status is {status!r}; expected {', '.join(workflow_runs.STATUSES)} or all")
     if node.endswith(":"):  # as completion writes it
         node = node[:-1]
 
@@ -72,6 +83,13 @@ def list_keys(
 
     async def work(client: TopologyClient) -> None:
         left = sys.maxsize if limit is None else limit
+        if status not in (None, "all"):
+            found = await workflow_runs.keys_of_runs(client, node, status or "", timeout_s)
+            await asyncio.to_thread(show, [key for key in found if key.startswith(prefix) and key > after][:left])
+            return
+        if (status, after, limit) == (None, "", None) and workflow_runs.is_workflow(client, node):
+            workflow_runs.show_counts(await workflow_runs.count_runs(client, node, prefix, timeout_s), as_json=as_json)
+            return
         async for keys in client._key_batches(node, prefix, after, timeout_s):
             await asyncio.to_thread(show, keys[:left])  # a full pipe must not stop the heartbeats of the client
             left -= len(keys)
@@ -91,14 +109,16 @@ def get(
 ) -> None:
     """Show the attributes of a durable node, with all rows of its tables.
 
-    An entity also shows its timers, under `$timers`.
+    An entity also shows its timers, under `$timers`. A run of a workflow shows its history, and where it waits.
     """
     timeout_s = seconds(timeout)
 
     async def work(client: TopologyClient) -> None:
         entries = read_copy(await copy_of(client, node, timeout_s))
         found = exact_attributes_of(entries) if is_exact else plain(attributes_of(entries))
-        if ":" in node and (timers := _timers_of(entries)):
+        if workflow_runs.is_workflow(client, node_of(node)) and (stored := run_of(node, entries)):
+            found = plain(described(stored))
+        elif ":" in node and (timers := _timers_of(entries)):
             found |= {"$timers": timers}
         text = to_json(found)
         sys.stdout.write((text if as_json else msgspec.json.format(text)) + "\n")
