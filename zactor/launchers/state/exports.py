@@ -24,10 +24,13 @@ UNKNOWN = "?"
 """In the place of the kind of a user's node that may use its disk or not. Such a node gets a warning, no refusal."""
 
 
-def check_export(home: Home, topology: Topology, target: str, discard: Collection[str] = ()) -> list[str]:
+def check_export(
+    home: Home, topology: Topology, target: str, discard: Collection[str] = (), asked_about: Collection[str] = ()
+) -> list[str]:
     """Return lines about the state of a topology that is exported. Raises `UserError` where state would be lost.
 
     `target` is `systemd`, or names a namespace. `discard` are the nodes whose state the operator gives up.
+    `asked_about`: replicas of sharded nodes that go, and of which the cluster knows whether they were drained.
     """
     nothing = f"{topology.name} has no record of its state in {home.folder}, so there is nothing to compare with"
     if target == SYSTEMD:
@@ -38,7 +41,7 @@ def check_export(home: Home, topology: Topology, target: str, discard: Collectio
         return StateCustodian(home).plan_launch(topology, NO_CONSENT, {}).state.notes
     last = read_memory(home, _file(target))
     if last is not None:
-        return _compare(last, topology, discard)
+        return _compare(last, topology, discard, asked_about)
     chosen(discard, placed(topology))
     memory = read_memory(home)
     if memory is None or not memory.records:
@@ -81,12 +84,14 @@ def _file(target: str) -> str:
     return f"export.{re.sub(r'[^a-z0-9-]', '-', target.lower())}.json"
 
 
-def _compare(last: StateMemory, topology: Topology, discard: Collection[str]) -> list[str]:
+def _compare(
+    last: StateMemory, topology: Topology, discard: Collection[str], asked_about: Collection[str]
+) -> list[str]:
     there = placed(topology)
     circles = {
         name for process in (last.last or topology).processes for name in (each.name for each in process.instances)
     }
-    given_up = set(chosen(discard, {*last.records, *there, *circles}))
+    given_up = set(chosen(discard, {*last.records, *there, *circles})).union(asked_about)
     records = {name: record for name, record in last.records.items() if name not in given_up}
     problems: dict[str, str] = {}
     for name, record in records.items():
@@ -106,6 +111,8 @@ def _compare(last: StateMemory, topology: Topology, discard: Collection[str]) ->
     for asked, resize in resizes(last.last or topology, topology).items():
         for name in () if topology.nodes[asked].only_drains else set(resize.going) - given_up:
             how = "remove or drain it by the commands of its kind first"
+            if topology.nodes[asked].sharding:
+                how = f"call `{command_name()} state drain {name}` in the cluster, and export where kubectl reaches it"
             problems[name] = f"{name} would go, and nobody would ask {asked}; {how}"
     if problems:
         flags = "".join(f" --discard-state {name}" for name in sorted(problems))
