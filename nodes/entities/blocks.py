@@ -66,6 +66,11 @@ class RowBlock(msgspec.Struct, frozen=True, array_like=True, gc=False):
         """The places of its copies."""
         return (self.offset, self.twin) if self.twin else (self.offset,)
 
+    @property
+    def is_vital(self) -> bool:
+        """Whether its shard cannot run without it: it has other rows than those of entities."""
+        return not self.first.startswith(ENTITY)
+
     def is_in(self, content: bytes) -> bool:
         """Return whether these bytes are the block, undamaged."""
         return len(content) == self.size and crc32c(content) == self.checksum and not self.is_lost

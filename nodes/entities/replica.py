@@ -27,7 +27,7 @@ from zactor.replication.logfiles import MEND
 from zactor.replication.messages import Recover
 from zactor.replication.regrouping import Regrouping
 from zactor.replication.service import Service
-from zactor.units import ByteSize, Duration
+from zactor.units import ByteSize, Duration, format_size
 
 from .blocks import RowBlock, describe_damage
 from .merging import InstallSnapshot, ShardCutting, ShardSnapshots
@@ -38,6 +38,9 @@ from .table import RowTable
 
 KEEP_BYTES_MAX = 1 << 20
 """Bytes of merged entries that stay in memory for a copy that lags a little."""
+
+SHARD_SIZE_MAX = 1 << 30
+"""Bytes of a shard's file. Beyond them its journal, which is in memory, has more than 64 MiB, and moves take long."""
 
 FULL = "its disk is full; it goes on when there is free space"
 
@@ -159,13 +162,24 @@ class ShardReplica(RaftPeer):
         """The records that are on their way into the log."""
         return self._service
 
+    @property
+    def oversize(self) -> str:
+        """The warning for a file above the limit of a shard, or "". Nothing is refused for that."""
+        size = self._storage.snapshot_size
+        if size <= SHARD_SIZE_MAX:
+            return ""
+        fix = "erase entities, or deal the keys to more shards with `zactor save` and `zactor restore`"
+        return (
+            f"shard {self.shard} has {format_size(size)}, and should have {format_size(SHARD_SIZE_MAX)} at most; {fix}"
+        )
+
     def early_warnings(self, down: frozenset[str]) -> dict[str, str]:
         """Warn also of damaged blocks."""
         found = super().early_warnings(down)
         lost = [describe_damage(self.table.file, block) for block in self.table.blocks if block.is_lost]
         damage = lost or sorted(self._damage)
         if damage:
-            found["state_damaged"] = f"{damage[0]}; its keys fail until a save is restored"
+            found["state_damaged"] = f"{self.table.vital_loss or damage[0]}; its keys fail until a save is restored"
         return found
 
     # --- in the place of a peer's clients
@@ -309,26 +323,30 @@ class ShardReplica(RaftPeer):
             if table.file != file or not store.is_open:
                 return  # a merge has replaced the file, so the scan begins again
             if not block.is_lost and not block.is_in(content):
-                self._met_damage(describe_damage(file, block))
+                self._met_damage(block)
         if store.is_open:
             table.fetched.update(fetched)
 
     # --- damage
-    def _met_damage(self, because: str) -> bool:
+    def _met_damage(self, block: RowBlock) -> bool:
         """Handle a damaged block. Return whether other copies have its rows; then this one stops leading."""
-        can_rejoin = self.can_rejoin
+        can_rejoin, because = self.can_rejoin, describe_damage(self.table.file, block)
         if because not in self._damage:
             self._damage.add(because)
-            rule = "the copy rejoins" if can_rejoin else "its keys fail, and no others"
-            self.log.error("block_damaged", shard=self.shard, because=because, rule=rule)
-        if can_rejoin:
+            alone = "the shard stops" if block.is_vital else "its keys fail, and no others"
+            self.log.error(
+                "block_damaged", shard=self.shard, because=because, rule="it rejoins" if can_rejoin else alone
+            )
+        if block.is_vital:
+            self.table.vital_loss = because  # in its next term the shard cannot be loaded, and says why
+        if can_rejoin or block.is_vital:
             self.step_down(because)
         self.is_damaged(because)
         return can_rejoin
 
-    def _merge_met_damage(self, because: str) -> None:
-        if self._met_damage(because):
-            raise Corrupt(because)
+    def _merge_met_damage(self, block: RowBlock) -> None:
+        if self._met_damage(block):
+            raise Corrupt(describe_damage(self.table.file, block))
 
 
 class LeaderStore:

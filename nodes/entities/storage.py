@@ -66,7 +66,7 @@ class ShardStorage(RaftStorage):
         machine: str,
         snapshot_bytes: int = 4 << 20,
         world: object = None,
-        on_damage: Callable[[str], None] = lambda _because: None,
+        on_damage: Callable[[RowBlock], None] = lambda _block: None,
     ) -> None:
         self._folder = disk._cell.folder
         self._quick = world if isinstance(world, QuickDisk) else None
@@ -210,7 +210,7 @@ class ShardStorage(RaftStorage):
         for block in table.blocks:
             content = await reader.read(block)
             if not block.is_lost and not block.is_in(content):
-                self._on_damage(describe_damage(table.file, block))
+                self._on_damage(block)
             for piece in merge.through(block, content):
                 await disk.append(UNFINISHED, piece)
         for piece in merge.rest():

@@ -37,6 +37,8 @@ class RowTable:
 
     def _use(self, file: str, blocks: Sequence[RowBlock], changes: RowChanges) -> None:
         self.file, self.blocks, self.changes = file, blocks, changes
+        self.vital_loss = next((describe_damage(file, each) for each in blocks if each.is_lost and each.is_vital), "")
+        """The damage for which every scan fails, or ""."""
         self._lasts = [block.last for block in blocks]
         self._sorted: SortedList[bytes] = SortedList()  # the keys of the changes; a copy that never scans never sorts
         self._unsorted = set(changes)
@@ -94,6 +96,8 @@ class RowTable:
     # --- reading
     def scan(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bytes]]:
         """Return the first `limit` rows from `start` up to before `end`. Raises `NotCached`, `Corrupt`."""
+        if self.vital_loss:
+            raise Corrupt(self.vital_loss)
         changes, blocks = self.changes, self.blocks
         changed: Iterator[bytes] = self._in_order().irange(start, end, (True, False))
         key = next(changed, end)

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from nodes.entities import replica
 from nodes.entities.blocks import LOCATOR_SIZE
-from tests.launchers.shardkeepers import Add, Cart
+from nodes.raft.messages import TakeSnapshotNow
+from tests.launchers.shardkeepers import Add, Cart, Later, Ledger, Pass
 from zactor.errors import Corrupt, Failure
+from zactor.kernel.addresses import shard_of, slot_of
 
 KEYS = [f"k{number:02}" for number in range(30)]
 
@@ -54,6 +57,60 @@ def test_without_copies_a_damaged_block_fails_its_keys_by_name_and_no_others(sim
         assert set(found.values()) == {total}
         simulated.kill("carts")
     assert len(simulated.logged("block_damaged")) <= 2
+
+
+@pytest.mark.extra
+def test_the_timers_and_messages_of_a_damaged_key_hold_up_no_others(simulated):
+    simulated.add("one", Ledger, next="carts:k10")
+    simulated.add("two", Ledger, next="carts:k25")
+    filled(simulated)
+    for key in ("k10", "k25", *KEYS[:4]):
+        simulated.ask(f"carts:{key}", Later(seconds=20.0))
+    simulated.ask("carts/shards/0", TakeSnapshotNow())
+    copy = copy_in(simulated, "carts")
+    lost = next(block for block in copy.table.blocks if block.last >= b"ek10\0\0")
+    files_of(simulated, "carts")[copy.table.file][lost.offset + 3] ^= 1
+    simulated.kill("carts")
+    for sender in ("one", "two"):
+        simulated.ask(sender, Pass())
+    simulated.run(40.0)
+    assert simulated.ask("carts:k25", Add(count=0)) == 103
+    with pytest.raises(Corrupt, match="carts:k10 cannot be read"):
+        simulated.ask("carts:k10", Add())
+    assert not simulated.logged("handler_failed")
+
+
+@pytest.mark.extra
+@pytest.mark.parametrize("is_merged", [False, True])
+def test_a_shard_that_has_lost_both_copies_of_its_timers_stops_alone_and_says_why(simulated, is_merged):
+    simulated.add("carts", Cart, shards=2, active=2)
+    for key in KEYS:
+        simulated.ask(f"carts:{key}", Later(seconds=1000.0), 30.0)
+    simulated.run(1.0)
+    simulated.ask("carts/shards/0", TakeSnapshotNow())
+    copy = copy_in(simulated, "carts")
+    for offset in copy.table.blocks[-1].offsets:
+        files_of(simulated, "carts")[copy.table.file][offset + 3] ^= 1
+    if is_merged:
+        simulated.ask("carts/shards/0", TakeSnapshotNow())
+    else:
+        simulated.kill("carts")
+    simulated.run(5.0)
+    stopped, running = ([key for key in KEYS if shard_of(slot_of(key), 2) == shard] for shard in (0, 1))
+    with pytest.raises(Failure, match=r"shard 0 .* with the rows from .t.* is damaged"):
+        simulated.ask(f"carts:{stopped[0]}", Add())
+    assert simulated.ask(f"carts:{running[0]}", Add()) == 1
+    assert not simulated.logged("handler_failed")
+
+
+def test_a_shard_above_its_limit_goes_on_with_a_warning(virtual, monkeypatch):
+    monkeypatch.setattr(replica, "SHARD_SIZE_MAX", 100)
+    virtual.add("carts", Cart, shards=1)
+    virtual.ask("carts:ada", Add())
+    assert copy_in(virtual, "carts").oversize == ""
+    virtual.ask("carts/shards/0", TakeSnapshotNow())
+    assert "deal the keys to more shards" in copy_in(virtual, "carts").oversize
+    assert virtual.ask("carts:ada", Add()) == 2
 
 
 def leader_of(stage) -> str:
