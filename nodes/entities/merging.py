@@ -108,7 +108,7 @@ class ShardSnapshots(Snapshots[RaftHead]):
         return head.index
 
     async def send_to(self, name: str) -> None:
-        """Send the file. If it comes damaged, merge: that reads each block, and mends it or finds it lost."""
+        """Send the file. If it comes damaged, merge: that reads each block, and repairs it or finds it lost."""
         await super().send_to(name)
         if self._is_suspect:
             self.look()

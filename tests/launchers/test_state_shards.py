@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.launchers.keeping import PATIENCE_S, Operator, story
+from tests.launchers.test_exported import export
 from zactor.cli.commands.save import restore, save
 from zactor.errors import UserError
 from zactor.launchers.state import custodian, files
@@ -196,7 +197,7 @@ async def test_an_import_that_is_interrupted_is_finished_by_the_next_up(operator
     ],
     ids=["shards", "same", "copies", "fewer", "more"],
 )
-@pytest.mark.share(5)
+@pytest.mark.extra
 @story
 async def test_a_save_comes_back_with_its_timers_also_in_other_shards_and_processes(operator: Operator, how) -> None:
     before, after = carts(**how[0]), carts(**how[1])
@@ -245,3 +246,17 @@ async def test_a_save_that_does_not_fit_or_lacks_a_shard_replaces_nothing(operat
         await restored(operator, carts(shards=4))
     await operator.up(carts(replicas=2))
     assert await add_to_all(operator) == {2}
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "text"),
+    [
+        (carts(), carts(shards=3), "carts was stored with `shards: 2`"),
+        ({"carts": node("Ledger")}, carts(), "carts has a state without keys"),
+        ({"ledger": node("Ledger")}, {"ledger": node("Ledger", copies=3)}, "ledger.* would start without .* state"),
+    ],
+)
+def test_an_export_refuses_what_its_volumes_cannot_follow(tmp_path: Path, before, after, text) -> None:
+    export(tmp_path, before)
+    with pytest.raises(UserError, match=text):
+        export(tmp_path, after)

@@ -118,7 +118,7 @@ def leader_of(stage) -> str:
 
 
 @pytest.mark.parametrize("damage", ["block", "empty", "cut"])
-@pytest.mark.share(3)
+@pytest.mark.extra
 def test_with_copies_a_damaged_file_costs_no_call_and_its_copy_rejoins(simulated, damage):
     filled(simulated, replicas=3, copies=3)
     leader = leader_of(simulated)

@@ -1,6 +1,6 @@
 """A save's nodes with keys or copies, for a topology in which they have other shards or processes.
 
-The rows of such a node are read from the save and dealt anew. Its first process founds all groups with them, and the
+The rows of such a node are read from the save and dealt again. Its first process founds all groups with them, and the
 copies move from there. A node that is as it was saved gets its files back unchanged.
 """
 
