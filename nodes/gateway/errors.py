@@ -66,6 +66,8 @@ def _outcome(failure: Exception) -> tuple[int, str]:
     """Return status and text. The failure's own text stays in the log: it may have whatever a handler has raised."""
     if isinstance(failure, NoLeader):  # its text has only names of the topology
         return 503, f"{failure}; the request was not handled"
+    if isinstance(failure.__cause__, NoLeader):
+        return 504, f"{failure.__cause__}; {_PERHAPS}"
     if isinstance(failure, Overloaded | NotBegun):
         return 503, "the node has more requests than it can take; this one was not handled"
     if isinstance(failure, ConnectionLost) and not failure.sent:

@@ -97,7 +97,7 @@ KEYS: dict[str, dict[str, Key]] = {
         "copies": Key("copies: 3", "The [copies](copies.md) of the state of a durable node.", "`1`"),
         "shards": Key("shards: 24", "The shards of a [keyed](entities.md) node. Its first start fixes them.", "`12`"),
         "active": Key("active: 1000", "The most entities of a keyed node in the memory of each process.", "`10000`"),
-        "repair_after": Key("repair_after: 10m", "How long a copy may be missing before it is made anew.", "`60s`"),
+        "repair_after": Key("repair_after: 10m", "How long a copy may be missing before it is replaced.", "`60s`"),
     },
     "resources": {
         "cpu": Key("cpu: 0.5", "The cores that are reserved for it. It may use more.", "`0.05`"),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -10,7 +11,7 @@ import pytest
 from tests.cli.transcript import forking
 from tests.entities.carts import Add, Items
 from tests.live.running import PATIENCE_S, eventually
-from tests.nodes.gateway.serving import Served, served
+from tests.nodes.gateway.serving import Served, gateway, served
 from zactor import Client, OutcomeUnknown
 
 pytestmark = [pytest.mark.live, pytest.mark.extra]
@@ -63,3 +64,21 @@ def test_a_client_reports_the_tells_of_a_run_that_has_ended_and_goes_on(place: S
         with pytest.raises(OutcomeUnknown, match="1 for ledger"):
             client.flush()
         assert client.ask("ledger", Items(), PATIENCE_S) == []
+
+
+def test_a_token_covers_entities_and_a_shard_without_a_leader_gives_503(place: Served) -> None:
+    api = gateway("carts.*", "other.*", tokens=True, timeout="1s")
+    place.up({"carts": NODES["carts"], "other": NODES["carts"], "api": api}, processes={"all": {"nodes": ["*/*"]}})
+    place.zactor("key new app --token --may ask --node '*arts*' -o app.token")
+    token = (place.place.folder / "app.token").read_text().strip()
+
+    with place.connect(headers={"Authorization": f"Bearer {token}"}) as http:
+        eventually(lambda: http.post("/v1/carts:ada/Whose").status_code == 200)
+        assert http.post("/v1/other:carts/Whose").status_code == 403
+        assert [path for path in http.get("/openapi.json").json()["paths"] if "other" in path] == []
+        leader = json.loads(place.zactor("ps carts:ada --json"))["leader"]
+        place.zactor(f"stop {leader}")
+        answers = [http.post("/v1/carts:ada/Add", json={"item": "tea"}) for _ in range(2)]
+
+    assert answers[1].status_code == 503  # the first one may have gone to the leader that the gateway knew
+    assert all(leader in each.json()["detail"] for each in answers), [each.text for each in answers]

@@ -110,7 +110,7 @@ def _metrics(rows: list[Mapping[str, Any]], answers: list[Mapping[str, Any]]) ->
         known = [(labels, found[row["node"]]) for labels, row in nodes if row["node"] in found]
         yield Metric(name, kind, about_it, [(labels, value(actor)) for labels, actor in known])
     sharded = [(labels, row) for labels, row in nodes if "entities" in row]
-    for name, about_it, value in OF_SHARDS if sharded else ():
+    for name, about_it, value in OF_SHARDS:
         yield Metric(name, "gauge", about_it, [(labels, value(row)) for labels, row in sharded])
     again = {row["process"]: row["process_restarts"] for row in rows}
     starts = [({"process": process}, count) for process, count in again.items()]

@@ -77,6 +77,7 @@ class ShardHost(Protocol):
     """Of its instance: `carts/1`, or `carts` without replicas."""
     node: str
     sharding: Sharding
+    is_keyed: bool
     version: int
     """Of the users' class. A shard that has run with one version refuses a lower one, by `hand_over`."""
     snapshot_bytes: int

@@ -239,7 +239,8 @@ class _NodeRoutes:
     def fail(self, routed: RoutedMessage, error: Failure) -> None:
         """End a message that gets no further attempt. An earlier one may have taken effect."""
         if routed.open and routed.sort in (ASKED, SENT):
-            error = OutcomeUnknown(f"{self.name}{routed.place} may have done it or not: {error}")
+            cause, error = error, OutcomeUnknown(f"{self.name}{routed.place} may have done it or not: {error}")
+            error.__cause__ = cause
         self.finish(routed, None, error)
 
     def expire(self, routed: RoutedMessage) -> None:

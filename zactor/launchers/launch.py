@@ -101,12 +101,12 @@ class Launched:
             raise
         return self._client
 
-    def __exit__(self, *error: object) -> None:
+    def __exit__(self, kind: object = None, error: BaseException | None = None, _place: object = None) -> None:
         assert self._client is not None, "it was entered"
         if self._pid != os.getpid():
             return  # after a fork: all of it is its parent's
         try:
-            self._client.__exit__(*error)
+            self._client.__exit__(kind, error)
         finally:
             self._ask()
             self._join()
@@ -125,12 +125,12 @@ class Launched:
             await asyncio.to_thread(self._join)
             raise
 
-    async def __aexit__(self, *error: object) -> None:
+    async def __aexit__(self, kind: object = None, error: BaseException | None = None, _place: object = None) -> None:
         assert self._async_client is not None, "it was entered"
         if self._pid != os.getpid():
             return
         try:
-            await self._async_client.__aexit__(*error)
+            await self._async_client.__aexit__(kind, error)
         finally:
             self._ask()
             await asyncio.to_thread(self._join)

@@ -119,7 +119,7 @@ def _node(kinds: Mapping[str, type[Actor]], types_: dict[Any, Schema]) -> Schema
         "copies": _count(COPIES_MAX, "The copies of the state of a durable node. A majority has to run."),
         "shards": _count(SLOTS, "The shards of a keyed node. The first start fixes their number."),
         "active": _count(ACTIVE_MAX, "The most entities in the memory of each process of a keyed node."),
-        "repair_after": _DURATION | {"title": "How long a copy may be missing before it is made anew elsewhere."},
+        "repair_after": _DURATION | {"title": "How long a copy may be missing before another process gets it."},
     }
     cases = [
         # `properties` alone holds for a node that has no kind yet.
