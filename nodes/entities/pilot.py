@@ -17,6 +17,9 @@ if TYPE_CHECKING:
 HANDOVER_NS = 2 * 10**9
 """Least time between two handovers of a copy that could go on leading. Processes may disagree about who should."""
 
+ROUND_NS = 100_000_000
+"""A member that has all that was committed this long ago has caught up."""
+
 TRUST_NS = 500_000_000
 """The time that a new leader gives a silent member before it believes a report that the member is gone."""
 
@@ -31,6 +34,7 @@ class GroupPilot:
         self._trust_ns = copy.now_ns() + TRUST_NS
         self._transfer_ns = 0  # until when a handover is in progress
         self._has_given_up = False
+        self._marks = ((copy.now_ns(), copy.core.commit_index),) * 2  # the commit index at two times
         self._full = tuple(copy.without_free_space)
         self._said = LeaderReport(copy.core.term, (0, 0), (), (), (), is_settled=False)
         self.is_steering = True
@@ -144,12 +148,17 @@ class GroupPilot:
     def _current(self, now_ns: int) -> frozenset[str]:
         raft, census = self._raft, self._census
         since_ns = now_ns - self._copy.election_timeout
+        if now_ns - self._marks[1][0] >= ROUND_NS:
+            self._marks = self._marks[1], (now_ns, raft.commit_index)
+        marked_ns, marked = self._marks[0]
+        # Under load, the way to a member takes many entries. Thesis 4.2.1: it has caught up if a round was short.
+        least = min(raft.commit_index - BEHIND_MAX, marked if now_ns - marked_ns < 3 * ROUND_NS else raft.commit_index)
         found = [
             name
             for name, each in self.leadership.progress.items()
             if each.state is ProgressState.REPLICATE
             and each.heard_ns > since_ns
-            and each.match_index + BEHIND_MAX >= raft.commit_index
+            and each.match_index >= least
             and each.match_index
             and not census.state_of(self._copy.shard, name)
         ]

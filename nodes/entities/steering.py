@@ -98,8 +98,13 @@ def rank_leaders(versions: Mapping[str, int], wanted: tuple[int, ...], unable: C
     """Return the voters that should lead, the best first. `versions` has all voters, with the version of their code.
 
     Code that no majority runs comes last: the rows that it writes could not be read by the copies that would follow it.
+    Code that is older than that of a majority comes just before it: it may not be able to read the rows.
     """
     agreed = agreed_version(versions.values())
     places = Counter({number: len(wanted) - place for place, number in enumerate(wanted)})
     able = [name for name in versions if name not in unable]
-    return tuple(sorted(able, key=lambda name: (versions[name] > agreed, -places[number_of(name)], name)))
+    return tuple(
+        sorted(
+            able, key=lambda name: (versions[name] > agreed, versions[name] < agreed, -places[number_of(name)], name)
+        )
+    )

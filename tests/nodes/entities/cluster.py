@@ -159,7 +159,7 @@ class Cluster:
         """For each shard, the processes that have its files."""
         found = defaultdict(set)
         for name in self.members:
-            for folder, file in self.sim.machines[name].files:
+            for folder, file in self.sim.machines[name].files if name in self.sim.machines else ():
                 if folder.startswith(f"{name}/@shards/@") and file.startswith(("journal", "snapshot")):
                     found[int(folder.rpartition("@")[2])].add(int(name.partition("/")[2] or 0))
         return [found[shard] for shard in range(self.shards)]

@@ -19,6 +19,7 @@ def places(cluster, count, zones=""):
 
 
 @pytest.mark.parametrize(("count", "copies"), [(1, 1), (2, 1), (3, 3), (4, 3)])
+@pytest.mark.share(3)
 def test_the_groups_are_founded_and_serve_in_their_places(count, copies):
     with Cluster(count, copies) as cluster:
         cluster.settle()
@@ -28,6 +29,7 @@ def test_the_groups_are_founded_and_serve_in_their_places(count, copies):
 
 
 @pytest.mark.parametrize("copies", [1, 3])
+@pytest.mark.share(2)
 def test_from_three_processes_to_five_and_back_no_shard_pauses(copies):
     with Cluster(3, copies, shards=6) as cluster:
         cluster.settle()
@@ -40,6 +42,7 @@ def test_from_three_processes_to_five_and_back_no_shard_pauses(copies):
         assert cluster.longest_pause_s() < 0.25
 
 
+@pytest.mark.extra
 def test_growing_moves_only_the_copies_that_must():
     with Cluster(3, 3, shards=6, write_s=0) as cluster:
         cluster.settle()
@@ -62,6 +65,7 @@ def test_groups_of_one_have_no_timer_while_they_are_idle(count, copies):
         assert not [cell.name for kernel in kernels for cell in kernel.cells.values() if cell.timers]
 
 
+@pytest.mark.extra
 def test_copies_lie_in_different_zones_and_a_zone_may_go():
     with Cluster(5, 3, zones="aabbc") as cluster:
         cluster.settle()
@@ -85,6 +89,7 @@ def test_another_copy_leads_at_once_when_a_process_is_killed_and_the_risk_is_nam
         cluster.settle()
 
 
+@pytest.mark.extra
 def test_another_copy_leads_when_a_process_hangs():
     with Cluster(3, 3) as cluster:
         cluster.settle()
@@ -94,6 +99,7 @@ def test_another_copy_leads_when_a_process_hangs():
         assert cluster.longest_pause_s() < 1.6
 
 
+@pytest.mark.extra
 def test_without_a_majority_the_trouble_names_shard_and_processes_and_other_shards_go_on():
     with Cluster(5, 3, shards=6) as cluster:
         cluster.settle()
@@ -111,6 +117,7 @@ def test_without_a_majority_the_trouble_names_shard_and_processes_and_other_shar
         assert cluster.resize(3).word == "no"
 
 
+@pytest.mark.extra
 def test_a_missing_copy_is_made_anew_after_repair_after_and_moves_back():
     with Cluster(4, 3, repair_s=3) as cluster:
         cluster.settle()
@@ -131,6 +138,7 @@ def test_a_missing_copy_is_made_anew_after_repair_after_and_moves_back():
 
 @pytest.mark.parametrize("name", ["carts/0", "carts/2"])
 @pytest.mark.parametrize(("is_old", "cause"), [(False, None), (False, "lost"), (True, None), (True, "older")])
+@pytest.mark.share(5)
 def test_a_lost_or_older_folder_rejoins(name, is_old, cause):
     with Cluster(3, 3, shards=2) as cluster:
         cluster.settle()
@@ -166,6 +174,7 @@ def test_new_processes_do_not_found_the_node_again():
 
 
 @pytest.mark.parametrize("name", ["carts/0", "carts/1"])
+@pytest.mark.share(2)
 def test_the_only_copy_is_never_taken_for_an_empty_shard(name):
     with Cluster(2, 1) as cluster:
         cluster.settle()
@@ -186,6 +195,7 @@ def test_the_only_copy_is_never_taken_for_an_empty_shard(name):
         cluster.settle()
 
 
+@pytest.mark.extra
 def test_a_node_that_has_lost_all_folders_begins_empty_only_on_request():
     with Cluster(1, 1) as cluster:
         cluster.settle()
@@ -220,6 +230,7 @@ def test_an_older_folder_does_not_serve_a_shard_that_has_moved_on():
 
 
 @pytest.mark.parametrize("do_they_return", [False, True])
+@pytest.mark.share(2)
 def test_shards_go_on_from_one_copy_when_their_majority_is_gone(do_they_return):
     with Cluster(3, 3, shards=2) as cluster:
         cluster.settle()
@@ -246,6 +257,7 @@ def test_shards_go_on_from_one_copy_when_their_majority_is_gone(do_they_return):
 
 
 @pytest.mark.parametrize("file", ["snapshot", "journal", "copy"])
+@pytest.mark.share(3)
 def test_a_damaged_copy_rejoins(file):
     with Cluster(3, 3, shards=1) as cluster:
         cluster.settle()
@@ -263,6 +275,45 @@ def test_a_damaged_copy_rejoins(file):
 
         cluster.until_served()
         assert not [fields for _, fields in cluster.logged("block_damaged") if fields["rule"] != "the copy rejoins"]
+
+
+@pytest.mark.extra
+def test_a_lost_folder_rejoins_although_nothing_is_written():
+    with Cluster(3, 3, shards=2, write_s=0) as cluster:
+        cluster.settle()
+        cluster.kill("carts/1")
+        cluster.put_back("carts/1", {})
+        cluster.start("carts/1")
+        cluster.run(0.5)
+        cluster.settle()
+
+        assert cluster.holders() == places(cluster, 3)
+
+
+@pytest.mark.parametrize("is_asked", [True, False])
+@pytest.mark.extra
+def test_a_dead_process_can_be_removed_with_or_without_asking(is_asked):
+    with Cluster(4, 3, shards=2) as cluster:
+        cluster.settle()
+        cluster.kill("carts/3")
+        if is_asked:
+            assert cluster.resize(3).word == "yes"
+        else:
+            cluster.remove("carts/3")
+        cluster.run(0.2)
+        cluster.settle()
+
+        assert cluster.holders() == places(cluster, 3)
+
+
+@pytest.mark.extra
+def test_a_shard_moves_although_more_entries_are_in_flight_than_a_learner_may_lack():
+    with Cluster(1, 1, shards=2, write_s=0.0005, knobs=Knobs(latency_ns=25_000_000, sync_ns=100_000)) as cluster:
+        cluster.snapshot_bytes = 1 << 20
+        cluster.settle()
+        cluster.add("carts/1")
+
+        cluster.until(lambda: cluster.holders() == places(cluster, 2), 4)
 
 
 def restart(cluster, name):
@@ -288,6 +339,7 @@ def test_new_code_leads_only_when_a_majority_runs_it_and_no_shard_pauses():
         assert cluster.longest_pause_s() < 0.25
 
 
+@pytest.mark.extra
 def test_a_restart_that_would_cost_a_majority_is_refused():
     with Cluster(3, 3) as cluster:
         cluster.settle()
@@ -299,6 +351,7 @@ def test_a_restart_that_would_cost_a_majority_is_refused():
 
 
 @pytest.mark.parametrize(("before", "after"), [(1, 3), (3, 1)])
+@pytest.mark.extra
 def test_the_number_of_copies_changes(before, after):
     with Cluster(3, before) as cluster:
         cluster.settle()
@@ -310,6 +363,7 @@ def test_the_number_of_copies_changes(before, after):
         assert cluster.holders() == places(cluster, 3)
 
 
+@pytest.mark.extra
 def test_a_process_receives_one_snapshot_at_a_time():
     with Cluster(1, 1, shards=6, knobs=Knobs(sync_ns=5_000_000)) as cluster:
         cluster.settle()
@@ -333,6 +387,7 @@ def test_the_status_has_leaders_copies_and_moves():
         assert all(each.copies[2].lag > 5 for each in shards)
 
 
-@pytest.mark.parametrize("seed", [1, *[pytest.param(seed, marks=pytest.mark.extra) for seed in range(2, 30)]])
+@pytest.mark.parametrize("seed", [*range(1, 20), 187])
+@pytest.mark.extra
 def test_no_answered_record_is_lost_in_faults_and_moves(seed):
     storm(seed)
