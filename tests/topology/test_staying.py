@@ -1,0 +1,30 @@
+"""The processes of a node with shards stay on their hosts."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.docs.pages import ROOT
+from zactor.topology.read import read
+from zactor.topology.staying import staying
+
+
+def on(hosts, count):
+    known = ", ".join(f"{name}: {{address: 10.0.0.{ord(name)}}}" for name in hosts)
+    spread = f"replicas: {count}, hosts: [{', '.join(hosts)}]"
+    nodes = f"counters: {{kind: ./counters.py:Counter, {spread}}}, plain: {{kind: hello.greeter, {spread}}}"
+    return read(f"name: t\nhosts: {{{known}}}\nnodes: {{{nodes}}}", ROOT / "tests/entities/t.yaml")
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "count", "expected"),
+    [("abcde", "bcde", 4, "ebcd"), ("abc", "cba", 3, "abc"), ("abc", "abcde", 5, "abcde"), ("abc", "bc", 3, "bbc")],
+)
+def test_a_process_keeps_its_host_if_that_still_gets_one(before, after, count, expected):
+    wanted = on(after, count)
+
+    processes = staying(wanted, on(before, len(before))).processes
+
+    assert "".join(each.host for each in processes[:count]) == expected
+    assert "".join(each.instances[0].sharding.zone for each in processes[:count]) == expected
+    assert processes[count:] == wanted.processes[count:]
