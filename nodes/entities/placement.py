@@ -412,6 +412,8 @@ class ShardPlacement(Actor):
             self._warnings = verdicts.warnings_of(self.census, self._wary)
         damage = [f"shard {shard}: {text}" for shard, copy in self._living().items() if (text := copy.damage)]
         found = self._warnings | ({"state_damaged": damage[0]} if damage else {})
+        if oversize := next(filter(None, [copy.oversize for copy in self._living().values()]), ""):
+            found["shard_too_large"] = oversize
         if "starting" in self._due_ns and "state_outdated" in found:
             found["starting"] = found.pop("state_outdated")
         return found
