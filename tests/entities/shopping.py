@@ -47,7 +47,7 @@ async def main(topology):
         nonlocal is_over
         while await asyncio.to_thread(sys.stdin.readline):
             before = len(orders)
-            while len(orders) < before + 2 * CUSTOMERS:
+            while len(orders) < before + 2 * CUSTOMERS:  # noqa: ASYNC110
                 await asyncio.sleep(0.1)
             print(f"{len(orders)} orders; the longest request took {longest_s[0]:.2f} s", flush=True)
             longest_s[0] = 0.0
@@ -63,7 +63,7 @@ async def main(topology):
             raise error
         async with asyncio.timeout(PATIENCE_S):
             for order, items in orders.items():
-                while (paid := await ask(f"orders:{order}", shop.Track())) is None:
+                while (paid := await ask(f"orders:{order}", shop.Track())) is None:  # noqa: ASYNC110
                     await asyncio.sleep(0.1)
                 assert paid.items == items
         sold = Counter(item for items in orders.values() for item in items)

@@ -7,7 +7,7 @@ import contextlib
 import re
 import secrets
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from pathlib import Path
 from typing import Annotated
 
@@ -43,12 +43,14 @@ from zactor.kubernetes.checks import of_quorums, problems
 from zactor.kubernetes.inside import KEYS, Keys
 from zactor.kubernetes.kubectl import Declined, Kubectl
 from zactor.kubernetes.manifests import SECRET_FILE, Manifests, Object, Options, as_yaml
+from zactor.kubernetes.scaling import going_instances, why_not_drained
 from zactor.kubernetes.witnesses import released
 from zactor.launchers import systemd as units
 from zactor.launchers.remote.shipping import check_hosts
 from zactor.launchers.state.exports import SYSTEMD, check_export, remember_export
 from zactor.live.commandline import hide_overrides
 from zactor.live.net.curve import new_secret
+from zactor.topology.model import Topology
 from zactor.version import VERSION
 
 app = typer.Typer(no_args_is_help=True)
@@ -96,7 +98,10 @@ def kubernetes(
     _refuse(_wrong_flags(namespace, image, storage_class))
     topology = load_file(file, overrides=set_ or ())
     home, target = home_for(topology, folder), f"kubernetes-{namespace}".rstrip("-")
-    found, notes = _tried(lambda: check_export(home, topology, target, discard_state or ()))
+    kubectl = None if offline else _cluster(namespace)
+    going, undrained = _going(topology, kubectl, namespace, discard_state or ())
+    found, notes = _tried(lambda: check_export(home, topology, target, discard_state or (), going))
+    found += undrained
     try:
         stamps = released(topology, adopt_state or ())
         for name in discard_state or ():
@@ -114,7 +119,6 @@ def kubernetes(
         made = Manifests(topology, options)
     except UserError as problem:
         raise UserError("\n".join([str(problem), *found])) from None
-    kubectl = None if offline else _cluster(namespace)
     kept = home.folder / f"kubernetes-{namespace}.yaml"
     keys = _keys(made, kubectl, kept if output is None else output / SECRET_FILE)
     files = made.files(keys)
@@ -145,6 +149,20 @@ def kubernetes(
     gone = leftovers.advice(made, before, leftovers.names_of(objects))
     for line in (*([NOT_ASKED] if offline else []), *notes, *unused, *made.warnings, *gone):
         say(line)
+
+
+def _going(
+    topology: Topology, kubectl: Kubectl | None, namespace: str, discard: Collection[str]
+) -> tuple[list[str], list[str]]:
+    """Return the instances of sharded nodes that the cluster would lose, and the problem if they were not drained."""
+    if kubectl is None:
+        return [], []
+    try:
+        going = going_instances(topology, kubectl)
+    except UserError:  # the later checks name a bad name, or a cluster that does not answer
+        return [], []
+    kept = [name for name in going if name not in discard]
+    return going, [problem] if kept and (problem := why_not_drained(topology, kubectl, kept, namespace)) else []
 
 
 def _tried(check: Callable[[], list[str]]) -> tuple[list[str], list[str]]:
