@@ -101,6 +101,8 @@ class ShardPlacement(Actor):
         except Corrupt as error:
             self.log.error("placement_damaged", because=str(error), rule="the copies and the other processes know it")
             memory = None
+            if host.instances() == [host.name]:  # nobody could tell it, and a shard that is missing must stay so
+                memory = PlacementMemory(host.sharding.shards, draw_token(self.rng), is_open=True)
         if memory is not None and memory.genesis and memory.shards != host.sharding.shards:
             raise UserError(
                 f"{host.node} was stored with shards: {memory.shards}, and the topology says {host.sharding.shards}; "

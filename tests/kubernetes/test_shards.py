@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import sys
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -24,12 +22,11 @@ nodes:
 
 
 @pytest.fixture
-def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Project]:
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Project:
     project = Project(tmp_path, monkeypatch)
     project.put("keyed_kind.py", "from zactor import Actor\nclass Counter(Actor, durable=True, keyed=True): pass\n")
     project.put("t.yaml", TOPOLOGY)
-    yield project
-    sys.modules.pop("keyed_kind", None)
+    return project
 
 
 @pytest.mark.parametrize(("copies", "counts"), [(3, (3, 7)), (1, (1, 2))])
@@ -65,9 +62,8 @@ def test_a_pod_that_was_not_drained_is_not_removed(project):
     assert project.zactor("export", "kubernetes", "t.yaml", "-o", "again").code == 0
 
 
-@pytest.mark.parametrize(("computers", "is_refused"), [(2, True), (3, False)])
-def test_the_copies_need_computers_and_the_pods_do_not(project, computers, is_refused):
+def test_the_copies_need_computers_and_the_pods_do_not(project):
     node = {"status": {"allocatable": {"cpu": "4", "memory": "8Gi"}}, "spec": {}}
     made = Manifests(read(TOPOLOGY.replace("n: 3", "n: 8"), project.folder / "t.yaml"), Options(image="zactor"))
 
-    assert bool(list(checks.of_nodes(made, [node] * computers))) == is_refused
+    assert [len(list(checks.of_nodes(made, [node] * computers))) for computers in (2, 3)] == [1, 0]

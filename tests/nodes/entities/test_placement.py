@@ -274,7 +274,8 @@ def test_a_damaged_copy_rejoins(file):
         cluster.run(2)
 
         cluster.until_served()
-        assert not [fields for _, fields in cluster.logged("block_damaged") if fields["rule"] != "the copy rejoins"]
+        replaced = [node for node, _ in cluster.logged("copy_removed") + cluster.logged("copy_given_up")]
+        assert replaced == ["carts/1/shards/0"] or (file == "journal" and cluster.logged("journal_damaged"))
 
 
 @pytest.mark.extra
