@@ -172,7 +172,7 @@ def _progress(census: Census, shards: Collection[int]) -> str:
         filter(None, [f"shard {first.shard}", first.move, f"lacks {lag} entries" if lag else ""])
     )
     sent = f", {received >> 20} MiB received" if received >> 20 else ""
-    return f"{len(shards)} of {census.shards} shards are not ready for that yet ({detail}{sent})"
+    return f"{len(shards)} of {census.shards} shards are not done ({detail}{sent})"
 
 
 # --- for `up` and `restart`

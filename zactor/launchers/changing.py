@@ -90,6 +90,8 @@ class Changing:
             step = await self._step(self._wanted, self._run.plan(self._wanted))
         outcome = await self._take_in_turns(step)
         self._note_leaving(self._going, are_leaving=False)
+        for name in sharded(step.state.relocations, self._wanted):  # its folder has stayed behind
+            coming[name.partition("/")[0]] = (*coming.get(name.partition("/")[0], ()), name)
         started = {node: [name for name in names if name not in outcome.failed] for node, names in coming.items()}
         return outcome.and_then(await self._welcome(started))
 

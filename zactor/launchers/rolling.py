@@ -44,7 +44,7 @@ def turns_of(run: Run, names: Collection[str], wanted: Topology) -> Turns:
 def sharded(names: Iterable[str], topology: Topology) -> list[str]:
     """Return those of these nodes that have shards."""
     there = placed(topology)
-    return [name for name in names if there[name][1].sharding]
+    return [name for name in names if name in there and there[name][1].sharding]
 
 
 def holding_back(running: Topology, wanted: Topology, processes: Collection[str]) -> Topology:
