@@ -48,7 +48,7 @@ def make(body: str, words: str = "") -> None:
         ("def f(self):\n  self.ask(1, 2)", ":3: Kind.f uses self.ask.*plain actor beside it"),
         ("def f(me): return [me.spawn(x) for x in 'ab']", "has no children"),
         ("@property\n def f(self): return self.disk", "no disk of its own"),
-        ("def f(self): return lambda: self.in_thread(print)", "no calls to the outside"),
+        ("def f(self): return lambda: self.in_thread(print)", "use self.step"),
         ("def f(self): self.later()", "answer at once"),
         ("__slots__ = ('x',)", "__slots__"),
         ("def on_stop(self): pass", "has on_stop"),

@@ -10,6 +10,7 @@ from tests.workflows import kinds
 from tests.workflows.kinds import Approve, Declined, Go, Left, Note, Place, Release, Reserve, calls
 from zactor import Actor, Cancelled, Message, Refused, on
 from zactor.durability.outcomes import stored_error, stored_value
+from zactor.kernel import events
 from zactor.testing import Simulated
 from zactor.workflows.execution import Execution, RunDiffers
 from zactor.workflows.history import CANCELLED, RAISED, RETRYING, RETURNED, STARTED, STEP, RunTurn, stored
@@ -135,7 +136,8 @@ def events_of(seed, *, crashes):
         if crashes:
             execution.close()
             execution = execution_of(tree, trail := [])
-            execution.replay(rows)
+            with events.muted():
+                execution.replay(rows)
         promise = rng.choice([each for each in execution.open.values() if each.waiters or each.key])
         event = rng.choices([RETURNED, RAISED, RETRYING, CANCELLED], [20, 2, 3 * (promise.command.sort == STEP), 0.3])[
             0

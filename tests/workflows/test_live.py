@@ -134,3 +134,21 @@ def test_lost_retry_goes_on_with_all_parked_runs(shop, client):
 
     assert shop.zactor("lost retry jobs --all").count("given back") == 3
     assert client.result("jobs:y").places == ("1.0",)
+
+
+def test_up_after_down_checks_the_runs_in_the_folders(shop, client):
+    client.start("jobs:cold", Job(), PATIENCE_S)
+    eventually(lambda: client.status("jobs:cold").waits_for == "receive Proceed")
+    shop.zactor("down")
+    source = shop.place.folder / "jobs.py"
+    source.write_text(source.read_text().replace("self.step(on_the_loop))", "self.step(str))"))
+
+    done = shop.place.run("zactor up -d served.yaml")
+    assert (done.code, "nothing was started" in done.err, "the new code does `str` (jobs.py:" in done.err) == (
+        1,
+        True,
+        True,
+    )
+    shop.zactor("up -d served.yaml --adopt-state jobs --timeout 60s")
+    shop.zactor("ask jobs:cold Proceed --timeout 60s")
+    assert "did `on_the_loop` here" in json.loads(shop.zactor("state get jobs:cold"))["error"]

@@ -29,7 +29,7 @@ from zactor import (
     on,
     start_of,
 )
-from zactor.entities.messages import CountShard, NoSuchEntity
+from zactor.entities.messages import CountShard, EraseEntity, NoSuchEntity
 from zactor.workflows import execution
 
 DAY = 86_400
@@ -322,7 +322,7 @@ def test_a_full_history_names_continue_as_new_and_corrected_code_goes_on(runs, m
         return (await self.receive(Note)).text
 
     monkeypatch.setattr(execution, "ENTRIES_MAX", 20)
-    runs.tell(Note(text="kept")) if runs.script(run) else None
+    runs.tell(Note(text="kept"))
     runs.begin(run)
     assert "has 20 entries, which is the most: begin a new one with self.continue_as_new" in runs.status().error
     runs.script(lambda self, go: run(self, go, 20))
@@ -450,3 +450,53 @@ def test_a_ring_of_runs_fails_exactly_one_ask(runs, size):
     for key in range(size):
         runs.begin(run, str(key))
     assert sorted(runs.result(str(key), 10) for key in range(size)) == list(range(size))
+
+
+def test_a_late_result_stores_nothing_for_a_run_that_was_erased(virtual, runs):
+    other = virtual.probe("other")
+    for key in "12":
+        runs.begin(lambda self, go: self.ask(self.other, Reserve()) if self.key == "2" else self.receive(Note), key)
+    other.expect(Reserve)
+    counts = virtual.kernel("runs").cells["runs"].durable.about
+    assert counts()["entities"]["waiting"] == 2
+    virtual.ask("runs:2", EraseEntity())
+    other.reply(1)
+    virtual.run(0.1)
+    runs.crash()
+    virtual.run(0.5)
+    assert (virtual.keys("runs"), counts()["entities"]["waiting"]) == (["1"], 1)
+    virtual.cancel("runs:1")
+    assert counts()["entities"]["waiting"] == 0
+
+
+def test_the_function_of_a_step_logs_through_self_and_signals_that_are_left_are_named(virtual, runs):
+    runs.script(lambda self, go: self.step(lambda: self.log.info("in_a_step")))
+    runs.tell(Note(text=""))
+    runs.tell(Go())
+    assert len(virtual.logged("in_a_step")) == 1
+    assert virtual.logged("signals_not_received")[0]["signals"] == ["Note"]
+
+
+def test_a_step_that_loses_a_race_keeps_its_retries_for_a_later_await(virtual, runs):
+    async def run(self, go):
+        charging = self.step(charge, 1, retries=1)
+        await self.first(charging, self.sleep(0))
+        await self.sleep(10)
+        return len(calls), await charging
+
+    kinds.failures[:] = [OSError()]
+    runs.begin(run)
+    assert runs.result(within=20) == (1, "receipt-1")
+
+
+def test_results_wait_for_a_parked_run_in_their_order(virtual, runs):
+    async def run(self, go, divisor=0):
+        steps = [self.step(charge, cents) for cents in range(300)]
+        await steps[0]
+        return 1 // divisor * len(await self.gather(*steps))
+
+    runs.begin(run)
+    runs.crash()
+    runs.script(lambda self, go: run(self, go, 1))
+    runs.retry()
+    assert runs.result() == len(calls) == 300

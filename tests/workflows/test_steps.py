@@ -202,3 +202,11 @@ def test_call_and_in_thread_stay_refused_and_name_step():
             @on
             def pay(self, message: Forget) -> None:
                 self.in_thread(charge)
+
+
+def test_a_late_result_does_not_bring_back_an_erased_entity(virtual, shards):
+    virtual.add("till", Tills, shards=1)
+    for message in (Pay(), Forget()):
+        virtual.tell("till:1", message)
+    virtual.run(20)
+    assert (len(calls), virtual.keys("till")) == (1, [])

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import io
 from collections import Counter
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from functools import partial
 from typing import Any
 
@@ -18,6 +16,7 @@ from zactor.clients.entities import shard_addresses
 from zactor.durability.export import read_copy
 from zactor.durability.messages import GetCopy
 from zactor.entities.messages import NoSuchEntity, ReadEntities
+from zactor.entities.store import ENTITY
 from zactor.errors import UserError
 from zactor.sim.virtual import Virtual
 from zactor.topology.instances import add_instance
@@ -97,15 +96,27 @@ async def objection_of_runs(client: TopologyClient, instance: Instance, timeout_
     """Return why the code of a workflow would strand runs that wait, or "". Raises what an ask does."""
     if not is_workflow(client, instance.node):
         return ""
+    check = _check_of(instance)
+    if check is None:
+        return f"{instance.node} has runs, and its new class is no Workflow; give that node another name"
+    async for runs in stored_runs(client, instance.node, timeout_s):
+        for run in runs:
+            check.add(run)
+    return check.objection()
+
+
+def objection_of_rows(instance: Instance, rows: Iterable[tuple[bytes, bytes]]) -> str:
+    """Return the same for the sorted rows of a node that does not run."""
+    check = _check_of(instance)
+    assert check is not None, "the topology has read its class"
+    for run in runs_in(row for row in rows if row[0].startswith(ENTITY)):
+        check.add(run)
+    return check.objection()
+
+
+def _check_of(instance: Instance) -> RunCheck | None:
     kernel = Virtual().add("trial")
     add_instance(kernel.life, instance)
     cell = kernel.cells[instance.name]
     entity = assemble(cell.kind, cell, cell.given)
-    if not isinstance(entity, Workflow):
-        return f"{instance.node} has runs, and {type(entity).__name__} is no Workflow; give that node another name"
-    check = RunCheck(instance.node, entity)
-    async for runs in stored_runs(client, instance.node, timeout_s):
-        with contextlib.redirect_stdout(io.StringIO()):  # the code may print
-            for run in runs:
-                check.add(run)
-    return check.objection()
+    return RunCheck(instance.node, entity) if isinstance(entity, Workflow) else None

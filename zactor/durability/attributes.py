@@ -6,6 +6,7 @@ Settings and links come from the topology at each start. One that the actor chan
 from __future__ import annotations
 
 import contextlib
+import operator
 from collections.abc import Iterator
 from typing import Any
 
@@ -15,6 +16,7 @@ from zactor.durability.entries import ATTRIBUTES, CLASS, ROW, Entries
 from zactor.durability.opening import OpenedState
 from zactor.errors import TooLarge, UserError
 from zactor.table import Row, Table, changed_rows, rows_of, settle, undo
+from zactor.values.codec import PLAIN
 from zactor.values.comparing import same
 from zactor.values.copying import copied
 from zactor.values.shapes import is_array
@@ -22,6 +24,9 @@ from zactor.values.stored import Unkeepable, ValueWriter, dumps, loads, refuse
 
 STATE_SIZE_MAX = 64 << 10
 """Bytes of all attributes without the rows of tables. They are encoded after each message, and written whole."""
+
+_FLAT = PLAIN | {Table}
+_NOT_FLAT: tuple[dict[str, Any], bytes] = {}, b""
 
 
 def _differs(value: Any, given: Any) -> bool:
@@ -38,6 +43,7 @@ class Attributes:
     __slots__ = (
         "_actor",
         "_fixed",
+        "_flat",
         "_found",
         "_last",
         "_numbers",
@@ -55,6 +61,7 @@ class Attributes:
         self._found: dict[int, Table[Any, Any]] = {}  # as the attributes have them now
         self._numbers: dict[int, int] = {}  # by identity
         self._last = 0
+        self._flat = _NOT_FLAT  # attributes that cannot change in place, and their entry
         self._writer, self._row_writer = ValueWriter(self._number), ValueWriter()
         self._row_writer.classes = self._writer.classes
         self._shaped = -1  # how many of these classes have their shapes in the entries; -1: there is no such entry
@@ -119,10 +126,8 @@ class Attributes:
             for name, value in vars(self._actor).items()
             if name not in fixed or (value is not fixed[name] and _differs(value, fixed[name]))
         }
-        self._found = {}
-        found = self._found
         try:
-            content = self._writer.dumps(state)
+            content, found = self._encoded(state) if self._tables else self._encoded_anew(state)
             changes = [changed_rows(table, self._row_writer.dumps) for table in found.values()] if found else []
         except (Unkeepable, TooLarge):
             self._name_the_attribute(state)
@@ -147,6 +152,22 @@ class Attributes:
         if found or self._tables:
             return self._commit_rows(changes) or has_changed
         return has_changed
+
+    def _encoded(self, state: dict[str, Any]) -> tuple[bytes, dict[int, Table[Any, Any]]]:
+        """Return the attributes and their tables. Most handlers of an object with tables change only rows."""
+        before, content = self._flat
+        is_current = content is self.entries.values.get(ATTRIBUTES) and len(state) == len(before)
+        if is_current and list(state) == list(before) and all(map(operator.is_, state.values(), before.values())):
+            self._found = self._tables
+            return content, self._tables
+        content, found = self._encoded_anew(state)
+        if content == self.entries.values.get(ATTRIBUTES) and _FLAT.issuperset(map(type, state.values())):
+            self._flat = state, self.entries.values[ATTRIBUTES]
+        return content, found
+
+    def _encoded_anew(self, state: dict[str, Any]) -> tuple[bytes, dict[int, Table[Any, Any]]]:
+        self._found, self._flat = {}, _NOT_FLAT
+        return self._writer.dumps(state), self._found
 
     def _commit_rows(self, changes: list[dict[Any, Row]]) -> bool:
         entries, has_changed = self.entries, any(changes)

@@ -116,7 +116,6 @@ def serve_ask(context: Any, ask: DurableAsk, passing: type[Failure]) -> Failure 
             else AskAnswered(key=ask.key, value=wrapped(context.common.opaque(kept)))
         )
         context.delivery.add(ask.asker, context.common.message(answer), answer)
-    context.must_write = True
     return None
 
 

@@ -245,8 +245,6 @@ def _check(kind: type[Actor], version: int) -> None:
     if "upgrade" in members and version == 1:
         hint = f"count its changes: class {kind.__name__}(Actor, durable=True, version=2)"
         raise TypeError(f"{kind.__name__}.upgrade would never be called; {hint}")
-    for handler in kind._handlers.values():
-        _check_message(kind, handler.message)
     functions = [inspect.unwrap(getattr(each, "fget", each)) for each in members.values() if _is_method(each)]
     codes = [each.__code__ for each in (*functions, *(inspect.unwrap(h.function) for h in kind._handlers.values()))]
     uses = [(code, *use) for code in codes if code.co_argcount for use in _uses(code, code.co_varnames[0])]

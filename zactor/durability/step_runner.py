@@ -13,6 +13,7 @@ import functools
 import inspect
 from collections import deque
 from collections.abc import Callable
+from types import CodeType, FunctionType
 from typing import Any
 
 import msgspec
@@ -271,16 +272,14 @@ class StepRunner:
             wait.mail, wait.notify, self._kernel.current = job.mail, found, before
 
 
-_known_traits: dict[Any, tuple[bool, int]] = {}
+_known_traits: dict[CodeType, tuple[bool, int]] = {}
 
 
 def _traits(function: Any) -> tuple[bool, int]:
     """Return whether a function is async, and the place of its parameter for the key: from 1 on, or 0 without one."""
-    own = inspect.unwrap(getattr(function, "__func__", function))
-    outer = getattr(getattr(function, "__func__", function), "__code__", None)
-    known_as = outer, getattr(own, "__code__", None), inspect.ismethod(function)
-    if known_as in _known_traits:
-        return _known_traits[known_as]
+    if function.__class__ is FunctionType and not function.__dict__ and function.__code__ in _known_traits:
+        return _known_traits[function.__code__]
+    own = inspect.unwrap(function)
     place = 0
     with contextlib.suppress(ValueError, TypeError):  # some built-in functions have no signature
         for number, each in enumerate(inspect.signature(function).parameters.values(), 1):
@@ -288,6 +287,6 @@ def _traits(function: Any) -> tuple[bool, int]:
             if each.name == KEY_PARAMETER and each.kind is not each.POSITIONAL_ONLY and not is_bound:
                 place = 1 << 30 if each.kind is each.KEYWORD_ONLY else number
     traits = any(map(inspect.iscoroutinefunction, (function, own, type(function).__call__))), place
-    if None not in known_as:
-        _known_traits[known_as] = traits
+    if function.__class__ is FunctionType and not function.__dict__:  # else it may wrap another one
+        _known_traits[function.__code__] = traits
     return traits

@@ -81,11 +81,12 @@ def step_due(actor: Any, message: StepDue) -> None:
 def step_ended(actor: Any, message: StepEnded) -> None:
     """Take the end of an attempt: pause before the next one, or give the actor its message."""
     context, key = own_context(actor), message.key
-    context.effect(context.step_runner().forget, key, message.attempt)
     steps = vars(actor).get(STEPS, {})
     row = steps.get(key)
     if row is None or row["attempt"] != message.attempt:
+        context.step_runner().forget(key, message.attempt)  # as an effect it would store an entity that was erased
         return
+    context.effect(context.step_runner().forget, key, message.attempt)
     context.timers.cancel(row["timer"])
     options = StepOptions(*row["options"])
     if message.has_failed and not message.is_final and message.attempt <= options.retries:

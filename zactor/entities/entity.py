@@ -28,6 +28,9 @@ if TYPE_CHECKING:
 ENTITY_SIZE_MAX = 16 << 20
 """Bytes of an entity with its tables and timers. It is loaded whole."""
 
+_IS_WAITING = NUMBER + rows.WAITING
+"""The counter that marks a run which has not ended."""
+
 
 class EntityEntries(Entries):
     """Entries that know their values `before` the changes since the last record; None for a new one."""
@@ -222,6 +225,17 @@ class Entity(DurableContext):
         """Handle the asks again that it has answered by `NotYet`."""
         self.shard.askers.wake(self.key)
 
+    def note_waiting(self, *, is_waiting: bool) -> None:
+        """Count it among the runs that have not ended, or not, when the handler has ended."""
+        if not is_waiting or _IS_WAITING not in self.entries.values:
+            self.effect(self._mark_waiting, is_waiting)
+
+    def _mark_waiting(self, is_waiting: bool) -> None:
+        if is_waiting:
+            self.entries.put(_IS_WAITING, 1)
+        elif _IS_WAITING in self.entries.values:
+            self.entries.drop(_IS_WAITING)
+
     def release(self) -> None:
         """Leave the memory when this turn is committed."""
         self.shard.hold(self.shard.host.release, self)
@@ -248,7 +262,10 @@ class Entity(DurableContext):
 
     def _growth(self) -> int:
         changes = self.entries.changes
-        return sum([_size_of(changes[name]) - _size_of(before) for name, before in self.entries.before.items()])
+        growth = 0
+        for name, before in self.entries.before.items():
+            growth += _size_of(changes[name]) - (0 if before is None else _size_of(before))
+        return growth
 
     def _undo(self) -> None:
         if self._first is not None or self._is_erasing:
@@ -286,6 +303,8 @@ class Entity(DurableContext):
         for name, value in entries.record().items():
             if name[0] in rows.IN_THE_HEAD:
                 is_head = True
+                if name == _IS_WAITING and value != before[name]:
+                    shard.count_waiting(self.slot, -1 if value is None else 1)
                 if name[0] == NUMBER and name not in self._counters:
                     self._counters.append(name)
             elif name[0] in rows.IS_SHARED:
@@ -317,6 +336,8 @@ class Entity(DurableContext):
                     self._save_row(name, value, None)
             shard.put(self._head, None)
             shard.count_stored(self.slot, -1)
+            if _IS_WAITING in self.entries.values:
+                shard.count_waiting(self.slot, -1)
             shard.must_write, self.record = True, shard.next_record
         self.grow(-self.size)
         self.wake_askers()
@@ -339,6 +360,13 @@ def _entry(value: Any) -> Any:
 
 def _size_of(value: Any) -> int:
     """Return the bytes of an entry, about."""
-    if value.__class__ is bytes or value.__class__ is str:
+    kind = value.__class__
+    if kind is bytes or kind is str:
         return len(value)
-    return 0 if value is None else sum(map(_size_of, value)) if isinstance(value, tuple | list) else 8
+    if kind is not tuple and kind is not list and kind is not Timer:
+        return 0 if value is None else 8
+    size = 0
+    for each in value:
+        kind = each.__class__
+        size += len(each) if kind is bytes else 8 if kind is int else _size_of(each)
+    return size

@@ -374,6 +374,8 @@ class EntityHost:
         troubles = [each.store.trouble for each in shards if each.store.trouble][:1]
         troubles += [trouble for shard in shards for trouble in shard.outboxes.troubles()][:3]
         counts = {"shards": len(self.shards), "active": len(self.active), "stored": sum(each.stored for each in shards)}
+        if hasattr(self.cell.kind, "_declare_handlers"):  # a workflow
+            counts["waiting"] = sum(each.waiting for each in shards)
         return {"set_aside": sum(len(each.parked.numbers) for each in shards), "troubles": troubles, "entities": counts}
 
     def checkpoint(self) -> Any:

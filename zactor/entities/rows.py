@@ -47,10 +47,11 @@ SHARED = "D"  # with a hash: the class, layouts and shapes that many entities ha
 SESSION = "S"  # with its id: the last number that was taken, and the order of use
 ANSWERS = "Q"  # with a session and a number: the answers of one record, up to that number
 STORED = "E"  # with a slot: the number of its entities
+WAITING = "W"  # with a slot: the number of its runs of workflows that have not ended
 CHANNEL = "O"  # with a slot and a receiver: the epoch, and the number of the last message
 PARKED_COUNT = "X"  # with a slot
 
-_OF_A_SLOT = RECEIVED + IDEMPOTENT + STORED + CHANNEL + PARKED_COUNT
+_OF_A_SLOT = RECEIVED + IDEMPOTENT + STORED + WAITING + CHANNEL + PARKED_COUNT
 IN_THE_HEAD, IS_SHARED = ATTRIBUTES + NUMBER, CLASS + LAYOUT
 """Entries of an entity that have no row of their own."""
 

@@ -86,7 +86,7 @@ class Shard:
         self.steps: Any = None  # the calls of the outside world that are in flight; it is closed with the term
         self.is_running, self.is_loaded, self.must_write = True, False, False
         self.next_record, self.committed = 1, 0
-        self.active = self.stored = 0
+        self.active = self.stored = self.waiting = 0
         self._changes: RowChanges = {}
         self._size = 0  # of these
         self._held: list[Effect] = []
@@ -119,6 +119,7 @@ class Shard:
             self.entries.put(CLASS, (self.cell.kind.__name__, about.version))
             self.must_write = bool(version)
         self.stored = sum(count for _, count in self.entries.of(rows.STORED))
+        self.waiting = sum(count for _, count in self.entries.of(rows.WAITING))
         self.parked, self.continuity = ShardParked(self.cell, self.entries), Continuity(self)
         self.receiving, self.is_loaded = Receiving(self), True
         if not self.host.is_keyed:  # a durable actor starts without a message, also with copies
@@ -288,6 +289,12 @@ class Shard:
         if more:
             self.stored += more
             self.entries.put(f"{rows.STORED}{slot:02}", self.entries.values.get(f"{rows.STORED}{slot:02}", 0) + more)
+
+    def count_waiting(self, slot: int, more: int) -> None:
+        """Count runs that have begun or ended."""
+        name = f"{rows.WAITING}{slot:02}"
+        self.entries.put(name, self.entries.values.get(name, 0) + more)
+        self.waiting += more
 
     def adopt(self, kept: Kept, source: Entries) -> Kept:
         """Take over the layout of a message that an entity has kept."""

@@ -422,7 +422,7 @@ class _ShardRoute:
         for routed in [each for each in self.messages.values() if each.open]:
             if routed.sort == TOLD:  # its sender has to know that it comes a second time
                 self._node.fail(routed, ConnectionLost(f"shard {self.shard} of {self._node.name} has another leader"))
-            elif self._forgotten and routed.sort != INSPECTED:
+            elif self._forgotten and routed.sort not in (INSPECTED, WAITING):
                 self._node.fail(routed, ActorStopped("its shard has dropped the session in which this was asked"))
         if self._forgotten:
             self._session, self._forgotten = self._new_session(int(self._forgotten[1:12], 16) + 1), ""

@@ -24,6 +24,7 @@ from zactor.durability.durable_asks import (
     AskAnswered,
     AskProbe,
     DurableAsk,
+    WrappedValue,
     answer_of,
     failure_of,
     unwrapped,
@@ -205,6 +206,8 @@ class RunDriver:
         self._now_ns = max(self._now_ns, header.alarm_ns)  # the wall clock may have been set back
         header.alarm = header.alarm_ns = 0
         if header.status in (UNSTARTED, *ENDED):
+            if header.status == UNSTARTED:
+                self._warn_of_signals()
             self._unload()
             self._context.erase()
         else:
@@ -219,25 +222,36 @@ class RunDriver:
             if self._failure is not None and turns == len(self._state[HISTORY]):
                 raise self._failure
 
+    def take_result(self, arrival: _Arrival, key: str, attempt: int) -> None:
+        """Take the end of an attempt or an answer."""
+        runner = self._context.step_runner()
+        if self.header.status in (RUNNING, PARKED):
+            self._context.effect(runner.forget, key, attempt)
+            self.take(arrival)
+        else:
+            runner.forget(key, attempt)  # as an effect it would store an entity that was erased
+
     def take(self, arrival: _Arrival | None = None, *, is_watchdog: bool = False) -> None:
         """Let the run go on as far as it can."""
         header, arrivals = self.header, self._arrivals
-        if ARRIVALS in self._state:
+        if ARRIVALS in self._state and header.status == RUNNING:
             arrivals.extend(map(_read_arrival, self._state.pop(ARRIVALS).values()))
         if arrival is not None:
             arrivals.append(arrival)
         if header.status == RUNNING and (execution := self._load()) is not None:
             self._advance(execution, is_watchdog)
         if self._arrivals and header.status in (RUNNING, PARKED):
-            self._state[ARRIVALS] = Table(enumerate(map(stored, self._arrivals)))
-        if header.status != UNSTARTED or header.signals:
-            self._state[HEADER] = stored(header)
+            kept = self._table(ARRIVALS)
+            kept.update(enumerate(map(stored, self._arrivals), len(kept)))
+        if (header.status != UNSTARTED or header.signals) and (content := stored(header)) != self._state.get(HEADER):
+            self._state[HEADER] = content
 
     # --- turns
     def _load(self) -> Execution | None:
         """Return the execution in memory, or replay it. None: the run differs, and is parked."""
         execution: Execution | None = self._context.memory
         if execution is None:
+            self._context.note_waiting(is_waiting=True)  # also for a run that was restored from a copy
             execution = self._context.memory = new_execution(self._entity, self._context.name, self.header.nonce)
             try:
                 with events.muted():
@@ -279,7 +293,7 @@ class RunDriver:
                 return None
             if not ended.has_failed:
                 return RunTurn(self._now_ns, RETURNED, promise.number, ended.body)
-            if not (ended.is_final or promise.is_abandoned or execution.length >= ENTRIES_MAX):
+            if not (ended.is_final or execution.length >= ENTRIES_MAX):
                 options = promise.details[3]
                 if promise.attempt <= options.retries:
                     text = error_text(ended.body)[:300].encode()
@@ -293,7 +307,7 @@ class RunDriver:
         if promise is not None and isinstance(arrival, _Answered):
             return self._answer_turn(promise, arrival.message)
         if promise is not None:
-            self._ask(promise)
+            self._ask(promise, wrapped(promise.details))
         return None
 
     def _answer_turn(self, promise: CommandPromise, answered: AskAnswered) -> RunTurn:
@@ -318,7 +332,7 @@ class RunDriver:
         command = promise.command
         if command.sort == STEP:
             execution.end_pause(promise)
-            self._send(execution)
+            self._send(execution, {})
         elif command.sort == SLEEP:
             self._turn(execution, RunTurn(self._now_ns, RETURNED, promise.number, _NONE))
         else:
@@ -339,7 +353,7 @@ class RunDriver:
             row = stored(turn)
             if len(row) > ROW_SIZE_MAX - 16:
                 raise TooLarge(f"a result and what follows on it have {len(row):,} bytes, and at most 1 MiB is stored")
-            self._check_outputs(execution)
+            asked = self._checked_outputs(execution)
         except (Exception, SystemExit) as error:
             self._park(error, f"{type(error).__name__}: {error}", place_of(error))
             return False
@@ -348,7 +362,7 @@ class RunDriver:
         if self._context.cell.kernel.log_debug:
             self._log_commit(execution, turn)
         if execution.outputs:
-            self._send(execution)
+            self._send(execution, asked)
         if main.is_done:
             self._end(main.error)
         return True
@@ -368,27 +382,29 @@ class RunDriver:
             raise error
         raise RuntimeError(f"the run raised {type(error).__name__}").with_traceback(error.__traceback__) from error
 
-    def _check_outputs(self, execution: Execution) -> None:
-        """Raise the error of a message that cannot be sent, before any other is."""
+    def _checked_outputs(self, execution: Execution) -> dict[int, WrappedValue]:
+        """Return the encoded messages by their numbers. Raises the error of one that cannot be sent."""
+        encoded = {}
         for promise in execution.outputs:
             command = promise.command
             if command.sort != STEP:
                 try:
-                    wrapped(promise.details if command.sort == ASK else promise.details[1])
+                    encoded[promise.number] = wrapped(promise.details if command.sort == ASK else promise.details[1])
                     if command.sort == PUBLISH:
                         check_topic(type(self._entity), command.target, type(promise.details[1]))
                 except (TypeError, Failure) as problem:
                     raise type(problem)(f"{command.place}: {problem}") from None
+        return encoded
 
     # --- effects
-    def _send(self, execution: Execution) -> None:
+    def _send(self, execution: Execution, encoded: dict[int, WrappedValue]) -> None:
         outputs, execution.outputs = execution.outputs, []
         for promise in outputs:
             sort = promise.command.sort
             if sort == STEP:
                 self._attempt(promise)
             elif sort == ASK:
-                self._ask(promise)
+                self._ask(promise, encoded[promise.number])
             elif sort == TELL:
                 self._context.tell(*promise.details)
             else:
@@ -410,11 +426,11 @@ class RunDriver:
         )
         context.effect(context.step_runner().add, job)
 
-    def _ask(self, promise: CommandPromise) -> None:
+    def _ask(self, promise: CommandPromise, message: WrappedValue) -> None:
         context, target = self._context, promise.command.target
         if ":" not in target:  # it may be plain
             self._add_ask(promise, promise.details)
-        context.tell(Ref(target), DurableAsk(message=wrapped(promise.details), asker=context.name, key=promise.key))
+        context.tell(Ref(target), DurableAsk(message=message, asker=context.name, key=promise.key))
 
     def _add_ask(self, promise: CommandPromise, message: Message[Any] | None) -> None:
         context, command = self._context, promise.command
@@ -453,11 +469,14 @@ class RunDriver:
         self._unload()
         if isinstance(error, ContinueAsNew):
             self._renew()
-            waiting = [_Cancel()] if header.is_cancelled else []
+            waiting = [each for each in self._arrivals if isinstance(each, _Cancel)]
+            header.is_cancelled = bool(waiting)
             self._arrivals = deque([_Begin(error.args[0]), *waiting])
             return
         header.status = DONE if error is None else REFUSED if isinstance(error, Refused) else WITHDRAWN
         header.ended_ns = self._now_ns
+        self._context.note_waiting(is_waiting=False)
+        self._warn_of_signals()
         self._context.cell.measured().count(f"runs_{header.status}", 1)
         self._set_alarm(self._now_ns + self._entity.retention)
         self._context.effect(self._context.wake_askers)
@@ -468,6 +487,11 @@ class RunDriver:
             except (Failure, TypeError) as problem:
                 answer = failure_of(key, problem if isinstance(problem, Failure) else ActorFailed(str(problem)))
             self._context.tell(Ref(asker), answer)
+
+    def _warn_of_signals(self) -> None:
+        if signals := self._state.get(SIGNALS):
+            names = sorted({wire.rpartition(".")[2] for _, wire in signals})
+            self._log("warning", "signals_not_received", count=len(signals), signals=names)
 
     def _renew(self) -> None:
         """Begin a history. The time is a part of its nonce, since a state that was restored draws the same numbers."""
@@ -576,7 +600,7 @@ def new_execution(entity: Any, address: str, nonce: str) -> Execution:
         own.setdefault(name, Table(value) if value.__class__ is Table else copied(value, shares_handles=True))
     for name in about.settings:
         if name in given:
-            own[name] = copied(given[name], shares_handles=True)
+            own[name] = given[name] if isinstance(given[name], int | str) else copied(given[name], shares_handles=True)
     return Execution(workflow, address, nonce)
 
 
@@ -627,15 +651,11 @@ def _cancel(entity: Any, _message: CancelRun) -> RunStatus:
 
 
 def _step_ended(entity: Any, message: StepEnded) -> None:
-    context = own_context(entity)
-    context.effect(context.step_runner().forget, message.key, message.attempt)
-    RunDriver(entity, context).take(_Ended(message))
+    RunDriver(entity, own_context(entity)).take_result(_Ended(message), message.key, message.attempt)
 
 
 def _ask_answered(entity: Any, message: AskAnswered) -> None:
-    context = entity._cell.durable.stepping()
-    context.effect(context.step_runner().forget, message.key, 1)
-    RunDriver(entity, context).take(_Answered(message))
+    RunDriver(entity).take_result(_Answered(message), message.key, 1)
 
 
 HANDLERS: dict[Any, Callable[[Any, Any], Any]] = {

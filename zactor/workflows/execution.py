@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import heapq
 import random
+import threading
 import traceback
 from collections import deque
 from collections.abc import Iterable
@@ -71,7 +72,8 @@ class Execution:
     def __init__(self, workflow: Any, address: str, nonce: str) -> None:
         self.workflow, self.address, self.nonce = workflow, address, nonce
         workflow._execution = self
-        self.is_live = self.is_turning = self.is_closed = False
+        self.is_live = self.is_closed = self._is_unloaded = False
+        self._thread = 0  # the one that runs its code now
         self.now_ns = self.turns = self.numbers = self.length = self.size = self.exits = 0
         self.main: Branch | None = None
         self.woken: CommandPromise | None = None  # the last one that has got its result
@@ -136,12 +138,12 @@ class Execution:
             self.receiving.pop(promise, None)
             self.in_flight.pop(promise, None)
             promise.settle(value, error)
-        self.is_turning = True
+        self._thread = threading.get_ident()
         try:
             while self.ready:
                 self.ready.popleft().advance()
         finally:
-            self.is_turning = False
+            self._thread = 0  # between turns
 
     async def _run(self, message: Any) -> Any:
         """Run the user's code. The end waits for the steps that nobody has awaited, and raises their errors."""
@@ -188,7 +190,7 @@ class Execution:
 
     def close(self) -> None:
         """Unload the run. Its `finally` blocks run, and all that they do through `self` is dropped."""
-        self.is_closed = True
+        self.is_closed = self._is_unloaded = True
         for branch in reversed(list(self.branches)):
             with events.muted(), contextlib.suppress(Exception, Cancelled, ContinueAsNew):
                 branch.coroutine.close()
@@ -198,9 +200,9 @@ class Execution:
     def command(self, command: RunCommand, details: Any) -> CommandPromise:
         """Add a command to this turn. Raises `TooLarge` if the history is full."""
         promise = CommandPromise(self, command, self.numbers, details)
-        if self.is_closed:
+        if self.is_closed and self.is_silent:
             return promise
-        if not self.is_turning:
+        if self._thread != threading.get_ident():
             raise RuntimeError("a workflow uses self only in its `run`, and not in the function of a step")
         if self.length >= ENTRIES_MAX or self.size > SIZE_MAX:
             found = f"{ENTRIES_MAX:,} entries" if self.length >= ENTRIES_MAX else f"{SIZE_MAX >> 20} MiB"
@@ -233,6 +235,11 @@ class Execution:
             if self.is_live:
                 self._commands.append(RunCommand(PATCH, name, "", place))
         return self._patches[name]
+
+    @property
+    def is_silent(self) -> bool:
+        """Whether the caller is a replay, or a `finally` of a run that is being dropped, and no step."""
+        return events.is_muted.get() or (self.is_closed and not self._is_unloaded)
 
     @property
     def rng(self) -> random.Random:

@@ -57,7 +57,7 @@ class _RunLog(BoundLog):
         self._execution = workflow._execution
 
     def _write(self, level: Any, event: str, fields: dict[str, Any]) -> None:
-        if self._execution.is_live:
+        if not self._execution.is_silent:
             super()._write(level, event, fields)
 
     def bind(self, **fields: Any) -> BoundLog:
@@ -289,12 +289,12 @@ class Workflow(Actor):
 
     def count(self, name: str, by: float = 1) -> None:
         """Add to a counter of this node, except in a replay."""
-        if self._execution.is_live:
+        if not self._execution.is_silent:
             self._cell.measured().count(name, by)
 
     def observe(self, name: str, value: float) -> None:
         """Add a value to a histogram of this node, except in a replay."""
-        if self._execution.is_live:
+        if not self._execution.is_silent:
             self._cell.measured().observe(name, value)
 
     if not typing.TYPE_CHECKING:

@@ -149,6 +149,10 @@ def up(
         raise typer.Exit(change_running(topology, home, lock, startup_s, consent=consent))
     if metrics is not None:
         bound(metrics).close()  # before anything is begun
+    if any(node.keyed for node in topology.nodes.values()):
+        from zactor.cli.check_runs import check_stored_runs
+
+        check_stored_runs(home, topology, consent)
     raise typer.Exit(run_up(topology, home, prepared, apart, startup_s, consent=consent))
 
 
