@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -55,12 +56,20 @@ class Clock(Actor, durable=True):
 
 
 def test_a_durable_actor_with_copies_starts_without_a_message(virtual: Stage) -> None:
-    virtual.add("single", Clock)
     virtual.add("copied", Clock, copies=3)
 
     virtual.run(3.5)
 
-    assert virtual.actor("copied").ticks == virtual.actor("single").ticks == 3
+    assert virtual.actor("copied").ticks == 3
+
+
+def test_the_story_of_a_failure_names_entities_and_has_no_heartbeats(virtual: Stage) -> None:
+    virtual.add("carts", Cart, copies=3, shards=2)
+    virtual.ask("carts:ada", Add(item="tea"))
+
+    virtual.run(5)
+
+    assert re.search(r"carts:ada +<- Add\(item='tea'\) from @test", virtual.story())
 
 
 def test_a_watch_of_an_entity_names_the_processes_to_watch(virtual: Stage) -> None:

@@ -16,7 +16,9 @@ import msgspec
 from zactor.actor import Down, LinkChanged, Up
 from zactor.debug.shown import kind_of, own_message, text_of
 from zactor.debug.shown import unpacked as unpacked
-from zactor.kernel.cell import Cell, Mail, sender_name
+from zactor.entities.messages import ShareStrikes
+from zactor.kernel.addresses import WhoLeads
+from zactor.kernel.cell import Cell, Mail, chain_of, sender_name
 from zactor.kernel.events import STAMPS
 from zactor.message import Opaque, bulk_fields
 from zactor.sim.world import Log
@@ -30,12 +32,13 @@ WHOLE_MAX = 200_000
 HELD_BYTES = 2048
 """A larger message is shown by its name alone when it is not among the last events, so that its memory is freed."""
 
-LINE_LENGTH_MAX = 160
+LINE_LENGTH_MAX, KEY_LENGTH_MAX = 160, 40
 
 LOGS_MAX = 100_000
 """Log events that are kept for `logged`."""
 
 _HIDDEN = STAMPS | {"root", "traceback"}
+_ROUTINE = (WhoLeads, ShareStrikes)
 
 
 class _Event(msgspec.Struct):
@@ -54,7 +57,8 @@ class StageStory:
         self._events: deque[_Event] = deque(maxlen=WHOLE_MAX)
         self._marked: deque[_Event] = deque(maxlen=WHOLE_MAX)
         self._numbers = itertools.count()
-        self._offered: list[_Event] = []
+        self._offered: list[_Event | None] = []
+        self._quiet: set[str] = set()  # the actors that keep shards: only their warnings and errors are shown
         self._count = 0
 
     def add(self, at_ns: int, node: str, what: str, mail: Mail | None = None) -> _Event:
@@ -74,6 +78,8 @@ class StageStory:
         """Add a log event."""
         self.logs.append(log)
         at_ns, level, node, event, fields = log
+        if level in ("debug", "info") and node in self._quiet:
+            return
         words = [f"{name}={value}" for name, value in fields.items() if name not in _HIDDEN]
         self.add(at_ns, node, " ".join([f"[{level}] {event}", *words]))
         for line in str(fields.get("traceback") or "").splitlines():
@@ -83,11 +89,15 @@ class StageStory:
     def mail(self, cell: Cell, count: int) -> None:
         """Add the messages that an actor is offered: they stand before what it does with them."""
         now_ns = cell.kernel.world.now_ns()
-        self._offered = [self.add(now_ns, cell.name, "message", mail) for mail in islice(cell.mailbox, count)]
+        offered = [] if _keeps_shards(cell) else islice(cell.mailbox, count)
+        self._offered = [
+            None if isinstance(mail.message, _ROUTINE) else self.add(now_ns, _receiver(cell, mail), "message", mail)
+            for mail in offered
+        ]
 
     def taken(self, cell: Cell, count: int) -> None:  # noqa: ARG002 - it is the one that was offered them
         """Take back those of the offered messages that the actor did not take: they are offered again."""
-        for event in self._offered[count:]:
+        for event in filter(None, self._offered[count:]):
             event.what = ""
             self._count -= 1
 
@@ -106,6 +116,9 @@ class StageStory:
     def input(self, cell: Cell, kind: str, *values: Any) -> None:
         """Add the start of an actor, its end, or a timer."""
         now_ns = cell.kernel.world.now_ns()
+        if _keeps_shards(cell):
+            self._quiet.add(cell.name)
+            return
         match kind, values:
             case "timer", (mail,):
                 self.add(now_ns, cell.name, kind, Mail(own_message(cell, mail.message), 0, 0, 0, 0, mail.sender))
@@ -140,6 +153,21 @@ class StageStory:
         if forgotten:
             lines.insert(len(marked), f"... {forgotten} earlier events")
         return "\n".join(lines)
+
+
+def _keeps_shards(cell: Cell) -> bool:
+    """Return whether an actor is below a process of a sharded node. Its heartbeats would fill every story."""
+    root = cell
+    while root.parent is not None:
+        root = root.parent
+    return root is not cell and root.sharding is not None
+
+
+def _receiver(cell: Cell, mail: Mail) -> str:
+    """Return the name of the actor that a message is for: that of an entity, if it has a key."""
+    chain = () if cell.sharding is None or mail.ask is None else mail.ask.chain or chain_of(mail.ask)
+    key = chain[2][0] if len(chain) > 2 and chain[2][0][:1] == ":" else ""
+    return cell.name.partition("/")[0] + repr(key)[1:-1][:KEY_LENGTH_MAX] if key else cell.name
 
 
 def _lighten(event: _Event) -> None:
