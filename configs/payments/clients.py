@@ -27,7 +27,7 @@ TRANSFERS = ("transfers:1", "transfers:2", "transfers:3")
 
 MOODS = ("quick", "quick", "quick", "slow", "slow", "late", "late", "down", "declines")
 
-PATIENCE_S = 20
+READING_S, PATIENCE_S = 6, 20
 
 
 class StartTransfer(Message[None]):
@@ -60,17 +60,18 @@ class Customer(Workload):
         self.orders += 1
         name, luck = f"{self.number}.{self.orders}", self.rng.random()
         party = self.rng.choice((*ACCOUNTS[:2], *ACCOUNTS[:2], *ACCOUNTS, "ledger"))
-        if luck < 0.33:
+        # A leader that was cut off holds its reads behind any write. So each client only reads for a while.
+        if luck < 0.1 or (self.number + self.now_ns() // (READING_S * 10**9)) % 3 == 0:
             self.begin(party, Read(), "read")
-        elif luck < 0.37:
+        elif luck < 0.15:
             self.begin(party, CallOff(), "read")
-        elif luck < 0.67:
-            self.begin(party, Swap(note=name, if_even=luck > 0.52, fails=luck < 0.38), "swap", name, luck > 0.52)
-        elif luck < 0.70:
+        elif luck < 0.55:
+            self.begin(party, Swap(note=name, if_even=luck > 0.35, fails=luck < 0.165), "swap", name, luck > 0.35)
+        elif luck < 0.59:
             self.tell(self.ref, SwapTwice(party=party, note=name))
-        elif luck < 0.735:
+        elif luck < 0.64:
             self.tell(self.ref, StartTransfer(id=name))
-        elif luck < 0.83 and party != "ledger":
+        elif luck < 0.77 and party != "ledger":
             self.begin(party, Close(id=name), "close", name)
         else:
             self.begin(party, self.order(name), "pay", name)

@@ -6,6 +6,7 @@ code that merges them.
 
 from __future__ import annotations
 
+import contextlib
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 
@@ -42,6 +43,13 @@ class _ReadsRows:
         """Return all rows of a copy. Raises `Corrupt`."""
         content = self._read(copy, copy.table.file)
         return dict(copy.table.rows(lambda offset, size: content[offset : offset + size]))
+
+    def readable_rows(self, copies: list[ShardCopy]) -> Iterator[Rows]:
+        """Yield the rows of each copy, except those with damage: a copy notices that only when it reads the block."""
+        for copy in copies:
+            if copy.raft is not None:
+                with contextlib.suppress(Corrupt):
+                    yield self.rows_of(copy)
 
 
 class _CommittedLog:
@@ -129,7 +137,9 @@ class CopiesAreAtRest(_ReadsRows):
             if problem := _misplacement(copies):
                 return f"{name} {problem}"
         for name, copies in shards:
-            first, *others = map(self.rows_of, [copy for copy in copies if copy.raft is not None])
+            first, *others = list(self.readable_rows(copies)) or [None]
+            if first is None:
+                return f"{name} has only damaged copies"
             for other in others:
                 if problem := _difference(other, first, "another copy"):
                     return f"a copy of {name} {problem}"
@@ -144,8 +154,7 @@ class EntitiesAreErased(_ReadsRows):
     def __call__(self, actors: Actors) -> str | None:
         """Describe what is left."""
         for name, copies in _shards(actors):
-            copy = next((each for each in copies if each.raft is not None), None)
-            if copy is not None and copy.host.is_keyed and (problem := _leftover(self.rows_of(copy))):
+            if copies[0].host.is_keyed and (problem := _leftover(next(self.readable_rows(copies), {}))):
                 return f"{name} {problem}"
         return None
 

@@ -24,6 +24,7 @@ nemesis:
   - {at: 1s, do: recover, node: kv/2}
   - {at: 1s, do: restore, node: kv}
   - {at: 1s, do: lose_host, node: kv}
+  - {at: 1s, do: split, node: kv}
 """
 
 ALL = [pytest.param(name, mutant, id=f"{name}: {mutant.name}") for name in MUTANTS for mutant in MUTANTS[name]]

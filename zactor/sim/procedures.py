@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
+from zactor.kernel.cell import Cell
 from zactor.replication.member import Member
 from zactor.replication.messages import Recover
 from zactor.replication.resizing import LetGo, MayGo, Welcome
@@ -29,6 +30,9 @@ REMOVAL_NS = 4 * SECOND_NS
 
 HOST_GONE_MS = 6000
 """The longest time until a computer that has died is replaced. With a shorter `repair_after`, a trial sees repairs."""
+
+SPLIT_MS = 1500, 3000
+"""The time after which a leader that was cut off goes on: others have mostly elected a new one, and have used it."""
 
 
 class SimSave(NamedTuple):
@@ -139,6 +143,25 @@ class Procedures:
         machine.put_back({})
         yield from operator.pause(gone_ms - silent_ms, gone_ms - silent_ms)
         operator.start(names)
+        return True
+
+    def _split(self, name: str, _fault: Fault) -> Steps[bool]:
+        """Cut a leader and one client off from all others. Mostly the leader is paused until it has been replaced."""
+        operator, cells = self._operator, self._operator.cells()
+        name = self._rng.pick([each for each in self._replicas_of(name) if _leads(cells.get(each))] or [name])
+        everybody = [process for process in self._sim.processes if process != OPERATOR]
+        side = [*self._nemesis.processes([name]), self._rng.pick([each for each in everybody if each[:1] == "@"])]
+        world = self._launcher.members[side[0]].world
+        if world is None or not self._can_repair(name):
+            return False
+        shut = self._shut(side, [each for each in everybody if each not in side])
+        if self._rng.percent(70):
+            world.pause()
+        yield from operator.pause(*SPLIT_MS)
+        if world.up:
+            world.resume()
+        yield from operator.pause(50, 500)
+        self._open(shut)
         return True
 
     # --- members
@@ -286,3 +309,10 @@ class Procedures:
 def _targets(node: NodeSpec) -> set[str]:
     """Return the nodes to which the links of a node lead."""
     return {target.partition("/")[0] for targets in node.links.values() for target in targets}
+
+
+def _leads(cell: Cell | None) -> bool:
+    """Return whether an actor leads its group, or serves a shard."""
+    if cell is not None and cell.sharding:
+        return bool(cell.durable.counts())
+    return cell is not None and isinstance(cell.actor, Member) and cell.actor.is_serving

@@ -59,6 +59,7 @@ OPERATIONS: dict[str, FaultType] = {
     "lose_folder": FaultType("node"),
     "old_folder": FaultType("node"),
     "lose_host": FaultType("node"),
+    "split": FaultType("node"),
     "remove": FaultType("node"),
     "replicas": FaultType("node", (), ("to",)),
     "recover": FaultType("node"),
