@@ -10,6 +10,7 @@ from tests.bench import busy, harness
 from tests.bench.balancer import rows as balancer
 from tests.bench.clocks import rows as clocks
 from tests.bench.durable import rows as durable
+from tests.bench.entities import rows as entities
 from tests.bench.files import rows as files
 from tests.bench.gateway import rows as gateway
 from tests.bench.kernel import rows as kernel
@@ -29,6 +30,7 @@ from zactor.units import parse_size
 BENCHES = {
     "balancer": balancer.BENCH,
     "durable": durable.BENCH,
+    "entities": entities.BENCH,
     "files": files.BENCH,
     "gateway": gateway.BENCH,
     "kernel": kernel.BENCH,

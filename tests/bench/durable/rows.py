@@ -30,12 +30,13 @@ ACTORS = 1000
 PATIENCE_S = 60
 
 
-async def _costing(count: int, rate: Awaitable[float]) -> Figure:
+async def costing(count: int, rate: Awaitable[float], *pids: int) -> Figure:
+    """Return a figure with the CPU and the syncs that each of its operations took, here and in `pids`."""
     disk = temporary_disk()
-    before_s, before = cpu_s(os.getpid()), disk.flushes()
+    before_s, before = cpu_s(os.getpid(), *pids), disk.flushes()
     figure, after = await rate, disk.flushes()
     syncs = None if before is None or after is None else (after - before) / count
-    return Figure(figure, (cpu_s(os.getpid()) - before_s) / count, syncs)
+    return Figure(figure, (cpu_s(os.getpid(), *pids) - before_s) / count, syncs)
 
 
 async def _many(clients: Sequence[AsyncClient], each: int) -> float:
@@ -99,7 +100,7 @@ class _Start:
 
 
 @contextmanager
-def _postgres() -> Iterator[str]:
+def postgres() -> Iterator[str]:
     """Run PostgreSQL with its defaults, at a socket in a folder of its own. Yield its URL."""
     assert POSTGRES is not None
     user = "nobody" if os.getuid() == 0 else None  # it refuses to run as root
@@ -133,24 +134,24 @@ async def _open(scale: Scale) -> AsyncIterator[list[Row]]:
             await stack.enter_async_context(launch(folder / f"{name}.yaml", folder=folder)) for name in ("one", "all")
         ]
         missing = POSTGRES is None or importlib.util.find_spec("dbos") is None
-        url = "" if missing else stack.enter_context(_postgres())
+        url = "" if missing else stack.enter_context(postgres())
 
         def dbos(workflows: int, steps: int) -> Peer:
             words = (sys.executable, "-m", "tests.bench.peers.steps", url, str(workflows), str(steps))
             mend = "apt-get install postgresql; pip install dbos"
             return Peer(
-                f"DBOS, {workflows} at a time", lambda: _costing(workflows * steps, figure_of(*words)), missing, mend
+                f"DBOS, {workflows} at a time", lambda: costing(workflows * steps, figure_of(*words)), missing, mend
             )
 
         def many() -> Awaitable[float]:
-            return _costing(CLIENTS * 40 * size, _many([client] * CLIENTS, 40 * size))
+            return costing(CLIENTS * 40 * size, _many([client] * CLIENTS, 40 * size))
 
         async def connected() -> float:
             async with AsyncExitStack() as opened:
                 home = Home(folder / "bench-one", "bench-one")
                 clients = [await opened.enter_async_context(AsyncClient(home)) for _ in range(CLIENTS)]
                 await _many(clients, 1)
-                return await _costing(CLIENTS * 10 * size, _many(clients, 10 * size))
+                return await costing(CLIENTS * 10 * size, _many(clients, 10 * size))
 
         sync = Peer("a sync + 300 us", partial(_sync_and_allowance, folder, 400 * size))
         start = _Start(other, Home(folder / "bench-all", "bench-all"), 20 * size)

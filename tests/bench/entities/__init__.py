@@ -1,0 +1,1 @@
+"""`bin/bench entities`. `rows.py` has its cases."""

@@ -1,0 +1,328 @@
+"""`bench entities`: entities and workflows beside Restate, with one copy and with three; and a million entities.
+
+Each of the `GROUPS` of rows has its own processes. Idle servers take CPU, so measure one group at a time:
+`--only "one copy"`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import importlib.util
+import itertools
+import os
+import random
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+from pathlib import Path
+
+from tests.bench.costs import cpu_s, memory_bytes, temporary_disk
+from tests.bench.durable.rows import POSTGRES, costing, postgres
+from tests.bench.entities.actors import Add
+from tests.bench.entities.runs import Work
+from tests.bench.harness import Bar, Bench, Peer, Row, Scale, figure_of, median_us
+from tests.bench.peers import restate_server
+from zactor import AsyncClient
+
+HERE = Path(__file__).parent
+CALLERS, KEYS, WORKFLOWS, STEPS = 256, 10_000, 64, 10
+PATIENCE_S = 120
+
+Call = Callable[[int, str, str, int], Awaitable[int]]
+"""One request of a caller, by its number: the sort of work, the key, and a count."""
+
+_numbers = itertools.count()
+
+
+class Running:
+    """A topology that the command line runs. Its processes are no children of this one."""
+
+    def __init__(self, stack: AsyncExitStack, name: str) -> None:
+        self._stack, self._name = stack, f"bench-{name}"
+        self._file = Path(stack.enter_context(tempfile.TemporaryDirectory()), "topology.yaml")
+        self.client: AsyncClient = None
+
+    async def command(self, *words: str) -> None:
+        process = await asyncio.create_subprocess_exec(
+            sys.executable, "-m", "zactor.cli.main", *words, stdout=subprocess.DEVNULL
+        )
+        assert await process.wait() == 0, words
+
+    async def up(self, nodes: str) -> None:
+        """Start these nodes, or change to them."""
+        self._file.write_text(f"name: {self._name}\nnodes:\n{nodes}".replace("./", f"{HERE}/"))
+        await self.command("up", "-d", str(self._file))
+        if self.client is None:
+            self._stack.push_async_callback(self.command, "down", "-t", str(self._file))
+            self.client = await self._stack.enter_async_context(AsyncClient(self._file))
+
+    async def restart(self, node: str) -> float:
+        began_s = time.perf_counter()
+        await self.command("restart", node, "-t", str(self._file))
+        return time.perf_counter() - began_s
+
+    def pids(self, node: str = "") -> list[int]:
+        return [each.pid for name, each in self.client.book.processes.items() if each.pid and name.startswith(node)]
+
+    def call(self, _caller: int, sort: str, key: str, count: int) -> Awaitable[int]:
+        if sort == "add":
+            return self.client.ask(f"counters:{key}", Add(amount=count), PATIENCE_S)
+        return self.client.ask(f"jobs:{key}", Work(sort=sort, count=count), PATIENCE_S)
+
+
+class Side:
+    """The work of one side. It checks each answer."""
+
+    def __init__(self, call: Call, pids: Callable[[], Iterable[int]] = tuple) -> None:
+        self._call, self._pids = call, pids
+        self._totals: Counter[str] = Counter()
+
+    async def add(self, caller: int, key: str) -> None:
+        least = self._totals[key] + 1
+        total = await self._call(caller, "add", key, 1)
+        self._totals[key] += 1
+        assert least <= total <= self._totals[key] + CALLERS, (key, total)
+
+    async def _rate(self, count: int, work: Iterable[Awaitable[None]]) -> float:
+        async def timed() -> float:
+            began_s = time.perf_counter()
+            await asyncio.gather(*work)
+            return count / (time.perf_counter() - began_s)
+
+        return await costing(count, timed(), *self._pids())
+
+    def many(self, each: int, keys: int = KEYS) -> Awaitable[float]:
+        async def work(caller: int) -> None:
+            for _ in range(each):
+                await self.add(caller, str(random.randrange(keys)))
+
+        return self._rate(CALLERS * each, map(work, range(CALLERS)))
+
+    def fill(self, keys: int) -> Awaitable[float]:
+        async def work(caller: int) -> None:
+            for key in range(caller, keys, 4 * CALLERS):
+                await self.add(caller, str(key))
+
+        return self._rate(keys, map(work, range(4 * CALLERS)))
+
+    async def one(self, count: int) -> float:
+        spans = []
+        for _ in range(count):
+            began_ns = time.perf_counter_ns()
+            await self.add(0, "alone")
+            spans.append(time.perf_counter_ns() - began_ns)
+        return median_us(spans)
+
+    def workflows(self, sort: str, each: int) -> Awaitable[float]:
+        async def work(caller: int) -> None:
+            for _ in range(each):
+                assert await self._call(caller, sort, f"run-{next(_numbers)}", STEPS) == STEPS
+
+        return self._rate(WORKFLOWS * each * STEPS, map(work, range(WORKFLOWS)))
+
+    async def longest(self, during: Callable[[], Awaitable[object]]) -> float:
+        """Return the seconds of the longest call of 64 callers, each of which calls 20 times a second."""
+        spans: list[float] = []
+        task = asyncio.ensure_future(during())
+
+        async def work(caller: int) -> None:
+            while not task.done():
+                began_s = time.perf_counter()
+                await self.add(caller, f"steady-{caller}")
+                spans.append(time.perf_counter() - began_s)
+                await asyncio.sleep(0.05)
+
+        await asyncio.gather(task, *map(work, range(WORKFLOWS)))
+        return max(spans)
+
+
+def _nodes(replicas: int, copies: int, shards: int = 12) -> str:
+    how = f"replicas: {replicas}, copies: {copies}, shards: {shards}"
+    return f"  counters: {{kind: ./actors.py:Counter, {how}}}\n"
+
+
+def _jobs(replicas: int, copies: int) -> str:
+    return f"  jobs: {{kind: ./runs.py:Job, replicas: {replicas}, copies: {copies}, links: {{counters: counters}}}}\n"
+
+
+async def _restate(stack: AsyncExitStack, nodes: int) -> Callable[[Callable[[Side], Awaitable[float]]], Peer]:
+    side = None
+    if not restate_server.MISSING:
+        servers = await stack.enter_async_context(restate_server.restate(nodes, CALLERS))
+        side = Side(lambda caller, sort, key, count: servers.connections[caller].post(f"/counter/{key}/{sort}", count))
+    return lambda measure: Peer("Restate", partial(measure, side), side is None, restate_server.MEND)
+
+
+def _beside(name: str, ours: Side, peer: Callable[..., Peer], size: int, bars: tuple[float, float]) -> list[Row]:
+    """Return the rows that one copy and three copies share."""
+    calls = partial(ours.many, 40 * size), peer(lambda side: side.many(8 * size))
+    alone = partial(ours.one, 200 * size), peer(lambda side: side.one(80 * size))
+    steps = partial(ours.workflows, "steps", 10 * size), peer(lambda side: side.workflows("steps", 4 * size))
+    return [
+        Row(f"{name}: {CALLERS} callers, {KEYS} keys", "1/s", *calls, Bar(ratio=bars[0])),
+        Row(f"{name}: one at a time", "us", *alone, Bar(ratio=bars[1])),
+        Row(f"{name}: steps of {WORKFLOWS} workflows", "1/s", *steps, Bar(ratio=2.5)),
+    ]
+
+
+async def _one_copy(stack: AsyncExitStack, size: int) -> list[Row]:
+    running, peer = Running(stack, "one"), await _restate(stack, 1)
+    await running.up(_nodes(1, 1) + _jobs(1, 1))
+    ours = Side(running.call, running.pids)
+    is_missing = POSTGRES is None or importlib.util.find_spec("dbos") is None
+    url = "" if is_missing else stack.enter_context(postgres())
+    words = sys.executable, "-m", "tests.bench.peers.steps", url, str(WORKFLOWS), str(STEPS * size)
+    dbos = Peer("DBOS", partial(figure_of, *words), is_missing, "apt-get install postgresql; pip install dbos")
+    asks = partial(ours.workflows, "asks", 4 * size), peer(lambda side: side.workflows("asks", size))
+    return [
+        *_beside("one copy", ours, peer, size, (5, 3)),
+        Row("one copy: the same steps", "1/s", partial(ours.workflows, "steps", 10 * size), dbos, Bar(ratio=5)),
+        Row("one copy: awaited asks between entities", "1/s", *asks, Bar(ratio=2)),
+    ]
+
+
+async def _three_copies(stack: AsyncExitStack, size: int) -> list[Row]:
+    running, peer = Running(stack, "three"), await _restate(stack, 3)
+    await running.up(_nodes(3, 3) + _jobs(3, 3))
+    ours = Side(running.call, running.pids)
+    await ours.many(4)
+    await ours.workflows("steps", 1)
+    return _beside("three copies", ours, peer, size, (6, 2.5))
+
+
+async def _failover(stack: AsyncExitStack, _size: int) -> list[Row]:
+    running = Running(stack, "failover")
+    await running.up(_nodes(3, 3))
+    ours = Side(running.call)
+    await ours.fill(KEYS)
+
+    async def signalled(*signals: int) -> None:
+        await asyncio.sleep(2)  # for the leaders to come back
+        pid = running.pids()[next(_numbers) % 3]
+        for number in signals:
+            os.kill(pid, number)
+            await asyncio.sleep(3 if number == signal.SIGSTOP else 1.5)
+
+    async def resized() -> None:
+        for replicas in (5, 3):
+            await running.up(_nodes(replicas, 3))
+
+    async def idle() -> float:
+        await asyncio.sleep(2)
+        before_s = cpu_s(*running.pids())
+        await asyncio.sleep(5)
+        return (cpu_s(*running.pids()) - before_s) / 5
+
+    return [
+        Row("failover: CPU in an idle second", "s", idle, bar=Bar(ours=0.05), once=True),
+        Row("failover: longest call, kill -9", "s", lambda: ours.longest(partial(signalled, 9)), bar=Bar(ours=0.5)),
+        Row(
+            "failover: longest call, a process hangs",
+            "s",
+            lambda: ours.longest(partial(signalled, signal.SIGSTOP, signal.SIGCONT)),
+            bar=Bar(ours=2.5),
+        ),
+        Row("failover: longest call, 3 to 5 to 3 processes", "s", partial(ours.longest, resized), bar=Bar(ours=0.5)),
+    ]
+
+
+async def _million(stack: AsyncExitStack, size: int) -> list[Row]:
+    running, count = Running(stack, "million"), 1_000_000 if size > 1 else 20_000
+    await running.up("  counters: {kind: ./actors.py:Device, restart: {backoff: 1ms..1ms, limit: 1000 in 1s}}\n")
+    ours = Side(running.call, running.pids)
+
+    async def memory() -> float:
+        return memory_bytes(running.pids()[0])
+
+    async def start() -> float:
+        os.kill(running.pids()[0], signal.SIGKILL)
+        began_s = time.perf_counter()
+        await ours.add(0, str(random.randrange(count)))
+        return time.perf_counter() - began_s
+
+    async def active() -> float:
+        await ours.fill(5000)
+        return await ours.many(80, 5000)
+
+    return [
+        Row(f"million: fill {count} entities", "1/s", partial(ours.fill, count), once=True),
+        Row("million: memory", "B", memory, bar=Bar(ours=300e6)),
+        Row("million: random keys", "1/s", partial(ours.many, 80, count), Peer("active keys", active), Bar(ratio=0.5)),
+        Row("million: first answer after kill -9", "s", start, bar=Bar(ours=2)),
+    ]
+
+
+async def _waiting(stack: AsyncExitStack, size: int) -> list[Row]:
+    running, count = Running(stack, "waiting"), 100_000 if size > 1 else 2000
+    await running.up("  counters: {kind: ./actors.py:Device}\n" + _jobs(1, 1))
+
+    async def runs() -> float:
+        async def work(first: int) -> None:
+            for key in range(first, count, CALLERS):
+                await running.client.start(f"jobs:{key}", Work(sort="wait"), PATIENCE_S)
+
+        await asyncio.gather(*map(work, range(CALLERS)))
+        return memory_bytes(running.pids("jobs")[0])
+
+    async def entities() -> float:
+        await Side(running.call).fill(count)
+        return memory_bytes(running.pids("counters")[0])
+
+    return [
+        Row(f"waiting: memory of {count} runs", "B", runs, Peer("idle entities", entities), Bar(ratio=1), once=True),
+        Row("waiting: restart, which checks them", "s", partial(running.restart, "jobs"), bar=Bar(ours=30), once=True),
+    ]
+
+
+async def _growth(stack: AsyncExitStack, size: int) -> list[Row]:
+    rates: dict[tuple[int, int], float] = {}
+
+    async def memory(replicas: int, shards: int) -> float:
+        async with AsyncExitStack() as own:
+            running = Running(own, "growth")
+            await running.up(_nodes(replicas, min(replicas, 3), shards))
+            ours = Side(running.call, running.pids)
+            await ours.fill(KEYS)
+            rates[replicas, shards] = await ours.many(20 * size)
+            return sum(map(memory_bytes, running.pids())) / replicas
+
+    async def rate(*shape: int) -> float:
+        return rates[shape]
+
+    return [
+        Row(
+            f"growth: {replicas} processes, {shards} shards: {what}",
+            unit,
+            partial(measure, replicas, shards),
+            once=True,
+        )
+        for replicas, shards in (((1, 12), (1, 64), (4, 12), (4, 64), (16, 12), (16, 64)) if size > 1 else ((1, 64),))
+        for what, unit, measure in (("memory of each", "B", memory), ("calls", "1/s", rate))
+    ]
+
+
+GROUPS = {
+    "one copy": _one_copy,
+    "three copies": _three_copies,
+    "failover": _failover,
+    "million": _million,
+    "waiting": _waiting,
+    "growth": _growth,
+}
+
+
+@asynccontextmanager
+async def _open(scale: Scale) -> AsyncIterator[list[Row]]:
+    sys.stderr.write(f"bench: {temporary_disk()}\n")
+    named = [name for name in GROUPS if scale.only.startswith(name)] or GROUPS
+    async with AsyncExitStack() as stack:
+        yield [row for name in named for row in await GROUPS[name](stack, 1 if scale.quick else 2)]
+
+
+BENCH = Bench(_open, rounds=3, rounds_quick=1, wants_quiet=True)

@@ -1,0 +1,34 @@
+"""The workflows of `bench entities`."""
+
+from __future__ import annotations
+
+from tests.bench.entities.actors import Add
+from zactor import Keyed, Message, Workflow
+
+
+class Work(Message[int]):
+    sort: str
+    count: int = 0
+
+
+class Wake(Message[None]):
+    pass
+
+
+async def one() -> int:
+    return 1
+
+
+class Job(Workflow):
+    counters: Keyed[Add]
+
+    async def run(self, work: Work) -> int:
+        total = 0
+        if work.sort == "wait":
+            await self.receive(Wake, timeout_s=30 * 86_400)
+        for _ in range(work.count):
+            if work.sort == "steps":
+                total += await self.step(one)
+            else:
+                total = await self.ask(self.counters[f"of {self.key}"], Add())
+        return total
