@@ -16,7 +16,6 @@ from zactor.actor import Actor
 from zactor.durability.entries import IDEMPOTENT, PARKED
 from zactor.entities import rows
 from zactor.errors import Corrupt
-from zactor.kernel.addresses import SLOTS
 from zactor.replication.lineage import Lineage
 from zactor.values.codec import decode_any
 
@@ -27,7 +26,7 @@ from .reports import number_of
 Actors = Mapping[str, Actor]
 Rows = dict[bytes, bytes]
 
-OWN_ROWS_MAX = 4 * SLOTS
+OWN_ROWS_MAX = 256
 """Rows of a shard without entities, after a trial with few callers. Idempotency keys and parked messages have limits
 of their own."""
 
