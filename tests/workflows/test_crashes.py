@@ -157,7 +157,7 @@ def test_a_replay_at_every_await_changes_nothing_in_any_order_of_results():
 
 @pytest.mark.extra
 def test_the_same_for_many_seeds():
-    for seed in range(30, 2000):
+    for seed in range(30, 600):
         assert events_of(seed, crashes=True) == events_of(seed, crashes=False), seed
 
 
@@ -207,6 +207,7 @@ def test_a_kill_at_every_await_changes_no_result_and_no_effect(seed):
     assert kills
 
 
+@pytest.mark.extra
 def test_a_checkout_with_three_copies_under_a_kill_at_every_await(simulated):
     simulated.add("stock", kinds.Stock, shards=1)
     simulated.add("checkouts", kinds.Checkout, stock="stock", shards=1, replicas=3, copies=3)

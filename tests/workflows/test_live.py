@@ -18,6 +18,7 @@ from zactor import AskTimeout, AsyncClient, Client, NoSuchEntity, RunCancelled, 
 
 pytestmark = pytest.mark.extra
 
+FILE = Path(__file__).with_name("jobs.py")
 NODES = {
     "jobs": {"kind": "./jobs.py:Jobs", "shards": 2, "settings": {"retention": "1h"}},
     "api": gateway("jobs.*", tokens=False),
@@ -27,7 +28,7 @@ NODES = {
 
 @pytest.fixture(scope="module")
 def shop():
-    with served(NODES, Path(__file__).with_name("jobs.py")) as running, pytest.MonkeyPatch.context() as patch:
+    with served(NODES, FILE) as running, pytest.MonkeyPatch.context() as patch:
         patch.setenv("XDG_RUNTIME_DIR", running.place.environment["XDG_RUNTIME_DIR"])
         patch.setitem(sys.modules, "jobs", sys.modules[Job.__module__])  # the name of the copy in that folder
         yield running
@@ -134,6 +135,33 @@ def test_lost_retry_goes_on_with_all_parked_runs(shop, client):
 
     assert shop.zactor("lost retry jobs --all").count("given back") == 3
     assert client.result("jobs:y").places == ("1.0",)
+
+
+def test_a_key_file_has_the_same_calls():
+    with served({"jobs": NODES["jobs"]}, FILE, hosts={"a": {"address": "127.0.0.1"}}) as running:
+        running.zactor("key new app --node jobs --may ask")
+        with Client(running.place.folder / "app.key") as program:
+            program.start("jobs:keyed", Job(), PATIENCE_S)
+            with pytest.raises(AskTimeout, match="it goes on"):
+                program.result("jobs:keyed", 0.5)
+            program.ask("jobs:keyed", Proceed())
+            assert program.status("jobs:keyed").status in ("running", "done")
+            assert program.result("jobs:keyed")
+
+
+def test_a_run_that_waits_goes_on_after_a_restore_with_other_shards(shop, client):
+    client.start("jobs:saved", Job(), PATIENCE_S)
+    eventually(lambda: client.status("jobs:saved").waits_for == "receive Proceed")
+    shop.zactor("save saved")
+    client.cancel("jobs:saved")
+    shop.zactor("down")
+    file = shop.place.folder / "served.yaml"
+    file.write_text(file.read_text().replace('"shards": 2', '"shards": 3'))
+    shop.zactor("restore saved -t served.yaml --yes")
+    shop.zactor("up -d served.yaml --timeout 60s")
+
+    shop.zactor("ask jobs:saved Proceed --timeout 60s")
+    assert client.result("jobs:saved", PATIENCE_S).key == "saved"
 
 
 def test_up_after_down_checks_the_runs_in_the_folders(shop, client):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import decimal
 import logging
 
 import pytest
@@ -500,3 +501,30 @@ def test_results_wait_for_a_parked_run_in_their_order(virtual, runs):
     runs.script(lambda self, go: run(self, go, 1))
     runs.retry()
     assert runs.result() == len(calls) == 300
+
+
+def test_a_with_block_that_sets_a_context_variable_stays_within_its_run(runs):
+    async def run(self, go):
+        with decimal.localcontext(prec=go.number):
+            await self.step(charge, 1, retries=1)
+            inside = str(decimal.Decimal(1) / 3)
+        return inside, decimal.getcontext().prec
+
+    kinds.failures[:] = [OSError()] * 2
+    for digits in (2, 4):
+        runs.begin(run, str(digits), digits)
+    assert decimal.getcontext().prec == 28
+    assert [runs.result(key) for key in "24"] == [("0.33", 28), ("0.3333", 28)]
+
+
+def test_a_compensation_that_is_not_awaited_is_made_before_a_refusal_ends_the_run(runs):
+    async def run(self, go):
+        self.step(charge, -5, retries=1)
+        raise Declined("no")
+
+    kinds.failures[:] = [OSError()]
+    runs.begin(run)
+    runs.crash()
+    with pytest.raises(Declined):
+        runs.result()
+    assert len(calls) == 2

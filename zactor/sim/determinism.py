@@ -23,7 +23,6 @@ from zactor.plugins import registry
 from zactor.sim.escapes import CHANCE, CLOCK, DISK, FORBIDDEN, MESSAGES, THREAD
 from zactor.topology.diagnostics import Diagnostic
 from zactor.topology.model import Topology
-from zactor.workflows.workflow import Workflow
 
 _MORE: list[tuple[str, str, tuple[str, ...], str]] = [
     ("time", "", ("localtime", "gmtime", "ctime", "process_time", "process_time_ns", "thread_time"), CLOCK),
@@ -77,7 +76,7 @@ def escapes_in(kind: type[Actor]) -> Iterator[Diagnostic]:
     seen = set(map(id, todo))
     while todo:
         piece = todo.pop(0)
-        look = _Look(sys.modules[piece.__module__], piece.__qualname__, is_replayed=issubclass(kind, Workflow))
+        look = _Look(sys.modules[piece.__module__], piece.__qualname__, is_replayed=hasattr(kind, "_declare_handlers"))
         yield from look.found
         for other in look.named:
             if id(other) not in seen and _is_near(other, house):

@@ -6,11 +6,13 @@ decides everything, and work in parallel replays alike.
 
 from __future__ import annotations
 
+import contextvars
 import inspect
-from collections.abc import Awaitable, Coroutine, Generator, Iterable
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable
 from typing import TYPE_CHECKING, Any
 
 from zactor.errors import Cancelled
+from zactor.kernel.events import is_muted
 from zactor.workflows.history import NO_TIME, RunCommand
 
 if TYPE_CHECKING:
@@ -95,13 +97,16 @@ class CommandPromise(Promise):
 
 
 class Branch(Promise):
-    """A coroutine of a run: `run` itself, or one that was given to `gather` or `first`."""
+    """A coroutine of a run: `run` itself, or one that was given to `gather` or `first`.
 
-    __slots__ = ("awaited", "coroutine", "interruption")
+    It has its own context variables, as a task of asyncio has.
+    """
+
+    __slots__ = ("_context", "_coroutine", "awaited", "interruption")
 
     def __init__(self, execution: Execution, coroutine: Coroutine[Any, Any, Any]) -> None:
         Promise.__init__(self, execution)
-        self.coroutine = coroutine
+        self._coroutine, self._context = coroutine, contextvars.copy_context()
         self.awaited: Promise | None = None
         self.interruption: BaseException | None = None
         execution.branches[self] = None
@@ -123,7 +128,7 @@ class Branch(Promise):
         """Run the coroutine until it waits or ends."""
         error, self.interruption = self.interruption, None
         try:
-            awaited = self.coroutine.send(None) if error is None else self.coroutine.throw(error)
+            awaited = self._call(self._coroutine.send if error is None else self._coroutine.throw, error)
         except StopIteration as end:
             del self.execution.branches[self]
             self.settle(end.value, None)
@@ -140,6 +145,15 @@ class Branch(Promise):
                 own = "self.step, ask, sleep, receive, gather and first"
                 self.interruption = TypeError(f"a workflow awaits only {own}; give a coroutine of asyncio to self.step")
                 self.wake(self)
+
+    def close(self) -> None:
+        """Raise `GeneratorExit` at the await of the coroutine."""
+        self._call(self._coroutine.close)
+
+    def _call(self, method: Callable[..., Any], *values: Any) -> Any:
+        if self._context.get(is_muted, False) != is_muted.get():
+            self._context.run(is_muted.set, is_muted.get())
+        return self._context.run(method, *values)
 
 
 class Join(Promise):

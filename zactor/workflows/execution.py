@@ -20,7 +20,7 @@ from typing import Any
 from crc32c import crc32c
 
 from zactor.durability.outcomes import error_from
-from zactor.errors import Cancelled, TooLarge
+from zactor.errors import Cancelled, Refused, TooLarge
 from zactor.kernel import events
 from zactor.values.stored import loads
 from zactor.workflows.awaiting import Branch, CommandPromise, Join
@@ -149,7 +149,7 @@ class Execution:
         """Run the user's code. The end waits for the steps that nobody has awaited, and raises their errors."""
         try:
             value = await self.workflow.run(message)
-        except ContinueAsNew:
+        except (ContinueAsNew, Refused, Cancelled):
             await self._finish_steps()
             raise
         await self._finish_steps()
@@ -193,7 +193,7 @@ class Execution:
         self.is_closed = self._is_unloaded = True
         for branch in reversed(list(self.branches)):
             with events.muted(), contextlib.suppress(Exception, Cancelled, ContinueAsNew):
-                branch.coroutine.close()
+                branch.close()
         self.branches.clear()
 
     # --- the context of the code
