@@ -99,7 +99,9 @@ class ShardCopy(ShardReplica):
         self._checked: tuple[object, str] = None, ""
         self._unfit_ns = self.handover_ns = 0
         self.is_busy = False
-        await folder.prepare(placement.setback)
+        # The only copy of a shard may have moved on since a save of one folder. A new lineage would replace it.
+        is_ignored = placement.host.sharding.copies == 1 and placement.setback and placement.setback.cause == "restored"
+        await folder.prepare(None if is_ignored else placement.setback)
         for attempts in reversed(range(READS)):
             try:
                 await super().on_start()

@@ -16,6 +16,7 @@ from nodes.raft.core import HardState
 from nodes.raft.members import Members
 from nodes.raft.membership import Joining
 from nodes.raft.storage import RaftDiskState
+from zactor.actor import Actor
 from zactor.errors import Corrupt
 from zactor.message import encode
 from zactor.replication.identity import PeerMemory, draw_token
@@ -48,6 +49,11 @@ class CopyMemory(msgspec.Struct, frozen=True):
     state: Literal["new", "member", "older", "alone", "removed", "given up"]
     lineage: Lineage = ()
     restored_ns: int = 0
+
+
+def new_token(actor: Actor) -> int:
+    """Draw a token. In a simulation, an actor that is spawned again gets the same random numbers at another time."""
+    return (draw_token(actor.rng) + actor.wall_ns()) % (1 << 52) + 1
 
 
 async def read_note(disk: Disk, file: str, kind: type[T]) -> T | None:
@@ -122,7 +128,7 @@ class CopyFolder:
 
     def fresh(self, lineage: Lineage) -> CopyMemory:
         """Return the memory of a copy that never was a member."""
-        return CopyMemory(draw_token(self._copy.rng), "new", lineage)
+        return CopyMemory(new_token(self._copy), "new", lineage)
 
     async def create(self, lineage: Lineage, *, is_first: bool) -> RaftDiskState:
         """Create the files of a new group, or of a learner. Raises `DiskFull`, `Corrupt`."""

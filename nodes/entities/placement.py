@@ -15,14 +15,13 @@ from zactor.entities.copies import DescribeShards, DrainProcesses, RecoverShards
 from zactor.entities.store import PLACEMENT_NAME, ShardHost, host_of, wake
 from zactor.errors import Corrupt, DiskFull, Refused, UserError
 from zactor.message import Message, Ref
-from zactor.replication.identity import draw_token
 from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.storage.setbacks import clear_setback, read_setback
 
 from . import verdicts
 from .census import Census, number_in
 from .copy import FULL_S, ContinueAlone, CreateCopy, RemoveCopy, ReviewCopy, ShardCopy
-from .copyfolder import read_note, write_note
+from .copyfolder import new_token, read_note, write_note
 from .exchange import ReportExchange
 from .founding import PlacementMemory, founding_step, has_failed, is_all_lost, may_open
 from .recovery import plan_recovery
@@ -74,7 +73,7 @@ class ShardPlacement(Actor):
         self._refs: dict[tuple[int, int], Ref[Any]] = {}
         self._watched: set[str] = set()
         self._due_ns = {"informed": self.now_ns() + PATIENCE_NS["informed"]}
-        self._start, self._serial = draw_token(self.rng), 0
+        self._start, self._serial = new_token(self), 0
         self._said: object = None
         self._known: object = None
         self._timer = self._timer_ns = self._rested_ns = self._received = 0
@@ -102,7 +101,7 @@ class ShardPlacement(Actor):
             self.log.error("placement_damaged", because=str(error), rule="the copies and the other processes know it")
             memory = None
             if host.instances() == [host.name]:  # nobody could tell it, and a shard that is missing must stay so
-                memory = PlacementMemory(host.sharding.shards, draw_token(self.rng), is_open=True)
+                memory = PlacementMemory(host.sharding.shards, new_token(self), is_open=True)
         if memory is not None and memory.genesis and memory.shards != host.sharding.shards:
             raise UserError(
                 f"{host.node} was stored with shards: {memory.shards}, and the topology says {host.sharding.shards}; "
@@ -351,7 +350,7 @@ class ShardPlacement(Actor):
             if len(held) == census.shards:
                 has_rows = any(copy.has_rows for copy in copies.values())
                 is_open = len(census.names) == 1
-                self._remember(replace(memory, genesis=draw_token(self.rng), has_rows=has_rows, is_open=is_open))
+                self._remember(replace(memory, genesis=new_token(self), has_rows=has_rows, is_open=is_open))
         else:
             if not self._opens and may_open(memory, census):
                 self._opens = True

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.docs.pages import ROOT
+from zactor.launchers.rolling import holding_back, to_empty
 from zactor.topology.read import read
 from zactor.topology.staying import staying
 
@@ -28,3 +29,15 @@ def test_a_process_keeps_its_host_if_that_still_gets_one(before, after, count, e
     assert "".join(each.host for each in processes[:count]) == expected
     assert "".join(each.instances[0].sharding.zone for each in processes[:count]) == expected
     assert processes[count:] == wanted.processes[count:]
+
+
+def test_a_process_with_the_only_copies_is_emptied_before_it_moves_and_keeps_its_host_until_then():
+    running = on("ab", 2)
+    wanted = staying(on("bc", 2), running)
+
+    between = holding_back(running, wanted, ["counters/0"])
+
+    assert to_empty(["counters/0", "counters/1"], running, wanted) == ["counters/0"]
+    assert [each.host for each in between.processes] == list("abbc")
+    assert between.hosts.keys() == set("abc")
+    assert to_empty(["counters/0"], on("a", 1), on("b", 1)) == []

@@ -10,7 +10,7 @@ from nodes.entities.layout import layout
 from tests.nodes.entities.cluster import Cluster
 from tests.nodes.entities.storms import storm
 from zactor.entities.copies import DescribeShards, RecoverShards, StepAside
-from zactor.replication.resizing import Welcome
+from zactor.replication.resizing import LetGo, Welcome
 from zactor.sim.world import Knobs
 
 
@@ -211,7 +211,9 @@ def test_a_node_that_has_lost_all_folders_begins_empty_only_on_request():
         cluster.settle()
 
 
-def test_an_older_folder_does_not_serve_a_shard_that_has_moved_on():
+@pytest.mark.parametrize("cause", [None, "restored"])
+@pytest.mark.share(2)
+def test_an_older_folder_does_not_serve_a_shard_that_has_moved_on(cause):
     with Cluster(1, 1) as cluster:
         cluster.settle()
         old = cluster.sim.machines["carts/0"].copy()
@@ -219,7 +221,7 @@ def test_an_older_folder_does_not_serve_a_shard_that_has_moved_on():
         moved = [shard for shard, row in enumerate(cluster.holders()) if 1 in row]
         cluster.run(0.5)
         cluster.kill("carts/0")
-        cluster.put_back("carts/0", old)
+        cluster.put_back("carts/0", old, cause)
         for shard in set(range(4)) - set(moved):
             cluster.forget(shard)
         cluster.start("carts/0")
@@ -315,6 +317,17 @@ def test_a_shard_moves_although_more_entries_are_in_flight_than_a_learner_may_la
         cluster.add("carts/1")
 
         cluster.until(lambda: cluster.holders() == places(cluster, 2), 4)
+
+
+def test_a_copy_that_is_created_again_is_another_member():
+    with Cluster(1, 1, shards=2, write_s=0) as cluster:
+        cluster.settle()
+        cluster.resize(2)
+        for message in [LetGo(going=("carts/1",)), Welcome(coming=("carts/1",))] * 2:
+            cluster.agree(message)
+
+        members = [fields["member"] for _, fields in cluster.logged("copy_created")]
+        assert len(set(members)) == len(members) == 7
 
 
 def restart(cluster, name):
