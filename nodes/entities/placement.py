@@ -105,7 +105,7 @@ class ShardPlacement(Actor):
         if memory is not None and memory.genesis and memory.shards != host.sharding.shards:
             raise UserError(
                 f"{host.node} was stored with shards: {memory.shards}, and the topology says {host.sharding.shards}; "
-                "set it back, or deal the keys anew with `zactor save` and `zactor restore`"
+                "set it back, or spread the keys over the new shards with `zactor save` and `zactor restore`"
             )
         return replace(memory or PlacementMemory(0), shards=host.sharding.shards)
 

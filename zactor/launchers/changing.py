@@ -104,7 +104,7 @@ class Changing:
         return {name: turn for name, turn in turns.items() if (self._discard | self._adopt).isdisjoint(turn)}
 
     async def _check_turns(self, step: ChangeStep) -> None:
-        """Raise `UserError` if a restart would cost a shard its majority, and nothing starts that could mend that."""
+        """Raise `UserError` if a restart would cost a shard its majority, and nothing starts that could repair that."""
         held = [name for turn in self._turns(step).values() for name in turn]
         helped = {change.node.partition("/")[0] for change in step.changes if change.node not in held}
         asked = [name for name in sharded(held, self._run.topology) if name.partition("/")[0] not in helped]

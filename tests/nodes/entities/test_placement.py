@@ -118,7 +118,7 @@ def test_without_a_majority_the_trouble_names_shard_and_processes_and_other_shar
 
 
 @pytest.mark.extra
-def test_a_missing_copy_is_made_anew_after_repair_after_and_moves_back():
+def test_a_missing_copy_is_replaced_after_repair_after_and_moves_back():
     with Cluster(4, 3, repair_s=3) as cluster:
         cluster.settle()
         before = cluster.holders()
