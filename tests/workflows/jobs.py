@@ -7,7 +7,7 @@ import dataclasses
 import threading
 import time
 
-from zactor import Message, Refused, Workflow
+from zactor import Actor, Message, Refused, Workflow, on
 
 __wire__ = "jobs"
 
@@ -62,3 +62,34 @@ class Jobs(Workflow):
         if (await self.receive(Proceed)).is_rejected:
             raise Rejected(self.key)
         return Receipt(self.key, tuple(places))
+
+
+class Call(Message[None]):
+    seconds: float
+
+
+class Seen(Message[list[str]]):
+    pass
+
+
+class Called(Message[None]):
+    result: str = ""
+    error: str = ""
+
+
+class Caller(Actor, durable=True):
+    def on_start(self):
+        self.seen = []
+
+    @on
+    def begin(self, message: Call) -> None:
+        for function in (in_a_thread, on_the_loop):
+            self.step(function, message.seconds, then=Called, timeout_s=0.5, retries=1, pause_s=0.05)
+
+    @on
+    def called(self, message: Called) -> None:
+        self.seen.append(message.result or message.error.partition(":")[0])
+
+    @on
+    def show(self, message: Seen) -> list[str]:
+        return self.seen

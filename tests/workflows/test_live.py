@@ -137,6 +137,22 @@ def test_lost_retry_goes_on_with_all_parked_runs(shop, client):
     assert client.result("jobs:y").places == ("1.0",)
 
 
+def test_the_steps_of_a_durable_actor_outlive_a_kill_and_its_recording_replays():
+    with served({"caller": {"kind": "./jobs.py:Caller"}}, FILE) as running:
+        running.zactor("ask caller Call seconds=2")
+        running.zactor("kill caller")
+        running.zactor("ask caller Call seconds=0 --timeout 60s")
+
+        def seen():
+            return sorted(json.loads(running.zactor("ask caller Seen --json")))
+
+        eventually(lambda: len(seen()) == 4)
+        assert seen() == ["TimeoutError", "TimeoutError", "loop", "thread"]
+        running.zactor("down")
+        done = running.place.run("zactor replay caller -t served.yaml")
+        assert done.code == 0, done.out
+
+
 def test_a_key_file_has_the_same_calls():
     with served({"jobs": NODES["jobs"]}, FILE, hosts={"a": {"address": "127.0.0.1"}}) as running:
         running.zactor("key new app --node jobs --may ask")

@@ -127,7 +127,7 @@ class Attributes:
             if name not in fixed or (value is not fixed[name] and _differs(value, fixed[name]))
         }
         try:
-            content, found = self._encoded(state) if self._tables else self._encoded_anew(state)
+            content, found = self._encoded(state) if self._tables else self._encoded_whole(state)
             changes = [changed_rows(table, self._row_writer.dumps) for table in found.values()] if found else []
         except (Unkeepable, TooLarge):
             self._name_the_attribute(state)
@@ -160,12 +160,12 @@ class Attributes:
         if is_current and list(state) == list(before) and all(map(operator.is_, state.values(), before.values())):
             self._found = self._tables
             return content, self._tables
-        content, found = self._encoded_anew(state)
+        content, found = self._encoded_whole(state)
         if content == self.entries.values.get(ATTRIBUTES) and _FLAT.issuperset(map(type, state.values())):
             self._flat = state, self.entries.values[ATTRIBUTES]
         return content, found
 
-    def _encoded_anew(self, state: dict[str, Any]) -> tuple[bytes, dict[int, Table[Any, Any]]]:
+    def _encoded_whole(self, state: dict[str, Any]) -> tuple[bytes, dict[int, Table[Any, Any]]]:
         self._found, self._flat = {}, _NOT_FLAT
         return self._writer.dumps(state), self._found
 

@@ -33,7 +33,7 @@ BESIDE = "do that in a plain actor beside it, which tells it the result"
 REFUSED = {
     name: because
     for names, because in {
-        "ask ask_soon then take_back": f"cannot wait for an answer; {BESIDE}",
+        "ask ask_soon then take_back": f"cannot wait for an answer; write a Workflow, or {BESIDE}",
         "send": "cannot wait for a full mailbox; use self.tell, whose messages are kept",
         "sleep": "cannot wait; use self.after, whose timers are kept",
         "later": "cannot keep an asker waiting; answer at once, or let a plain actor beside it wait",
@@ -257,7 +257,7 @@ def _check(kind: type[Actor], version: int) -> None:
     for code in codes:
         if code.co_flags & inspect.CO_COROUTINE:
             where = f"{code.co_filename}:{code.co_firstlineno}: {code.co_qualname}"
-            raise TypeError(f"{where} is async, but a durable actor cannot wait; {BESIDE}")
+            raise TypeError(f"{where} is async, but a durable actor cannot wait; write a Workflow, or {BESIDE}")
     _check_messages(kind)
 
 

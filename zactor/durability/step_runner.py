@@ -36,8 +36,6 @@ PAUSE_NS_MAX = 60_000_000_000
 """Pauses between attempts double up to this, unless the first one is longer."""
 
 SPAN_NS_MAX = 1 << 61
-LOOK_NS = 1_000_000_000
-"""The longest sleep between two checks for timeouts. An actor that waits for something gets no checkpoint."""
 
 PLAIN_ASK_NS = 86_400_000_000_000
 """The timeout of a workflow's ask of a plain actor, if it has none of its own."""
@@ -149,8 +147,9 @@ class StepRunner:
         """Give up all attempts. Functions that threads have begun run on."""
         self._jobs.clear()
         self._waiting.clear()
-        for job in list(self._running):
-            self._stop(job)
+        running, self._running = self._running, {}
+        for job in running:
+            self._stop(job, None)
 
     # --- steps
     def _admit(self, job: StepJob) -> None:
@@ -194,30 +193,25 @@ class StepRunner:
         while self._waiting and len(self._running) < RUNNING_MAX:
             self._begin(self._waiting.popleft())
 
-    def _stop(self, job: StepJob) -> None:
-        del self._running[job]
-        assert job.wait is not None
-        if job.wait.id in self._kernel.pending:
+    def _stop(self, job: StepJob, error: Exception | None) -> None:
+        if job.wait is not None and job.wait.id in self._kernel.pending:
             self._kernel.world.cancel(job.wait.id)
-            self._kernel.settle(job.wait, None, None)
+            self._kernel.settle(job.wait, None, error)
 
     def _look_at(self, deadline_ns: int) -> None:
-        kernel = self._kernel
-        self._look_ns = look_ns = min(deadline_ns, kernel.now_ns + LOOK_NS)
-        kernel.waits.sleep(self._cell, look_ns - kernel.now_ns).notify = lambda _wait: self._look(look_ns)
+        self._look_ns = deadline_ns
+        self._kernel.waits.at(deadline_ns, functools.partial(self._look, deadline_ns))
 
     def _look(self, look_ns: int) -> None:
-        """End the attempts whose time is over."""
+        """End the attempts whose time is over. This is outside of any turn, so a recording has it as their result."""
         if look_ns != self._look_ns:
             return
-        self._look_ns = 0
-        for job in [each for each in self._running if each.deadline_ns <= self._kernel.now_ns]:
-            self._stop(job)
-            self._kernel.current = job.mail or NOTHING
-            self._end(job, None, TimeoutError(f"the step {job.name} has not ended in {job.timeout_ns / 1e9:g} s"))
-        if self._running and not self._look_ns:
-            self._look_at(min(each.deadline_ns for each in self._running))
-        self._admit_waiting()
+        self._look_ns, now_ns = 0, self._kernel.now_ns
+        for job in self._running:
+            if job.deadline_ns <= now_ns:
+                self._stop(job, TimeoutError(f"the step {job.name} has not ended in {job.timeout_ns / 1e9:g} s"))
+        if later := [each.deadline_ns for each in self._running if each.deadline_ns > now_ns]:
+            self._look_at(min(later))
 
     def _end(self, job: StepJob, value: Any, error: BaseException | None) -> None:
         if self._jobs.get(job.key) is not job:

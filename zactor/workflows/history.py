@@ -69,7 +69,7 @@ class RunTurn(msgspec.Struct, array_like=True, gc=False):
 
 
 class RunHeader(msgspec.Struct, array_like=True, gc=False):
-    """The part of a run that changes in place. `nonce` is drawn anew for each history, and begins its keys.
+    """The part of a run that changes in place. `nonce` is drawn for each history, and begins its keys.
 
     `alarm` is the run's only timer, or 0. `error` says why the run is parked, and `place` where.
     """
