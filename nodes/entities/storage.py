@@ -46,7 +46,7 @@ WINDOW_SIZE = 256 << 10
 """Bytes that are read at a time to go through a whole file."""
 
 READS = 16
-"""Reads before a block or a file counts as damaged. A few reads that went wrong must not make a merge lose a block."""
+"""Reads before a file counts as damaged, and equal ones before a block does. Bad reads must lose nothing."""
 
 
 def machine_name(shard: int, shards: int, *, is_keyed: bool) -> str:
@@ -260,8 +260,13 @@ class BlockReader:
             )
         begin = block.offset - self._offset
         content = self._window[begin : begin + block.size]
-        for offset in () if block.is_lost else block.offsets * READS:
-            if block.is_in(content):
+        same = 0  # damage reads alike each time, and reads that go wrong do not
+        for _ in range(0 if block.is_lost or block.is_in(content) else READS * READS):
+            before = content
+            for offset in block.offsets:
+                if block.is_in(content := await self._read(offset, block.size)):
+                    return content
+            same = same + 1 if content == before else 0
+            if same == READS:
                 break
-            content = await self._read(offset, block.size)
         return content
