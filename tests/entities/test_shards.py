@@ -322,3 +322,14 @@ def test_key_and_erase_exist_only_in_keyed_classes():
 
         class Own(Actor, durable=True, keyed=True):
             key: str = ""
+
+
+def test_a_flooded_key_costs_the_others_no_message(virtual, world, monkeypatch):
+    monkeypatch.setattr("zactor.kernel.routing.KEY_MESSAGES_MAX", 50)
+    virtual.add("carts", Cart)
+    for _ in range(50):
+        virtual.tell("carts:hot", Add(item="tea"))
+    with pytest.raises(Overloaded, match="50 messages of this process wait for carts:hot"):
+        virtual.tell("carts:hot", Add(item="tea"))
+    assert [virtual.ask(f"carts:{key}", Add(item="tea")) for key in range(9)] == [1] * 9
+    assert len(virtual.ask("carts:hot", Items())) == 50

@@ -143,15 +143,11 @@ class Receiving:
         if verdict == "done":
             self._host.note("told_again")
             return value, None
-        message = request.mail.message
+        message, parked = request.mail.message, len(shard.parked.numbers)
         request.mail.message = detached(message)
         error = self._run(request, epoch, number, is_asked=False)[2]
-        is_parked = error is not None and " is parked as " in str(error)
-        if (
-            error is not None
-            and not is_parked
-            and (not isinstance(error, Refused | NoRoom) or error.__class__ is Corrupt)
-        ):
+        is_answer = error is None or (isinstance(error, Refused | NoRoom) and error.__class__ is not Corrupt)
+        if not is_answer and len(shard.parked.numbers) == parked:  # one that kills is parked already
             error = shard.park(request.key, shard.entries.message(message), name, error)
         if isinstance(error, NoRoom):
             return None, error
