@@ -7,7 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.docs.pages import ROOT
 from tests.kubernetes.exported import Project
+from tests.kubernetes.pods import needs_root, run_pods
 from zactor.kubernetes import checks
 from zactor.kubernetes.kubectl import Declined, Kubectl
 from zactor.kubernetes.manifests import Manifests, Options
@@ -67,3 +69,42 @@ def test_the_copies_need_computers_and_the_pods_do_not(project):
     made = Manifests(read(TOPOLOGY.replace("n: 3", "n: 8"), project.folder / "t.yaml"), Options(image="zactor"))
 
     assert [len(list(checks.of_nodes(made, [node] * computers))) for computers in (2, 3)] == [1, 0]
+
+
+PODS = """
+pod counters-0 10; pod counters-1 11; pod counters-2 12; launcher; ready 1 10 11 12
+zactor key new app -o app.key >&2; mkfifo lines
+python code/counters.py app.key <lines >seen & exec 3>lines
+check() { n=$(wc -l <seen); echo >&3; until [ $(wc -l <seen) -gt $n ]; do sleep 0.3; done; tail -1 seen; }
+resize() { delete launcher; sed -i "s/n: [0-9]/n: $1/" $file; launcher; }
+copies() { ls $1/t/state/counters/*/@shards/@*/journal.* 2>/dev/null | grep -c . || true; }
+check
+
+delete counters-0; rm -r counters-0; pod counters-0 10; ready 10
+delete counters-1; pod counters-1 11; ready 11
+check
+
+resize 4; pod counters-3 13; ready 1 13
+until [ $(copies counters-3) -gt 0 ]; do sleep 0.3; done
+zactor state drain --check counters/3 >&2 || echo not drained
+zactor state drain counters/3
+delete counters-3; pod counters-3 13; ready 13
+zactor state drain --check counters/3; copies counters-3
+resize 3; delete counters-3; ready 1
+delete counters-2; pod counters-2 12; ready 12
+check
+"""
+
+
+@pytest.mark.extra
+@pytest.mark.live
+@needs_root
+def test_no_call_fails_while_pods_lose_a_volume_are_replaced_come_and_go(tmp_path):
+    topology = TOPOLOGY.replace("keyed_kind", "counters").replace('copies: "${copies}"', "copies: 3, shards: 4")
+    files = {"code/counters.py": (ROOT / "tests/entities/counters.py").read_text()}
+
+    said, logs = run_pods(tmp_path, topology, PODS, files)
+
+    print(said)
+    words = [json.loads(line)["errors"] if line[:1] == "{" else line for line in said]
+    assert words == [[], [], "not drained", "counters/3: drained", "counters/3: drained", "0", []], logs
