@@ -1,4 +1,4 @@
-"""The end of a trial: a last client reads what is left, and invariants can hear log events."""
+"""The end of a trial: faults go on until then, and a last client reads what is left."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from zactor import Actor, Message, Ref, Workload, on
 from zactor.errors import UserError
 from zactor.sim import runner
 from zactor.topology.read import read
+from zactor.trials.chaos import schedule_of
 
 TOPOLOGY = f"""
 name: last
@@ -95,3 +96,10 @@ def test_an_unknown_last_client_is_refused_before_any_seed(monkeypatch) -> None:
 
     with pytest.raises(UserError, match="Raeder"):
         result_of()
+
+
+def test_the_drawn_faults_of_a_long_trial_go_on_until_its_end() -> None:
+    topology = read(TOPOLOGY.replace("for: 1s", "for: 10m").partition("nemesis:")[0], __file__)
+
+    for faults in (schedule_of(topology), *(runner.plan_of(topology, seed).faults for seed in range(5))):
+        assert any(570e9 < fault.at_ns < 600e9 for fault in faults)

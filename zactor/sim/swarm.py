@@ -77,7 +77,7 @@ def draw_faults(
     rng = IntegerRng(stream)
     count = rng.between(min(CLASSES_MIN, len(kinds)), len(kinds))
     chosen = rng.some(sorted(kinds), count)
-    gap_ns = rng.pick(GAPS_NS)
+    gap_ns = max(rng.pick(GAPS_NS), 2 * span_ns // FAULTS_MAX)  # a long span has faults up to its end
     faults: list[Fault] = []
     at_ns = FIRST_NS
     while len(faults) < FAULTS_MAX:
