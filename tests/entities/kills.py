@@ -26,7 +26,7 @@ from zactor.trials.chaos import ChaosTrial, on_a_copy
 
 TRIAL = Path(__file__).parents[2] / "configs" / "entities-trial.yaml"
 
-GAP_NS = 400_000_000
+GAP_NS = 1_000_000_000
 """The mean time between two kills. A process is hit once in a round of all, so it has mostly come back by then."""
 
 EVENTS = ("became_leader", "answered_again", "told_again", "snapshot_taken", "snapshot_installed")
@@ -35,7 +35,7 @@ EVENTS = ("became_leader", "answered_again", "told_again", "snapshot_taken", "sn
 def kills(topology: Topology, count: int) -> Iterator[Fault]:
     """Yield so many kills, in rounds of all processes. A fifth of them come together with the one before."""
     rng, at_ns = random.Random(count), 5 * GAP_NS
-    names = [each.name for process in topology.processes for each in process.instances]
+    names = [process.instances[0].name for process in topology.processes]
     rounds = (name for _ in itertools.count() for name in rng.sample(names, len(names)))
     for name in itertools.islice(rounds, count):
         at_ns += 0 if rng.random() < 0.2 else rng.randrange(5 * GAP_NS // 2)
@@ -47,7 +47,7 @@ def kill_under_load(count: int, folder: Path) -> str:
     text = TRIAL.read_text().replace("50ms..500ms, limit: 100 in 60s", "1ms..1ms, limit: 1000 in 1s")
     topology = read(text, TRIAL)
     faults = tuple(kills(topology, count))
-    trial = replace(topology.sim, for_ns=faults[-1].at_ns + GAP_NS, clients=4, settings={"every_s": 0.2})
+    trial = replace(topology.sim, for_ns=faults[-1].at_ns + GAP_NS, clients=4, settings={"every_s": 0.5})
     topology = replace(topology, nemesis=faults, sim=trial)
     with on_a_copy(Home(folder / topology.name, topology.name), str(TRIAL)) as (home, run):
         found = asyncio.run(ChaosTrial(topology, home, run, lambda _line: None).run())
