@@ -93,10 +93,10 @@ def place_below(cell: Cell, nodes: list[str]) -> None:
             cell.__class__ = type("Child", (Cell,), {"__slots__": (), "folder": folder})
 
 
-def break_at(debugger: pdb.Pdb, function: Any) -> None:
-    """Stop at the first line of a handler, also of one that is a coroutine and runs later."""
+def break_at(debugger: pdb.Pdb, function: Any, after: int = 0) -> None:
+    """Stop at the first line of a handler, or the first `after` a line. It may be a coroutine that runs later."""
     code = code_of(function)
-    lines = sorted({line for _, _, line in code.co_lines() if line and line > code.co_firstlineno})
+    lines = sorted({line for _, _, line in code.co_lines() if line and line > max(after, code.co_firstlineno)})
     debugger.reset()
     debugger.botframe = sys._getframe()
     debugger.set_break(code.co_filename, lines[0] if lines else code.co_firstlineno, temporary=True)

@@ -18,6 +18,7 @@ import time
 from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
@@ -25,8 +26,9 @@ from zactor.debug.formatting import Contents
 from zactor.debug.runlog import Event, stamp_of, time_ns
 from zactor.debug.trace import events_with
 from zactor.errors import UserError
-from zactor.message import format_id, parse_id
-from zactor.recording.file import RING_BYTES, read
+from zactor.message import encode, format_id, parse_id
+from zactor.recording.entities import HANDLED
+from zactor.recording.file import ACTOR, INPUT, INPUT_TAG, INPUT_VALUES, KIND, RING_BYTES, ROUTED, EntrySearch, read
 from zactor.recording.scan import MESSAGE, TIMER, TURN, MessageRow, RecordedNode, RecordingScan, SegmentHead
 from zactor.storage.atomic import write_output
 from zactor.values.text import harmless, readable
@@ -100,8 +102,9 @@ class Reports:
     def _report(self, crash: Event) -> Iterator[str]:
         actor, message = crash["node"], crash.get("message_id")
         scan, inputs = self._inputs(crash)
+        address = self._address(crash)
         when = time.strftime("%Y-%m-%d %H:%M:%S %Z", time.localtime(time_ns(crash) // 10**9))
-        yield f"{actor} crashed at {when}, in run {self._run.name}"
+        yield f"{address or actor} crashed at {when}, in run {self._run.name}"
         yield from _section("Error", str(crash.get("traceback") or crash.get("because")).splitlines())
         senders = set()
         if scan is None or not inputs:
@@ -117,24 +120,36 @@ class Reports:
             yield from _section("Last inputs", lines[::-1])
         yield from _section("Log of the node and its neighbours", self._log(crash, self._neighbours(actor, senders)))
         yield from _section("Versions", list(_versions(scan)))
-        words = ["replay", actor, "-r", str(self._run.absolute()), *(["--stop-at", str(message)] if inputs else [])]
+        stop = ["--stop-at", str(message)] if inputs else []
+        words = ["replay", address or actor, "-r", str(self._run.absolute()), *stop]
         yield from _section(
             "Replay", [f"{self._command} {shlex.join(words)}" if scan else "no recording has this crash"]
         )
 
+    def _address(self, crash: Event) -> str:
+        """Return the entity whose handler has failed, or ""."""
+        found = self._nodes.get(self._node_of(crash["node"]))
+        if found is None or found[1].sharding is None or found[1].name != crash["node"] or "traceback" not in crash:
+            return ""
+        return f"{found[1].node}:{crash['key']}" if "key" in crash else found[1].node
+
     def _inputs(self, crash: Event) -> tuple[RecordingScan | None, list[MessageRow]]:
         """Return the recording of a crash, and the messages that were handled up to it, the last one first."""
         actor, is_handler = crash["node"], "traceback" in crash
-        scan, end, until_ns = None, 0, 1 << 64
+        scan, end, until_ns, address = None, 0, 1 << 64, self._address(crash)
         if "message_id" in crash:
             with contextlib.suppress(UserError):
-                scan, end = self._find(parse_id(str(crash["message_id"])), actor)
+                scan, end = self._find(parse_id(str(crash["message_id"])), address or actor)
         else:
             scan, until_ns = self._before(self._process_of(actor), stamp_of(crash))
             end = len(scan.came) // MESSAGE.size if scan else 0
         if scan is None:
             return None, []
         rows = (row for row in scan.back_from(end) if 0 < row.handled <= until_ns)
+        if address:
+            inputs = _inputs_with(scan.path, address, (HANDLED, "timer"))
+            own = {entry[INPUT_VALUES][5] for entry in inputs if entry[ACTOR] == address}
+            return scan, list(islice((row for row in rows if row.id in own), INPUTS_MAX))
         return scan, list(
             islice((row for row in rows if not is_handler or scan.names[row.target] == actor), INPUTS_MAX)
         )
@@ -148,18 +163,38 @@ class Reports:
         return None, 0
 
     def _find(self, number: int, actor: str) -> tuple[RecordingScan | None, int]:
-        """Return the recording in which a message came to an actor, and the index after its row."""
-        for scan in self._scans(self._process_of(actor)):
+        """Return the recording in which a message came to an actor or an entity, and the index after its row."""
+        hosts = self._hosts_of(actor)
+        for scan in (scan for host in hosts for scan in self._scans(self._process_of(host))):
             at = len(scan.came)
             while (at := scan.came.rfind(struct.pack("=Q", number), 0, at + 7)) >= 0:
                 end = at // MESSAGE.size + 1
-                if at % MESSAGE.size == 0 and scan.names[next(scan.back_from(end)).target] == actor:
+                if at % MESSAGE.size == 0 and scan.names[next(scan.back_from(end)).target] in (actor, *hosts):
                     return scan, end
         return None, 0
 
+    def _hosts_of(self, actor: str) -> list[str]:
+        """Return the instances that may have served an entity; for any other name, that one."""
+        node = self._node_of(actor).partition(":")[0]
+        hosts = [name for name, (_, each) in self._nodes.items() if each.node == node and each.sharding is not None]
+        return hosts or [actor]
+
+    def _routed_cause(self, number: int, sender: str) -> int:
+        """Return the cause of a message that a router has taken. For any other message, return its id."""
+        for path in (path for host in self._hosts_of(sender) for path in self._files.get(self._process_of(host), ())):
+            for entry in _inputs_with(path, number, (ROUTED,)):
+                if entry[INPUT_VALUES][2] == number:
+                    return int(entry[INPUT_VALUES][3])
+        return number
+
     def _causes(self, scan: RecordingScan, row: MessageRow) -> Iterator[str]:
         while row.cause:
-            found, end = self._find(row.cause, scan.names[row.sender])
+            sender = scan.names[row.sender]
+            found, end = self._find(row.cause, sender)
+            if found is None and (cause := self._routed_cause(row.cause, sender)) != row.cause:
+                if not cause:
+                    return
+                found, end = self._find(cause, sender)
             if found is None:
                 yield f"{format_id(row.cause)}  (in no recording)"
                 return
@@ -230,6 +265,14 @@ def _scanned(contents: Contents, path: Path) -> RecordingScan | None:
         return None
     contents.add(scan.about)
     return scan
+
+
+def _inputs_with(path: Path, value: Any, tags: tuple[str, ...]) -> Iterator[list[Any]]:
+    """Yield the inputs with such a tag whose actor or values have a name or an id."""
+    with contextlib.suppress(UserError):
+        for _, entry in EntrySearch(path).find(encode(value)):
+            if entry[KIND] == INPUT and entry[INPUT_TAG] in tags and value in (entry[ACTOR], *entry[INPUT_VALUES][:3]):
+                yield entry
 
 
 def _section(title: str, lines: list[str]) -> list[str]:

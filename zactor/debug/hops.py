@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 
 from zactor.clocks.hlc import WALL_MASK
+from zactor.kernel.addresses import place_in
 from zactor.kernel.layouts import MARK
 from zactor.kernel.wire import TOLD, Frame, Letter, decode_frame, targets_of, unfolded
 from zactor.message import BUILT_IN, UNDECODABLE, Opaque
@@ -22,6 +23,7 @@ from zactor.recording.file import (
     KIND,
     MAIL,
     RECEIVED,
+    ROUTED,
     SENT,
     STAMP,
     TURN,
@@ -64,6 +66,10 @@ class Hop(msgspec.Struct):
     """The mark of the layout in which its body was written, if that is known."""
     is_kept: bool = False
     """Whether a durable actor has told it to another one: if this attempt fails, a further one follows."""
+    place: str | None = None
+    """For the attempt of a router: the address of the entity without its node."""
+    attempts: int | None = None
+    """For a message to an entity: the number of its router's attempts."""
 
     def encoded_body(self) -> bytes:
         """Return the body as `zactor.debug.formatting` reads it."""
@@ -98,6 +104,11 @@ def gather(
             hop = hop_of(hops, number, cause, of or number, wire, entry[ACTOR], entry[ACTOR])
             hop.body, hop.came, hop.process, hop.is_timer = body, True, process, True
             hop.handled_ns = turn_time(entry)
+    elif entry[KIND] == INPUT and entry[INPUT_TAG] == ROUTED:
+        row = entry[INPUT_VALUES][2:]
+        if belongs(row[0], row[2]):
+            hop = _take_row(hops, row, entry[ACTOR])
+            hop.process, hop.attempts = process, 0
     else:
         for row in each_row(_rows_of(entry)):
             if row.__class__ is list and belongs(row[0], row[2]):
@@ -131,6 +142,7 @@ def _take_row(hops: dict[int, Hop], row: list[Any], target: str) -> Hop:
     if hop.body is None:  # else its frame was found
         hop.body, hop.is_ask = body, bool(more and more[0])
         hop.is_kept = hop.is_ask and _is_told(more[0][1][:-1])
+        hop.place = place_in(more[0][1]) if hop.is_ask else None
     return hop
 
 
@@ -149,7 +161,7 @@ def _take_letter(hops: dict[int, Hop], frame: Frame, letter: Letter, process: st
             hop = hop_of(hops, letter.id, letter.cause, letter.root, wire, frame.names[letter.sender], target)
             hop.body, hop.mark, hop.sent_ns = letter.body, sign + mark, letter.hlc & WALL_MASK
             if letter.ask is not None:
-                hop.is_ask, hop.is_kept = True, _is_told(letter.ask.chain)
+                hop.is_ask, hop.is_kept, hop.place = True, _is_told(letter.ask.chain), place_in(letter.ask.chain)
             if process:
                 hop.came, hop.process = True, process
 

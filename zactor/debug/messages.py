@@ -13,6 +13,7 @@ import numpy as np
 
 from zactor.clocks.hlc import WALL_MASK
 from zactor.debug.clocks import Column, RecordedClock
+from zactor.debug.entity_rows import EntityRows
 from zactor.debug.formatting import Contents, Fields, call_of, short_name
 from zactor.message import SEQUENCE_BITS
 from zactor.recording.scan import ASK, FAILED, FAR, LEFT, TIMER, RecordingScan
@@ -51,6 +52,9 @@ class Messages:
         self._answer(table, clocks)
         for scan in scans:
             scan.answers = bytearray()
+        self.names = list(self.numbers)
+        self.entities = EntityRows(scans)
+        self.entities.apply(table, self.names)
         self._sorted_ids = table["id"]
         order = np.argsort(table["sent"], kind="stable")
         self._by_id = np.empty(len(order), "i4")
@@ -61,7 +65,6 @@ class Messages:
         self.sender, self.target, self.kind = table["sender"], table["target"], table["kind"]
         self.sent, self.came, self.handled = table["sent"], table["came"], table["handled"]
         self.answered, self.settled = table["answered"], table["settled"]
-        self.names = list(self.numbers)
 
     def __len__(self) -> int:
         return len(self.id)
@@ -74,7 +77,10 @@ class Messages:
         """Return the rows of the message with that id: all, or those for one actor."""
         key = np.uint64(number % 2**64)
         rows = self._by_id[self._sorted_ids.searchsorted(key) : self._sorted_ids.searchsorted(key, "right")].tolist()
-        return [row for row in rows if target in (None, self.names[self.target[row]])]
+        if not rows:  # a message for an entity stands here as its attempts
+            return [row for each in self.entities.attempts.get(number, ()) for row in self.find(each, target)]
+        ends = ((row, self.target.item(row)) for row in rows)
+        return [row for row, end in ends if target in (None, self.names[end], self.entities.homes.get(end))]
 
     def causes(self) -> Column:
         """Return the row of each message's cause, or -1."""

@@ -176,6 +176,7 @@ class Replay:
             for name in names.split():
                 setattr(part, name, lambda *_values: None)
         kernel.tap = self
+        kernel.routing.owns = lambda name: name.partition(":")[0] in self._story.routed_nodes
         kernel.fills = lambda *_values: False
         kernel.mailroom.deliver = self._deliver
         kernel.publishing.spread = self._publish
@@ -514,6 +515,8 @@ class Replay:
 
     def _deliver(self, target: Ref[Any], mail: Mail, wait: Wait | None) -> str | None:
         self._compare_message(target, mail)
+        if mail.id in self._story.routed:
+            self._kernel.sequence, self._kernel.waits.token = self._story.routed[mail.id]
         unsent, full = self._answers["unsent"], self._answers["full"]
         if unsent and unsent[0][0] == mail.id:
             if wait is not None:

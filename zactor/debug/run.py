@@ -61,7 +61,9 @@ class RunFolder:
         with ThreadPoolExecutor(READERS) as pool:
             scans = [scan for scan in pool.map(self._scan, sorted(folder.glob("*.rec"))) if scan is not None]
         self.nodes = self._nodes(scans)
-        self._durable = {each.name for scan in scans for each in scan.about.instances if each.durable}
+        self._durable = {
+            each.name for scan in scans for each in scan.about.instances if each.durable or each.sharding is not None
+        }
         hosts = {node.process: node.host for node in self.nodes.values()}
         offsets: defaultdict[str, list[int]] = defaultdict(list)
         clocks = [RecordedClock(scan, self.note, offsets[hosts.get(scan.head.process, "")]) for scan in scans]
@@ -91,10 +93,14 @@ class RunFolder:
 
     def track(self, actor: str) -> str:
         """Return the node to which an actor belongs, as itself or as a child, or `PROGRAMS`."""
-        name = actor
+        name = actor = actor if actor[:1] == "@" else actor.partition(":")[0]
         while name and name not in self.nodes:
             name = name.rpartition("/")[0]
         return name or (PROGRAMS if actor[:1] in ("@", "") else actor)
+
+    def lane(self, name: int) -> str:
+        """Return the `track` for the index of a name. That of an entity is the instance which served it."""
+        return self.messages.entities.homes.get(name) or self.track(self.messages.names[name])
 
     def clock(self, at_ns: int) -> str:
         """Return a time for people, to the microsecond: the time of day, or the seconds of a simulation."""
@@ -192,7 +198,7 @@ class RunFolder:
         messages = self.messages
         missing = np.flatnonzero(messages.came == 0)
         for target in set(messages.target[missing].tolist()):
-            node = self.nodes.get(self.track(messages.names[target]))
+            node = self.nodes.get(self.lane(target))
             rows = missing[messages.target[missing] == target]
             for first_ns, last_ns in self._watched.get(node.process, ()) if node is not None else ():
                 sent = messages.sent[rows]

@@ -18,6 +18,7 @@ import msgspec
 
 from zactor import moved
 from zactor.clocks.hlc import WALL_MASK
+from zactor.debug.attempts import is_of_copies, join_attempts, place_stored
 from zactor.debug.formatting import Contents, short_name
 from zactor.debug.hops import Hop as Hop
 from zactor.debug.hops import gather, hop_of, letters_of, turn_time
@@ -68,6 +69,8 @@ class Traces:
         self.problems: list[str] = []
         self.left_out = 0
         """Messages of the last tree that are not in it."""
+        self.known_as: dict[int, int] = {}
+        """For each attempt of a router in the last tree, the id of its message. Only that one is in the tree."""
         self._folder = recordings[0].parent
         self._heads: list[tuple[Path, list[Any]]] = []
         for path in sorted(recordings):
@@ -155,7 +158,13 @@ class Traces:
             if oldest in hops:
                 hops[oldest].earlier = earlier
         self._lost(hops, root)
-        _attach(hops, root, number or root)
+        sharded = {each["name"] for each in self.instances() if "sharding" in each}
+        for hop in list(hops.values()) if sharded else ():
+            if hop.id not in (root, number) and any(is_of_copies(name, sharded) for name in (hop.sender, hop.target)):
+                del hops[hop.id]
+        self.known_as = join_attempts(hops)
+        place_stored(hops, root)
+        _attach(hops, root, self.known_as.get(number, number) or root)
         return hops
 
     def _gathered(self, root: int, wanted: Container[int] | None) -> dict[int, Hop]:
@@ -219,9 +228,9 @@ class Traces:
         recorded = {instance["name"] for instance in self.instances()}
         for hop in _with_copies(hops):
             is_recorded = any(hop.target == name or hop.target.startswith(f"{name}/") for name in recorded)
-            if hop.wire and not hop.came and is_recorded:
+            if hop.wire and not hop.came and is_recorded and hop.attempts is None:
                 hop.lost = hop.lost or "it was not seen to arrive"
-            if hop.is_kept and (hop.lost or not hop.came):
+            if hop.is_kept and hop.attempts is None and (hop.lost or not hop.came):
                 hop.lost = hop.failure = ""
                 hop.came = False
 

@@ -9,8 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from zactor.actor import Handler
 from zactor.durability.attributes import Attributes
-from zactor.durability.context import DurableContext, refusal_of_a_copy
+from zactor.durability.context import DurableContext, Outcome, refusal_of_a_copy
 from zactor.durability.entries import CLASS, NUMBER, RNG, TIMER, Entries, Kept
 from zactor.durability.step_runner import StepRunner
 from zactor.durability.timers import CANCELLED, Timer, Timers
@@ -23,6 +24,7 @@ from zactor.values.codec import decode_any
 
 if TYPE_CHECKING:
     from zactor.entities.outboxes import EntityOutboxes
+    from zactor.entities.recorded import EntityTap
     from zactor.entities.shard import Shard
 
 ENTITY_SIZE_MAX = 16 << 20
@@ -65,6 +67,14 @@ class EntityEntries(Entries):
 class EntityTimers(Timers):
     """Timers that are only entries. Their shard finds them by its rows, also when the entity is not in memory."""
 
+    taken = 0
+    """The timer whose message is handled next, for a recording."""
+
+    def take(self, number: int) -> Timer:
+        """Return a timer that is due, and remove it, or set a periodic one for its next time."""
+        self.taken = number
+        return super().take(number)
+
     def commit(self) -> None:
         """Make the changes of a handler that has ended."""
         for number, timer in self.changes.items():
@@ -87,6 +97,9 @@ class Entity(DurableContext):
 
     entries: EntityEntries
     delivery: EntityOutboxes
+    timers: EntityTimers
+    segment = -1  # the segment of the recording that has its entries
+    _tap: EntityTap | None = None  # while it is recorded or replayed
 
     def __init__(self, shard: Shard, key: str, found: list[tuple[bytes, bytes]]) -> None:
         super().__init__(shard.cell)
@@ -112,6 +125,11 @@ class Entity(DurableContext):
         self.size = sum(map(_size_of, values.values()))
         return values
 
+    def adopt(self, shared: str, values: dict[str, Any]) -> None:
+        """Give a new entity the entries that a recording has."""
+        self._shared, self.entries = shared, EntityEntries({name: _entry(value) for name, value in values.items()})
+        self.size = sum(map(_size_of, values.values()))
+
     @property
     def is_stored(self) -> bool:
         """Whether it has rows, or will have with its last record."""
@@ -131,8 +149,18 @@ class Entity(DurableContext):
     # --- its object
     def open(self) -> Failure | None:
         """Make its object, unless it has one. Return the failure of its `on_start`, its `upgrade` or its state."""
+        tap = self.shard.host.tap
+        self._tap = tap if self._kernel.tap is not None and tap.opening(self) else None
         if self._actor is not None:
             return None
+        error = self._open()
+        if self._tap is not None:
+            if error is not None:
+                tap.failed(error)
+            tap.done(self)
+        return error
+
+    def _open(self) -> Failure | None:
         self._begin(self.entries)
         try:
             if self.is_stored:
@@ -165,7 +193,7 @@ class Entity(DurableContext):
             self._forget_step()
         self._is_stepping = self._is_erasing = self.must_write = False
         self._close_memory()
-        self._actor = self._first = None
+        self._actor, self._first, self.segment = None, None, -1
         self.entries.roll_back()
 
     def _close_memory(self) -> None:
@@ -175,6 +203,7 @@ class Entity(DurableContext):
 
     def relink(self, role: str, value: Any) -> None:
         """Give its object a link that follows, with its new targets."""
+        self.segment = -1
         if self._actor is not None:
             self._attributes.give(role, value)
 
@@ -201,10 +230,27 @@ class Entity(DurableContext):
         self._finish()
 
     # --- steps
+    def handle(self, handler: Handler, message: Message[Any], *, is_asked: bool = False) -> Outcome:
+        """Run the handler of the current mail."""
+        tap, is_inner = self._tap, self.asker is not None  # the message within the ask of a workflow is no input
+        if tap is not None and not is_inner:
+            tap.handling(self, message, is_asked)
+        outcome = DurableContext.handle(self, handler, message, is_asked=is_asked)
+        if tap is not None:
+            tap.answered(outcome)
+            if not is_inner:
+                tap.done(self)
+        return outcome
+
     def end_turn(self) -> None:
         """Call `on_turn_end`."""
         if self._actor is not None:
-            self._step(self.cell.kind.on_turn_end, (), None)
+            if self._tap is not None:
+                self._tap.handling(self, None, False)
+            outcome = self._step(self.cell.kind.on_turn_end, (), None)
+            if self._tap is not None:
+                self._tap.answered(outcome)
+                self._tap.done(self)
 
     def erase(self) -> None:
         """Do a `self.erase()`."""
@@ -287,8 +333,11 @@ class Entity(DurableContext):
                 return
             if self._is_erasing:
                 del self._effects[:count]
+        if self._tap is not None and (self._effects or self.timers.changes):
+            self._tap.finishing(self, self._effects)
         super()._finish()
         if self._is_erasing:
+            self.shard.host.tap.add("erase")
             self.remove()
         elif self.must_write or self.entries.changes:
             self.save()
@@ -300,6 +349,8 @@ class Entity(DurableContext):
         self.grow(self._growth())
         before, entries.before, self.must_write = entries.before, {}, False
         is_shared, is_head = not self._shared, not self._shared
+        if self._tap is not None:
+            self._tap.saving(entries.changes)
         for name, value in entries.record().items():
             if name[0] in rows.IN_THE_HEAD:
                 is_head = True

@@ -21,6 +21,7 @@ from zactor.entities.messages import ShareStrikes
 from zactor.entities.operating import SERVED
 from zactor.entities.outboxes import EntityOutboxes
 from zactor.entities.receiving import ShardRequest
+from zactor.entities.recorded import EntityRecorder, EntityTap
 from zactor.entities.shard import Shard
 from zactor.entities.store import PLACEMENT, PLACEMENT_NAME, ShardStore
 from zactor.entities.strikes import Strikes
@@ -132,6 +133,8 @@ class EntityHost:
         self.current: Entity | None = None
         self.interruption = ""
         self.strikes, self.outboxes = Strikes(self), EntityOutboxes(self)
+        self.tap: EntityTap = EntityRecorder(self)
+        self.fed = 0  # the id of the last message that came from no mailbox
         self._due: dict[Shard, None] = {}
         self._is_woken = False
         self._noted: set[str] = set()
@@ -166,7 +169,7 @@ class EntityHost:
 
     def relink(self, role: str, value: Any) -> None:
         """Give all entities a link that follows, with its new targets."""
-        self.given[role] = value
+        self.given[role], self.tap = value, EntityRecorder(self)  # a new one writes the links again
         for entity in self.active.values():
             entity.relink(role, value)
 
@@ -252,6 +255,7 @@ class EntityHost:
         """Make a message that comes from no mailbox the current one: that of a timer, or one that was posted."""
         kernel, number = self._kernel, self._kernel.next_id()
         kernel.current = Mail(message, number, cause or root, root or number, kernel.hlc, entity.name)
+        self.fed = number
         kernel.handled += 1
         self.cell.handled += 1
 

@@ -65,7 +65,10 @@ class EntityOutboxes:
         """Return whether too much waits for a receiver, with the messages and bytes of the running handler."""
         entity = self._host.stepping()
         channel = entity.shard.outboxes.channels.get((entity.slot, target)) if entity.may_refuse else None
-        return is_too_much(count, size) if channel is None else is_too_much(len(channel) + count, channel.size + size)
+        if channel is None or not is_too_much(len(channel) + count, channel.size + size):
+            return is_too_much(count, size)
+        self._host.tap.add("full", target, "", count)
+        return True
 
     def add(self, target: str, kept: Kept, message: Message[Any]) -> None:
         """Take a message from a handler that has ended."""

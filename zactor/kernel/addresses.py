@@ -12,6 +12,9 @@ another number of shards only deals the slots anew.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from typing import Any
+
 import msgspec
 from crc32c import crc32c
 
@@ -83,6 +86,16 @@ class NotYet(Refused):
 for _kind in (NotServed, NotYet, NoLeader, OutOfOrder, SessionDropped):
     _kind.wire = f"zactor.{_kind.__name__}"
     Failure.by_wire[_kind.wire] = _kind
+
+
+def place_in(chain: Sequence[Sequence[Any]]) -> str | None:
+    """Return the address without its node if this is the chain of a router's attempt, and else None.
+
+    In any other chain the third link is the name of an actor, which is never empty and begins with no such sign.
+    """
+    if len(chain) >= 3 and chain[1][0][:1] == "$" and chain[2][0][:1] in ("", ":", "#"):
+        return str(chain[2][0])
+    return None
 
 
 def slot_of(key: str) -> int:

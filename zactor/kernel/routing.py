@@ -145,6 +145,8 @@ class Routing:
                 return None
         self.waiting += 1
         node.add(routed)
+        if kernel.tap is not None:
+            kernel.tap.input(mail.sender if wait is None else wait.cell, "routed", target.name, mail)
         return None
 
     def waiters(self, target: Ref[Any]) -> deque[Any]:

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from zactor.errors import ActorFailed, Refused
+from zactor.kernel.addresses import place_in
 from zactor.kernel.layouts import MARK
 from zactor.kernel.wire import FRAME_LETTERS, Frame, Letter, decode_frame, targets_of, unfolded
 from zactor.message import Opaque
@@ -25,6 +26,7 @@ from zactor.recording.file import (
     MAIL,
     OUTPUTS,
     RECEIVED,
+    ROUTED,
     SENT,
     SETTLED,
     TAKEN,
@@ -125,6 +127,9 @@ class ActorExtract:
         """By the id of the ask. A second one is possible, and reaches nobody."""
         self.replies: dict[int, tuple[Letter, str, tuple[bytes, ...]]] = {}
         """Answers from other processes, by the id of the ask: letter, mark of its layout, and pieces of bulk."""
+        self.routed: dict[int, tuple[int, int]] = {}
+        """For each message to an entity, sequence and token after the router had taken it."""
+        self.routed_nodes: set[str] = set()
         self.outputs: list[tuple[str, int]] = []
         self.given: list[Any] | None = None
         self.rng_state: Any = None
@@ -272,7 +277,7 @@ class ActorExtract:
     def _theirs(self, name: str, rows: Any) -> None:
         """Mail of another actor: some of it may be what this one sent."""
         for row in each_row(rows or (), self.name):  # or a number of what stands in frames
-            if row.__class__ is list and row[3] == self.name:
+            if row.__class__ is list and row[3] == self.name and not _is_attempt(row):
                 fed = _fed(row)
                 wire, body = fed.wire, fed.body
                 if wire == Opaque.wire and not isinstance(body, LostValue):
@@ -280,6 +285,12 @@ class ActorExtract:
                 self.sent[fed.id] = RecordedOutput(name, wire, body, fed.blobs, fed.cause, fed.root)
 
     def _input(self, name: str, when: list[int] | None, kind: str, values: list[Any]) -> None:
+        if kind == ROUTED:
+            self._theirs(name, [values[2:]])
+            self.routed_nodes.add(name.partition(":")[0])
+            if values[5] == self.name:
+                self.routed[values[2]] = values[0], values[1]
+            return
         turn = self._turn(name, when, kind in NESTED)
         if turn is None:
             return
@@ -362,7 +373,7 @@ class ActorExtract:
             elif kind == "$error":
                 wire, text, _ = msgspec.msgpack.decode(letter.body)
                 self._answered(letter.id, RecordedOutput(target, "error", (wire, text)))
-            elif kind[:1] != "$":
+            elif kind[:1] != "$" and (letter.ask is None or place_in(letter.ask.chain) is None):
                 body = bytes(letter.body)
                 self.sent[letter.id] = RecordedOutput(target, kind, body, pieces, letter.cause, letter.root)
 
@@ -402,6 +413,11 @@ def each_row(rows: Iterable[Any], sender: str | None = None) -> Iterator[Any]:
             first, cause, root, name, wire, messages, _ = row
             for index, message in enumerate(messages):
                 yield [first + index, cause, root, name, wire, message]
+
+
+def _is_attempt(row: list[Any]) -> bool:
+    """Whether a router has made this message from one that its sender gave it."""
+    return len(row) > 6 and row[6] is not None and place_in(row[6][1]) is not None
 
 
 def _lost(number: int) -> RecordedInput:

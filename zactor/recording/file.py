@@ -55,6 +55,12 @@ HEAD, RECEIVED, SENT, MAIL, TAKEN, SETTLED, INPUT, OUTPUTS, DROPPED, CHECKPOINT 
 `turn` is the sequence, token, stamp and time at the start of a turn, in its first entry; else it is None.
 """
 
+ROUTED = "routed"
+"""The tag of an `INPUT` whose actor is an address for entities: the router has taken a message for it.
+
+Its values are sequence and token after the router has used some, and then the row of the message.
+"""
+
 KIND, ACTOR, TURN = range(3)
 HEAD_PROCESS, HEAD_ABOUT, FRAME, MAIL_ROWS, SETTLED_ROWS, INPUT_TAG, INPUT_VALUES = 2, 4, 4, 4, 3, 3, 4
 STAMP = 2

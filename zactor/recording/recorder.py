@@ -37,6 +37,7 @@ from zactor.recording.file import (
     MAIL,
     OUTPUTS,
     RECEIVED,
+    ROUTED,
     SENT,
     SETTLED,
     TAKEN,
@@ -117,6 +118,7 @@ class Recorder:
         self._remote: Any = False  # which of them came from other processes: all, none, or a list
         self._reader: Cell | None = None  # who has read a clock since the last record
         self._readings: list[Any] = []
+        self.segment = 0  # changes when another one begins
         self._begun = False
         self._rolled = False  # whether a segment has begun that has no checkpoints yet
         self._wanted: set[Cell] = set()  # who has no checkpoint in this segment
@@ -322,6 +324,10 @@ class Recorder:
             if kind == "boot" and cell.parent is None:
                 self._kinds.setdefault(cell.kind, set())  # heads have its settings, also after it has stopped
             return
+        if kind == ROUTED:  # the receiver of this message gets only the router's attempts
+            used = self._kernel.sequence, self._kernel.waits.token
+            self.write((INPUT, values[0], None, kind, (*used, *self._routed(values[1]))), 7)
+            return
         when = self._when(cell) if self._kernel.fresh else None
         if kind == "spawned" and values[0] is None:  # its start follows at once, and takes this along
             self._pending.append((INPUT, cell.name, when, kind, values))
@@ -397,7 +403,41 @@ class Recorder:
                     self._checkpoint(cell)
             del self._untried[:CHECKPOINTS_AT_ONCE]
 
+    # --- what the hosts of entities call
+    def write(self, entry: Entry, large: int) -> None:
+        """Write an `INPUT`. If it is unfit or too long, the reason stands for its value with the index `large`."""
+        try:
+            try:
+                self._write(entry)
+            except OverflowError:  # a number beyond 64 bits
+                self._write((*entry[:4], widened(entry[4])))
+        except Exception as problem:
+            self._write((*entry[:4], (*entry[4][:large], unkept(problem), *entry[4][large + 1 :])))
+
+    def write_soon(self, entry: Entry, size: int) -> None:
+        """Write an entry of about that size with the next record."""
+        self._pending.append(entry)
+        self._reader = None
+        self._pending_bytes += size
+        if self._pending_bytes * PENDING_SHARE > self._payload_max:
+            self._write_pending()
+
+    def has_room_for(self, size: int) -> bool:
+        """Return whether a state may be written. In a ring, large ones take their room from that of checkpoints."""
+        if self._sink.full or size <= SMALL_BYTES:
+            return True
+        if size > self._room:
+            return False
+        self._room -= size
+        return True
+
     # --- how it is written down
+    def _routed(self, mail: Mail) -> tuple[Any, ...]:
+        try:
+            return self._row(mail)
+        except Exception:  # it cannot travel
+            return self._safe_row(mail, 0)
+
     def _when(self, cell: Cell) -> tuple[int, int, int, int]:
         """The turn of the entry that is written now, the first of it: sequence, token, stamp and time."""
         if self._wanted and not cell.tasks and cell in self._wanted:
@@ -615,6 +655,7 @@ class Recorder:
         head = self._head()
         self._sink.append(head)
         self._sink.append(head)
+        self.segment += self._begun and not self._sink.full
         self._rolled = not self._sink.full and self._begun  # what the first segment begins with is the beginning
         self._begun = True
         self._wanted, self._untried = set(), []

@@ -78,6 +78,7 @@ class RecordedNode(msgspec.Struct):
     record: str = "ring"
     pubsub: PublishedTo | None = None
     durable: int = 0
+    sharding: dict[str, Any] | None = None
 
     def targets(self) -> list[str]:
         """Return the other nodes that it links to, or publishes to."""

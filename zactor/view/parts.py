@@ -83,7 +83,7 @@ class Parts:
         run, messages = self._run, self._run.messages
         is_actor = np.zeros(len(messages.names), bool)
         is_actor[messages.sender] = is_actor[messages.target] = True
-        homes = [run.track(name) if used else "" for name, used in zip(messages.names, is_actor, strict=True)]
+        homes = [run.lane(name) if used else "" for name, used in enumerate(is_actor.tolist())]
         nodes = [*run.nodes.values(), *(RunNode(name, name) for name in sorted({*homes} - {"", *run.nodes}))]
         nodes.sort(key=lambda node: (node.name != PROGRAMS, node.name[:1] != "@"))
         lanes = {node.name: index for index, node in enumerate(nodes)}

@@ -52,7 +52,8 @@ def _message(run: RunFolder, row: int, tracks: _Tracks) -> Iterator[bytes]:
     sender, target, kind = (
         messages.names[each.item(row)] for each in (messages.sender, messages.target, messages.kind)
     )
-    source, sink, name = (run.track(sender),), (run.track(target),), short_name(kind)
+    source, sink = ((run.lane(each.item(row)),) for each in (messages.sender, messages.target))
+    name = short_name(kind)
     number, cause, is_timer = (
         {"id": format_id(messages.id.item(row))},
         messages.cause.item(row),

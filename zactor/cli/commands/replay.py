@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import functools
+import itertools
 import pdb
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -30,13 +32,16 @@ from zactor.cli.replaycode import Project, instances_of
 from zactor.debug.replay import OnLog, Replay, ReplayOutcome
 from zactor.debug.runlog import RunLog
 from zactor.debug.whatif import WhatIf
+from zactor.entities.replay import EntityReplay
 from zactor.errors import UserError
 from zactor.home.folders import Home
 from zactor.kernel.events import LEVELS
 from zactor.kernel.tap import digest_of
-from zactor.message import format_id, parse_id
+from zactor.message import check_key, format_id, parse_id
+from zactor.recording.entities import EntityStay, stays_of
 from zactor.recording.file import NothingRecorded, Recording, read
 from zactor.recording.firstfailure import is_first, mark_seen
+from zactor.topology.model import Instance
 from zactor.values.text import did_you_mean, harmless
 
 app = typer.Typer()
@@ -47,7 +52,7 @@ FED_SHOWN = 5
 
 @app.command()
 def replay(
-    node: Annotated[str, typer.Argument(metavar="NODE", help="The actor, such as store/0.")],
+    node: Annotated[str, typer.Argument(metavar="NODE", help="The actor, such as store/0, or the entity: carts:ada.")],
     topology: TopologyOption = None,
     run: RunOption = "latest",
     stop_at: Annotated[
@@ -77,7 +82,12 @@ def replay(
     where = run_folder(topology, folder, run)
     state = Home(where.parent.parent, where.name).state
     options = (_shower(log, as_json), stop, pdb.Pdb() if debugger else None, state)
-    with Project(topology, where) as project:
+    with Project(topology, where) as project, contextlib.ExitStack() as stack:
+        stack.callback(sys.settrace, None)
+        if _is_entity(where, node):
+            if from_ is not None:
+                raise UserError(f"--from and --set take no entity; look at {node} with --stop-at MESSAGE or --pdb")
+            return _each_stay(project, where, node, options, as_json)
         if from_ is not None:
             return _what_if(project, where, node, from_, set_ or [], options, as_json)
         return _each_life(project, where, node, options, as_json)
@@ -104,7 +114,8 @@ def _each_life(project: Project, where: Path, node: str, options: tuple[Any, ...
             say(str(problem))  # it stays for long, and must not hide the later ones
             continue
         fed, count = fed + trial.fed(FED_SHOWN), count + trial.fed_count()
-        outcome = _run(trial, as_json)
+        outcome = _run(trial.run, as_json)
+        sys.settrace(None)
         mark_seen(where / recording.name)
         if not as_json:
             outcome = _with_logged_event(outcome, where)
@@ -116,6 +127,63 @@ def _each_life(project: Project, where: Path, node: str, options: tuple[Any, ...
     if stop and not stopped and not debugger and not code:
         raise _not_fed(node, format_id(stop), fed, count)
     return FAILED if code is None else code
+
+
+def _is_entity(where: Path, address: str) -> bool:
+    """Return whether a name is that of an entity. Raises `UserError` for another name in a node with shards."""
+    node, colon, key = address.partition(":")
+    instances: list[Instance] = []
+    for path in recordings_of(where):
+        with contextlib.suppress(UserError, msgspec.MsgspecError, TypeError, KeyError, IndexError):  # said later
+            instances += instances_of(read(path, head_only=True))
+    found = next((each for each in instances if each.node == node.partition("/")[0]), None)
+    if found is None:
+        if colon and (known := sorted({each.node for each in instances if each.keyed})):
+            hint = did_you_mean(node, known) or f" The keyed nodes are: {', '.join(known)}."
+            raise UserError(f"no recording has {node!r}.{hint}")
+        return False
+    if colon and not found.keyed:
+        raise UserError(f"{found.node} has no keys: write {found.node if found.sharding else found.name}")
+    if not found.sharding:
+        return False
+    if node != found.node or (found.keyed and not colon):
+        if found.keyed:
+            hint = f"write {found.node}:KEY; `zactor state list {found.node}` shows the keys"
+            raise UserError(f"{found.node} is keyed, and each of its entities is replayed alone: {hint}")
+        raise UserError(f"{node} is a copy, and only the one that leads runs the actor: write {found.node}")
+    if colon:
+        check_key(node, key)
+    return True
+
+
+def _each_stay(project: Project, where: Path, address: str, options: tuple[Any, ...], as_json: bool) -> int:
+    """Replay an entity through the processes that have served it, until it differs. Returns the exit code."""
+    on_log, stop, debugger, _ = options
+    node, code = address.partition(":")[0], OK
+    stays: list[EntityStay] = []
+    for recording in _recordings(where, node, is_group=True):
+        stays += stays_of(recording, address)
+        code = FAILED if recording.damage else code
+        for text in _damage(recording):
+            say(text)
+    if not stays:
+        hint = "it got no message, or that was overwritten; `record: full` keeps all"
+        raise UserError(f"nothing of {address} was recorded in {where.name}: {hint}")
+    stays.sort(key=lambda stay: stay.stamp)
+    trial = EntityReplay(address, on_log, stop, debugger)
+    for name, group in itertools.groupby(stays, lambda stay: stay.recording):
+        own, head = list(group), read(where / name, head_only=True)
+        kind = project.kind_of(head, own[0].host)[0]
+        assert kind is not None, "its recording names the node"
+        outcome = _run(functools.partial(trial.run, kind, own), as_json)
+        mark_seen(where / name)
+        code = max(code, _show(Recording(name, [], True), outcome, as_json))
+        if outcome.stopped_at or (outcome.difference is not None and not outcome.unkept):
+            return code
+    if stop and not trial.has_stopped and not code:
+        fed = [f"{each.wire} {format_id(each.id)}" for stay in stays for each in stay.inputs if each.wire]
+        raise _not_fed(address, format_id(stop), fed, len(fed))
+    return code
 
 
 def _what_if(
@@ -133,7 +201,8 @@ def _what_if(
                 break
     else:
         raise _not_fed(node, message, fed, count)
-    outcome = _run(trial, as_json)
+    outcome = _run(trial.run, as_json)
+    sys.settrace(None)
     if not trial.changed:
         say(f"the replay ends before {format_id(trial.number)}")
         return _show(recording, outcome, as_json)
@@ -156,8 +225,8 @@ def _not_fed(node: str, message: str, fed: list[str], count: int) -> UserError:
     return UserError(f"{node} was not fed a message {message}; {last}")
 
 
-def _recordings(where: Path, node: str) -> Iterator[Recording]:
-    """The recordings of the process of a node, one for each time that it was started."""
+def _recordings(where: Path, node: str, *, is_group: bool = False) -> Iterator[Recording]:
+    """The recordings of the process of a node, one for each time that it was started; or of all its processes."""
     paths = sorted(recordings_of(where), key=_incarnation)
     known: set[str] = set()
     foreign: list[UserError] = []
@@ -171,7 +240,9 @@ def _recordings(where: Path, node: str) -> Iterator[Recording]:
             foreign.append(problem)
             continue
         known |= nodes
-        if any(node == name or node.startswith(name + "/") for name in nodes):
+        if any(node == name or node.startswith(name + "/") for name in nodes) or (
+            is_group and any(name.startswith(node + "/") for name in nodes)
+        ):
             found = True
             yield read(path)
     if not known and foreign:
@@ -205,12 +276,10 @@ def _shower(level: str | None, as_json: bool) -> OnLog:
     return show
 
 
-def _run(trial: Replay, as_json: bool) -> ReplayOutcome:
+def _run(run: Callable[[], ReplayOutcome], as_json: bool) -> ReplayOutcome:
     """Run a replay. What the actor prints is no JSON, and goes to standard error then."""
     with contextlib.redirect_stdout(sys.stderr if as_json else sys.stdout):
-        outcome = trial.run()
-    sys.settrace(None)
-    return outcome
+        return run()
 
 
 def _with_logged_event(outcome: ReplayOutcome, where: Path) -> ReplayOutcome:
@@ -247,7 +316,7 @@ def _show(recording: Recording, outcome: ReplayOutcome, as_json: bool) -> int:
         say(damage)
     known = f"{outcome.inputs} inputs, {outcome.outputs} outputs as recorded"
     not_known = f", {outcome.unknown} that nobody had taken" if outcome.unknown else ""
-    sys.stdout.write(f"{outcome.node}  {recording.name}  {known}{not_known}\n")
+    sys.stdout.write(f"{harmless(outcome.node)}  {recording.name}  {known}{not_known}\n")
     sys.stdout.writelines(f"  failed at {harmless(each)}\n" for each in outcome.failures)
     if (more := outcome.failure_count - len(outcome.failures)) > 0:
         sys.stdout.write(f"  and {more} more times; see them with: --log error\n")
@@ -259,9 +328,9 @@ def _show(recording: Recording, outcome: ReplayOutcome, as_json: bool) -> int:
     if outcome.unkept:
         say(f"{outcome.node} cannot be judged beyond this: {outcome.unkept}")
     is_missing = outcome.unkept and difference.output == "an input"
-    sys.stdout.write("an input was not kept\n" if is_missing else f"{difference.output} differs\n")
+    sys.stdout.write("an input was not kept\n" if is_missing else f"{harmless(difference.output)} differs\n")
     for name in ("handling", "where") if is_missing else ("recorded", "replayed", "handling", "where"):
         value = getattr(difference, name)
         if value:
-            sys.stdout.write(f"  {name:9} {value}\n")
+            sys.stdout.write(f"  {name:9} {harmless(value)}\n")
     return code

@@ -26,6 +26,7 @@ from zactor.debug.folding import rows_of
 from zactor.debug.formatting import Contents, short_name
 from zactor.debug.trace import MESSAGES_MAX, Hop, Traces
 from zactor.debug.where import WhereCondition
+from zactor.durability.step_runner import StepEnded
 from zactor.errors import UserError
 from zactor.message import format_id, parse_id
 from zactor.recording.values import LostValue
@@ -71,6 +72,7 @@ def trace(
             " or it was overwritten; `record: full` keeps all of them"
         )
     hops = traces.tree(root, number)
+    number = traces.known_as.get(number, number)
     if traces.left_out:
         say(
             f"{format_id(root)} led to more than {MESSAGES_MAX} messages: {traces.left_out} of them are left out, and "
@@ -150,7 +152,8 @@ def _show(top: Hop, number: int, contents: Contents) -> None:
             rows.append((f"{'  ' * depth}... {skipped:,} more causes", "", "-", "-", "-", "", ""))
         head = f"{'  ' * depth}{'> ' if hop.id == number and depth else ''}{_text(hop, contents)}"
         head += f" x {times:,}" if times > 1 else ""
-        way = f"{hop.sender or 'nobody'} -> {hop.target}" if not hop.is_timer else f"{hop.target}, a timer"
+        own = "a step" if hop.wire == StepEnded.wire else "a timer"
+        way = f"{hop.sender or 'nobody'} -> {hop.target}" if not hop.is_timer else f"{hop.target}, {own}"
         sent_ns = hop.sent_ns or hop.handled_ns
         rows.append(
             (
@@ -193,7 +196,9 @@ def _ending(hop: Hop) -> str:
         return f"LOST: {hop.lost}"
     if hop.failure:
         return f"FAILED: {hop.failure}".partition("\n")[0]
-    return "not delivered yet: its sender keeps it" if hop.is_kept and not hop.came else ""
+    if hop.is_kept and not hop.came:
+        return "not delivered yet: its sender keeps it"
+    return "not delivered: its shard had no leader" if hop.attempts == 0 else ""
 
 
 def _span(start_ns: int | None, end_ns: int | None, sign: str = "") -> str:

@@ -60,7 +60,9 @@ async function searched(run, rows, fits, goesOn) {
       const row = rows[index],
         [fields, answer] = chunk[row - first];
       const words = `${run.typeOf(row)} ${run.senderOf(row)} ${run.targetOf(row)} ${run.endingOf(row)}`;
-      if (fits(words, answer === null ? fields : { answer, ...fields })) rows[size++] = row;
+      const all = answer === null ? fields : { answer, ...fields };
+      const hasKey = name => name.includes(":") && fits(words, { ...all, key: name.slice(name.indexOf(":") + 1) });
+      if (fits(words, all) || hasKey(run.targetOf(row)) || hasKey(run.senderOf(row))) rows[size++] = row;
     }
   }
   return rows.subarray(0, size);

@@ -123,7 +123,8 @@ class Run {
 
   sourceOf(row) {
     const target = this.targetOf(row),
-      owner = this.nodes.some(node => node.name === target) ? target : "";
+      lane = this.nodes[this.lanes[this.target[row]]],
+      owner = [lane.name, lane.group].includes(target.split(":")[0]) ? lane.name : "";
     const find = wire => this.handlers.find(each => each[0] === owner && each[1] === wire);
     return this.sources[(find(this.names[this.kind[row]].split("#")[0]) ?? find("zactor.Opaque"))?.[2]];
   }

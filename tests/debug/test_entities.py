@@ -1,0 +1,256 @@
+"""Entities in recordings: each is replayed alone, and traces, diagrams and crash reports name it."""
+
+from __future__ import annotations
+
+import io
+import json
+import pdb
+from functools import partial
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+
+from tests.debug import recorded_kinds as kinds
+from tests.debug.recorded_kinds import Add, Approve, Buy, Draw, Fill, Remind, Sign
+from tests.entities.memory import memory_placement
+from zactor import ActorFailed, GetResult, Secret, UserError
+from zactor.cli.commands import replay as replay_command
+from zactor.cli.commands.trace import trace
+from zactor.debug.crashes import Reports
+from zactor.debug.run import RunFolder
+from zactor.entities import host
+from zactor.kernel.addresses import Sharding
+from zactor.message import format_id
+from zactor.plugins import registry
+from zactor.recording.file import Mapped
+from zactor.recording.recorder import Recorder
+from zactor.sim.virtual import Virtual
+from zactor.topology.model import Instance
+from zactor.view.diagram import related, steps_of
+
+KEY = "a:b/c é"
+ADA = f"carts:{KEY}"
+SHARDING = Sharding(shards=1, active=2)
+NODES = {
+    "carts": (kinds.Cart, {"limit": 100}, {"checkouts": "checkouts"}),
+    "checkouts": (kinds.Checkout, {}, {"carts": "carts"}),
+    "front": (kinds.Front, {}, {"carts": "carts"}),
+}
+
+
+class Shop:
+    """A recorded process for each node, and a client that is not recorded."""
+
+    def __init__(self, folder, placement, ring):
+        self.folder, self.virtual, self._placement, self._ring = folder, Virtual(3), placement, ring
+        self._recorders = []
+        for node in NODES:
+            self._fill(self.virtual.add(node))
+        self.virtual.add("@client")
+        self.virtual.start()
+        self.virtual.run(seconds=0.1)
+        self._outside = self.virtual.outside("@client")
+
+    def _fill(self, kernel):
+        node = kernel.process
+        kind, settings, links = NODES[node]
+        sharded = {} if node == "front" else {"sharding": SHARDING, "keyed": True}
+        name = f"{node}/0" if sharded else node
+        instance = Instance(name, node, f"{kinds.__name__}:{kind.__name__}", "", {}, {}, None, **sharded)
+        sink = Mapped(self.folder / f"{node}.{kernel.incarnation}.rec", 2 * self._ring, self._ring or 1 << 20)
+        self._recorders.append(Recorder(kernel, sink, partial(dict, run="r", instances=[instance])))
+        kernel.life.add(name, kind, settings, links, sharding=sharded.get("sharding"))
+
+    def crash(self, node):
+        self.virtual.kill(node)
+        self._fill(self.virtual.restart(node))
+        self.virtual.start()
+        self.virtual.run(seconds=0.1)
+
+    def ask(self, address, message):
+        wait = self._outside.ask(self._outside.to(address), message, 20)
+        self.last = wait.id
+        return self.virtual.result(wait)
+
+    def end(self):
+        self.virtual.run(seconds=0.5)
+        for recorder in self._recorders:
+            recorder.close()
+        events = (
+            {"level": level, "node": node, "event": event} | fields for level, node, event, fields in self.virtual.logs
+        )
+        (self.folder / "sim.jsonl").write_bytes(b"".join(msgspec.json.encode(each) + b"\n" for each in events))
+
+
+@pytest.fixture
+def open_shop(tmp_path, monkeypatch):
+    placement = memory_placement()
+    monkeypatch.setattr(host, "placement_kind", lambda: placement)
+    return lambda ring=0: Shop(tmp_path, placement, ring)
+
+
+@pytest.fixture(scope="module")
+def shop(tmp_path_factory):
+    placement = memory_placement()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(host, "placement_kind", lambda: placement)
+        shop = Shop(tmp_path_factory.mktemp("run"), placement, 0)
+        shop.ask("front", Fill(key=KEY, count=3))
+        shop.fill = shop.last
+        for message in (Add(item="x" * 1000), Draw(), Sign(password=Secret("hunter2")), Remind(item="late")):
+            shop.ask(ADA, message)
+        shop.remind = shop.last
+        shop.crash("carts")
+        shop.virtual.run(seconds=2)
+        with pytest.raises(ActorFailed):
+            shop.ask(ADA, Add(item="poison"))
+        shop.poison = shop.last
+        for message in (Draw(), Buy()):
+            shop.ask(ADA, message)
+        shop.buy = shop.last
+        shop.virtual.run(seconds=0.5)
+        shop.ask(f"checkouts:{KEY}", Approve())
+        shop.approve = shop.last
+        shop.virtual.run(seconds=0.5)
+        shop.crash("checkouts")
+        assert shop.ask(f"checkouts:{KEY}", GetResult()) == "paid 6"
+        shop.end()
+    return shop
+
+
+@pytest.fixture
+def replay(capsys, monkeypatch):
+    find = registry.find
+    monkeypatch.setattr(registry, "find", lambda kind, at: vars(kinds).get(kind.partition(":")[2]) or find(kind, at))
+
+    def run(shop, address, code=0, **options):
+        assert replay_command.replay(address, run=str(shop.folder), as_json=True, **options) == code
+        return [json.loads(line) for line in capsys.readouterr().out.splitlines()]
+
+    return run
+
+
+@pytest.fixture
+def traced(capsys):
+    def run(shop, number):
+        trace(format_id(number), run=str(shop.folder), as_json=True)
+        rows = map(json.loads, capsys.readouterr().out.splitlines())
+        return [(row["depth"], row["message"].rpartition(".")[2], row["target"], row["failure"]) for row in rows]
+
+    return run
+
+
+def test_an_entity_is_replayed_through_all_its_processes(shop, replay):
+    first, second = replay(shop, ADA)
+    assert (first["recording"], first["inputs"], first["outputs"], first["unknown"]) == ("carts.1.rec", 8, 17, 0)
+    assert (second["recording"], second["inputs"], second["failure_count"]) == ("carts.2.rec", 4, 1)
+
+
+def test_no_recording_has_a_secret(shop):
+    for path in shop.folder.glob("*.rec"):
+        assert b"hunter2" not in path.read_bytes()
+        assert b"hunter2".hex().encode() not in path.read_bytes()
+
+
+@pytest.mark.parametrize(
+    ("change", "output", "recorded", "replayed"),
+    [
+        ({"bonus": 1}, "its answer", "96", "97"),
+        ({"note": "!"}, "its state", "digest", "told!"),
+        ({"item": "rye"}, f"Place to checkouts:{KEY}", "told", "rye"),
+    ],
+)
+def test_other_code_differs_at_its_first_output(shop, replay, monkeypatch, change, output, recorded, replayed):
+    monkeypatch.setattr(kinds, "change", kinds.change | change)
+    difference = replay(shop, ADA, 4)[-1]["difference"]
+    assert difference["output"].endswith(output)
+    assert recorded in difference["recorded"]
+    assert replayed in difference["replayed"]
+    assert "recorded_kinds.py" in difference["where"]
+
+
+def test_a_replay_stops_at_the_id_that_its_caller_knows(shop, replay):
+    state = replay(shop, ADA, stop_at=format_id(shop.remind))[-1]["stopped_at"]
+    assert "3: 'asked'" in state
+    assert "password = ***" in state
+
+
+def test_the_debugger_steps_through_a_run_across_a_crash_and_no_step_runs(shop, replay, monkeypatch):
+    shown, typed = io.StringIO(), io.StringIO("n\n" * 5 + "p receipt, count\nc\n")
+    debugger = partial(pdb.Pdb, stdin=typed, stdout=shown, readrc=False, nosigint=True)
+    monkeypatch.setattr(replay_command, "pdb", SimpleNamespace(Pdb=debugger))
+    monkeypatch.setattr(kinds, "charges", [])
+    assert len(replay(shop, f"checkouts:{KEY}", debugger=True)) == 2
+    assert "-> return receipt" in shown.getvalue()
+    assert "('paid 6', 6)" in shown.getvalue()
+    assert not kinds.charges
+
+
+def test_an_actor_that_talks_to_entities_is_replayed(shop, replay):
+    (outcome,) = replay(shop, "front")
+    assert (outcome["outputs"], outcome["unknown"]) == (5, 0)
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("carts/0", "write carts:KEY"),
+        ("carts", "write carts:KEY"),
+        ("carts:", "empty"),
+        ("front:ada", "has no keys"),
+        ("cart:ada", "Did you mean 'carts'"),
+        ("carts:nobody", "nothing of carts:nobody was recorded"),
+    ],
+)
+def test_a_wrong_name_gets_the_fix(shop, replay, name, text):
+    with pytest.raises(UserError, match=text):
+        replay(shop, name)
+
+
+def test_a_busy_entity_is_replayed_from_a_ring_that_has_overwritten_its_start(open_shop, replay):
+    shop = open_shop(64 << 10)
+    for _ in range(8):
+        shop.ask("front", Fill(key="ada", count=60))
+        shop.ask("carts:ada", Draw())
+    shop.end()
+    (outcome,) = replay(shop, "carts:ada")
+    assert 60 < outcome["inputs"] < 400
+
+
+def test_an_entity_that_a_ring_has_no_room_for_is_not_judged(open_shop, replay):
+    shop = open_shop(64 << 10)
+    shop.ask("carts:ada", Add(item="x" * 20_000))
+    shop.crash("carts")
+    shop.ask("carts:ada", Draw())
+    shop.end()
+    assert "record: full" in replay(shop, "carts:ada", 1)[-1]["unkept"]
+
+
+def test_a_trace_names_entities_and_hides_routers(shop, traced):
+    assert traced(shop, shop.fill) == [(0, "Fill", "front", ""), *[(1, "Add", ADA, "")] * 4]
+    assert traced(shop, shop.remind) == [(0, "Remind", ADA, ""), (1, "Add", ADA, "")]
+    assert traced(shop, shop.poison) == [(0, "Add", ADA, f"{ADA}: ValueError: poison")]
+    run = f"checkouts:{KEY}"
+    assert traced(shop, shop.buy) == [(0, "Buy", ADA, ""), (1, "Place", run, "")]
+    rows = [row[1:3] for row in traced(shop, shop.approve)]
+    assert rows[:2] == [("Approve", run), ("StepEnded", run)]
+    assert rows[-3:] == [("RunAlarm", run), ("Add", "carts:gifts"), ("AskAnswered", run)]
+
+
+def test_pictures_name_entities_in_the_lanes_of_their_processes(shop):
+    run = RunFolder(shop.folder)
+    steps = steps_of(run, related(run, run.rows_of(format_id(shop.buy))))
+    assert [(each.sender, each.target) for each in steps if each.sort == "message"] == [
+        ("outside-0", ADA),
+        (ADA, f"checkouts:{KEY}"),
+    ]
+    lanes = {run.lane(name) for name in (*run.messages.sender.tolist(), *run.messages.target.tolist())}
+    assert lanes == {"@programs", "outside-0", "carts/0", "checkouts/0", "front"}
+
+
+def test_a_crash_report_has_the_inputs_of_its_entity_and_the_command_for_it(shop):
+    reports = Reports(shop.folder, "zactor")
+    text = reports.write(reports.crashes()[0]).read_text()
+    assert f"zactor replay '{ADA}'" in text
+    assert "WhoLeads" not in text

@@ -1,0 +1,177 @@
+"""Records each entity by itself: its entries when its object is made and in each segment, its inputs, and its deeds.
+
+An input is recorded only when its shard has accepted it, so a replay needs nothing of the shard.
+`zactor.recording.entities` has the format and its reader, and `replay.py` puts its own tap in the place of this one.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from zactor.durability.context import Outcome
+from zactor.durability.entries import ATTRIBUTES, RNG, ROW
+from zactor.durability.step_runner import StepJob
+from zactor.durability.timers import CANCELLED
+from zactor.entities import rows
+from zactor.errors import Failure
+from zactor.kernel.addresses import WAITING
+from zactor.kernel.cell import chain_of, sender_name
+from zactor.kernel.tap import digest_of
+from zactor.message import Message
+from zactor.recording.entities import DID, GIVEN, HANDLED, OPENED, SHARED, Deed
+from zactor.recording.file import INPUT
+from zactor.recording.recorder import Recorder
+from zactor.recording.values import NotRecordable, freeze, unkept
+from zactor.values.codec import encoded, packed
+
+if TYPE_CHECKING:
+    from zactor.entities.entity import Entity
+    from zactor.entities.host import EntityHost
+
+INLINE_BYTES = 256
+"""A longer message from another process is not written again: its frame has it."""
+
+BODY_BYTES = 16 << 10
+"""Of a longer answer or told message there is only a digest."""
+
+DEEDS_MAX = 256
+"""Deeds of one handler that are written out. The rest has one digest."""
+
+_STATE = ATTRIBUTES + ROW
+
+
+class EntityTap:
+    """Collects the `deeds` of the running handler; they are None between handlers."""
+
+    def __init__(self) -> None:
+        self.deeds: list[Deed] | None = None
+        self.size = 0  # of these, about
+
+    def opening(self, entity: Entity, /) -> bool:
+        """Note that an entity is about to be used. Return whether this tap wants to hear what it does."""
+        raise NotImplementedError
+
+    def handling(self, entity: Entity, message: Message[Any] | None, is_asked: bool, /) -> None:
+        """Note that a handler is about to run; without a message, `on_turn_end`."""
+        raise NotImplementedError
+
+    def done(self, entity: Entity, /) -> None:
+        """Note that the handler or the start has ended."""
+        raise NotImplementedError
+
+    def add(self, what: str, to: str = "", kind: str = "", body: Any = None) -> None:
+        """Add a deed."""
+        if self.deeds is not None:
+            size = len(body) if body.__class__ is bytes else 0
+            if size > BODY_BYTES or (size > INLINE_BYTES and self.size > 4 * BODY_BYTES):
+                body, size = digest_of(body), 0
+            self.size += size + 64 + len(to) + len(kind)
+            self.deeds.append((what, to, kind, body))
+
+    def failed(self, error: Failure) -> None:
+        """Add a failure."""
+        self.add("error", "", error.wire, str(error)[:1000].encode(errors="replace").decode())
+
+    def answered(self, outcome: Outcome) -> None:
+        """Add the answer or the failure of a handler."""
+        if outcome[2] is not None:
+            self.failed(outcome[2])
+        elif outcome[1] is not None:
+            self.add("answer", "", "", outcome[1][1])
+
+    def finishing(self, entity: Entity, effects: list[tuple[Any, tuple[Any, ...]]]) -> None:
+        """Add the effects and the timers of a handler that has ended."""
+        for function, values in effects:
+            if function == entity.delivery.add:
+                self.add("tell", values[0], *values[1])
+            elif function == entity.hold and values[0] == entity._publish:
+                self.add("publish", values[1], values[2].wire, encoded(packed(values[2], values[2].__class__)))
+            elif values and values[0].__class__ is StepJob and not (job := values[0]).target:
+                self.add("step", job.key, job.name, digest_of((job.attempt, job.values, job.named)))
+        for number, timer in entity.timers.changes.items():
+            if timer is None or timer.sort == CANCELLED:
+                self.add("cancel", str(number))
+            else:
+                self.add("timer", f"{timer.span_ns / 1e9:.9g} s", *timer.kept)
+
+    def saving(self, changes: dict[str, Any]) -> None:
+        """Add the changes of attributes and tables. The numbers of rows depend on when the object was made."""
+        if state := [value for name, value in changes.items() if name[0] in _STATE]:
+            self.add("state", "", "", digest_of(state))
+
+    def take_deeds(self) -> list[Deed]:
+        """Return the deeds as they are recorded."""
+        deeds, self.deeds, self.size = self.deeds or [], None, 0
+        if len(deeds) > DEEDS_MAX:
+            deeds[DEEDS_MAX:] = [("more", "", "", digest_of(deeds[DEEDS_MAX:]))]
+        return deeds
+
+
+class EntityRecorder(EntityTap):
+    """The tap of one process of a node. `segment` is the last one that has its settings and links."""
+
+    def __init__(self, host: EntityHost) -> None:
+        super().__init__()
+        self._host, self._kernel = host, host.cell.kernel
+        self._recorder: Any = None
+        self.segment = -1
+        self._shared: set[str] = set()  # those that this segment has
+
+    def opening(self, entity: Entity) -> bool:
+        """Write the entries of an entity that has no object, or that this segment does not have."""
+        recorder = self._kernel.tap
+        if not (isinstance(recorder, Recorder) and self._host.cell.recorded):
+            return False
+        self._recorder, is_new = recorder, entity.actor is None
+        if is_new or entity.segment != recorder.segment:
+            goes_on, entity.segment = not is_new and entity.segment >= 0, recorder.segment
+            if recorder.has_room_for(entity.size):
+                self._write_state(entity, (is_new, goes_on))
+            elif not goes_on:
+                hint = "a ring has little room for entities above 4 KiB, and `record: full` keeps 16 MiB"
+                self._write_opened(entity, (is_new, False), "", unkept(ValueError(f"{entity.size:,} bytes; {hint}")))
+            self.deeds = [] if is_new else None
+        return True
+
+    def _write_state(self, entity: Entity, how: tuple[bool, bool]) -> None:
+        host, recorder, shared, values = self._host, self._recorder, entity._shared, entity.entries.values
+        if self.segment != recorder.segment:
+            self.segment, self._shared = recorder.segment, set()
+            try:
+                given = freeze(host.cell.given)
+            except NotRecordable as problem:
+                given = unkept(problem)
+            recorder.write((INPUT, host.name, None, GIVEN, (given,)), 0)
+        if shared and shared not in self._shared:
+            self._shared.add(shared)
+            recorder.write((INPUT, host.name, None, SHARED, (shared, entity.shard.shared(shared))), 1)
+        own = {name: value for name, value in values.items() if name[0] not in rows.IS_SHARED}
+        self._write_opened(entity, how, shared, own)
+
+    def _write_opened(self, entity: Entity, how: tuple[bool, bool], shared: str, own: Any) -> None:
+        kernel, rng = self._kernel, entity.common.values[RNG]
+        about = self._host.name, kernel.hlc, kernel.now_ns, rng, how, shared
+        self._recorder.write((INPUT, entity.name, None, OPENED, (*about, own)), 6)
+
+    def handling(self, entity: Entity, message: Message[Any] | None, is_asked: bool) -> None:
+        """Write an input."""
+        kernel, self.deeds = self._kernel, []
+        mail, timer = kernel.current, entity.timers.taken
+        ask: Any = mail.ask
+        wire, body, asked, entity.timers.taken = "", None, None, 0
+        if ask is not None and message is not None:
+            asked = ask.deadline_ns, (ask.chain or chain_of(ask))[1][0], is_asked
+        if message is not None:
+            wire = message.wire
+            if mail.size <= INLINE_BYTES or asked is None or asked[1] == WAITING:  # that one may outlast its frame
+                body = packed(message, message.__class__)
+        own = asked, timer, entity.common.values[RNG]
+        values = mail.cause, mail.root, sender_name(mail), wire, body, mail.id, own
+        tag = "timer" if wire and mail.id == self._host.fed else HANDLED
+        when = kernel.sequence, kernel.waits.token, kernel.hlc, kernel.now_ns
+        self._recorder.write((INPUT, entity.name, when, tag, values), 4)
+
+    def done(self, entity: Entity) -> None:
+        """Write the deeds."""
+        size = self.size + 64
+        self._recorder.write_soon((INPUT, entity.name, None, DID, (self.take_deeds(),)), size)

@@ -1,0 +1,365 @@
+"""Runs one entity again, alone: on a shard that stores nothing, in a kernel that reaches nothing.
+
+Nothing that waits for a commit is done. So no message leaves, and no step of a workflow runs. Each stay begins with the
+entries that were recorded for it, also where the one before ended in turns that were never committed.
+"""
+
+from __future__ import annotations
+
+import os
+import pdb
+from collections import deque
+from collections.abc import Callable
+from itertools import zip_longest
+from typing import Any
+
+from msgspec import Raw
+
+from zactor.actor import Actor
+from zactor.clocks.clock import Interval
+from zactor.debug.alone import OnLog, ReplayWorld, break_at
+from zactor.debug.outcome import Difference, Differs, Failures, ReplayOutcome
+from zactor.debug.replay import Stopped
+from zactor.debug.shown import code_of, kind_of, same_value, text_of
+from zactor.durability.durable_asks import DurableAsk
+from zactor.durability.entries import ATTRIBUTES, RNG, ROW, TIMER
+from zactor.durability.outbox import is_too_much
+from zactor.entities.entity import Entity
+from zactor.entities.host import EntityHost
+from zactor.entities.recorded import EntityTap
+from zactor.entities.shard import Shard, ShardParked
+from zactor.errors import UserError
+from zactor.kernel.addresses import Sharding
+from zactor.kernel.cell import NOTHING, Cell, Mail, RemoteAsk
+from zactor.kernel.layouts import MARK, layout_of
+from zactor.kernel.scheduler import Kernel
+from zactor.message import BUILT_IN, Message, Opaque, format_id
+from zactor.recording.entities import Deed, EntityInput, EntityStay
+from zactor.recording.objects import Needed
+from zactor.recording.values import LostValue, NotRecordable, thaw
+from zactor.table import Table
+from zactor.values.codec import read
+from zactor.values.secret import Secret, blanked
+
+_ORDER = {"error": 0, "answer": 1, "state": 3}
+"""Deeds are compared in this order, and all others between: the first ones say most about a difference."""
+
+
+class _NotKept(BaseException):
+    """The recording lacks something that the rest of this stay needs."""
+
+
+class _ReplayShard(Shard):
+    """A shard that commits nothing."""
+
+    def put(self, row: bytes, value: bytes | None) -> None:
+        """Forget a row."""
+
+    def hold(self, function: Callable[..., None], *values: Any) -> None:
+        """Forget an effect."""
+
+
+class EntityReplay(EntityTap):
+    """The replay of one entity. It is also the tap of its kernel, and its outboxes.
+
+    With a `debugger`, an object that has the entries of its next stay goes on, and with it the frames of a run.
+    """
+
+    def __init__(self, address: str, on_log: OnLog, stop_at: int = 0, debugger: pdb.Pdb | None = None) -> None:
+        super().__init__()
+        self._address, self._on_log, self._stop_at, self._debugger = address, on_log, stop_at, debugger
+        self.has_stopped = False
+        self._world = ReplayWorld(self._logged)
+        self._kernel = Kernel(self._world, process="replay")
+        self._kernel.log_debug = True
+        self._entity: Any = None
+        self._given: Any = None
+        self._input = EntityInput(0, 0, None)
+        self._readings: deque[Any] = deque()
+        self._is_shown = True  # the start of an object that the run did not make here logs nothing
+        self._inputs = self._compared = self._unknown = 0
+        self._failures = Failures()
+        self._errors: dict[str, str] = {}  # the last one of each event
+
+    def run(self, kind: type[Actor], stays: list[EntityStay]) -> ReplayOutcome:
+        """Replay stays in one recording, until something differs. After a gap it goes on with the next stay."""
+        if kind._durability is None:
+            raise UserError(f"{kind.__name__} is not durable any more; replay {self._address} with the code of the run")
+        self._inputs = self._compared = self._unknown = 0
+        self._failures, blanks_used = Failures(), Secret.blanks_used
+        difference, unkept, stopped_at = None, "", ""
+        for stay in stays:
+            try:
+                self._play(kind, stay)
+            except (_NotKept, Needed) as problem:
+                unkept = unkept or str(problem)
+                difference = difference or self._difference(Differs("an input", "", ""))
+                self._entity = None
+            except Differs as problem:
+                difference = self._difference(problem)
+                unkept = "it has revealed or compared a Secret, which no recording has" * (
+                    Secret.blanks_used > blanks_used
+                )
+                self._entity = None
+                break
+            except Stopped:
+                stopped_at = self._state() or "it has no attributes"
+                break
+            if self._debugger is not None and self._debugger.quitting:
+                break
+        if self._debugger is not None and self._debugger.quitting:
+            difference, stopped_at = None, "the debugger was left"
+        counts, failures = (self._inputs, self._compared, self._unknown), self._failures
+        failed = tuple(failures.first), failures.count, failures.has_new
+        return ReplayOutcome(self._address, *counts, difference, unkept, stopped_at, *failed)
+
+    # --- feeding
+    def _play(self, kind: type[Actor], stay: EntityStay) -> None:
+        self._begin(stay.start)
+        if not self._goes_on(stay):
+            self._make(kind, stay)
+            self._begin(stay.start)
+            self._is_shown = stay.is_new
+            error = self._entity.open()
+            self._is_shown = True
+            if error is not None and not stay.is_new:
+                raise Differs("its start", "it runs", str(error))
+        for each in stay.inputs:
+            self._begin(each)
+            self._feed(each)
+
+    def _goes_on(self, stay: EntityStay) -> bool:
+        """Return whether the object of the stay before is that of this one, too."""
+        entity = self._entity
+        if entity is None or entity.actor is None or not entity.is_stored or stay.given != self._given:
+            return False
+        if stay.goes_on:
+            return True
+        if self._debugger is None or isinstance(stay.values, LostValue):
+            return False
+        own = {name: value for name, value in entity.entries.values.items() if name[0] in ATTRIBUTES + ROW}
+        found = {name: value for name, value in stay.values.items() if name[0] in ATTRIBUTES + ROW}
+        return own == {name: tuple(value) if value.__class__ is list else value for name, value in found.items()}
+
+    def _make(self, kind: type[Actor], stay: EntityStay) -> None:
+        for what, value in (("its state", stay.values), ("its settings and links", stay.given)):
+            if isinstance(value, LostValue):
+                raise _NotKept(f"the recording does not have {what}: {value.because}")
+        if self._entity is None or stay.given != self._given:
+            shard = self._new_shard(kind, stay)
+        else:
+            shard = self._entity.shard
+            self._entity.close()
+        self._entity = shard.host.current = Entity(shard, self._address.partition(":")[2], [])
+        self._entity.adopt(stay.shared, stay.values)
+
+    def _new_shard(self, kind: type[Actor], stay: EntityStay) -> Shard:
+        kernel: Any = self._kernel
+        kernel.cells.clear()
+        kernel.tap, self._given = None, stay.given
+        kernel.life.add(stay.host, kind, sharding=Sharding())
+        cell = kernel.cells[stay.host]
+        try:
+            cell.given = thaw(stay.given)
+        except NotRecordable as problem:
+            raise UserError(f"{self._address}: {problem}") from None
+        kernel.life._begin(cell)  # its start is never given a turn, so it has no copies
+        host: Any = cell.durable
+        assert isinstance(host, EntityHost), "it has a sharding"
+        kernel.tap = host.tap = self
+        host.outboxes = _ReplayOutboxes(self)  # type: ignore[assignment]
+        shard = _ReplayShard(host, None)  # type: ignore[arg-type]
+        shard.parked = ShardParked(cell, shard.entries)
+        return shard
+
+    def _begin(self, each: EntityInput) -> None:
+        kernel, self._input, self._readings = self._kernel, each, deque(each.readings)
+        kernel.hlc, kernel.now_ns, kernel.current = each.stamp, each.now_ns, NOTHING
+        self._world.time_ns = each.now_ns
+        if self._entity is not None:
+            self._entity.common.values[RNG] = tuple(each.rng)
+
+    def _feed(self, each: EntityInput) -> None:
+        entity, kernel = self._entity, self._kernel
+        self._inputs += 1
+        if not each.wire:
+            entity.end_turn()
+            return
+        ask = each.ask and RemoteAsk("recorded", each.id, each.ask[0], (("$", 0), (each.ask[1], 0)))
+        message = self._message(each)
+        kernel.current = Mail(message, each.id, each.cause, each.root, each.stamp, each.sender, ask)
+        if entity.actor is None:
+            raise Differs("its object", "it is there for this message", "it was erased, or nothing was stored")
+        if each.timer:
+            if f"{TIMER}{each.timer}" not in entity.entries.values:
+                raise Differs(f"the timer {format_id(each.id)}", text_of(message), "it is not set")
+            entity.timers.take(each.timer)
+        self._look_at(message, each)
+        handler = entity.cell.kind._durability.handlers[message.__class__]
+        entity.handle(handler, message, is_asked=bool(each.ask and each.ask[2]))
+
+    def _message(self, each: EntityInput) -> Message[Any]:
+        what = f"{each.wire} {format_id(each.id)}"
+        if isinstance(each.body, LostValue):
+            raise _NotKept(f"the recording does not have {what}: {each.body.because}")
+        handler = self._entity.cell.kind._wires.get(each.wire)
+        if handler is None:
+            raise Differs("an input", what, "no handler for it")
+        if each.mark and each.mark != layout_of(handler.message).mark:
+            raise Differs("an input", what, "it has other fields in this source: replay it with that of the run")
+        try:
+            message: Message[Any] = read(handler.decode, handler.message, each.body)
+        except Exception as problem:
+            raise Differs("an input", what, f"it cannot be decoded: {problem}") from None
+        return message
+
+    def _look_at(self, message: Message[Any], each: EntityInput) -> None:
+        """Stop at the message that was asked for, by its own id or that of the router's attempt."""
+        is_wanted = self._stop_at in (each.id, each.ask and each.cause) if self._stop_at else self._debugger is not None
+        if is_wanted and not self.has_stopped:
+            self.has_stopped = True
+            if self._debugger is None:
+                raise Stopped
+            main = self._entity.memory and self._entity.memory.main  # a run that waits goes on after its await
+            frame = main and main._coroutine.cr_frame
+            break_at(self._debugger, self._function_of(message), frame.f_lineno if frame else 0)
+
+    def _function_of(self, message: Any) -> Any:
+        """Return the code of the user that a message leads to."""
+        kind = self._entity.cell.kind
+        if hasattr(kind, "_declare_handlers"):  # a workflow
+            return kind.run
+        wire = message.message.wire if message.__class__ is DurableAsk else message.wire
+        return kind._durability.handlers[kind._wires.get(wire, kind._wires[message.wire]).message].function
+
+    # --- the taps of entity and kernel
+    def opening(self, _entity: Entity) -> bool:
+        """Begin to collect the deeds of a start."""
+        self.deeds = []
+        return True
+
+    def handling(self, *_values: Any) -> None:
+        """Begin to collect the deeds of a handler."""
+        self.deeds = []
+
+    def done(self, _entity: Entity) -> None:
+        """Compare the deeds."""
+        deeds, recorded = self.take_deeds(), self._input.deeds
+        if recorded is None:
+            self._unknown += len(deeds) * self._is_shown
+            return
+        for old, new in zip_longest(_in_order(recorded), _in_order(deeds)):
+            if old is None or new is None or not self._is_same(old, new):
+                raise Differs(_name_of(old or new), self._text(old), self._text(new, is_replayed=True))
+            self._compared += 1
+
+    def reading(self, _cell: Cell, value: Any) -> Any:
+        """Return the recorded reading of a clock."""
+        if not self._readings:
+            if self._input.deeds is None:  # the recording ends here, or the run made no object here
+                return value
+            raise Differs("what it does: clock", "nothing of the kind", "it does so here")
+        told = self._readings.popleft()
+        return told if told.__class__ is int else Interval(*told) if value.__class__ is Interval else tuple(told)
+
+    def output(self, *_values: Any) -> None:
+        """Ignore what the kernel tells its tap."""
+
+    input = output
+
+    def was_full(self, target: str, count: int) -> bool:
+        """Return whether an outbox refused this message of the running handler in the run."""
+        is_full = ("full", target, "", count) in (self._input.deeds or ())
+        if is_full:
+            self.add("full", target, "", count)
+        return is_full
+
+    def _logged(self, level: str, _node: str, event: str, fields: dict[str, Any]) -> None:
+        if self._is_shown:
+            self._on_log(level, self._address, event, fields)
+            if event in ("handler_failed", "run_parked") and "error" in fields:
+                self._errors[event] = fields["error"]
+                is_new = self._input.deeds is None
+                self._failures.add(self._kernel.current, event, fields, is_new=is_new)
+
+    # --- comparing
+    def _is_same(self, old: Deed, new: Deed) -> bool:
+        if (*old[:2], old[2].partition(MARK)[0]) != (*new[:2], new[2].partition(MARK)[0]):
+            return False
+        if old[3].__class__ is not bytes or new[3].__class__ is not bytes:
+            return bool(old[3] == new[3])
+        return blanked(new[3]) == old[3] or same_value(new[3], old[3], self._type_of(new))
+
+    def _type_of(self, deed: Deed) -> Any:
+        if deed[0] != "answer":
+            return kind_of(_opaque(deed)) or Any
+        message: Any = self._kernel.current.message
+        handler = self._entity.cell.wires.get(message.message.wire) if message.__class__ is DurableAsk else None
+        return (message if handler is None else handler.message).answer
+
+    def _text(self, deed: Deed | None, *, is_replayed: bool = False) -> str:
+        if deed is None:
+            return "it does not do so" if is_replayed else "nothing of the kind"
+        what, to, kind, body = deed
+        if what == "error":
+            return f"{kind}: {body}"
+        if what == "log":
+            error = self._errors.get(kind) if is_replayed else None
+            return f"log {(to, kind)}" if error is None else f"{kind}: {error}"
+        if what == "state" and is_replayed:
+            return f"state, digest {body:08x}: {', '.join(self._state().splitlines())}"
+        if body.__class__ is bytes:
+            content = text_of(_opaque(deed), self._type_of(deed))
+        else:
+            content = kind.partition(MARK)[0] + ("" if body is None else f"{kind and ', '}digest {body:08x}")
+        return content if what == "answer" else " ".join(filter(None, (what, "" if what == "step" else to, content)))
+
+    def _difference(self, problem: Differs) -> Difference:
+        mail, where, each = self._kernel.current, "", self._input
+        handling = f"{each.wire} {format_id(each.id)}" if each.wire else "on_start or on_turn_end"
+        if mail.message is not None:
+            handling = f"{type(mail.message).__name__} {format_id(mail.id)} from {mail.sender}: {text_of(mail.message)}"
+            code = code_of(self._function_of(mail.message))
+            where = f"{os.path.realpath(code.co_filename)}:{code.co_firstlineno} {code.co_qualname}"
+        return Difference(*problem.parts, handling, where)
+
+    def _state(self) -> str:
+        actor = self._entity.actor
+        fields = {} if actor is None else {name: value for name, value in vars(actor).items() if name != "_cell"}
+        return "\n".join(f"{name} = {text_of(_rows(value))}" for name, value in fields.items())
+
+
+class _ReplayOutboxes:
+    """Outboxes that are full where they were in the run, and keep nothing."""
+
+    def __init__(self, replay: EntityReplay) -> None:
+        self._replay = replay
+
+    def is_full(self, target: str, count: int, size: int) -> bool:
+        return self._replay.was_full(target, count) or is_too_much(count, size)
+
+    def add(self, *_values: Any) -> None:
+        pass
+
+
+def _rows(value: Any) -> Any:
+    """Return the rows of a table, and any other value as it is."""
+    return dict(value) if value.__class__ is Table else value
+
+
+def _in_order(deeds: list[Deed]) -> list[Deed]:
+    """Return the deeds that are compared. A shard logs an upgrade only for its first entity."""
+    own = (deed for deed in deeds if deed[:3] != ("log", "info", "entity_upgraded"))
+    return sorted(own, key=lambda deed: _ORDER.get(deed[0], 2))
+
+
+def _opaque(deed: Deed) -> Opaque:
+    return Opaque(name=deed[2].partition(MARK)[0], body=Raw(deed[3]))
+
+
+def _name_of(deed: Deed) -> str:
+    what, to, kind, _ = deed
+    wire = kind.partition(MARK)[0].removeprefix(BUILT_IN)
+    names = {"tell": f"{wire} to {to}", "publish": f"{wire} on {to}", "timer": f"the timer {wire}"}
+    names |= {"step": f"the step {kind}", "log": "a log event", "state": "its state", "answer": "its answer"}
+    return names.get(what, "its outcome" if what == "error" else "what it does")

@@ -1,0 +1,158 @@
+"""The entries that a recording has of entities, and their reader. All are of the kind `INPUT`.
+
+| actor | tag | values |
+| --- | --- | --- |
+| `carts/1` | `GIVEN` | its settings and links; once in a segment |
+| `carts/1` | `SHARED` | name and content of entries that entities share; once in a segment |
+| `carts:ada` | `OPENED` | host, stamp, time, rng, (`is_new`, `goes_on`), name of shared entries, own entries |
+| `carts:ada` | `HANDLED`, "timer" | cause, root, sender, wire name, body, id, and (ask, number of the timer, rng) |
+| `carts:ada` | `DID` | the deeds of that handler, or of the start |
+
+A body of None stands in a frame. Without a wire name the input is `on_turn_end`. Readings of clocks are inputs of the
+host, and lie between an input and its deeds.
+"""
+
+from __future__ import annotations
+
+from typing import Any, TypeAlias
+
+import msgspec
+
+from zactor.kernel.layouts import MARK
+from zactor.kernel.wire import decode_frame, unfolded
+from zactor.message import encode
+from zactor.recording.extract import body_of
+from zactor.recording.file import ACTOR, FRAME, INPUT, KIND, RECEIVED, STAMP, Recording
+from zactor.recording.values import LostValue
+
+GIVEN, SHARED, OPENED, HANDLED, DID = "given", "shared", "opened", "handled", "did"
+
+Deed: TypeAlias = tuple[str, str, str, Any]
+"""An output of an entity: its sort, its receiver, the kind of its message, and a body or a digest."""
+
+_OVERWRITTEN = LostValue("it was overwritten")
+
+
+class EntityInput(msgspec.Struct):
+    """The start of an entity's object, a message, or the end of a turn. `deeds` is None if the recording ends in it.
+
+    `ask` is the deadline, the sort of the router's attempt, and whether somebody waits for the answer.
+    """
+
+    stamp: int
+    now_ns: int
+    rng: Any
+    cause: int = 0
+    root: int = 0
+    sender: str | None = None
+    wire: str = ""
+    body: Any = None
+    id: int = 0
+    ask: Any = None
+    timer: int = 0
+    mark: str = ""
+    readings: list[Any] = []
+    deeds: list[Deed] | None = None
+
+
+class EntityStay(msgspec.Struct):
+    """The life of one object of an entity, or a part of it.
+
+    `is_new`: the object is made at its beginning. `goes_on`: it is the object of the stay before, in a new segment.
+    """
+
+    recording: str
+    host: str
+    start: EntityInput
+    is_new: bool
+    goes_on: bool
+    shared: str
+    values: Any
+    given: Any
+    inputs: list[EntityInput] = []
+
+    @property
+    def stamp(self) -> int:
+        """The time of its beginning, by the hybrid logical clock."""
+        return self.start.stamp
+
+
+def stays_of(recording: Recording, address: str) -> list[EntityStay]:
+    """Return what a recording has of an entity. An entry that makes no sense is added to its `damage`."""
+    reader = _StayReader(recording.name, address)
+    for offset, entry in recording.records:
+        try:
+            reader.take(entry)
+        except Exception as problem:  # it may hold anything
+            recording.damage.append(f"offset {offset}: a record makes no sense: {problem!r}")
+    reader.complete()
+    if reader.in_frames:
+        for _, entry in recording.records:
+            if entry[KIND] == RECEIVED:
+                reader.take_frame(entry)
+    return reader.stays
+
+
+class _StayReader:
+    def __init__(self, recording: str, address: str) -> None:
+        self._recording, self._address = recording, address
+        self._place = encode(address[len(address.partition(":")[0]) :])
+        self.stays: list[EntityStay] = []
+        self.in_frames: dict[int, list[EntityInput]] = {}
+        self._given: dict[str, list[Any]] = {}  # by host
+        self._shared: dict[str, Any] = {}
+        self._running: EntityInput | None = None
+
+    def take(self, entry: list[Any]) -> None:
+        if entry[KIND] != INPUT:
+            return
+        _, name, when, tag, values = entry
+        if tag == GIVEN:
+            self._given.setdefault(name, []).append(values[0])
+        elif tag == SHARED:
+            self._shared[values[0]] = values[1]
+        elif tag == "clock" and self._running is not None and name == self.stays[-1].host:
+            self._running.readings += values
+        elif entry[ACTOR] != self._address:
+            return
+        elif tag == OPENED:
+            self._opened(*values)
+        elif tag == DID and self._running is not None:
+            self._running.deeds, self._running = [(what, to, kind, body) for what, to, kind, body in values[0]], None
+        elif tag in (HANDLED, "timer") and self.stays:  # else its entries were overwritten
+            cause, root, sender, wire, body, number, (ask, timer, rng) = values
+            content = _OVERWRITTEN if body is None else body_of(body)
+            self._running = EntityInput(
+                when[STAMP], when[3], rng, cause, root, sender, wire, content, number, ask, timer
+            )
+            self.stays[-1].inputs.append(self._running)
+            if wire and body is None:
+                self.in_frames.setdefault(number, []).append(self._running)
+
+    def _opened(self, host: str, stamp: int, now_ns: int, rng: Any, how: list[bool], shared: str, values: Any) -> None:
+        start, given = EntityInput(stamp, now_ns, rng), self._given.get(host, [None])[-1]
+        is_new, goes_on = how[0], how[1] and bool(self.stays)
+        self.stays.append(EntityStay(self._recording, host, start, is_new, goes_on, shared, values, given))
+        self._running = start if is_new else None
+
+    def complete(self) -> None:
+        """Add what entities share. For one at the very beginning of a ring, that stands after it."""
+        for stay in self.stays:
+            if stay.given is None:
+                stay.given = self._given.get(stay.host, [_OVERWRITTEN])[0]
+            if stay.shared and not isinstance(stay.values, LostValue):
+                shared = self._shared.get(stay.shared, _OVERWRITTEN)
+                stay.values = shared if isinstance(shared, LostValue) else shared | stay.values
+
+    def take_frame(self, entry: list[Any]) -> None:
+        """Give inputs the bodies that a frame has."""
+        try:
+            if self._place not in entry[FRAME]:
+                return
+            frame = decode_frame(entry[FRAME])
+            for letter in unfolded(frame.letters):
+                for each in self.in_frames.get(letter.id, ()) if letter.ask is not None else ():
+                    _, sign, mark = frame.names[letter.kind].partition(MARK)
+                    each.body, each.mark = bytes(letter.body), sign + mark
+        except Exception:  # it was too large or is damaged, so its messages are missed
+            return
