@@ -173,7 +173,7 @@ def _beside(name: str, ours: Side, peer: Callable[..., Peer], size: int, bars: t
 
 async def _one_copy(stack: AsyncExitStack, size: int) -> list[Row]:
     running, peer = Running(stack, "one"), await _restate(stack, 1)
-    await running.up(_nodes(1, 1) + _jobs(1, 1))
+    await running.up(_nodes(2, 1) + _jobs(2, 1))  # Restate, too, runs on both cores
     ours = Side(running.call, running.pids)
     is_missing = POSTGRES is None or importlib.util.find_spec("dbos") is None
     url = "" if is_missing else stack.enter_context(postgres())

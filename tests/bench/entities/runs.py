@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from tests.bench.entities.actors import Add
 from zactor import Keyed, Message, Workflow
+
+from .actors import Add
 
 
 class Work(Message[int]):
