@@ -189,7 +189,10 @@ def may_go(census: Census, going: set[int], coming: set[int]) -> ResizeVerdict:
     if away and len({*census.present, *coming} - going) < min(census.copies, len({*census.names, *coming} - going)):
         names = census.listing(away)
         return ResizeVerdict("wait", f"the copies of {census.listing(going)} need {names}; start {names} first")
-    return ResizeVerdict("yes")
+    left = len({*census.names, *coming} - going - census.going)
+    return ResizeVerdict(
+        "yes", f"each shard is left with {left} of its {census.copies} copies" * (left < census.copies)
+    )
 
 
 def let_go(census: Census, going: set[int]) -> ResizeVerdict:

@@ -52,6 +52,8 @@ def drain(
                         raise UserError(
                             f"{', '.join(own)}: not {'refilled' if is_undo else 'drained'}\n  {verdict.text}"
                         )
+                    if verdict.text:
+                        say(verdict.text)
                 typer.echo(f"{', '.join(own)}: {'refilled' if is_undo else 'drained'}")
         finally:
             await resizer.close()

@@ -10,7 +10,7 @@ from nodes.entities.layout import layout
 from tests.nodes.entities.cluster import Cluster
 from tests.nodes.entities.storms import storm
 from zactor.entities.copies import DescribeShards, RecoverShards, StepAside
-from zactor.replication.resizing import LetGo, Welcome
+from zactor.replication.resizing import LetGo, MayGo, Welcome
 from zactor.sim.world import Knobs
 
 
@@ -392,6 +392,7 @@ def test_a_process_receives_one_snapshot_at_a_time():
 def test_the_status_has_leaders_copies_and_moves():
     with Cluster(3, 3, shards=3) as cluster:
         cluster.settle()
+        assert cluster.agree(MayGo(going=("carts/2",))).text.endswith("each shard is left with 2 of its 3 copies")
         cluster.kill("carts/2")
         cluster.run(1)
 
