@@ -26,7 +26,7 @@ from zactor.trials.chaos import ChaosTrial, on_a_copy
 
 TRIAL = Path(__file__).parents[2] / "configs" / "entities-trial.yaml"
 
-GAP_NS = 1_000_000_000
+GAP_NS = 900_000_000
 """The mean time between two kills. A process is hit once in a round of all, so it has mostly come back by then."""
 
 EVENTS = ("became_leader", "answered_again", "told_again", "snapshot_taken", "snapshot_installed")
@@ -46,7 +46,7 @@ def kill_under_load(count: int, folder: Path) -> str:
     """Return a line about what happened. Raises AssertionError for what was lost or done twice."""
     text = TRIAL.read_text().replace("50ms..500ms, limit: 100 in 60s", "1ms..1ms, limit: 1000 in 1s")
     topology = read(text, TRIAL)
-    faults = tuple(kills(topology, count))
+    faults = tuple(kills(topology, count + count // 16 + 1))  # one that finds no process does not count
     trial = replace(topology.sim, for_ns=faults[-1].at_ns + GAP_NS, clients=4, settings={"every_s": 0.5})
     topology = replace(topology, nemesis=faults, sim=trial)
     with on_a_copy(Home(folder / topology.name, topology.name), str(TRIAL)) as (home, run):
@@ -54,6 +54,7 @@ def kill_under_load(count: int, folder: Path) -> str:
         with RunLog(home.run_folder(run)) as log:
             events = Counter(event["event"] for event in log.read())
     assert found.verdict == "ok", f"{found.verdict}: {found.because}"
+    assert found.faults["kill"] >= count, f"only {found.faults['kill']} kills found a process"
     seen = ", ".join(f"{events[name]} {name}" for name in EVENTS)
     done = f"{found.faults['kill']} kills, during {found.in_flight} operations"
     return f"{done}; {found.operations} answers are linearizable, and the books balance; in the log: {seen}"
