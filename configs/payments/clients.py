@@ -40,9 +40,7 @@ class SwapTwice(Message[None]):
 
 
 class Customer(Workload):
-    """Asks several things at once, without waiting. The first two clients do so at the same moments, so that their
-    operations meet.
-    """
+    """Asks several things at once, without waiting. Clients write at the same moments, so that they meet."""
 
     every_s: float = 1.0
     model = "./payments/statements.py:Notes"
@@ -50,18 +48,21 @@ class Customer(Workload):
 
     async def run(self) -> None:
         self.session, self.orders = Session(self), 0
-        is_busy = self.number < 2
+        count = 5 if self.number < 2 else 1
         while True:
-            await self.sleep(self.every_s * (1.001 - self.now_ns() / 1e9 / self.every_s % 1 if is_busy else 0.9))
-            for _ in range(5 if is_busy else 1):
-                self.operate()
+            await self.sleep(self.every_s * (1.001 - self.now_ns() / 1e9 / self.every_s % 1))
+            # A leader that was cut off holds its reads behind any write. So each client only reads for a while.
+            only_reads = (self.number + self.now_ns() // (READING_S * 10**9)) % 3 == 0
+            for _ in range(count):
+                if only_reads:
+                    await self.sleep(self.every_s / (count + 1))
+                self.operate(0 if only_reads else self.rng.random())
 
-    def operate(self) -> None:
+    def operate(self, luck: float) -> None:
         self.orders += 1
-        name, luck = f"{self.number}.{self.orders}", self.rng.random()
+        name = f"{self.number}.{self.orders}"
         party = self.rng.choice((*ACCOUNTS[:2], *ACCOUNTS[:2], *ACCOUNTS, "ledger"))
-        # A leader that was cut off holds its reads behind any write. So each client only reads for a while.
-        if luck < 0.1 or (self.number + self.now_ns() // (READING_S * 10**9)) % 3 == 0:
+        if luck < 0.1:
             self.begin(party, Read(), "read")
         elif luck < 0.15:
             self.begin(party, CallOff(), "read")

@@ -146,7 +146,9 @@ class Procedures:
         return True
 
     def _split(self, name: str, _fault: Fault) -> Steps[bool]:
-        """Cut a leader and one client off from all others. Mostly the leader is paused until it has been replaced."""
+        """Cut a leader and one client off from all others. Mostly those learn at once that it is gone; else it is
+        paused until it has been replaced.
+        """
         operator, cells = self._operator, self._operator.cells()
         name = self._rng.pick([each for each in self._replicas_of(name) if _leads(cells.get(each))] or [name])
         everybody = [process for process in self._sim.processes if process != OPERATOR]
@@ -154,9 +156,13 @@ class Procedures:
         world = self._launcher.members[side[0]].world
         if world is None or not self._can_repair(name):
             return False
-        shut = self._shut(side, [each for each in everybody if each not in side])
-        if self._rng.percent(70):
+        others = [each for each in everybody if each not in side]
+        if self._rng.percent(75):
+            for other in others:
+                self._sim.network.cut(side[0], other)
+        else:
             world.pause()
+        shut = self._shut([name, side[1]], others)
         yield from operator.pause(*SPLIT_MS)
         if world.up:
             world.resume()
