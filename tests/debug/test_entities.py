@@ -134,7 +134,7 @@ def replay(capsys, monkeypatch):
 @pytest.fixture
 def traced(capsys):
     def run(shop, number):
-        trace(format_id(number), run=str(shop.folder), as_json=True)
+        trace(number if isinstance(number, str) else format_id(number), run=str(shop.folder), as_json=True)
         rows = map(json.loads, capsys.readouterr().out.splitlines())
         return [(row["depth"], row["message"].rpartition(".")[2], row["target"], row["failure"]) for row in rows]
 
@@ -236,6 +236,13 @@ def test_a_trace_names_entities_and_hides_routers(shop, traced):
     rows = [row[1:3] for row in traced(shop, shop.approve)]
     assert rows[:2] == [("Approve", run), ("StepEnded", run)]
     assert rows[-3:] == [("RunAlarm", run), ("Add", "carts:gifts"), ("AskAnswered", run)]
+
+
+def test_a_run_is_traced_by_its_address(shop, traced):
+    names = [row[1] for row in traced(shop, f"checkouts:{KEY}") if row[1] != "RunAlarm"]
+    assert names == ["Buy", "Place", "Approve", "StepEnded", "Add", "AskAnswered", "GetResult"]
+    with pytest.raises(UserError, match="nothing of"):
+        traced(shop, "checkouts:nobody")
 
 
 def test_pictures_name_entities_in_the_lanes_of_their_processes(shop):

@@ -26,6 +26,8 @@ from zactor.debug.where import WhereCondition, check_fields, paths_in
 from zactor.errors import UserError
 from zactor.kernel.wire import targets_of
 from zactor.message import SEQUENCE_BITS, encode, format_id, parse_id
+from zactor.recording.entities import HANDLED
+from zactor.recording.extract import TIMER_FIELDS
 from zactor.recording.file import (
     ACTOR,
     DROPPED,
@@ -33,6 +35,8 @@ from zactor.recording.file import (
     HEAD_ABOUT,
     HEAD_PROCESS,
     INPUT,
+    INPUT_TAG,
+    INPUT_VALUES,
     KIND,
     MAIL,
     MAIL_ROWS,
@@ -134,6 +138,19 @@ class Traces:
         if found is None and paths:
             check_fields(conditions, paths, f"{name} has no")
         return None if found is None else found.id
+
+    def requests_of(self, address: str) -> list[tuple[int, int]]:
+        """The root of each request that has reached an entity, with its first message there; the oldest first."""
+        found: list[tuple[int, int, int, int]] = []
+        for file in self._files():
+            for _, entry in file.find(encode(address)):
+                if entry[KIND] == INPUT and entry[ACTOR] == address and entry[INPUT_TAG] in (HANDLED, "timer"):
+                    _, root, _, wire, _, number = entry[INPUT_VALUES][:TIMER_FIELDS]
+                    found += [(entry[TURN][STAMP], len(found), root, number)] * bool(wire)
+        first: dict[int, int] = {}
+        for _, _, root, number in sorted(found):
+            first.setdefault(root, number)
+        return list(first.items())
 
     def causes(self, root: int) -> dict[int, int]:
         """The cause of each message of one root, by its id."""

@@ -108,7 +108,7 @@ class EntityReplay(EntityTap):
             if self._debugger is not None and self._debugger.quitting:
                 break
         if self._debugger is not None and self._debugger.quitting:
-            difference, stopped_at = None, "the debugger was left"
+            difference, stopped_at, self._failures = None, "the debugger was left", Failures()
         counts, failures = (self._inputs, self._compared, self._unknown), self._failures
         failed = tuple(failures.first), failures.count, failures.has_new
         return ReplayOutcome(self._address, *counts, difference, unkept, stopped_at, *failed)

@@ -30,7 +30,7 @@ from zactor.durability.step_runner import StepEnded
 from zactor.errors import UserError
 from zactor.message import format_id, parse_id
 from zactor.recording.values import LostValue
-from zactor.values.text import did_you_mean, harmless
+from zactor.values.text import did_you_mean, harmless, word
 
 app = typer.Typer()
 
@@ -39,13 +39,16 @@ SHOWN_MAX = 1_000
 
 BODY_LENGTH_MAX = 60
 
+REQUESTS_MAX = 10
+"""Requests that are shown of an entity."""
+
 COLUMNS = ("MESSAGE", "PATH", "AT", "WAITED", "ANSWERED", "ID", "")
 
 
 @app.command()
 def trace(
     message: Annotated[
-        str, typer.Argument(metavar="MESSAGE", help="A message's id, such as 4.1.17, or a type: the last of it.")
+        str, typer.Argument(metavar="MESSAGE", help="An id, such as 4.1.17; a type, for the last of it; or an entity.")
     ],
     topology: TopologyOption = None,
     run: RunOption = "latest",
@@ -55,6 +58,8 @@ def trace(
 ) -> None:
     """Show what led to a message and what came of it, as a tree of causes and effects with times."""
     conditions = [WhereCondition(each) for each in fields or ()]
+    if conditions and ":" in message:
+        raise UserError(f"--where selects among the messages of a type, and {word(message)} is an entity")
     if conditions and message[:1].isdigit():
         raise UserError(f"--where selects among the messages of a type, and {message} is an id; leave one of them out")
     where = run_folder(topology, folder, run)
@@ -64,6 +69,9 @@ def trace(
     silent = sorted(nodes_of(where).keys() - {instance["name"] for instance in traces.instances()})
     if silent:
         say(f"there is no recording of {', '.join(silent)}: what they were sent is shown, and nothing that came of it")
+    if ":" in message:
+        _trace_entity(traces, message, as_json)
+        return
     number = _number(traces, message, conditions)
     root = traces.root_of(number)
     if root is None:
@@ -71,6 +79,23 @@ def trace(
             f"there is no message {message} in the recordings of {where.name}: nobody was recorded who sent or got it,"
             " or it was overwritten; `record: full` keeps all of them"
         )
+    _trace(traces, root, number, as_json)
+
+
+def _trace_entity(traces: Traces, address: str, as_json: bool) -> None:
+    """Show the last requests that have reached an entity. A run has one for its start, and one for each signal."""
+    requests = traces.requests_of(address)
+    if not requests:
+        hint = "it got no message, or that was overwritten; `record: full` keeps all"
+        raise UserError(f"nothing of {word(address)} is in the recordings of this run: {hint}")
+    if len(requests) > REQUESTS_MAX:
+        first = format_id(requests[0][1])
+        say(f"these are the last {REQUESTS_MAX} of {len(requests):,} requests; see the first with: trace {first}")
+    for root, number in requests[-REQUESTS_MAX:]:
+        _trace(traces, root, number, as_json)
+
+
+def _trace(traces: Traces, root: int, number: int, as_json: bool) -> None:
     hops = traces.tree(root, number)
     number = traces.known_as.get(number, number)
     if traces.left_out:
