@@ -14,6 +14,8 @@ from zactor.judges import NEVER, Call, CallFacts, Operation, Register, SearchIte
 ORDERS = {"pay": "/0", "transfer": "/out", "close": ""}
 """Operations that write one line with their first argument and this ending as its id."""
 
+_ANY_CLOSE = Call("close", known=False)
+
 
 class Notes(Register):
     """A note for each party. `swap` and `close` answer with the note before; `close` leaves an empty one."""
@@ -32,8 +34,11 @@ class Notes(Register):
         """Operations that do not use the note are judged by `books_balance`."""
         return call.key if call.function in ("read", "swap", "close") else call.arguments
 
-    def states(self, _call: Call) -> None:
-        """The answer of a `swap` depends on the note before."""
+    def states(self, call: Call) -> tuple[Any, ...] | None:
+        """Return the note that a read has seen, or that another call can have left."""
+        if call.function == "swap":
+            return () if call.known and call.arguments[1] and is_odd(call.result) else (call.arguments[0],)
+        return {"read": (call.result,), "close": ("",)}.get(call.function)
 
     def shown(self, items: Sequence[SearchItem], _ordered: bool) -> CallFacts:
         """A `swap` without an answer can be left out if nobody saw its note, unless another one may have needed it."""
@@ -41,8 +46,11 @@ class Notes(Register):
         unanswered = [each for each in items if each.end == NEVER and each.call.function == "swap"]
         needed_until = max((min(_ends(items, each)) for each in unanswered if _is_needy(each, seen)), default=-1)
         unseen = [each for each in unanswered if each.call.arguments[0] not in seen]
+        writes = [each for each in items if each.call.function in ("swap", "close")]
         return CallFacts(
-            absent={each.id for each in unseen if each.start > needed_until or is_odd(each.call.arguments[0])}
+            absent={each.id for each in unseen if each.start > needed_until or is_odd(each.call.arguments[0])},
+            needs={each.id: each.call.result for each in writes if each.end != NEVER},
+            alike={each.id: _ANY_CLOSE for each in writes if each.end == NEVER and each.call.function == "close"},
         )
 
 

@@ -37,7 +37,7 @@ MUTANTS = (
         "        self._store, raft = LeaderStore(self), self.core\n"
         "        raft.leadership.on_persisted = lambda: raft.commit(raft.durable_index)\n",
     ),
-    Mutant("a read needs no barrier", SHARD, "self.store.confirm(partial(self._done, turn))", "self._done(turn)"),
+    Mutant("a read needs no barrier", SHARD, "self.store.confirm(partial(self._done, turn))", "self._done(turn)", 30),
     Mutant(
         "a shard outlives its term",
         REPLICA,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import sys
 from collections import Counter
 
@@ -11,7 +12,8 @@ from tests.entities.mutants import APART, FEW_SESSIONS, MUTANTS, TRIAL
 from tests.nodes.files.mutants import Mutant
 from tests.support.mutation import SEEDS, WRONG, checkout, hunt_in, patched
 from zactor.errors import UserError
-from zactor.judges import History
+from zactor.judges import Call, History
+from zactor.judges.judge import judge_named
 from zactor.plugins import registry
 from zactor.sim.runner import as_drawn, plan_of, run
 from zactor.topology.read import load, read
@@ -136,3 +138,33 @@ def test_a_mistake_is_not_found_without_faults(mutant: Mutant) -> None:
 def test_a_shard_that_drops_sessions_all_the_time_does_nothing_twice() -> None:
     with checkout(FEW_SESSIONS) as copy:
         assert not hunt_in(copy, 1, 10, TRIAL, calm=None).seed
+
+
+def crowded_history(seed: int, stale: bool = False) -> History:
+    """A right history of one key, with outages in which dozens of operations wait. `stale` spoils one late read."""
+    rng, history, note, waiting, notes = random.Random(seed), History(lambda: 0), "", [], []
+    for number in range(1500):
+        function = rng.choice(("read", "read", "read", "swap", "swap", "close"))
+        arguments = {"read": (), "swap": (f"0.{number}", rng.random() < 0.5), "close": (f"0.{number}",)}[function]
+        waiting.append((history.invoke(f"client {number % 5}", function, *arguments, key="a"), function, arguments))
+        if rng.random() < (0.02 if number % 300 < 100 else 0.5):
+            rng.shuffle(waiting)
+            for call, function, arguments in waiting:
+                is_lost = len(waiting) > 20 and rng.random() < 0.4
+                history.unknown(call) if is_lost else history.complete(call, note)
+                notes += [] if is_lost else [note]
+                if not is_lost or rng.random() < 0.3:
+                    note = statements.Notes().step(note, Call(function, "a", arguments, known=False))[1]
+            waiting = []
+    if stale:
+        history.complete(history.invoke("client 0", "read", key="a"), next(filter(None, notes)))
+    return history
+
+
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.share(4)
+def test_the_model_of_notes_decides_crowded_histories(seed: int) -> None:
+    judge = judge_named("linearizable")
+
+    assert judge(crowded_history(seed).operations(), statements.Notes()).word == "ok"
+    assert judge(crowded_history(seed, stale=True).operations(), statements.Notes()).word == "violation"
