@@ -208,6 +208,10 @@ def test_a_wrong_name_gets_the_fix(shop, replay, name, text):
         replay(shop, name)
 
 
+def test_a_child_with_a_colon_in_its_name_is_no_entity(shop, replay):
+    assert replay(shop, "front/job:1", 1) == []
+
+
 def test_a_busy_entity_is_replayed_from_a_ring_that_has_overwritten_its_start(open_shop, replay):
     shop = open_shop(64 << 10)
     for _ in range(8):

@@ -142,6 +142,8 @@ def _is_entity(where: Path, address: str) -> bool:
             hint = did_you_mean(node, known) or f" The keyed nodes are: {', '.join(known)}."
             raise UserError(f"no recording has {node!r}.{hint}")
         return False
+    if "/" in node and not found.sharding:  # the name of a child may have a colon
+        return False
     if colon and not found.keyed:
         raise UserError(f"{found.node} has no keys: write {found.node if found.sharding else found.name}")
     if not found.sharding:
