@@ -136,9 +136,9 @@ class CopiesAreAtRest(_ReadsRows):
             if problem := _misplacement(copies):
                 return f"{name} {problem}"
         for name, copies in shards:
-            first, *others = list(self.readable_rows(copies)) or [None]
-            if first is None:
+            if not (readable := list(self.readable_rows(copies))):
                 return f"{name} has only damaged copies"
+            first, *others = readable
             for other in others:
                 if problem := _difference(other, first, "another copy"):
                     return f"a copy of {name} {problem}"
