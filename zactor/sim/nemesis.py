@@ -23,6 +23,9 @@ ENDINGS = frozenset({"kill", "power", "blink", "fail_sync"})
 OF_COMPUTERS = frozenset({"power", "blink", "slow_disk", "full_disk", "fail_sync", "misdirect", "rot", "step", "drift"})
 """Faults of power, disk and clock, which hit all processes of a host."""
 
+MISREADS_MAX = 12
+"""Reads in a row that may go wrong where there are shards. After 16 a copy takes a block for damaged, like `rot`."""
+
 
 class Nemesis:
     """Causes faults in a simulation. `did` is called with each one, and whether it was spared.
@@ -186,6 +189,9 @@ class Nemesis:
         """Return whether the budget allows the fault."""
         if fault.do in ENDINGS:
             return all(self._may_end(each, fault.times) for each in crew)
+        topology = self._launcher.topology
+        if fault.do == "misdirect" and topology and any(node.sharding for node in topology.nodes.values()):
+            return all(self._sim.machines[each].misdirected_reads + fault.times <= MISREADS_MAX for each in crew)
         if fault.do in DAMAGE:
             return self._may_damage(crew)
         # The stopped processes may have the only copy of data that others have lost.
