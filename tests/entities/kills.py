@@ -61,5 +61,5 @@ def kill_under_load(count: int, folder: Path) -> str:
 
 
 if __name__ == "__main__":
-    with tempfile.TemporaryDirectory() as temporary:
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as temporary:  # a crash may still be noted
         print(kill_under_load(int(sys.argv[1]) if sys.argv[1:] else 300, Path(temporary)))
