@@ -185,7 +185,7 @@ def target(request: pytest.FixtureRequest, virtual: Stage) -> Iterator[str]:
     virtual.add("reader", Reader, process=places.get("reader", ""), source=name)
     yield name
     virtual.run(2)
-    for kernel in virtual._ground.kernels().values():
+    for kernel in virtual._backend.kernels().values():
         assert (kernel.pending, kernel.serving, kernel.streams.inflows) == ({}, {}, {})
         assert_balanced(kernel)
 

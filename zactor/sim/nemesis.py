@@ -24,7 +24,7 @@ OF_COMPUTERS = frozenset({"power", "blink", "slow_disk", "full_disk", "fail_sync
 """Faults of power, disk and clock, which hit all processes of a host."""
 
 MISREADS_MAX = 12
-"""Reads in a row that may go wrong where there are shards. After 16 a copy takes a block for damaged, like `rot`."""
+"""Reads in a row that may go wrong where there are shards. After 16 a copy takes a file for damaged, like `rot`."""
 
 
 class Nemesis:

@@ -38,7 +38,7 @@ class Said:
     def __init__(self) -> None:
         self.messages: list[tuple[bytes, ...]] = []
 
-    def say(self, messages: Sequence[Sequence[bytes]]) -> None:
+    def send(self, messages: Sequence[Sequence[bytes]]) -> None:
         self.messages += [tuple(bytes(part) for part in message) for message in messages]
 
 

@@ -63,12 +63,12 @@ YEAR_MIN = 2025
 
 
 class Finding(msgspec.Struct, frozen=True):
-    """The result of one check; `hint` says what to do unless all is well."""
+    """The result of one check; `mend` says what to do unless all is well."""
 
     check: str
     state: Literal["ok", "note", "wrong"]
     found: str
-    hint: str = ""
+    mend: str = ""
 
 
 @app.command()
@@ -88,8 +88,8 @@ def doctor(as_json: JsonOption = False, folder: DirOption = None) -> None:
 
 def _rows(finding: Finding) -> Iterator[tuple[str, str, str]]:
     yield finding.state, finding.check, finding.found
-    if finding.hint:
-        yield "", "", f"fix: {finding.hint}"
+    if finding.mend:
+        yield "", "", f"fix: {finding.mend}"
 
 
 def _nearest(folder: Path | None) -> Path:
@@ -114,21 +114,21 @@ def _dotted(version: tuple[int, ...]) -> str:
 
 
 def _zeromq(_folder: Path) -> Iterator[Finding]:
-    hint = f"{sys.executable} -m pip install --upgrade 'pyzmq>={PYZMQ_MIN[0]}'"
+    mend = f"{sys.executable} -m pip install --upgrade 'pyzmq>={PYZMQ_MIN[0]}'"
     try:
         found = library()
     except ImportError as problem:
-        yield Finding("zeromq", "wrong", f"it cannot be imported: {problem}", hint)
+        yield Finding("zeromq", "wrong", f"it cannot be imported: {problem}", mend)
         return
     said = f"pyzmq {_dotted(found.pyzmq)}, libzmq {_dotted(found.libzmq)}"
     missing = found.missing
     if found.pyzmq < PYZMQ_MIN or found.libzmq < LIBZMQ_MIN:
         least = f"pyzmq {_dotted(PYZMQ_MIN)} and libzmq {_dotted(LIBZMQ_MIN)} are the least"
-        yield Finding("zeromq", "wrong", f"{said}; {least}", hint)
+        yield Finding("zeromq", "wrong", f"{said}; {least}", mend)
     elif "ipc" in missing:
-        yield Finding("zeromq", "wrong", f"{said}, built without ipc", f"take pyzmq's own wheel: {hint}")
+        yield Finding("zeromq", "wrong", f"{said}, built without ipc", f"take pyzmq's own wheel: {mend}")
     elif missing:
-        yield Finding("zeromq", "note", f"{said}, built without CURVE: it stays on this computer", hint)
+        yield Finding("zeromq", "note", f"{said}, built without CURVE: it stays on this computer", mend)
     else:
         yield Finding("zeromq", "ok", f"{said}, with ipc and CURVE")
 
@@ -141,14 +141,14 @@ def _installs(_folder: Path) -> Iterator[Finding]:
     shadowed = [path for path in sys.path if path not in ("", here) and (Path(path) / "zactor/__init__.py").is_file()]
     others = [path for path in _commands() if not _is_of_this_python(path)]
     if len(versions) > 1:
-        hint = f"{sys.executable} -m pip uninstall zactor, until one is left"
-        yield Finding("install", "wrong", f"this Python has several: {', '.join(versions)}", hint)
+        mend = f"{sys.executable} -m pip uninstall zactor, until one is left"
+        yield Finding("install", "wrong", f"this Python has several: {', '.join(versions)}", mend)
     elif shadowed:
-        hint = f"remove {shadowed[0]} from PYTHONPATH, or uninstall the one in {here}"
-        yield Finding("install", "wrong", f"{here} hides the zactor in {shadowed[0]}", hint)
+        mend = f"remove {shadowed[0]} from PYTHONPATH, or uninstall the one in {here}"
+        yield Finding("install", "wrong", f"{here} hides the zactor in {shadowed[0]}", mend)
     elif others:
-        hint = "call the one that is meant by its path, or put its folder first in PATH"
-        yield Finding("install", "note", f"{here}; the command {others[0]} is of another install", hint)
+        mend = "call the one that is meant by its path, or put its folder first in PATH"
+        yield Finding("install", "note", f"{here}; the command {others[0]} is of another install", mend)
     else:
         yield Finding("install", "ok", here)
 
@@ -174,33 +174,33 @@ def _sockets(folder: Path) -> Iterator[Finding]:
     try:
         place = runtime_folder()
     except UserError as problem:
-        found, _, hint = str(problem).partition("; ")
-        yield Finding("sockets", "wrong", found, hint)
+        found, _, mend = str(problem).partition("; ")
+        yield Finding("sockets", "wrong", found, mend)
         return
-    hint = "keep topologies on a local disk: --dir DIR or ZACTOR_DIR"
+    mend = "keep topologies on a local disk: --dir DIR or ZACTOR_DIR"
     trouble = trouble_with_sockets(folder)
     if not trouble:
         yield Finding("sockets", "ok", str(folder))
     elif trouble_with_sockets(place):
-        yield Finding("sockets", "wrong", f"{folder}: there can be no socket: {trouble}; nor in {place}", hint)
+        yield Finding("sockets", "wrong", f"{folder}: there can be no socket: {trouble}; nor in {place}", mend)
     else:
         text = f"{folder}: there can be no socket: {trouble}; they are in {place}, which may end with a logout"
-        yield Finding("sockets", "note", text, hint)
+        yield Finding("sockets", "note", text, mend)
 
 
 def _open_files(_folder: Path) -> Iterator[Finding]:
     """By the hard limit: each process raises its own to that."""
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    hint = "raise the hard limit: ulimit -Hn, LimitNOFILE= of a systemd unit, or /etc/security/limits.conf"
+    mend = "raise the hard limit: ulimit -Hn, LimitNOFILE= of a systemd unit, or /etc/security/limits.conf"
     if most == resource.RLIM_INFINITY or most >= PLENTY:
         yield Finding("open files", "ok", "as many as a process may want")
     elif most < FILES_MIN:
-        yield Finding("open files", "wrong", f"a process may open {most}; {FILES_MIN} is the least", hint)
+        yield Finding("open files", "wrong", f"a process may open {most}; {FILES_MIN} is the least", mend)
     else:
         text = (
             f"a process may open {most:,}: that is enough for {int(CROWDED * most) // PER_CLIENT:,} clients at a time"
         )
-        yield Finding("open files", "note", text, hint)
+        yield Finding("open files", "note", text, mend)
 
 
 def _disk(folder: Path) -> Iterator[Finding]:
@@ -211,8 +211,8 @@ def _disk(folder: Path) -> Iterator[Finding]:
     if not os.access(folder, os.W_OK):
         yield Finding("disk", "wrong", f"{folder}: nothing may be written here", elsewhere)
     elif free < FREE_BYTES_MIN:
-        hint = f"free some space ({command_name()} runs prune), or {elsewhere}"
-        yield Finding("disk", "wrong", f"{said}; {format_size(FREE_BYTES_MIN)} is the least", hint)
+        mend = f"free some space ({command_name()} runs prune), or {elsewhere}"
+        yield Finding("disk", "wrong", f"{said}; {format_size(FREE_BYTES_MIN)} is the least", mend)
     elif system in MEMORY_FILE_SYSTEMS:
         text = f"{said}, but in memory ({system}): what nodes keep is gone when this computer is"
         yield Finding("disk", "note", text, elsewhere)
@@ -262,8 +262,8 @@ def _clock(_folder: Path) -> Iterator[Finding]:
         yield Finding("clock", "wrong", text, "set the date, for instance with: timedatectl set-ntp true")
     elif cost_ns > CLOCK_NS_MAX:
         known = _read(Path("/sys/devices/system/clocksource/clocksource0/available_clocksource"))
-        hint = f"choose a faster clock source of {known}" if known else "let the virtual machine have its host's clock"
-        yield Finding("clock", "note", f"{said}: each turn reads it, and is that much slower", hint)
+        mend = f"choose a faster clock source of {known}" if known else "let the virtual machine have its host's clock"
+        yield Finding("clock", "note", f"{said}: each turn reads it, and is that much slower", mend)
     else:
         yield Finding("clock", "ok", said)
 
@@ -294,8 +294,8 @@ def _dead_sockets() -> Iterator[Finding]:
         home = Home(Path(_read(note)), "")
         if home.running() is None and note.exists():
             text = f"sockets of {shown(home.folder)}, whose launcher was killed"
-            hint = f"bring it up again, or remove them: rm -r {note.parent} {shown(home.folder / SOCKETS)}"
-            yield Finding("left behind", "note", text, hint)
+            mend = f"bring it up again, or remove them: rm -r {note.parent} {shown(home.folder / SOCKETS)}"
+            yield Finding("left behind", "note", text, mend)
 
 
 def _orphans() -> list[Finding]:
