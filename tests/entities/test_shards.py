@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from functools import partial
 
+import gc
+import weakref
+
 import pytest
 
 from tests.entities.memory import memory_placement
@@ -333,3 +336,16 @@ def test_a_flooded_key_costs_the_others_no_message(virtual, world, monkeypatch):
         virtual.tell("carts:hot", Add(item="tea"))
     assert [virtual.ask(f"carts:{key}", Add(item="tea")) for key in range(9)] == [1] * 9
     assert len(virtual.ask("carts:hot", Items())) == 50
+
+
+def test_a_passivated_entity_is_freed_without_the_garbage_collector(virtual, world):
+    virtual.add("carts", Cart)
+    virtual.ask("carts:ada", Add(item="tea"))
+    cart = weakref.ref(virtual.actor("carts:ada"))
+    gc.disable()
+    try:
+        for key in range(5):
+            virtual.ask(f"carts:{key}", Add(item="tea"))
+        assert cart() is None
+    finally:
+        gc.enable()

@@ -73,6 +73,10 @@ class Attributes:
             for name, value in (defaults | self._fixed).items()
         }
 
+    def close(self) -> None:
+        """End its use. No cycle is left, so the object is freed at once, and not by the garbage collector."""
+        self._writer = self._row_writer
+
     def give(self, name: str, value: Any) -> None:
         """Replace a link by what the topology says now, unless the actor has made it a part of its state."""
         if name in self._fixed:

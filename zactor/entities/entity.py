@@ -191,6 +191,7 @@ class Entity(DurableContext):
         """Drop its object, and the changes that were not saved."""
         if self._actor is not None:
             self._forget_step()
+            self._attributes.close()
         self._is_stepping = self._is_erasing = self.must_write = False
         self._close_memory()
         self._actor, self._first, self.segment = None, None, -1
