@@ -43,8 +43,8 @@ from zactor.kernel.wire import TOLD
 from zactor.message import Message, Ref, decoder
 from zactor.plugins import registry
 
-JOURNAL_BYTES = 4 << 20
-"""Bytes of a shard's journal after which it is merged, unless the class says otherwise."""
+JOURNAL_BYTES = 2 << 20
+"""Bytes of a shard's journal after which it is merged, unless the class says otherwise. Memory has four times that."""
 
 ACTIVE_SIZE_MAX = 256 << 20
 """Bytes of the rows of all active entities of a process. Beyond it they are passivated, however few they are."""

@@ -18,6 +18,8 @@ PAGE_MAX = 10_000
 class NoSuchEntity(Refused):
     """Nothing is stored for this key."""
 
+    http_status = 404
+
 
 class KeyPage(msgspec.Struct, frozen=True, array_like=True):
     """Keys of one shard, sorted by their code points. With `has_more`, ask again after the last one."""
