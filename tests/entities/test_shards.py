@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 import gc
 import weakref
+from functools import partial
 
 import pytest
 
