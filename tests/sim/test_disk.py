@@ -45,6 +45,24 @@ def test_what_was_synced_with_its_name_outlives_the_power() -> None:
         assert content(disk, "a") == b"synced"
 
 
+def test_a_sync_that_is_overtaken_makes_no_later_write_durable() -> None:
+    found = set()
+    for seed in range(60):
+        disk, operation = machine(seed), Sync(FOLDER, ("a",))
+        disk.perform(append("a", b"1"))
+        slow = disk.mark(operation)
+        disk.perform(append("a", b"2"))
+        sync(disk, "a")
+        disk.perform(append("a", b"3"))
+        disk.perform(append("a", b"4"))
+        disk.settle(operation, slow)
+
+        disk.lose_power()
+
+        found.add(content(disk, "a"))
+    assert found == {b"12", b"123", b"1234"}
+
+
 def test_of_what_was_not_synced_a_beginning_is_left_torn_at_any_byte() -> None:
     found = set()
     for seed in range(200):

@@ -145,18 +145,20 @@ class CachedFile(bytearray):
 
     def settle(self, count: int) -> None:
         """Make changes durable, up to this count from the first ever."""
-        done, self.changes = self.changes[: count - self.settled], self.changes[max(0, count - self.settled) :]
-        for offset, data in done:
+        for offset, data in self._take(count):
             self._apply(offset, data)
-        self.settled += len(done)
 
     def forsake(self, count: int) -> None:
         """Drop changes whose sync failed, up to this count: the page cache has them and counts them as clean."""
-        done, self.changes = self.changes[: count - self.settled], self.changes[max(0, count - self.settled) :]
-        for offset, data in done:
+        for offset, data in self._take(count):
             if data is None:
                 self._apply(offset, data)  # file systems have their own journal for sizes and names
+
+    def _take(self, count: int) -> list[tuple[int, bytes | None]]:
+        more = max(0, count - self.settled)  # a sync that began later may have ended first
+        done, self.changes = self.changes[:more], self.changes[more:]
         self.settled += len(done)
+        return done
 
     def lose(self, rng: IntegerRng) -> int:
         """Lose power: keep some of the oldest changes and a part of the next one. Return the number of lost bytes."""
