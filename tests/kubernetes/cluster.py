@@ -6,6 +6,7 @@ of its first process, so the cluster ends with the tests, however they end. It t
 
 from __future__ import annotations
 
+import fcntl
 import json
 import os
 import secrets
@@ -234,9 +235,17 @@ def remove_cgroup(own: Path) -> None:
 
 
 @contextmanager
+def alone() -> Iterator[None]:
+    """Wait until no other process of pytest runs a cluster or builds images: each of them takes the whole machine."""
+    with Path(__file__).open() as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
+
+
+@contextmanager
 def started(folder: Path, images: list[Path]) -> Iterator[Cluster]:
     """Yield a cluster whose computers have these archives of images. Nothing of it is left afterwards."""
-    with ExitStack() as stack:
+    with alone(), ExitStack() as stack:
         stack.callback(shutil.rmtree, folder)
         folder.mkdir(exist_ok=True)
         shutil.copytree(Path(__file__).parents[2] / "configs", folder / "configs", ignore=shutil.ignore_patterns(".*"))

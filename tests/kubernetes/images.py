@@ -10,6 +10,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
+from tests.kubernetes.cluster import alone
 from tests.launchers.end_to_end.test_upgrade import CHANGES, LONGER, later
 from zactor.kernel.wire import PROTOCOLS
 from zactor.version import VERSION
@@ -41,6 +42,7 @@ class Builder:
         assert done.returncode == 0, done.stdout[-3000:] + done.stderr[-3000:]
         return done.stdout.strip()
 
+    @alone()
     def archives(self) -> list[Path]:
         """Build all images, and return their archives: first that of this version."""
         if "localhost/debian" not in self.run("images"):
