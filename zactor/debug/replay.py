@@ -23,23 +23,21 @@ from zactor.actor import Actor, Handler
 from zactor.clocks.clock import Interval
 from zactor.debug.alone import OnLog as OnLog
 from zactor.debug.alone import RecordedInputs, ReplayWorld, break_at, place_below, read_again
+from zactor.debug.comparison import OutputComparison
 from zactor.debug.outcome import Difference as Difference
 from zactor.debug.outcome import Differs as Differs
 from zactor.debug.outcome import Failures
 from zactor.debug.outcome import ReplayOutcome as ReplayOutcome
-from zactor.debug.shown import code_of, output_after, own_message, place_of, recorded_text, same_value
+from zactor.debug.shown import code_of, output_after, own_message, place_of
 from zactor.debug.shown import text_of as text_of
-from zactor.durability.continuity import UNEXPECTED
-from zactor.errors import ActorFailed, Failure, UserError
+from zactor.errors import UserError
 from zactor.kernel import events
-from zactor.kernel.asks import unsendable_answer
 from zactor.kernel.cell import NOTHING, SENT_FLAGS, Cell, Mail, RemoteAsk, Wait, mails_of
 from zactor.kernel.layouts import MARK, Layout, layout_of
 from zactor.kernel.scheduler import Kernel
-from zactor.kernel.tap import digest_of
 from zactor.kernel.versions import read_answer
-from zactor.kernel.wire import split, split_answer, unsplit, unwrap
-from zactor.message import BUILT_IN, MESSAGE_SIZE_MAX, Load, Opaque, Ref, format_id
+from zactor.kernel.wire import unsplit
+from zactor.message import Load, Opaque, Ref, format_id
 from zactor.recording.boundlogs import with_cell
 from zactor.recording.extract import (
     ANSWERS,
@@ -52,25 +50,12 @@ from zactor.recording.extract import (
     body_of,
 )
 from zactor.recording.file import NothingRecorded, Recording
-from zactor.recording.objects import Needed, Placeholder
-from zactor.recording.values import (
-    FUNCTIONS,
-    ElidedBytes,
-    LostValue,
-    NotRecordable,
-    checksum_of,
-    find_class,
-    operation_digest,
-    thaw,
-)
+from zactor.recording.objects import Needed
+from zactor.recording.values import ElidedBytes, LostValue, NotRecordable, find_class, thaw
 from zactor.supervision import Supervision
 from zactor.values.codec import encoded, exactly, read
-from zactor.values.secret import Secret, blanked, has_blank
-from zactor.version import VERSION
+from zactor.values.secret import Secret
 from zactor.world import List, Operation
-
-ANSWER_BYTES = MESSAGE_SIZE_MAX - 4096
-"""A smaller answer fits into a message, whatever its envelope is."""
 
 _name_and_body = msgspec.msgpack.Decoder(tuple[str, Raw]).decode
 
@@ -103,7 +88,7 @@ class Replay:
         state: Path | None = None,
     ) -> None:
         self._story = story = ActorExtract(recording, name)
-        about, self._version, *_ = *recording.head[4:], ""
+        about, version, *_ = *recording.head[4:], ""
         self._layouts: dict[str, Any] = about.get("layouts", {}) if isinstance(about, dict) else {}
         if not story.seen:
             raise NothingRecorded(f"{recording.name}: nothing of {name} was recorded")
@@ -114,15 +99,11 @@ class Replay:
         self._stop_at = stop_at
         self._debugger = debugger
         self._state_folder = state
-        self._outputs = 0
+        self._comparison = self._new_comparison(version)
         self._inputs = 0
-        self._unknown = 0
-        self._compared = 0
         self._unkept = ""
-        self._blanks_used = Secret.blanks_used
         self._turn: Turn | None = None
         self._answers: dict[str, deque[Any]] = {}
-        self._due = deque(sorted(story.sent))
         self._caught: Differs | None = None
         self._logged: tuple[str, str, dict[str, Any]] = ("", "", {})
         self._timers: dict[int, RecordedOutput] = {}
@@ -138,6 +119,9 @@ class Replay:
         place_below(cell, self._nodes)
         self._cut_off_effects(kernel)
         self._watch_handlers(cell)
+
+    def _new_comparison(self, version: str) -> OutputComparison:
+        return OutputComparison(self._story, version)
 
     def _recorded_kind(self) -> type[Actor]:
         story = self._story
@@ -181,9 +165,9 @@ class Replay:
         kernel.fills = lambda *_values: False
         kernel.mailroom.deliver = self._deliver
         kernel.publishing.spread = self._publish
-        kernel.mailroom.answer = self._answer
-        kernel.mailroom.take_back = lambda cell, wait: self._output(cell, "take_back", wait.id)
-        kernel.output, kernel.log = self._output, self._log_event
+        kernel.mailroom.answer = self._comparison.answer
+        kernel.mailroom.take_back = lambda cell, wait: self._comparison.output(cell, "take_back", wait.id)
+        kernel.output, kernel.log = self._comparison.output, self._log_event
         kernel.life._spawn = lambda cell: Ref(cell.name)
         kernel.waits.cancel_timer = lambda _cell, _token: self._told("timer_cancelled")[0]
         self._create = create = kernel.life._create
@@ -212,7 +196,7 @@ class Replay:
             version, words, gauss = self._told("chance")
             values[0].setstate((version, tuple(array("I", words)), gauss))
         elif kind == "timer" and (known := self._timers.pop(values[0].id, None)) is not None:
-            self._compare_timer(known, values[0])
+            self._comparison.timer(self._cell, known, values[0])
 
     def reading(self, _cell: Cell, value: Any) -> Any:
         told: Any = self._told("clock")
@@ -250,8 +234,6 @@ class Replay:
         difference = None
         stopped_at = ""
         turns = self._story.turns
-        while self._due and turns and self._due[0] <= turns[0].when[0]:
-            self._due.popleft()  # it was sent before what we begin with
         try:
             if self._unread:
                 raise self._missed(f"{self._unread} cannot be read")
@@ -262,8 +244,8 @@ class Replay:
                 self._turn = turn
                 self._play(turn)
                 following = turns[index + 1].when[0] if index + 1 < len(turns) else None
-                self._look_for_missing(following if turn.ends is None else turn.ends)
-            self._look_for_unanswered()
+                self._comparison.look_for_missing(following if turn.ends is None else turn.ends)
+            self._comparison.look_for_unanswered()
             if self._story.doubts:
                 raise self._doubted(self._story.doubts[0])
         except Differs as problem:
@@ -285,13 +267,13 @@ class Replay:
             if not self._is_in_doubt():
                 raise
             difference = self._difference(self._missed(f"it cannot be fed: {problem!r}"))
-        if difference is not None and Secret.blanks_used > self._blanks_used:
+        if difference is not None and Secret.blanks_used > self._comparison.blanks_used:
             self._unkept = self._unkept or "it has revealed or compared a Secret, which no recording has"
         if difference is not None and self._is_in_doubt():
             self._unkept = ""  # what is missing is damaged, and was kept
         if self._debugger is not None and self._debugger.quitting:
             difference, stopped_at = None, "the debugger was left"
-        counts = self._inputs, self._compared, self._unknown
+        counts = self._inputs, self._comparison.compared, self._comparison.unknown
         failures = tuple(self._failures.first), self._failures.count, self._failures.has_new
         return ReplayOutcome(self._story.name, *counts, difference, self._unkept, stopped_at, *failures)
 
@@ -304,7 +286,7 @@ class Replay:
     def _missed(self, replayed: str) -> Differs:
         """An input is damaged: so the next output that was recorded cannot be as it was."""
         recorded = f"the record at offset {self._story.doubts[0].offset} is damaged"
-        return Differs(output_after(self._story, self._turn, self._outputs), recorded, replayed)
+        return Differs(output_after(self._story, self._turn, self._comparison.outputs), recorded, replayed)
 
     def _doubted(self, doubt: Damage) -> Differs:
         """Nothing differs, as far as can be seen: then it is the first output after the damage that is in doubt."""
@@ -312,7 +294,7 @@ class Replay:
         self._turn = turns[min(doubt.next, len(turns) - 1)] if turns else None
         text = "the same, as far as the recording can be read"
         return Differs(
-            output_after(self._story, self._turn, self._outputs),
+            output_after(self._story, self._turn, self._comparison.outputs),
             f"the record at offset {doubt.offset} is damaged",
             text,
         )
@@ -500,7 +482,7 @@ class Replay:
         hint = "keep all of it with `record: full`"
         self._unkept = self._unkept or f"{text}, of which only length and checksum were kept; {hint}"
 
-    # --- comparing
+    # --- what the actor does
     def _told(self, kind: str) -> Any:
         """The recorded answer to something that the actor does now, and that is answered at once."""
         entries = self._answers.get(kind)
@@ -515,7 +497,7 @@ class Replay:
             raise _Cut
 
     def _deliver(self, target: Ref[Any], mail: Mail, wait: Wait | None) -> str | None:
-        self._compare_message(target, mail)
+        self._comparison.message(target, mail, self._turn, self._kernel.current.id)
         if mail.id in self._story.routed:
             self._kernel.sequence, self._kernel.waits.token = self._story.routed[mail.id]
         unsent, full = self._answers["unsent"], self._answers["full"]
@@ -531,166 +513,26 @@ class Replay:
     def _publish(self, _fan: Any, mail: Mail, *_encoded: Any) -> None:
         """Compare a published message. Its receivers are not the actor's choice."""
         known = self._story.sent.get(mail.id)
-        self._compare_message(Ref("its subscribers" if known is None else known.to), mail)
+        target: Ref[Any] = Ref("its subscribers" if known is None else known.to)
+        self._comparison.message(target, mail, self._turn, self._kernel.current.id)
 
-    def _compare_message(self, target: Ref[Any], mail: Mail) -> None:
-        message = mail.message
-        known = self._story.sent.get(mail.id)
-        if known is None:
-            turn = self._turn
-            if turn is not None and turn.ends is not None and mail.id > turn.ends:
-                raise Differs(f"{message.wire} to {target.name}", "nothing more in this turn", text_of(message))
-            self._unknown += 1
-            return
-        while self._due and self._due[0] < mail.id:
-            self._missing(self._due.popleft())
-        if self._due:
-            self._due.popleft()
-        if isinstance(known.body, LostValue):
-            self._unknown += 1
-            return
-        output = f"{known.wire} {format_id(mail.id)} to {known.to}"
-        if message.__class__ is Opaque:
-            wire, body, blobs = unwrap(message)
-        else:
-            wire, (body, blobs) = message.wire, split(message)
-        if (target.name, wire) != (known.to, known.wire):
-            raise Differs(output, recorded_text(known), f"{wire} to {target.name}: {text_of(message)}")
-        self._compare(output, known, body, blobs, message, message.__class__)
-        current = self._kernel.current
-        if (mail.cause, mail.root) != (known.cause, known.root):
-            text = f"while it handled {format_id(known.cause)}"
-            raise Differs(output, text, f"while it handles {format_id(current.id)}")
-
-    def _compare(
-        self, output: str, known: RecordedOutput, body: Any, blobs: tuple[bytes, ...], value: Any, kind: Any
-    ) -> None:
-        if isinstance(known.body, LostValue):
-            self._unknown += 1
-            return
-        pieces = [(len(blob), checksum_of(blob)) for blob in blobs]
-        same = blanked(encoded(body)) == known.body or same_value(encoded(body), known.body, kind)
-        if not same and any(map(has_blank, value if isinstance(value, tuple) else (value,))):
-            self._unknown += 1  # stored bytes with a secret: their checksum cannot be as it was
-            return
-        if not same or pieces != [(len(blob), checksum_of(blob)) for blob in known.blobs]:
-            raise Differs(output, recorded_text(known, kind), text_of(value, kind))
-        self._compared += 1
-
-    def _compare_timer(self, known: RecordedOutput, mail: Mail) -> None:
-        """Compare the message of a durable actor's timer when it is due. Of setting it, a recording has no fields."""
-        kept = self._cell.durable.timers.message_of(mail.message)
-        kind = self._cell.wires.get(known.wire)
-        if kept is not None and kind is not None and kept.layout == layout_of(kind.message):
-            self._compare(f"the timer {format_id(mail.id)}", known, kept.body, (), kept, kind.message)
-
-    def _missing(self, number: int) -> None:
-        known = self._story.sent[number]
-        raise Differs(
-            f"{known.wire} {format_id(number)} to {known.to}", recorded_text(known), "it is not sent", known.cause
-        )
-
-    def _look_for_missing(self, ends: int | None) -> None:
-        while self._due and (ends is None or self._due[0] <= ends):
-            self._missing(self._due.popleft())
-
-    def _look_for_unanswered(self) -> None:
-        fed = {each.id for turn in self._story.turns for each in turn.mail}
-        for number, answers in self._story.answers.items():
-            if number in fed and answers:
-                raise Differs(
-                    f"the answer to {format_id(number)}", recorded_text(answers[0]), "it is not answered", number
-                )
-
-    def _answer(self, cell: Cell | None, ask: RemoteAsk, value: Any, error: BaseException | None) -> None:
-        if cell is None:
-            return  # the kernel's own, to an ask that nobody handled
-        answers = self._story.answers.get(ask.id)
-        if not answers:
-            self._unknown += 1
-            return
-        known = answers.pop(0)
-        if self._version != VERSION and getattr(ask.message, "wire", "") == f"{BUILT_IN}GetCopy":
-            self._unknown += 1  # a copy of a state is in the format of the version that gives it
-            return
-        if error is None and value.__class__ is Opaque and value.name == UNEXPECTED and known.wire != "error":
-            self._unknown += 1  # the acknowledgement of earlier versions has no number
-            return
-        output = f"the answer to {format_id(ask.id)}"
-        if error is None:
-            try:
-                body, blobs = (
-                    (value.body, value.blobs) if value.__class__ is Opaque else split_answer(value, ask.message)
-                )
-                encoded(body)
-            except Exception as problem:  # as in `Mailroom.answer`
-                error = unsendable_answer(cell.name, problem, cell, ask.message)
-        if error is None and known.wire != "error":
-            self._compare(output, known, body, blobs, value, Any if ask.message is None else ask.message.answer)
-            return
-        if (
-            error is None
-            and "its answer cannot be sent" in known.body[1]
-            and len(encoded(body)) + sum(map(len, blobs)) > ANSWER_BYTES
-        ):
-            self._compared += 1  # too large for a frame, which only the way to its asker shows
-            return
-        if error is None:
-            raise Differs(output, recorded_text(known), text_of(value))
-        failure = error if isinstance(error, Failure) else ActorFailed(f"{type(error).__name__}: {error}")
-        texts = (str(failure)[:10_000], str(failure).rpartition(" (in ")[0])  # earlier versions named no handler
-        if known.wire != "error" or known.body[0] != failure.wire or known.body[1] not in texts:
-            raise Differs(output, recorded_text(known), f"{failure.wire}: {failure}")
-        self._compared += 1
-
-    def operation(self, _cell: Cell, number: int, operation: Operation) -> None:
-        try:
-            self._compare_digest("operation", operation_digest(number, operation), operation)
-        except Differs as problem:
-            # Values of a call or a write cannot be as they were if the recording lacks one of them.
-            if isinstance(operation, FUNCTIONS):
-                lacks = Secret.blanks_used > self._blanks_used or Placeholder.TEXT in repr(operation)
-            else:
-                lacks = has_blank(getattr(operation, "data", b""))
-            if not (lacks and problem.parts[1].startswith("operation")):
-                raise
-            self._unknown += 1
+    def operation(self, cell: Cell, number: int, operation: Operation) -> None:
+        self._comparison.operation(cell, number, operation)
 
     def _log_event(self, level: Any, cell: Cell, event: str, fields: dict[str, Any], is_own: bool = False) -> None:
-        self._logged, unknown = (level, event, {} if is_own else fields), self._unknown
+        self._logged, unknown = (level, event, {} if is_own else fields), self._comparison.unknown
         events.log(self._kernel, level, cell, event, fields, is_own)
         if level == "error" and not is_own and "error" in fields:
-            self._failures.add(self._kernel.current, event, fields, is_new=self._unknown > unknown)
+            self._failures.add(self._kernel.current, event, fields, is_new=self._comparison.unknown > unknown)
 
     def output(self, cell: Cell, kind: str, _digest: int) -> None:
         _, event, fields = self._logged
         try:
-            self._output(cell, kind, self._logged[:2])
+            self._comparison.output(cell, kind, self._logged[:2])
         except Differs as problem:
             if "error" in fields:
                 problem.parts = (*problem.parts[:2], f"{event}: {fields['error']}")
             raise
-
-    def _output(self, _cell: Cell, kind: str, values: Any) -> None:
-        self._compare_digest(kind, digest_of(values), values)
-
-    def _compare_digest(self, kind: str, found: int, values: Any) -> None:
-        outputs = self._story.outputs
-        if self._outputs >= len(outputs):
-            self._unknown += 1
-            return
-        what, digest = outputs[self._outputs]
-        self._outputs += 1
-        if (what, digest) != (kind, found):
-            raise Differs(f"output {self._outputs}", f"{what}, digest {digest:08x}", self._output_text(kind, values))
-        self._compared += 1
-
-    def _output_text(self, kind: str, values: Any) -> str:
-        if kind == "items":
-            values = Opaque(name="", body=values[0])
-        if kind == "after":
-            values = (*values[:-1], own_message(self._cell, values[-1]))
-        return f"{kind} {text_of(values)}"
 
     # --- what is told of it
     def _difference(self, problem: Differs) -> Difference:

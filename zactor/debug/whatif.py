@@ -12,6 +12,7 @@ from typing import Any
 
 import msgspec
 
+from zactor.debug.comparison import OutputComparison, output_text
 from zactor.debug.replay import Differs, Replay, ReplayOutcome, Stopped, text_of
 from zactor.debug.shown import own_message
 from zactor.errors import UserError
@@ -19,7 +20,7 @@ from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait
 from zactor.kernel.events import STAMPS
 from zactor.kernel.wire import IsDurable
 from zactor.message import Opaque, Ref, format_id
-from zactor.recording.extract import RecordedInput, RecordedOutput, Turn
+from zactor.recording.extract import ActorExtract, RecordedInput, RecordedOutput, Turn
 from zactor.recording.values import FUNCTIONS, operation_digest
 from zactor.world import Operation
 
@@ -32,20 +33,94 @@ class WhatIfEffect(msgspec.Struct, frozen=True):
     recorded: str = ""
 
 
+class _ListedOutputs(OutputComparison):
+    """Compares until `is_listing`. From then on each output is noted, and a difference ends nothing."""
+
+    def __init__(self, story: ActorExtract, version: str, note: Callable[..., None]) -> None:
+        super().__init__(story, version)
+        self._note = note
+        self._calls = {digest for what, digest in story.outputs if what == "operation"}
+        self.is_listing = False
+        self.unanswerable: set[int] = set()
+
+    def _list(self, does: str, compare: Callable[..., None], *values: Any) -> None:
+        if not self.is_listing:
+            compare(*values)
+            return
+        try:
+            compare(*values)
+            self._note(does)
+        except Differs as found:
+            self._note(does, found.parts[1])
+
+    def timer(self, cell: Cell, known: RecordedOutput, mail: Mail) -> None:
+        if not self.is_listing:
+            super().timer(cell, known, mail)
+
+    def message(self, target: Ref[Any], mail: Mail, turn: Turn | None, handling: int) -> None:
+        known = self._story.sent.get(mail.id)
+        wire = mail.message.name if mail.message.__class__ is Opaque else mail.message.wire
+        if self.is_listing and known is not None and (known.to, known.wire) != (target.name, wire):
+            self.unanswerable.add(mail.id)
+        if self.is_listing and mail.message.__class__ is IsDurable:
+            with contextlib.suppress(Differs):  # zactor's own question, which nobody wants to see
+                super().message(target, mail, turn, handling)
+            return
+        self._list(f"sends {text_of(mail.message)} to {target.name}", super().message, target, mail, turn, handling)
+
+    def answer(self, cell: Cell | None, ask: RemoteAsk, value: Any, error: BaseException | None) -> None:
+        self._list(
+            f"answers {text_of(error or value, getattr(ask.message, 'answer', Any))}",
+            super().answer,
+            cell,
+            ask,
+            value,
+            error,
+        )
+
+    def _missing(self, number: int) -> None:
+        known = self._story.sent[number]
+        self._list(f"does not send {known.wire} to {known.to}", super()._missing, number)
+
+    def look_for_unanswered(self) -> None:
+        if not self.is_listing:
+            super().look_for_unanswered()
+
+    def operation(self, cell: Cell, number: int, operation: Operation) -> None:
+        if not self.is_listing:
+            super().operation(cell, number, operation)
+            return
+        does = f"does {text_of(operation)}"
+        if isinstance(operation, FUNCTIONS):
+            name = getattr(operation.function, "__qualname__", "a function")
+            does = f"calls {name}({', '.join(map(text_of, operation.values))})"
+        is_same = operation_digest(number, operation) in self._calls
+        self._note(does, "" if is_same else "other values; the actor gets the result for those, if there is one")
+
+    def output(self, cell: Cell, kind: str, values: Any) -> None:
+        if not self.is_listing:
+            super().output(cell, kind, values)
+        elif kind != "log":
+            self._note(output_text(cell, kind, values))
+
+
 class WhatIf(Replay):
     """A replay in which `change` replaces a message, named as for `find`. Other parameters are those of `Replay`."""
+
+    _comparison: _ListedOutputs
 
     def __init__(self, message: str, change: Callable[[Any], Any], *values: Any) -> None:
         super().__init__(*values)
         self.number, self._change = self.find(message), change
-        self._unanswerable: set[int] = set()
-        self._calls = {digest for what, digest in self._story.outputs if what == "operation"}
         self._on_log, self._world.log = self._world.log, self._log
         self.changed = ""
         """The message as the actor got it; empty if it was not reached."""
         self.deeds: list[WhatIfEffect] = []
         self.ended = ""
         """The reason why the rest of the recording no longer fits, if it does not."""
+
+    def _new_comparison(self, version: str) -> OutputComparison:
+        return _ListedOutputs(self._story, version, self._note)
 
     def run(self) -> ReplayOutcome:
         """Run to the end. `stopped_at` of the outcome is the state that the actor has then."""
@@ -81,15 +156,12 @@ class WhatIf(Replay):
             else:
                 cell.durable.timers.replace(mail.message, self._replaced(own))
 
-    def _compare_timer(self, known: RecordedOutput, mail: Mail) -> None:
-        if not self.changed:
-            super()._compare_timer(known, mail)
-
     def _replaced(self, message: Any) -> Any:
         if message.__class__ is Opaque:
             raise UserError(f"{self._story.name} only passes this message on: replay the node that handles it")
         message = self._change(message)
-        self.changed = text_of(message)  # outputs are listed from the beginning of its turn
+        self.changed = text_of(message)
+        self._comparison.is_listing = True  # from the beginning of its turn
         return message
 
     def _play(self, turn: Turn) -> None:
@@ -113,72 +185,15 @@ class WhatIf(Replay):
         super()._feed(turn, inputs)
 
     def _value(self, wait: Wait, how: str, value: Any, blobs: Any = ()) -> tuple[Any, BaseException | None]:
-        if wait.id in self._unanswerable:
+        if wait.id in self._comparison.unanswerable:
             raise Differs(f"the answer to {format_id(wait.id)}", "one to another question", "nobody can answer")
         return super()._value(wait, how, value, blobs)
-
-    # --- outputs are listed, and a difference ends nothing
-    def _list(self, does: str, compare: Callable[..., None], *values: Any) -> None:
-        if not self.changed:
-            compare(*values)
-            return
-        try:
-            compare(*values)
-            self._note(does)
-        except Differs as found:
-            self._note(does, found.parts[1])
 
     def _note(self, does: str, recorded: str = "") -> None:
         mail = self._kernel.current
         message = own_message(self._cell, mail.message)
         handling = "" if message is None else f"{type(message).__name__} {format_id(mail.id)}"
         self.deeds.append(WhatIfEffect(handling, does, recorded))
-
-    def _compare_message(self, target: Ref[Any], mail: Mail) -> None:
-        known = self._story.sent.get(mail.id)
-        wire = mail.message.name if mail.message.__class__ is Opaque else mail.message.wire
-        if self.changed and known is not None and (known.to, known.wire) != (target.name, wire):
-            self._unanswerable.add(mail.id)
-        if self.changed and mail.message.__class__ is IsDurable:
-            with contextlib.suppress(Differs):  # zactor's own question, which nobody wants to see
-                super()._compare_message(target, mail)
-            return
-        self._list(f"sends {text_of(mail.message)} to {target.name}", super()._compare_message, target, mail)
-
-    def _answer(self, cell: Cell | None, ask: RemoteAsk, value: Any, error: BaseException | None) -> None:
-        self._list(
-            f"answers {text_of(error or value, getattr(ask.message, 'answer', Any))}",
-            super()._answer,
-            cell,
-            ask,
-            value,
-            error,
-        )
-
-    def _missing(self, number: int) -> None:
-        known = self._story.sent[number]
-        self._list(f"does not send {known.wire} to {known.to}", super()._missing, number)
-
-    def _look_for_unanswered(self) -> None:
-        if not self.changed:
-            super()._look_for_unanswered()
-
-    def operation(self, cell: Cell, number: int, operation: Operation) -> None:
-        if not self.changed:
-            super().operation(cell, number, operation)
-            return
-        does = f"does {text_of(operation)}"
-        if isinstance(operation, FUNCTIONS):
-            name = getattr(operation.function, "__qualname__", "a function")
-            does = f"calls {name}({', '.join(map(text_of, operation.values))})"
-        is_same = operation_digest(number, operation) in self._calls
-        self._note(does, "" if is_same else "other values; the actor gets the result for those, if there is one")
-
-    def _output(self, cell: Cell, kind: str, values: Any) -> None:
-        if not self.changed:
-            super()._output(cell, kind, values)
-        elif kind != "log":
-            self._note(self._output_text(kind, values))
 
     def _log(self, level: str, node: str, event: str, fields: dict[str, Any]) -> None:
         self._on_log(level, node, event, fields)

@@ -1,0 +1,190 @@
+"""Compares what a replayed actor sends, answers and does with its recording."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Any
+
+from zactor.debug.outcome import Differs
+from zactor.debug.shown import own_message, recorded_text, same_value, text_of
+from zactor.durability.continuity import UNEXPECTED
+from zactor.errors import ActorFailed, Failure
+from zactor.kernel.asks import unsendable_answer
+from zactor.kernel.cell import Cell, Mail, RemoteAsk
+from zactor.kernel.layouts import layout_of
+from zactor.kernel.tap import digest_of
+from zactor.kernel.wire import split, split_answer, unwrap
+from zactor.message import BUILT_IN, MESSAGE_SIZE_MAX, Opaque, Ref, format_id
+from zactor.recording.extract import ActorExtract, RecordedOutput, Turn
+from zactor.recording.objects import Placeholder
+from zactor.recording.values import FUNCTIONS, LostValue, checksum_of, operation_digest
+from zactor.values.codec import encoded
+from zactor.values.secret import Secret, blanked, has_blank
+from zactor.version import VERSION
+from zactor.world import Operation
+
+ANSWER_BYTES = MESSAGE_SIZE_MAX - 4096
+"""A smaller answer fits into a message, whatever its envelope is."""
+
+
+class OutputComparison:
+    """The recorded outputs of one actor. Its methods raise `Differs` for the first output that is not as recorded."""
+
+    def __init__(self, story: ActorExtract, version: str) -> None:
+        self._story, self._version = story, version
+        begins = story.turns[0].when[0] if story.turns else -1
+        self._due = deque(sorted(number for number in story.sent if number > begins))  # others precede the first turn
+        self.blanks_used = Secret.blanks_used
+        self.outputs = 0  # the place in the outputs that have digests
+        self.compared = 0
+        self.unknown = 0  # outputs of which the recording has too little to compare them
+
+    def message(self, target: Ref[Any], mail: Mail, turn: Turn | None, handling: int) -> None:
+        """Compare a message that is sent in this turn, while the message with the id `handling` is handled."""
+        message = mail.message
+        known = self._story.sent.get(mail.id)
+        if known is None:
+            if turn is not None and turn.ends is not None and mail.id > turn.ends:
+                raise Differs(f"{message.wire} to {target.name}", "nothing more in this turn", text_of(message))
+            self.unknown += 1
+            return
+        while self._due and self._due[0] < mail.id:
+            self._missing(self._due.popleft())
+        if self._due:
+            self._due.popleft()
+        if isinstance(known.body, LostValue):
+            self.unknown += 1
+            return
+        output = f"{known.wire} {format_id(mail.id)} to {known.to}"
+        if message.__class__ is Opaque:
+            wire, body, blobs = unwrap(message)
+        else:
+            wire, (body, blobs) = message.wire, split(message)
+        if (target.name, wire) != (known.to, known.wire):
+            raise Differs(output, recorded_text(known), f"{wire} to {target.name}: {text_of(message)}")
+        self._compare(output, known, body, blobs, message, message.__class__)
+        if (mail.cause, mail.root) != (known.cause, known.root):
+            text = f"while it handled {format_id(known.cause)}"
+            raise Differs(output, text, f"while it handles {format_id(handling)}")
+
+    def _compare(
+        self, output: str, known: RecordedOutput, body: Any, blobs: tuple[bytes, ...], value: Any, kind: Any
+    ) -> None:
+        if isinstance(known.body, LostValue):
+            self.unknown += 1
+            return
+        pieces = [(len(blob), checksum_of(blob)) for blob in blobs]
+        same = blanked(encoded(body)) == known.body or same_value(encoded(body), known.body, kind)
+        if not same and any(map(has_blank, value if isinstance(value, tuple) else (value,))):
+            self.unknown += 1  # stored bytes with a secret: their checksum cannot be as it was
+            return
+        if not same or pieces != [(len(blob), checksum_of(blob)) for blob in known.blobs]:
+            raise Differs(output, recorded_text(known, kind), text_of(value, kind))
+        self.compared += 1
+
+    def timer(self, cell: Cell, known: RecordedOutput, mail: Mail) -> None:
+        """Compare the message of a durable actor's timer when it is due. Of setting it, a recording has no fields."""
+        kept = cell.durable.timers.message_of(mail.message)
+        kind = cell.wires.get(known.wire)
+        if kept is not None and kind is not None and kept.layout == layout_of(kind.message):
+            self._compare(f"the timer {format_id(mail.id)}", known, kept.body, (), kept, kind.message)
+
+    def _missing(self, number: int) -> None:
+        known = self._story.sent[number]
+        raise Differs(
+            f"{known.wire} {format_id(number)} to {known.to}", recorded_text(known), "it is not sent", known.cause
+        )
+
+    def look_for_missing(self, ends: int | None) -> None:
+        """Raise for a recorded message up to this id that was not sent."""
+        while self._due and (ends is None or self._due[0] <= ends):
+            self._missing(self._due.popleft())
+
+    def look_for_unanswered(self) -> None:
+        """Raise for a recorded answer that was not given."""
+        fed = {each.id for turn in self._story.turns for each in turn.mail}
+        for number, answers in self._story.answers.items():
+            if number in fed and answers:
+                raise Differs(
+                    f"the answer to {format_id(number)}", recorded_text(answers[0]), "it is not answered", number
+                )
+
+    def answer(self, cell: Cell | None, ask: RemoteAsk, value: Any, error: BaseException | None) -> None:
+        """Compare the answer to an ask, or its error."""
+        if cell is None:
+            return  # the kernel's own, to an ask that nobody handled
+        answers = self._story.answers.get(ask.id)
+        if not answers:
+            self.unknown += 1
+            return
+        known = answers.pop(0)
+        if self._version != VERSION and getattr(ask.message, "wire", "") == f"{BUILT_IN}GetCopy":
+            self.unknown += 1  # a copy of a state is in the format of the version that gives it
+            return
+        if error is None and value.__class__ is Opaque and value.name == UNEXPECTED and known.wire != "error":
+            self.unknown += 1  # the acknowledgement of earlier versions has no number
+            return
+        output = f"the answer to {format_id(ask.id)}"
+        if error is None:
+            try:
+                body, blobs = (
+                    (value.body, value.blobs) if value.__class__ is Opaque else split_answer(value, ask.message)
+                )
+                encoded(body)
+            except Exception as problem:  # as in `Mailroom.answer`
+                error = unsendable_answer(cell.name, problem, cell, ask.message)
+        if error is None and known.wire != "error":
+            self._compare(output, known, body, blobs, value, Any if ask.message is None else ask.message.answer)
+            return
+        if (
+            error is None
+            and "its answer cannot be sent" in known.body[1]
+            and len(encoded(body)) + sum(map(len, blobs)) > ANSWER_BYTES
+        ):
+            self.compared += 1  # too large for a frame, which only the way to its asker shows
+            return
+        if error is None:
+            raise Differs(output, recorded_text(known), text_of(value))
+        failure = error if isinstance(error, Failure) else ActorFailed(f"{type(error).__name__}: {error}")
+        texts = (str(failure)[:10_000], str(failure).rpartition(" (in ")[0])  # earlier versions named no handler
+        if known.wire != "error" or known.body[0] != failure.wire or known.body[1] not in texts:
+            raise Differs(output, recorded_text(known), f"{failure.wire}: {failure}")
+        self.compared += 1
+
+    def operation(self, cell: Cell, number: int, operation: Operation) -> None:
+        """Compare an operation on the disk or in a thread, by its digest."""
+        try:
+            self._compare_digest(cell, "operation", operation_digest(number, operation), operation)
+        except Differs as problem:
+            # Values of a call or a write cannot be as they were if the recording lacks one of them.
+            if isinstance(operation, FUNCTIONS):
+                lacks = Secret.blanks_used > self.blanks_used or Placeholder.TEXT in repr(operation)
+            else:
+                lacks = has_blank(getattr(operation, "data", b""))
+            if not (lacks and problem.parts[1].startswith("operation")):
+                raise
+            self.unknown += 1
+
+    def output(self, cell: Cell, kind: str, values: Any) -> None:
+        """Compare any other output, such as a log event or a timer, by its digest."""
+        self._compare_digest(cell, kind, digest_of(values), values)
+
+    def _compare_digest(self, cell: Cell, kind: str, found: int, values: Any) -> None:
+        outputs = self._story.outputs
+        if self.outputs >= len(outputs):
+            self.unknown += 1
+            return
+        what, digest = outputs[self.outputs]
+        self.outputs += 1
+        if (what, digest) != (kind, found):
+            raise Differs(f"output {self.outputs}", f"{what}, digest {digest:08x}", output_text(cell, kind, values))
+        self.compared += 1
+
+
+def output_text(cell: Cell, kind: str, values: Any) -> str:
+    """Return an output that has only a digest in recordings, for people."""
+    if kind == "items":
+        values = Opaque(name="", body=values[0])
+    if kind == "after":
+        values = (*values[:-1], own_message(cell, values[-1]))
+    return f"{kind} {text_of(values)}"
