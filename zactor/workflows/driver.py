@@ -1,4 +1,4 @@
-"""The handlers of a workflow's entity. They give its execution each event, store the turn, and do its commands.
+"""Drives one run: gives its execution each event, stores the turn, and does its commands.
 
 Invariants:
 
@@ -13,10 +13,7 @@ from __future__ import annotations
 
 import hashlib
 from collections import deque
-from collections.abc import Callable
 from typing import Any
-
-import msgspec
 
 from zactor.actor import describe
 from zactor.clocks.hlc import WALL_MASK
@@ -27,13 +24,11 @@ from zactor.durability.durable_asks import (
     WrappedValue,
     answer_of,
     failure_of,
-    unwrapped,
     wrapped,
 )
 from zactor.durability.lost_steps import HELD, KILLS, killer_text
 from zactor.durability.outcomes import error_from, error_text, stored_error, stored_value
-from zactor.durability.step_runner import WATCHDOG_NS_MAX, WATCHDOG_NS_MIN, StepEnded, StepJob
-from zactor.durability.steps import own_context
+from zactor.durability.step_runner import WATCHDOG_NS_MAX, WATCHDOG_NS_MIN, StepJob
 from zactor.entities.messages import NoSuchEntity
 from zactor.errors import (
     ActorFailed,
@@ -48,8 +43,8 @@ from zactor.errors import (
     Unhandled,
 )
 from zactor.kernel import events
-from zactor.kernel.addresses import WAITING, NotYet
-from zactor.kernel.cell import chain_of, sender_name
+from zactor.kernel.addresses import NotYet
+from zactor.kernel.cell import sender_name
 from zactor.kernel.publishing import check_topic
 from zactor.message import Message, Ref
 from zactor.table import ROW_SIZE_MAX, Table
@@ -57,6 +52,15 @@ from zactor.values.codec import PLAIN
 from zactor.values.copying import copied
 from zactor.values.stored import loads
 from zactor.values.text import readable
+from zactor.workflows.arrivals import (
+    AnswerArrival,
+    AskAgainArrival,
+    BeginArrival,
+    CancelArrival,
+    RunArrival,
+    StepArrival,
+    read_arrival,
+)
 from zactor.workflows.awaiting import CommandPromise
 from zactor.workflows.execution import ContinueAsNew, Execution, RunDiffers, place_of
 from zactor.workflows.history import (
@@ -90,19 +94,7 @@ from zactor.workflows.history import (
     read_header,
     stored,
 )
-from zactor.workflows.messages import (
-    CancelRun,
-    EraseRun,
-    GetResult,
-    GetStatus,
-    ResumeRun,
-    RunAlarm,
-    RunCancelled,
-    RunEnded,
-    RunParked,
-    RunStatus,
-    StartRun,
-)
+from zactor.workflows.messages import GetResult, ResumeRun, RunAlarm, RunCancelled, RunEnded, RunParked, RunStatus
 
 SIGNALS_MAX = 10_000
 """Signals that wait for their `receive`, as in a mailbox."""
@@ -127,32 +119,6 @@ DIFFERS = "the run "
 _NONE = stored_value(None, "")
 
 
-class _Begin(msgspec.Struct, tag=0, array_like=True):
-    body: bytes
-
-
-class _Cancel(msgspec.Struct, tag=1, array_like=True):
-    pass
-
-
-class _Ended(msgspec.Struct, tag=2, array_like=True):
-    message: StepEnded
-
-
-class _Answered(msgspec.Struct, tag=3, array_like=True):
-    message: AskAnswered
-
-
-class _AskAgain(msgspec.Struct, tag=4, array_like=True):
-    key: str
-
-
-_Arrival = _Begin | _Cancel | _Ended | _Answered | _AskAgain
-"""An input that is no turn yet. Those of a parked run are stored."""
-
-_read_arrival = msgspec.msgpack.Decoder(_Arrival).decode
-
-
 class RunDriver:
     """One handler of the entity of a run."""
 
@@ -163,7 +129,7 @@ class RunDriver:
         self._state: dict[str, Any] = vars(entity)
         self.header = read_header(self._state[HEADER]) if HEADER in self._state else RunHeader()
         self._now_ns: int = entity._cell.kernel.hlc & WALL_MASK
-        self._arrivals: deque[_Arrival] = deque()
+        self._arrivals: deque[RunArrival] = deque()
         self._execution: Execution | None = None
         self._failure: BaseException | None = None
         self._given: set[CommandPromise] = set()  # the steps that this handler has seen to
@@ -181,7 +147,7 @@ class RunDriver:
             self.header.status, self.header.started_ns = RUNNING, self._now_ns
             self._context.cell.measured().count("runs_started", 1)
             self._renew()
-            self.take(_Begin(body))
+            self.take(BeginArrival(body))
 
     def signal(self, message: Message[Any]) -> None:
         """Keep a signal until a `receive` takes it. One that comes before the start waits for the `retention`."""
@@ -208,7 +174,7 @@ class RunDriver:
         self._check_started()
         if self.header.status not in ENDED and not self.header.is_cancelled:
             self.header.is_cancelled = True
-            self.take(_Cancel())
+            self.take(CancelArrival())
 
     def erase(self) -> bool:
         """Give the run up, without its code. Return whether anything was stored."""
@@ -247,7 +213,7 @@ class RunDriver:
             if self._failure is not None and turns == len(self._state[HISTORY]):
                 raise self._failure
 
-    def take_result(self, arrival: _Arrival, key: str, attempt: int) -> None:
+    def take_result(self, arrival: RunArrival, key: str, attempt: int) -> None:
         """Take the end of an attempt or an answer."""
         runner = self._context.step_runner()
         if self.header.status in (RUNNING, PARKED):
@@ -256,11 +222,11 @@ class RunDriver:
         else:
             runner.forget(key, attempt)  # as an effect it would store an entity that was erased
 
-    def take(self, arrival: _Arrival | None = None, *, is_watchdog: bool = False) -> None:
+    def take(self, arrival: RunArrival | None = None, *, is_watchdog: bool = False) -> None:
         """Let the run go on as far as it can."""
         header, arrivals = self.header, self._arrivals
         if ARRIVALS in self._state and header.status == RUNNING:
-            arrivals.extend(map(_read_arrival, self._state.pop(ARRIVALS).values()))
+            arrivals.extend(map(read_arrival, self._state.pop(ARRIVALS).values()))
         if arrival is not None:
             arrivals.append(arrival)
         if header.status == RUNNING and (execution := self._load()) is not None:
@@ -309,9 +275,9 @@ class RunDriver:
         if self.header.status == RUNNING:
             self._set_alarm(self._now_ns)
 
-    def _turn_of(self, execution: Execution, arrival: _Arrival) -> RunTurn | None:
+    def _turn_of(self, execution: Execution, arrival: RunArrival) -> RunTurn | None:
         """Return the turn for an arrival, or None if the run does not wait for it."""
-        if isinstance(arrival, _Ended):
+        if isinstance(arrival, StepArrival):
             ended = arrival.message
             promise = execution.keyed.get(ended.key)
             if promise is None or promise.attempt != ended.attempt:
@@ -324,12 +290,12 @@ class RunDriver:
                     text = error_text(ended.body)[:300].encode()
                     return RunTurn(self._now_ns, RETRYING, promise.number, text, options.pause_after(promise.attempt))
             return RunTurn(self._now_ns, RAISED, promise.number, ended.body)
-        if isinstance(arrival, _Begin):
+        if isinstance(arrival, BeginArrival):
             return RunTurn(self._now_ns, STARTED, 0, arrival.body)
-        if isinstance(arrival, _Cancel):
+        if isinstance(arrival, CancelArrival):
             return RunTurn(self._now_ns, CANCELLED, 0, b"")
-        promise = execution.keyed.get(arrival.key if isinstance(arrival, _AskAgain) else arrival.message.key)
-        if promise is not None and isinstance(arrival, _Answered):
+        promise = execution.keyed.get(arrival.key if isinstance(arrival, AskAgainArrival) else arrival.message.key)
+        if promise is not None and isinstance(arrival, AnswerArrival):
             return self._answer_turn(promise, arrival.message)
         if promise is not None:
             self._ask(promise, wrapped(promise.details))
@@ -517,9 +483,9 @@ class RunDriver:
         self._unload()
         if isinstance(error, ContinueAsNew):
             self._renew()
-            waiting = [each for each in self._arrivals if isinstance(each, _Cancel)]
+            waiting = [each for each in self._arrivals if isinstance(each, CancelArrival)]
             header.is_cancelled = bool(waiting)
-            self._arrivals = deque([_Begin(error.args[0]), *waiting])
+            self._arrivals = deque([BeginArrival(error.args[0]), *waiting])
             return
         header.status = DONE if error is None else REFUSED if isinstance(error, Refused) else WITHDRAWN
         header.ended_ns = self._now_ns
@@ -561,15 +527,15 @@ class RunDriver:
         self._context.park(ResumeRun(), f"{place}: {header.error}" if place and is_own else header.error)
         self._context.effect(self._context.wake_askers)
 
-    def _keep_for_retry(self, execution: Execution, turn: RunTurn, arrival: _Arrival) -> None:
+    def _keep_for_retry(self, execution: Execution, turn: RunTurn, arrival: RunArrival) -> None:
         """Keep what has parked the run. If that is the error of a step or a durable handler, it is tried again."""
         woken = execution.woken
         if turn.event == RAISED and woken is not None and woken.error is self._failure:
             if woken.command.sort == STEP:
                 return
             was_undone = isinstance(woken.error, ActorFailed | Unhandled)
-            if was_undone and isinstance(arrival, _Answered) and arrival.message.value is None:
-                arrival = _AskAgain(woken.key)
+            if was_undone and isinstance(arrival, AnswerArrival) and arrival.message.value is None:
+                arrival = AskAgainArrival(woken.key)
         self._arrivals.appendleft(arrival)
 
     def _unload(self) -> None:
@@ -669,54 +635,3 @@ def status_of(header: RunHeader, last: RunTurn | None) -> RunStatus:
     elif header.status == REFUSED and last is not None:
         error = error_text(last.outcome)
     return RunStatus(header.status, place, waits_for, header.started_ns, header.ended_ns, error)
-
-
-# --- the handlers
-def take_message(entity: Any, message: Message[Any]) -> Any:
-    """Handle a first message or a signal."""
-    driver, kind = RunDriver(entity), type(message)
-    if kind in entity._signal_classes and (kind not in entity._first or driver.header.status != UNSTARTED):
-        return driver.signal(message)
-    ask = entity._cell.kernel.current.ask
-    if ask is None or (WAITING, 0) not in chain_of(ask):  # else it has started a run, which may be erased by now
-        driver.start(message)
-    is_awaited = kind.answer not in (None, type(None)) and entity._cell.durable.stepping().is_asked
-    return driver.result(kind) if is_awaited else None
-
-
-def _start(entity: Any, message: StartRun) -> RunStatus:
-    driver = RunDriver(entity)
-    try:
-        first = unwrapped(entity._cell, message.message)
-    except Unhandled as problem:  # the caller's mistake, and no failure of the workflow
-        raise Refused(str(problem)) from None
-    driver.start(first)
-    return driver.status()
-
-
-def _cancel(entity: Any, _message: CancelRun) -> RunStatus:
-    driver = RunDriver(entity)
-    driver.cancel()
-    return driver.status()
-
-
-def _step_ended(entity: Any, message: StepEnded) -> None:
-    RunDriver(entity, own_context(entity)).take_result(_Ended(message), message.key, message.attempt)
-
-
-def _ask_answered(entity: Any, message: AskAnswered) -> None:
-    RunDriver(entity).take_result(_Answered(message), message.key, 1)
-
-
-HANDLERS: dict[Any, Callable[[Any, Any], Any]] = {
-    StartRun: _start,
-    CancelRun: _cancel,
-    EraseRun: lambda entity, _message: RunDriver(entity).erase(),
-    GetStatus: lambda entity, _message: RunDriver(entity).status(),
-    GetResult: lambda entity, _message: RunDriver(entity).result(),
-    StepEnded: _step_ended,
-    AskAnswered: _ask_answered,
-    AskProbe: lambda entity, message: RunDriver(entity).probe(message.path),
-    RunAlarm: lambda entity, _message: RunDriver(entity, own_context(entity)).alarm(),
-    ResumeRun: lambda entity, _message: RunDriver(entity).resume(),
-}

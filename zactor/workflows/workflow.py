@@ -1,6 +1,6 @@
 """`Workflow` is the base class of workflows. Its methods give commands to the execution of one run.
 
-The class has two sorts of objects. The entity is one: it has the stored attributes, and the handlers of `driver.py`.
+The class has two sorts of objects. The entity is one: it has the stored attributes, and the handlers of `handlers.py`.
 The `self` of `run` is another one, with the same settings and links. Its attributes are never stored.
 """
 
@@ -21,7 +21,7 @@ from zactor.durability.step_runner import span_ns, step_name, step_options
 from zactor.message import Message, Ref, check_sendable, decoder, detached, is_stream
 from zactor.topics import Topic
 from zactor.units import Duration, TimeSpan
-from zactor.workflows import awaiting, driver
+from zactor.workflows import awaiting, driver, handlers
 from zactor.workflows.execution import ContinueAsNew, Execution
 from zactor.workflows.history import ASK, NO_TIME, PUBLISH, RECEIVE, SLEEP, STEP, TELL, RunCommand
 from zactor.workflows.signals import message_classes, signals_in
@@ -130,7 +130,7 @@ class Workflow(Actor):
                 hint = "a signal is only acknowledged: let it be a Message[None]"
                 raise TypeError(f"{cls.__name__} receives {getattr(kind, '__name__', kind)}, but {hint}")
         cls._signal_classes = frozenset(signals)
-        functions = dict.fromkeys((*cls._first, *signals), driver.take_message) | driver.HANDLERS
+        functions = dict.fromkeys((*cls._first, *signals), handlers.take_message) | handlers.HANDLERS
         for kind in (*cls._first, *signals):
             check_sendable(kind)
         return {kind: Handler(function, SYNC, kind, decoder(kind), False) for kind, function in functions.items()}

@@ -1,0 +1,77 @@
+"""The handlers of a workflow's entity. Each gives its message to a `RunDriver`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from zactor.durability.durable_asks import AskAnswered, AskProbe, unwrapped
+from zactor.durability.step_runner import StepEnded
+from zactor.durability.steps import own_context
+from zactor.errors import Refused, Unhandled
+from zactor.kernel.addresses import WAITING
+from zactor.kernel.cell import chain_of
+from zactor.message import Message
+from zactor.workflows.arrivals import AnswerArrival, StepArrival
+from zactor.workflows.driver import RunDriver
+from zactor.workflows.history import UNSTARTED
+from zactor.workflows.messages import (
+    CancelRun,
+    EraseRun,
+    GetResult,
+    GetStatus,
+    ResumeRun,
+    RunAlarm,
+    RunStatus,
+    StartRun,
+)
+
+
+def take_message(entity: Any, message: Message[Any]) -> Any:
+    """Handle a first message or a signal."""
+    driver, kind = RunDriver(entity), type(message)
+    if kind in entity._signal_classes and (kind not in entity._first or driver.header.status != UNSTARTED):
+        return driver.signal(message)
+    ask = entity._cell.kernel.current.ask
+    if ask is None or (WAITING, 0) not in chain_of(ask):  # else it has started a run, which may be erased by now
+        driver.start(message)
+    is_awaited = kind.answer not in (None, type(None)) and entity._cell.durable.stepping().is_asked
+    return driver.result(kind) if is_awaited else None
+
+
+def _start(entity: Any, message: StartRun) -> RunStatus:
+    driver = RunDriver(entity)
+    try:
+        first = unwrapped(entity._cell, message.message)
+    except Unhandled as problem:  # the caller's mistake, and no failure of the workflow
+        raise Refused(str(problem)) from None
+    driver.start(first)
+    return driver.status()
+
+
+def _cancel(entity: Any, _message: CancelRun) -> RunStatus:
+    driver = RunDriver(entity)
+    driver.cancel()
+    return driver.status()
+
+
+def _step_ended(entity: Any, message: StepEnded) -> None:
+    RunDriver(entity, own_context(entity)).take_result(StepArrival(message), message.key, message.attempt)
+
+
+def _ask_answered(entity: Any, message: AskAnswered) -> None:
+    RunDriver(entity).take_result(AnswerArrival(message), message.key, 1)
+
+
+HANDLERS: dict[Any, Callable[[Any, Any], Any]] = {
+    StartRun: _start,
+    CancelRun: _cancel,
+    EraseRun: lambda entity, _message: RunDriver(entity).erase(),
+    GetStatus: lambda entity, _message: RunDriver(entity).status(),
+    GetResult: lambda entity, _message: RunDriver(entity).result(),
+    StepEnded: _step_ended,
+    AskAnswered: _ask_answered,
+    AskProbe: lambda entity, message: RunDriver(entity).probe(message.path),
+    RunAlarm: lambda entity, _message: RunDriver(entity, own_context(entity)).alarm(),
+    ResumeRun: lambda entity, _message: RunDriver(entity).resume(),
+}
