@@ -257,6 +257,7 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
         " Lost FUNCTIONS operation_digest RECENT checksum_of freeze BYTES extension thaw",
         "zactor.recording.objects": "Unfrozen find_class",
     },
+    "zactor.testing.stage": {"zactor.testing.faults": "FOR_EVER_NS Simulated"},
     "zactor.debug.replay": {"zactor.debug.outcome": "Outcome=ReplayOutcome", "zactor.debug.shown": "TEXT_LENGTH_MAX"},
     "zactor.debug.trace": {"zactor.recording.extract": "TIMER_FIELDS"},
     "zactor.durability.attributes": {"zactor.durability.opening": "rows_by_table"},

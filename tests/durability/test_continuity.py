@@ -11,7 +11,7 @@ from zactor import Actor, Message, Ref, on
 from zactor.durability.messages import AdoptState
 from zactor.kernel.inspection import inspect
 from zactor.sim.disk import Files
-from zactor.testing.stage import Simulated
+from zactor.testing.faults import Simulated
 
 
 class Note(Message[None]):

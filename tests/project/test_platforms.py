@@ -46,7 +46,8 @@ sys.addaudithook(refuse)
 VIRTUAL = """
 import zactor
 from zactor import *
-from zactor.testing.stage import Simulated, in_virtual_time
+from zactor.testing.faults import Simulated
+from zactor.testing.stage import in_virtual_time
 from bank import Account
 [getattr(zactor, name) for name in zactor.__all__]
 for world in (in_virtual_time(), Simulated(1)):

@@ -14,7 +14,7 @@ from zactor.kernel.inspection import inspect
 from zactor.replication import bootstrap
 from zactor.replication.messages import Recover
 from zactor.storage.setbacks import Setback, marking
-from zactor.testing.stage import Simulated
+from zactor.testing.faults import Simulated
 
 both = pytest.mark.parametrize("kind", [Peers, PaxosPeers], ids=["raft", "paxos"])
 

@@ -9,7 +9,7 @@ from nodes.raft.actor import RaftPeer
 from tests.nodes.raft.ledger import Ledger
 from zactor.actor import Actor
 from zactor.replication.messages import NotLeader, OpenSession
-from zactor.testing.stage import Simulated
+from zactor.testing.faults import Simulated
 
 NAMES = ("kv/0", "kv/1", "kv/2")
 

@@ -19,7 +19,7 @@ from zactor.replication.sessions import SKIPPED
 from zactor.sim.disk import Files
 from zactor.sim.heap import WALL_NS
 from zactor.storage.setbacks import Setback, marking
-from zactor.testing.stage import Simulated
+from zactor.testing.faults import Simulated
 
 SLOW = {"heartbeat": 100_000_000, "election_timeout": 300_000_000}
 

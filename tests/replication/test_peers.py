@@ -14,7 +14,7 @@ from zactor.message import decoder
 from zactor.replication.logfiles import LogFiles
 from zactor.replication.messages import Deposed, NoSpace, NotLeader, Query, Submit, Unavailable
 from zactor.replication.snapshot_transfer import CHUNK_S
-from zactor.testing.stage import Simulated
+from zactor.testing.faults import Simulated
 
 _items = decoder(tuple[bytes, ...])
 

@@ -8,7 +8,8 @@ from zactor.actor import Actor, on
 from zactor.message import Message, Ref
 from zactor.sansio.effects import CancelTimer, Effect, Note, Save, Send, SetTimer
 from zactor.sansio.shell import Due, Shell
-from zactor.testing.stage import Simulated, Stage
+from zactor.testing.faults import Simulated
+from zactor.testing.stage import Stage
 
 SECOND_NS = 10**9
 

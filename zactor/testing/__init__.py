@@ -18,17 +18,19 @@ from zactor import moved
 from zactor.testing.tally import NO_FAULT, PROPERTY, Tally
 
 if TYPE_CHECKING:
+    from zactor.testing.faults import Simulated
     from zactor.testing.probe import Answer, Probe
     from zactor.testing.s3 import S3Server
-    from zactor.testing.stage import Simulated, Stage
+    from zactor.testing.stage import Stage
     from zactor.topology.read import load
 
 moved.lend_names(
     __name__,
     {
+        "zactor.testing.faults": "Simulated",
         "zactor.testing.probe": "Answer Probe",
         "zactor.testing.s3": "S3Server",
-        "zactor.testing.stage": "Simulated Stage",
+        "zactor.testing.stage": "Stage",
         "zactor.topology.read": "load",
     },
 )
@@ -102,7 +104,7 @@ def simulated(request: pytest.FixtureRequest, zactor_seed: int) -> Iterator[Simu
 
     `pytest --zactor-seeds 100` runs the test with each of 100 seeds, and `--zactor-seed 17` with one.
     """
-    from zactor.testing.stage import Simulated
+    from zactor.testing.faults import Simulated
 
     with Simulated(zactor_seed) as stage, _known(request, stage):
         yield stage

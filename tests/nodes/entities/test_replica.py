@@ -15,7 +15,7 @@ from nodes.raft.messages import TakeSnapshotNow
 from tests.nodes.entities.replicas import Keep, KeepMany, Replicas, Scan
 from zactor.errors import Corrupt, Refused
 from zactor.replication.snapshot_transfer import CHUNK_S
-from zactor.testing.stage import Simulated
+from zactor.testing.faults import Simulated
 
 
 def draw_changes(rng: Random) -> dict[bytes, bytes | None]:

@@ -10,7 +10,8 @@ from nodes.kv import operations as op
 from nodes.kv.client import HeldLease, KvClient, LeaseLost
 from nodes.kv.locks import Election, Lock, holder, observe
 from tests.nodes.kv.cluster import Town
-from zactor.testing.stage import Simulated, Stage
+from zactor.testing.faults import Simulated
+from zactor.testing.stage import Stage
 
 
 def end_of(prefix: bytes) -> tuple[bytes, bytes]:

@@ -19,7 +19,7 @@ from zactor.message import Message, Refs
 from zactor.replication.resizing import LetGo
 from zactor.sim.heap import WALL_NS
 from zactor.storage.setbacks import Setback, marking
-from zactor.testing.stage import Simulated
+from zactor.testing.faults import Simulated
 
 NAMES = ["kv/0", "kv/1", "kv/2"]
 SETTINGS = {"machine": "kv.store", "heartbeat": 100_000_000, "election_timeout": 300_000_000}

@@ -14,7 +14,7 @@ from tests.nodes.paxos.mutants import MUTANTS
 from zactor.cli.sim_log import StoryPrinter
 from zactor.judges.history import History
 from zactor.sim import runner
-from zactor.testing.stage import Simulated
+from zactor.testing.faults import Simulated
 from zactor.topology.diagnostics import TopologyError
 from zactor.topology.read import load
 

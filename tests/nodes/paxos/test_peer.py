@@ -13,7 +13,7 @@ from tests.nodes.raft.ledger import Ledger
 from tests.nodes.raft.peers import Open, Unknown
 from zactor.errors import Refused
 from zactor.replication.messages import NotLeader, Submit, Unavailable
-from zactor.testing.stage import Simulated
+from zactor.testing.faults import Simulated
 
 
 @pytest.fixture(autouse=True)

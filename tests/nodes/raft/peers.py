@@ -13,8 +13,9 @@ from zactor.errors import Failure, Refused
 from zactor.message import Message, Ref, Refs, decoder
 from zactor.replication.client import SessionClient
 from zactor.replication.messages import Level
+from zactor.testing.faults import Simulated
 from zactor.testing.probe import Answer
-from zactor.testing.stage import Simulated, Stage
+from zactor.testing.stage import Stage
 
 ASK_S = 60.0
 items_of: Callable[[bytes], tuple[bytes, ...]] = decoder(tuple[bytes, ...])

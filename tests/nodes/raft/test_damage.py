@@ -15,7 +15,7 @@ from tests.nodes.raft.group import DEFAULTS, MS, Group, commands, entry
 from tests.nodes.raft.ledger import Ledger
 from tests.nodes.raft.peers import Peers
 from zactor.storage.journal import scan
-from zactor.testing.stage import Simulated
+from zactor.testing.faults import Simulated
 
 MEMBERS = Members(("p0", "p1", "p2"))
 

@@ -11,7 +11,7 @@ from tests.nodes.raft.peers import Open, Peers
 from zactor.errors import Refused
 from zactor.replication.identity import node_of
 from zactor.replication.messages import Submit
-from zactor.testing.stage import Simulated
+from zactor.testing.faults import Simulated
 
 
 @pytest.fixture(autouse=True)

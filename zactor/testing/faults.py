@@ -1,0 +1,254 @@
+"""A stage in the simulator, on which a test or its seed causes faults."""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from contextlib import AbstractContextManager
+from typing import Any
+
+from zactor.message import Message
+from zactor.plugins.registry import did_you_mean
+from zactor.sim import swarm
+from zactor.sim.escapes import guarded
+from zactor.sim.heap import SECOND_NS, Heap
+from zactor.sim.launcher import SimLauncher
+from zactor.sim.world import Knobs, Simulation
+from zactor.testing.crashes import crash_after_turns
+from zactor.testing.probe import name_of
+from zactor.testing.stage import OUTSIDE, Stage
+from zactor.testing.worlds import SimulatedBackend
+from zactor.topology.model import PEER_TIMEOUT_NS
+from zactor.topology.trials import FAULTS, Fault
+from zactor.units import TimeSpan, to_ns
+
+FOR_EVER_NS = 1 << 60
+"""A fault without an end is taken back by `heal`."""
+
+
+class Simulated(Stage):
+    """A stage with faults: the fixture `simulated`. Latency, disks, start-up and `rng` differ from seed to seed.
+
+        simulated.kill("counter")
+        assert simulated.ask("counter", Add(amount=3)) == 5
+
+    A fault hits a process, which a test names by its own name or by one of its nodes. An entity, or a node with
+    copies, means the process that serves it now. Faults without an end last until `heal`.
+
+    Args:
+        knobs: Fixed values for latency and the like, which the seed draws otherwise.
+    """
+
+    _backend: SimulatedBackend
+
+    def __init__(
+        self, seed: int, peer_timeout_s: TimeSpan = PEER_TIMEOUT_NS / SECOND_NS, knobs: Knobs | None = None
+    ) -> None:
+        self.seed = seed
+        knobs = knobs or swarm.draw_knobs(Heap(seed).stream("knobs"))
+        timeout_ns = to_ns(peer_timeout_s)
+        super().__init__(
+            lambda stage, story: SimulatedBackend(Simulation(seed, knobs, timeout_ns), stage.fill, story.heard)
+        )
+        self._backend.nemesis.did = self._did
+        self._backend.nemesis.struck = self._struck
+        self._drawn: list[Fault] | None = None
+        self._happened: list[Fault] = []
+        self._held: dict[str, str] = {}  # the process that an entity meant when it was killed or paused
+        self._rng = self._backend.heap.stream("test")
+
+    @property
+    def rng(self) -> random.Random:
+        """The test's own random stream."""
+        return self._rng
+
+    @property
+    def sim(self) -> Simulation:
+        """The simulated world itself."""
+        return self._backend.sim
+
+    @property
+    def launcher(self) -> SimLauncher:
+        """The launcher, which starts processes, and starts them again."""
+        return self._backend.launcher
+
+    @property
+    def faults(self) -> Counter[str]:
+        """How often each kind of fault has happened so far. One that waits for a write has not."""
+        return Counter(fault.do for fault in self._happened)
+
+    def tally(self) -> tuple[int, int] | None:
+        """Return how many faults of `trouble` have happened, and how many have not. None if it was never called."""
+        if self._drawn is None:
+            return None
+        happened = len({*map(id, self._drawn)} & {*map(id, self._happened)})
+        return happened, len(self._drawn) - happened
+
+    @property
+    def trace(self) -> str:
+        """A hash of all that has happened: the same for the same seed and the same code."""
+        return self.sim.trace.hexdigest()
+
+    def guard(self) -> AbstractContextManager[list[str]]:
+        """`time.time()` in an actor would make each run another: it raises `SimulationEscape`."""
+        return guarded(lambda: self._is_running)
+
+    # --- faults
+    def kill(self, node: Any, *, stay: bool = False) -> None:
+        """End a process at once, as `kill -9` does. The launcher starts it again; with `stay` it waits for `start`."""
+        node = self._remembered(node)
+        self.do("kill", node)
+        if stay:
+            self.launcher.hold(self._home(node))
+
+    def power(self, node: Any) -> None:
+        """End a process by a power failure: what was not synced is lost, or torn."""
+        self.do("power", node)
+
+    def start(self, node: Any, message: Message[Any] | None = None, timeout_s: TimeSpan = 5.0) -> Any:
+        """Start a process again that was killed with `stay=True`. With a message, start the run of a workflow."""
+        if message is not None:
+            return super().start(node, message, timeout_s)
+        return self.launcher.let(self._held.pop(name_of(node), "") or self._home(node))
+
+    def crash_at_every_await(self, node: Any) -> None:
+        """From now on, end the process of a workflow whenever one of its runs has committed an await or its end.
+
+        The process starts again at once. So each run is replayed at each await, and each step is made twice.
+        """
+        self.begin()
+        if name_of(node) not in self._sharded:
+            raise ValueError(f"there is no workflow {name_of(node)!r}.{did_you_mean(name_of(node), self._sharded)}")
+        names = {each.name for each in self._sharded[name_of(node)]}
+        self._logs_debug |= names
+        crash_after_turns(self.sim, self.launcher, names, self._struck)
+
+    def pause(self, node: Any, for_s: TimeSpan | None = None) -> None:
+        """Pause a process, as SIGSTOP does: for `for_s` seconds, or until `resume` or `heal`."""
+        self.do("pause", self._remembered(node), for_s=for_s)
+
+    def resume(self, node: Any) -> None:
+        """Let a paused process go on, as SIGCONT does."""
+        world = self.sim.processes[self._held.pop(name_of(node), "") or self._home(node)]
+        if world.missed is not None:
+            with self._running():
+                world.resume()
+
+    def partition(self, node: Any, *others: Any, for_s: TimeSpan | None = None, one_way: bool = False) -> None:
+        """Cut the network between a node and others. Messages that are sent meanwhile wait at first.
+
+        Args:
+            others: The nodes on the other side. By default they are all others, and the test.
+            for_s: The duration. By default it lasts until `heal`.
+            one_way: Cut only the direction from `node` to the others.
+        """
+        self.do("partition", node, others=others or ("*",), for_s=for_s, one_way=one_way)
+
+    def do(
+        self, kind: str, *nodes: Any, others: tuple[Any, ...] = (), for_s: TimeSpan | None = None, **more: Any
+    ) -> None:
+        """Cause any fault of a topology's `nemesis` now: `simulated.do("pause", "store/0", for_s=2)`.
+
+        Args:
+            others: The other side, for a fault between nodes.
+            for_s: The duration. By default it lasts until `heal`.
+            more: Further fields of the fault, such as `one_way`.
+
+        Raises:
+            ValueError: There is no such fault, or it would have done nothing.
+        """
+        self.begin()
+        fault = self._fault(kind, nodes, others, for_s, more)
+        news: list[str] = []
+        self._backend.nemesis.did = lambda _fault, what: news.append(what)
+        try:
+            self._backend.nemesis.schedule([fault])
+            self._go_on(0.0, lambda: bool(news))
+        finally:
+            self._backend.nemesis.did = self._did
+        self._did(fault, news[0])
+        if news[0] != "done":
+            text = "it is not running, or its launcher would give it up, or there is nothing to do it to"
+            raise ValueError(f"{kind} {', '.join(fault.nodes)}: nothing was done: {text}")
+
+    def trouble(self, seconds: TimeSpan, *kinds: str) -> None:
+        """Let the seed draw faults for the next `seconds`. Time does not pass here: `run` it, then `heal`.
+
+        Args:
+            kinds: The faults to draw from, such as `"kill"`. By default they are all that destroy nothing durable.
+        """
+        self.begin()
+        for kind in kinds:
+            _known(kind)
+        chosen = list(kinds) or [kind for kind in FAULTS if kind not in ("refuse", "rot", "misdirect", "stop")]
+        nodes = [each.name for process in self._processes for each in process.instances]
+        stream = self.sim.stream(f"trouble/{self.now_ns}")
+        drawn = swarm.draw_faults(stream, nodes, [OUTSIDE], to_ns(seconds), chosen)
+        self._drawn = [*(self._drawn or ()), *drawn]
+        self._backend.nemesis.schedule(drawn)
+
+    def heal(self) -> None:
+        """End all faults, and cancel those that have not begun. Killed processes are started again."""
+        with self._running():
+            self._backend.nemesis.disarm()
+            self._backend.nemesis.heal()
+            self._backend.nemesis.bring_back()
+
+    def _fault(
+        self, kind: str, nodes: tuple[Any, ...], others: tuple[Any, ...], for_s: TimeSpan | None, more: dict[str, Any]
+    ) -> Fault:
+        about = _known(kind)
+        if (about.aim == "between") != bool(others):
+            hint = "name others=(...)" if not others else "leave others out"
+            raise ValueError(f"{kind} is done {'between nodes' if not others else 'to nodes'}: {hint}")
+        for_ns = FOR_EVER_NS if for_s is None else to_ns(for_s)
+        return Fault(
+            at_ns=0,
+            do=kind,
+            nodes=tuple(map(self._node, nodes)),
+            others=tuple(map(self._node, others)),
+            for_ns=for_ns if "for" in about.needs else 0,
+            **more,
+        )
+
+    def _node(self, node: Any) -> str:
+        """The name by which a nemesis knows a node; one of its nodes stands for a process."""
+        name = name_of(node)
+        if name[:1] in ("*", "@"):
+            return name
+        home = self._home(name)
+        return next(each.instances[0].name for each in self._processes if each.name == home)
+
+    def _remembered(self, node: Any) -> Any:
+        """Return the process of an entity, and remember it, since its shard may move. Any other name stays."""
+        self.begin()
+        if not self._is_entity(name_of(node)):
+            return node
+        home = self._held[name_of(node)] = self._home(node)
+        return home
+
+    def _home(self, node: Any) -> str:
+        """The process of that name, or in which a node of that name runs."""
+        self.begin()
+        name = name_of(node)
+        if self._is_entity(name):
+            name = self._leader(name).name
+        homes = {each.name: process.name for process in self._processes for each in process.instances}
+        homes |= {process.name: process.name for process in self._processes}
+        if name not in homes:
+            raise ValueError(f"there is no node {name!r}.{did_you_mean(name, homes)}")
+        return homes[name]
+
+    def _did(self, fault: Fault, what: str) -> None:
+        if what == "done" and not fault.writing:
+            self._struck(fault)
+
+    def _struck(self, fault: Fault) -> None:
+        self._happened.append(fault)
+        self._story.mark(self.now_ns, "nemesis", str(fault).partition(" s ")[2])
+
+
+def _known(kind: str) -> Any:
+    if kind not in FAULTS:
+        raise ValueError(f"there is no fault {kind!r}.{did_you_mean(kind, FAULTS)} There are {', '.join(FAULTS)}")
+    return FAULTS[kind]
