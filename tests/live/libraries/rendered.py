@@ -22,6 +22,7 @@ structlog.configure(
         structlog.processors.CallsiteParameterAdder([structlog.processors.CallsiteParameter.FUNC_NAME]),
         hide,
         structlog.processors.format_exc_info,
+        structlog.processors.EventRenamer("what"),
         structlog.processors.JSONRenderer(),
     ],
     logger_factory=structlog.stdlib.LoggerFactory(),

@@ -11,7 +11,7 @@ import functools
 import importlib.util
 import logging
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextvars import ContextVar
 from importlib.machinery import ModuleSpec
 from types import FrameType, FunctionType, ModuleType
@@ -116,20 +116,23 @@ def _with_our_end(bound: Any) -> Any:
     if not found[1]:
         processors = [each for each in processors if each not in _unwanted]
     return _structlog.BoundLoggerBase(
-        bound._logger, [*processors, functools.partial(_end, last, *found)], bound._context
+        bound._logger, [*processors, functools.partial(_end, processors, last, *found)], bound._context
     )
 
 
-def _end(last: Processor, write: Write, echoes: bool, logger: Any, method: str, fields: Fields) -> Any:
+def _end(
+    before: list[Processor], last: Processor, write: Write, echoes: bool, logger: Any, method: str, fields: Fields
+) -> Any:
     """Be the last processor: write the event, and call the one that was last if anybody needs its text."""
     is_console = listeners.is_console(getattr(logger, "_file", logger))
     if is_console and not echoes and isinstance(last, _structlog.dev.ConsoleRenderer):
         rendered = None  # it would take longer than all else
     else:
         rendered = last(logger, method, dict(fields))
-    name = fields.get("event", "")
+    name = _named(fields, before).get("event", "")
     if not _is_renderer(last):
         fields = as_rendered(fields, rendered, str(name))
+    fields = _named(fields, before)
     if isinstance(logger, logging.Logger | logging.LoggerAdapter):  # its levels and handlers decide
         _rendered.set((rendered, fields))
         return rendered
@@ -142,6 +145,15 @@ def _end(last: Processor, write: Write, echoes: bool, logger: Any, method: str, 
         with listeners.echoing():
             getattr(logger, method)(rendered)
     raise _structlog.DropEvent
+
+
+def _named(fields: Fields, processors: Iterable[Processor]) -> Fields:
+    """Undo an `EventRenamer`: zactor's log has the name of an event in `event`."""
+    for each in processors:
+        if isinstance(each, _structlog.processors.EventRenamer) and each.to != "event" and each.to in fields:
+            others = {"event_" if key == "event" else key: fields[key] for key in fields if key != each.to}
+            return others | {"event": fields[each.to]}
+    return fields
 
 
 def _is_renderer(processor: Any) -> bool:
@@ -177,7 +189,7 @@ def through_formatter(record: logging.LogRecord, formatter: Any) -> Fields | Non
     found: Fields = {}
 
     def end(logger: Any, method: str, fields: Fields) -> str:
-        shown = _finished(last, logger, method, fields)
+        shown = _named(_finished(last, logger, method, fields), processors)
         found.update({key: shown[key] for key in shown if key not in ("_record", "_from_structlog")})
         return ""
 
@@ -208,6 +220,7 @@ def processed(level: str, node: str, event: str, fields: Fields) -> tuple[str, F
                 found = processor(logger, level, found)
             for last in processors[-1:]:
                 found = _finished(last, logger, level, found)
+        found = _named(found, processors)
         own = {key: found.pop(key) for key in fields if key in found}  # `self.log` may use zactor's names
         _, name, added = event_of(number_of(level), found, event)
     except _structlog.DropEvent:
