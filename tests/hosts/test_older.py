@@ -82,12 +82,18 @@ nodes:
 """
 
 WORKER = """\
+from collections.abc import AsyncIterator
 import zactor
 from zactor import Actor, Client, Message, on
 class Where(Message[str], idempotent=True, wire="w.Where"): ...
 class Meet(Message[int], wire="w.Meet"): ...
 class Bad(Message[int], wire="w.Bad"): ...
+class Spell(getattr(zactor, "Stream", Message)[str], wire="w.Spell"): ...
 class Worker(Actor):
+    if hasattr(zactor, "Stream"):
+        @on(interleave=True)
+        async def spell(self, message: Spell) -> AsyncIterator[str]:
+            yield "a"
     def on_start(self) -> None:
         self.met = 0
     @on
@@ -108,6 +114,12 @@ if __name__ == "__main__":
         print(*sorted(set(client.map("pool", [Where()] * 500))))
         print(*client.map("only", [Meet()] * 8))
         print(*(type(each).__name__ for each in client.map("only", [Bad(), Where()], window=1, return_exceptions=True)))
+        print(*client.stream("new", Spell()))
+        for node in ("old", "only"):
+            try:
+                print(*client.stream(node, Spell()))
+            except zactor.Unhandled as error:
+                print(error)
     with httpx.Client(base_url="http://127.0.0.1:8000/v1/", trust_env=False, timeout=60) as http:
         print(*sorted({http.post("pool/Where").json() for _ in range(50)} - {"old", "new"}) or ["served"])
         print(http.post("old/Where").status_code, http.post("old/Where").json()["detail"])
@@ -122,4 +134,5 @@ def test_an_older_worker_serves_behind_a_balancer_and_is_named_by_a_gateway(host
     said = hosts.run("a", sys.executable, "worker.py").stdout.splitlines()
 
     refused = "503 old runs zactor 0.1, which does not describe its messages; the request was not handled"
-    assert said == ["new old", "8 8 8 8 8 8 8 8", "ActorFailed str", "served", refused]
+    streams = ["a", *["old cannot stream: process old has an older zactor; upgrade it"] * 2]
+    assert said == ["new old", "8 8 8 8 8 8 8 8", "ActorFailed str", *streams, "served", refused]

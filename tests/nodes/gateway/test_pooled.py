@@ -185,6 +185,27 @@ def test_a_token_for_the_pool_reaches_its_workers_also_with_a_byte_order_mark():
         assert status(b"\xef\xbb\xbf" + token + b" ") == b"200"  # from a file that Notepad has saved
 
 
+def test_a_key_file_for_the_pool_maps_and_streams_and_reaches_no_worker():
+    with served(POOL, hosts={"a": {"address": "127.0.0.1"}}) as topology:
+        topology.zactor("key new report --may ask --node pool")
+        said = script(
+            topology,
+            """
+            from shop import Count, Greet
+            from zactor import Client, Forbidden
+            with Client("report.key") as client:
+                print(*client.map("pool", [Greet(name="a")]), *client.stream("pool", Count(count=2)))
+                for call, sent in ((client.map, [Greet()]), (client.stream, Count(count=2))):
+                    try:
+                        print(*call("shop/0", sent))
+                    except Forbidden as refusal:
+                        print(refusal)
+            """,
+        )
+
+    assert said.splitlines() == ["Hello, a! x x", *["key report is not for shop/0; it is for: ask pool"] * 2]
+
+
 def test_one_process_has_pool_streams_and_map():
     with served(None) as topology:
         (topology.place.folder / "one.yaml").write_text(json.dumps({"name": "one", "nodes": POOL}))
