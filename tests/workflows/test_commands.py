@@ -78,6 +78,16 @@ def test_up_refuses_or_loads_a_change_of_code_alone(shop):
     assert "nothing to change" in shop.zactor("up served.yaml")
 
 
+def test_up_names_an_app_that_has_imported_the_old_code():
+    web = {"kind": "gateway.asgi", "settings": {"app": "./web.py:app", "listen": "127.0.0.1:0"}}
+    with served(None, FILE) as shop:
+        (shop.place.folder / "web.py").write_text("import trips\nasync def app(scope, receive, send): ...\n")
+        shop.up({"trips": NODES["trips"], "web": web})
+        insert(shop, PATCHED)
+
+        assert "web: the old code goes on" in shop.zactor("up served.yaml --timeout 60s")
+
+
 def test_start_and_up_check_the_runs_of_a_stopped_node(shop):
     shop.zactor("stop trips")
     insert(shop, INSURE)

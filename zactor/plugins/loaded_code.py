@@ -25,9 +25,12 @@ def note_code(kind: type, project: Path | None) -> None:
     if kind in _kinds:
         return
     _kinds.add(kind)
-    if _file_of(kind.__module__).startswith((f"{_OWN_FOLDER}{os.sep}", f"{_SHIPPED_FOLDER}{os.sep}")):
-        return
-    package = kind.__module__.partition(".")[0]
+    if not _file_of(kind.__module__).startswith((f"{_OWN_FOLDER}{os.sep}", f"{_SHIPPED_FOLDER}{os.sep}")):
+        note_modules(project, kind.__module__.partition(".")[0])
+
+
+def note_modules(project: Path | None, package: str = "") -> None:
+    """Note the imported modules that are in the folder `project`, or in a package."""
     others = tuple(f"{each}{os.sep}" for each in (_OWN_FOLDER, _SHIPPED_FOLDER, os.path.dirname(os.__file__)))
     for name in sys.modules.keys() - checksums.keys() - {"__main__"}:
         file = _file_of(name)

@@ -33,7 +33,7 @@ from zactor.actor import Actor, describe
 from zactor.errors import UserError, other_plugin_name
 from zactor.plugins import shipped
 from zactor.plugins.apart import before_import, import_failed
-from zactor.plugins.loaded_code import note_code
+from zactor.plugins.loaded_code import note_code, note_modules
 from zactor.replication.statemachine import StateMachine
 from zactor.units import Unit
 from zactor.values.text import did_you_mean as did_you_mean
@@ -207,6 +207,7 @@ def class_beside(name: str, what: str, is_one: Callable[[Any], bool]) -> Any:
     found, path = _in_file(name, base, what, is_one)
     if not is_one(found):
         raise UserError(f"{name.rpartition(':')[2]!r} in {path} is no {what}")
+    note_modules(None if base is None else Path(os.path.abspath(base)))
     return found
 
 
