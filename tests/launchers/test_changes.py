@@ -88,7 +88,7 @@ def test_the_time_after_which_silence_is_loss_is_that_of_all() -> None:
 def test_a_node_that_does_not_run_is_started_unless_it_is_restarted_anyway() -> None:
     a, b = instance("a"), instance("b")
 
-    assert said(topology(a, b), topology(a, b), b="it was stopped") == ["+ b: it was stopped"]
+    assert said(topology(a, b), topology(a, b), b="it was stopped") == ["+ b: starts again (it was stopped)"]
     assert said(topology(a), topology(changed(kind="hello.caller")), a="stopped") == [
         "~ a: kind hello.greeter -> hello.caller"
     ]

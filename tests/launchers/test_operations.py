@@ -441,7 +441,7 @@ def test_what_was_stopped_or_given_up_is_part_of_the_difference(tmp_path: Path) 
 
         shown = [str(each) for each in story.run.plan(story.run.topology)]
 
-        assert shown == ["+ a: enough", "+ b: exit 1; its policy is never to restart"]
+        assert shown == ["+ a: starts again (enough)", "+ b: starts again (exit 1; its policy is never to restart)"]
         outcome = await story.during(story.run.change(story.run.topology, unseen, FULL_S))
         assert outcome.failed == {}
         assert story.run.plan(story.run.topology) == []

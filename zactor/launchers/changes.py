@@ -68,7 +68,7 @@ def differences(running: Topology, wanted: Topology, idle: Mapping[str, str]) ->
             texts.append(f"peer_timeout {' -> '.join(ends)}")
         changes += [NodeChange("~", name, text) for text in texts]
         if not texts and name in idle:
-            changes.append(NodeChange("+", name, idle[name]))
+            changes.append(NodeChange("+", name, f"starts again ({idle[name]})"))
         elif not texts and old.links != instance.links:
             following |= dict.fromkeys(NodeChange("=", instance.node, text) for text in _followed(old, instance))
     return [*changes, *following]
