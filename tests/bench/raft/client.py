@@ -58,6 +58,8 @@ class Load:
         print(json.dumps({"measuring": True}), flush=True)
         self._measuring, began_ns = True, time.perf_counter_ns()
         await asyncio.sleep(measure_s)
+        while not (self._spans_ns or any(task.done() for task in tasks)):  # noqa: ASYNC110 - a busy machine
+            await asyncio.sleep(measure_s)
         self._stopping = True
         await asyncio.gather(*tasks)
         elapsed_ns = time.perf_counter_ns() - began_ns

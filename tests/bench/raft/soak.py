@@ -82,7 +82,7 @@ async def soak(span_s: float, seed: int) -> Found:
             with suppress(TimeoutError):
                 await asyncio.wait_for(_pause(group.pids(), dice, found), span_s)
             if await load.wait():
-                raise RuntimeError("a put was lost")
+                raise RuntimeError("the load has failed; why is on standard error")
         finally:
             slowing.cancel()
             if load.returncode is None:
