@@ -478,6 +478,14 @@ def test_the_function_of_a_step_logs_through_self_and_signals_that_are_left_are_
     assert virtual.logged("signals_not_received")[0]["signals"] == ["Note"]
 
 
+def test_the_signal_that_ends_a_run_is_not_among_those_that_are_left(virtual, runs):
+    runs.script(lambda self, go: self.receive(Note))
+    runs.tell(Go())
+    runs.tell(Note(text="last"))
+    assert virtual.status("runs:1").status == "done"
+    assert virtual.logged("signals_not_received") == []
+
+
 def test_a_step_that_loses_a_race_keeps_its_retries_for_a_later_await(virtual, runs):
     async def run(self, go):
         charging = self.step(charge, 1, retries=1)

@@ -262,9 +262,8 @@ class RunDriver:
                 if turn is not None and not self._turn(execution, turn):
                     self._keep_for_retry(execution, turn, arrival)
             elif signal := execution.receiving and self._awaited_signal(execution):
-                signals = self._state[SIGNALS]
-                if self._turn(execution, RunTurn(self._now_ns, RETURNED, signal[0].number, signals[signal[1]])):
-                    del signals[signal[1]]
+                promise, row = signal
+                self._turn(execution, RunTurn(self._now_ns, RETURNED, promise.number, self._state[SIGNALS][row]), row)
             elif (due := execution.next_due()) is not None and due.due_ns <= self._now_ns:
                 self._elapse(execution, due)
             else:
@@ -337,8 +336,8 @@ class RunDriver:
                 error = AskTimeout(f"{command.name} to {command.target}: no answer {time}; it may still take effect")
             self._turn(execution, RunTurn(self._now_ns, RAISED, promise.number, stored_error(error)))
 
-    def _turn(self, execution: Execution, turn: RunTurn) -> bool:
-        """Do a turn. Return False if it has parked the run, and so did not happen."""
+    def _turn(self, execution: Execution, turn: RunTurn, signal: Any = None) -> bool:
+        """Do a turn, which may take a `signal`. Return False if it has parked the run, and so did not happen."""
         try:
             execution.turn(turn)
             main = execution.main
@@ -357,6 +356,8 @@ class RunDriver:
         self._state[HISTORY][execution.turns - 1] = row
         execution.size += len(row)
         self._state.pop(LOSSES, None)
+        if signal is not None:
+            del self._state[SIGNALS][signal]
         if self._context.cell.kernel.log_debug:
             self._log_commit(execution, turn)
         if execution.outputs:
