@@ -268,6 +268,7 @@ def test_a_parked_message_is_listed_explained_and_dropped(shop: Served, client: 
     [parked] = [row for row in rows(shop, "lost -n carts") if row["reason"] == "set aside"]
     assert (parked["id"].startswith("carts#"), parked["target"]) == (True, "carts:sick")
     assert "ValueError" in shop.zactor("why carts:sick")
+    assert "parked" in shop.zactor("why carts:sick")  # as under `ps`, which also names a full disk there
     assert "last failure: none" in shop.zactor("why carts:healthy")
     assert "stays parked" in refusal(shop, f"lost retry {parked['id']}")
     shop.zactor(f"lost drop {parked['id']}")

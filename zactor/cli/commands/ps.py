@@ -120,7 +120,7 @@ async def _ps(client: TopologyClient, pattern: str | None, as_json: bool) -> Non
         again = "; those for entities and copies are sent again" * (process.partition("/")[0] in client.book.sharded)
         sys.stdout.write(f"{lost_line(process, count)}{again}\n")
     sys.stdout.writelines(f"{line}\n" for line in _outboxes(answers))
-    sys.stdout.writelines(f"{harmless(line)}\n" for line in _troubles(rows))
+    show_troubles(rows)
     if len(versions := _versions(every_row)) > 1:
         sys.stdout.write(f"several versions of zactor: {'; '.join(versions)}\n")
 
@@ -197,6 +197,11 @@ def _row(client: TopologyClient, node: str, process: str, about: dict[str, Any])
         **actor.get("durable", {}),
         **({"warnings": actor["warnings"]} if "warnings" in actor else {}),
     }
+
+
+def show_troubles(rows: list[dict[str, Any]]) -> None:
+    """Print what is wrong with the nodes of these rows."""
+    sys.stdout.writelines(f"{harmless(line)}\n" for line in _troubles(rows))
 
 
 def _troubles(rows: list[dict[str, Any]]) -> Iterator[str]:

@@ -14,7 +14,7 @@ import msgspec
 import typer
 
 from zactor.cli.client import TopologyClient
-from zactor.cli.commands.ps import states
+from zactor.cli.commands.ps import show_troubles, states
 from zactor.cli.commands.runs import fetch_hosts, home_and_run, nodes_of
 from zactor.cli.common import DirOption, JsonOption, RunOption, TopologyOption, clock_of, print_json, say, shown
 from zactor.cli.loglines import show_event
@@ -72,9 +72,9 @@ def why(
     lock = None if home is None else home.running()
     is_live = home is not None and lock is not None and where == home.run_folder(lock.run)
     if node not in nodes and (instances := instances_of(node_of(node), list(nodes))):
-        shard = asyncio.run(_shard_of(home, node)) if home is not None and is_live else None
+        shard, rows = asyncio.run(_shard_of(home, node)) if home is not None and is_live else (None, [])
         if shard is not None or ":" in node:
-            _show_entity(where, node, instances, shard, as_json)
+            _show_entity(where, node, instances, shard, rows, as_json)
             return
     if node not in nodes:
         raise UserError(
@@ -93,18 +93,30 @@ def why(
     _show(node, process, now, history, report)
 
 
-async def _shard_of(home: Home, address: str) -> ShardStatus | None:
-    """Return the shard of an entity or of a node with copies; None for another name, or if no process answers."""
+async def _shard_of(home: Home, address: str) -> tuple[ShardStatus | None, list[dict[str, Any]]]:
+    """Return the shard of an entity or of a node with copies, and the rows of `ps` for the processes that have it.
+
+    There is none for another name, or if no process answers.
+    """
     async with TopologyClient(home) as client:
         if client.book.sharded.get(address):
             hint = f"name an entity, {address}:KEY, or a process; `{command_name()} ps {address}` shows the shards"
             raise UserError(f"{address} is keyed: {hint}")
         with contextlib.suppress(Failure):
-            return await shard_at(client, address) if is_routed(client.book, address) else None
-    return None
+            if is_routed(client.book, address) and (shard := await shard_at(client, address)):
+                holders = {each.process for each in shard.copies}
+                return shard, [row for row in (await states(client))[0] if row["node"] in holders]
+    return None, []
 
 
-def _show_entity(where: Path, address: str, instances: list[str], shard: ShardStatus | None, as_json: bool) -> None:
+def _show_entity(
+    where: Path,
+    address: str,
+    instances: list[str],
+    shard: ShardStatus | None,
+    rows: list[dict[str, Any]],
+    as_json: bool,
+) -> None:
     """Show the shard and the last failure of an entity, or of a node with copies."""
     key = parse_address(address)[1]
     with RunLog(where) as log:
@@ -121,6 +133,7 @@ def _show_entity(where: Path, address: str, instances: list[str], shard: ShardSt
         sys.stdout.write(f"{one_line(address)}  in shard {shard.shard}, {leader}\n")
         lines = {"copies": copies_text(shard.copies), "trouble": shard.trouble, "move": shard.move}
         sys.stdout.writelines(f"{name:10} {harmless(text)}\n" for name, text in lines.items() if text)
+    show_troubles(rows)
     _show_failure(failure)
 
 
@@ -193,6 +206,7 @@ def _show(node: str, process: str, now: dict[str, Any], history: NodeHistory, re
         sys.stdout.write(f"waits for  {_waits(now)}\n")
         if now["mailbox"] is not None:
             sys.stdout.write(f"mailbox    {now['mailbox']} waiting, {now['handled']} handled\n")
+        show_troubles([now])
     else:
         sys.stdout.write(f"{node}  does not run now\n")
     _show_failure(history.failure)
