@@ -102,7 +102,8 @@ def warnings_of(census: Census, wary: Collection[int]) -> dict[str, str]:
         hopeless = [shard for shard in late if shard in stopped]
         text = trouble_of(census, hopeless[0]) if hopeless else f"its copies of {shards_text(late)} catch up"
         found["state_lost" if is_lost else "state_outdated"] = text
-    moving = [shard for shard in weak if shard not in at_risk and not is_settled(census, shard)]
+    led = [shard for shard in weak if shard not in at_risk and census.leader_of(shard)]
+    moving = [shard for shard in led if not is_settled(census, shard)]
     if moving:
         found["shards_moving"] = f"the copies of {shards_text(moving)} are not all in their places"
     if census.strangers:
