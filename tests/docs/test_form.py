@@ -20,6 +20,10 @@ ONCE = {
     r"mailbox.{0,30}10,000": "limits.md",
     r"256 MiB (left|of free)|recordings end \| 256 MiB": "limits.md",
     r"limit.{0,30}65,536": "limits.md",
+    r"shard.{0,30}\b1 GiB": "entities.md",
+    r"250,000": "gateways.md",
+    r"\b32 KiB": "gateways.md",
+    r"10,000, or 64 MiB": "durable.md",
     r"\b24 hours": "durable.md",
 }
 """Limits that pages like to repeat, and the page that has each."""
