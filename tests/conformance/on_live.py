@@ -8,7 +8,6 @@ import signal
 import threading
 from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import Future
-from contextlib import suppress
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
@@ -17,7 +16,6 @@ import msgspec
 from tests.conformance.stage import PATIENCE_S, Program
 from tests.live.running import eventually_in_loop, stopped
 from zactor.clients.blocking import AsyncClient
-from zactor.errors import Overloaded
 from zactor.home.folders import Home
 from zactor.launchers.local import Engine, Handle, Local, OnExit, OnReport
 from zactor.launchers.run import Run, file_stem
@@ -96,12 +94,7 @@ class OnLive:
         return await self._client.inspect(process, PATIENCE_S)
 
     async def until(self, look: Callable[[], Awaitable[A | None]]) -> A:
-        async def with_room() -> A | None:
-            with suppress(Overloaded):  # the look has met a mailbox that a flood keeps full
-                return await look()
-            return None
-
-        value: A = await eventually_in_loop(with_room, PATIENCE_S)
+        value: A = await eventually_in_loop(look, PATIENCE_S)
         return value
 
     def _entry(self, process: str) -> BookEntry:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from functools import partial
 from typing import ClassVar
 
 from tests.conformance.stage import Stage
@@ -27,6 +28,14 @@ class Ring(Message[int]):
     number: int
 
 
+class AllCame(Message[None]):
+    """All items have come to the other side."""
+
+
+class IsOver(Message[bool]):
+    """Whether `AllCame` has come. A side cannot be asked before: its mailbox may be full."""
+
+
 class State(Message[tuple[int, int, int]]):
     """Items that came, those out of order, and rings that were answered."""
 
@@ -35,7 +44,7 @@ class Side(Actor):
     """Sends as fast as there is room, and counts what comes."""
 
     other: Ref[Item]
-    bell: Ref[Ring]
+    bell: Ref[Ring | AllCame]
     mailbox_size: ClassVar[int] = 40
 
     _came: int = 0
@@ -53,6 +62,8 @@ class Side(Actor):
     def item(self, message: Item) -> None:
         self._wrong += message.number != self._came
         self._came += 1
+        if self._came == ITEMS:
+            self.tell(self.bell, AllCame())
 
     @on
     def state(self, message: State) -> tuple[int, int, int]:
@@ -61,6 +72,16 @@ class Side(Actor):
 
 class Bell(Actor):
     """Answers, in the same process as a side."""
+
+    _is_over: bool = False
+
+    @on
+    def all_came(self, message: AllCame) -> None:
+        self._is_over = True
+
+    @on
+    def is_over(self, message: IsOver) -> bool:
+        return self._is_over
 
     @on
     def ring(self, message: Ring) -> int:
@@ -75,10 +96,7 @@ async def play(stage: Stage) -> AsyncIterator[str]:
             assert await stage.ask(f"{side}-bell", Ring(number=number)) == number
     yield "the bells answered those outside, too"
     for side in SIDES:
-
-        async def look(side: str = side) -> tuple[int, int, int] | None:
-            state = await stage.ask(side, State())
-            return state if state[0] >= ITEMS and state[2] >= ITEMS // ASK_EVERY else None
-
-        came, wrong, rung = await stage.until(look)
+        await stage.until(partial(stage.ask, f"{side}-bell", IsOver()))
+    for side in SIDES:
+        came, wrong, rung = await stage.ask(side, State())
         yield f"{side}: {came} items came, {wrong} out of order; its rings answered: {rung}"
