@@ -1,9 +1,14 @@
-"""The launcher writes a report after each crash, in a thread, so that restarts do not wait for it."""
+"""The launcher writes a report after each crash, in a thread, so that restarts do not wait for it.
+
+A report takes several times the memory of the files that it reads. So large files are read by another process.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import subprocess
+import sys
 import threading
 import time
 from collections.abc import Callable
@@ -20,6 +25,9 @@ REST = 20
 CLOSE_S = 5.0
 """Seconds for the last reports when a run ends. `zactor why` writes one that is missing."""
 
+SMALL_BYTES = 8 << 20
+"""While no log or recording is larger, the thread reads them: that is quicker than to start a Python."""
+
 
 class Reporter:
     """Writes the missing reports of a run. `trouble` is called in the thread, with the reason why it could not."""
@@ -28,6 +36,7 @@ class Reporter:
         self._run, self._trouble = run, trouble
         self._is_due = False
         self._fetch: Callable[[], object] | None = None
+        self._child: subprocess.Popen[str] | None = None
         self._woken, self._closed = threading.Event(), threading.Event()
         self._thread = threading.Thread(target=self._work, name="crash reports", daemon=True)
 
@@ -46,6 +55,8 @@ class Reporter:
         end_s = time.monotonic() + CLOSE_S
         while self._thread.is_alive() and time.monotonic() < end_s:  # noqa: ASYNC110 - at exit no thread can wait
             await asyncio.sleep(0.005)
+        if self._child is not None:
+            self._child.kill()
 
     def _work(self) -> None:
         rest_s = 0.0
@@ -54,20 +65,46 @@ class Reporter:
             self._woken.clear()
             self._closed.wait(max(WAIT_S, rest_s - time.monotonic()))
             if self._is_due:
-                clock = time.thread_time if self._fetch is None else time.monotonic  # hosts work for it, too
-                self._is_due, began_s = False, clock()
-                self._write()
+                self._is_due, is_apart = False, self._has_large_files()
+                clock = time.monotonic if self._fetch or is_apart else time.thread_time  # others work for it, too
+                began_s = clock()
+                self._write(is_apart)
                 rest_s = time.monotonic() + REST * (clock() - began_s)
 
-    def _write(self) -> None:
-        try:
-            from zactor.debug.crashes import Reports  # most launchers never need it
+    def _has_large_files(self) -> bool:
+        with contextlib.suppress(OSError):  # one has just been put aside, since it is large
+            return any(each.stat().st_size > SMALL_BYTES for each in self._run.glob("*.*"))
+        return True
 
-            if self._fetch is None:
-                Reports(self._run, command_name()).write_all()
-            elif not self._closed.is_set():  # the end of a run does not wait for hosts
+    def _write(self, is_apart: bool) -> None:
+        try:
+            fetched_ns = 1 << 64
+            if self._fetch is not None:
+                if self._closed.is_set():  # the end of a run does not wait for hosts
+                    return
                 fetched_ns = time.time_ns()
                 self._fetch()
-                Reports(self._run, command_name()).write_all(fetched_ns)
+                is_apart = self._has_large_files()
+            if not is_apart:
+                write_reports(self._run, command_name(), fetched_ns)
+                return
+            words = [sys.executable, "-P", "-m", __name__, str(self._run), command_name(), str(fetched_ns)]
+            self._child = child = subprocess.Popen(  # noqa: S603
+                words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, errors="replace"
+            )
+            said = child.communicate()[0].strip().rpartition("\n")[2]
+            if child.returncode and not self._closed.is_set():
+                self._trouble(said or f"exit {child.returncode}")
         except Exception as problem:  # a full disk, or files that somebody has changed: the run goes on
             self._trouble(f"{type(problem).__name__}: {problem}")
+
+
+def write_reports(run: Path, command: str, fetched_ns: int) -> None:
+    """Write the missing reports of a run. Raises OSError."""
+    from zactor.debug.crashes import Reports  # most launchers never need it
+
+    Reports(run, command).write_all(fetched_ns)
+
+
+if __name__ == "__main__":
+    write_reports(Path(sys.argv[1]), sys.argv[2], int(sys.argv[3]))
