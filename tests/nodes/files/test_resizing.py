@@ -133,5 +133,5 @@ def test_data_that_is_out_of_reach_is_named_and_comes_back_with_its_folder(tmp_p
         assert files.read("/a") == b"only here"
 
         assert "no file server near/7" in run(launched, "fs", "drain", "near/7", code=1)
-        with pytest.raises(UserError, match="no node metadta"):
+        with pytest.raises(UserError, match="Did you mean 'metadata'"):
             Files(launched.file, node="metadta")
