@@ -14,6 +14,7 @@ import itertools
 import json
 import os
 import random
+import re
 import shutil
 import socket
 import sys
@@ -37,11 +38,16 @@ KILLED = {
     "tour": ("store/0", "kv/0", "acceptor/0", "proposer/0", "tally"),
 }
 
-ROOM = {"memory": 4 * MIB, "open files": 8, "files": 8, "state": 4 * MIB}
-"""By how much a figure may rise, beside a tenth of itself. A journal alone goes up and down by some MiB."""
+ROOM = {"memory": 4 * MIB, "open files": 16, "files": 8, "state": 4 * MIB}
+"""By how much a figure may rise, beside a tenth of itself. A journal alone goes up and down by some MiB, and a
+recording holds an open file for each of its 16 segments.
+"""
 
 RING_BYTES = 64 * MIB
 """The limit of the log and of the recording of a process. They grow until they reach it."""
+
+JOURNAL_BYTES = 64 << 10
+"""The limit of the journal of a shard in the shop. Under this load the usual one would take hours to fill."""
 
 Figures = Counter[tuple[str, str]]
 
@@ -152,6 +158,10 @@ def soak(folder: Path, minutes: float) -> bool:
     with ExitStack() as stack:
         ports = [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(3)]
     shutil.copytree(ROOT / "configs", folder, dirs_exist_ok=True, ignore=shutil.ignore_patterns(".zactor"))
+    source = folder / "shop/shop.py"
+    source.write_text(
+        re.sub(r"(keyed=True|\(Workflow)\):", rf"\1, snapshot_bytes={JOURNAL_BYTES}):", source.read_text())
+    )
 
     def launched(file: Path, *changes: str) -> Launched:
         return Launched(file.parent, file.read_text(), *(f"--set={change}" for change in changes))
