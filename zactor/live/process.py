@@ -363,6 +363,11 @@ class NodeProcess:
             endpoint = self.world.bind(addresses.join(assignment.address, assignment.port or "*"))
             self.world.sockets.admit(assignment.programs)
             return endpoint
+        path = Path(assignment.socket)
+        for left in path.parent.glob(f"{path.stem}.*") if assignment.incarnation > 1 else ():
+            with contextlib.suppress(OSError, ValueError):
+                if int(left.suffix[1:]) < assignment.incarnation:  # it was killed, and has left its socket
+                    left.unlink()
         return self.world.bind(f"ipc://{assignment.socket}")
 
     def use_book(self, book: Book) -> None:

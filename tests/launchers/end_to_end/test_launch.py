@@ -295,6 +295,8 @@ def test_a_process_that_is_killed_comes_back_with_a_higher_incarnation(tmp_path:
         assert after.processes["echo"].pid != before.processes["echo"].pid
         assert after.processes["front"] == before.processes["front"]
         assert "process echo restarting: killed by signal 9" in launched.text()
+        own = f"{after.processes['echo'].number}.*"
+        eventually(lambda: [each.suffix for each in launched.home.sockets.glob(own)] == [".2"])
 
 
 def test_what_waits_for_a_process_that_is_killed_hears_so_and_later_asks_are_answered(tmp_path: Path) -> None:
