@@ -44,6 +44,7 @@ fi
 exec {sys.executable} -P -m zactor.cli.main "$@"
 """
 
+_IMPORTING = re.compile(r"zactor (check|key|restore|workflow check) ")
 _SHELL_SIGNS = re.compile(r"[|<>;&$]")
 
 _MASKS: list[tuple[re.Pattern[str], str | Callable[[re.Match[str]], str]]] = [
@@ -99,7 +100,8 @@ class Outcome(NamedTuple):
 class Place:
     """A folder with the stage's files, and a runtime folder in which nobody else runs anything."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, has_own_code: bool = False) -> None:
+        self.has_own_code = has_own_code  # files whose names other tests have, too: this process must not import them
         self.base = Path(tempfile.mkdtemp(prefix="zc"))  # short: sockets have short names
         self.folder = self.base / "here"
         shutil.copytree(STAGE, self.folder)
@@ -162,7 +164,8 @@ class Place:
     def run(self, line: str) -> Outcome:
         """Run a line the cheap way, if there is one."""
         verb = shlex.split(line)[1:2]
-        if not line.startswith("zactor ") or verb == ["up"] or _SHELL_SIGNS.search(line):
+        imports = self.has_own_code and _IMPORTING.match(line)
+        if not line.startswith("zactor ") or verb == ["up"] or imports or _SHELL_SIGNS.search(line):
             return self.shell(forking(line))
         return self.command(line)
 

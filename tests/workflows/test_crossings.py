@@ -50,7 +50,8 @@ def test_a_run_asks_a_balancer_and_no_balancer_stands_before_runs(shop):
     start(shop, "guided:1")
     assert result(shop, "guided:1") == "rome with a guide"
 
-    wrong = {"nodes": {"trips": TRIPS, "pool": {"kind": "balancer.broker", "links": {"workers": "trips"}}}}
+    pool = {"kind": "balancer.broker", "links": {"workers": "trips"}}
+    wrong = {"name": "wrong", "nodes": {"trips": TRIPS, "pool": pool}}
     (shop.place.folder / "wrong.yaml").write_text(json.dumps(wrong))
     assert "cannot pass messages on to it" in shop.place.run("zactor check wrong.yaml").err
 

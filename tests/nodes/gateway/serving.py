@@ -56,7 +56,7 @@ class Served:
 
 @contextmanager
 def served(nodes: dict[str, Any] | None, *files: Path, **more: Any) -> Iterator[Served]:
-    place = Place()
+    place = Place(has_own_code=True)
     try:
         for file in (HERE / "shop.py", *files):
             shutil.copy(file, place.folder)
