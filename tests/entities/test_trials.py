@@ -41,7 +41,7 @@ def test_a_seed_counts_and_finds_nothing_wrong(seed: int) -> None:
 
 
 @pytest.mark.extra
-@pytest.mark.parametrize("seed", range(1, 6))
+@pytest.mark.parametrize("seed", range(2, 7))
 def test_one_damaged_disk_costs_three_copies_nothing(seed: int) -> None:
     faults = [f"{{at: {at}s, do: rot, host: b, times: 20}}" for at in (4, 9, 14)]
     faults += ["{at: 10s, do: kill, host: b}", "{at: 17s, do: power, host: a}"]
