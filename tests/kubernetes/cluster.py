@@ -204,11 +204,8 @@ class Cluster:
                 for key, value in KERNEL.items()
             ),
             "containerd --config=runtime.toml &",
-            *(
-                f"ctr --connect-timeout=60s --namespace=k8s.io images import {shlex.quote(str(each))}"
-                for each in images
-            ),
-            "ctr --connect-timeout=60s version",
+            "for _ in $(seq 60); do ctr version && break; sleep 1; done",  # its socket is there before it listens
+            *(f"ctr --namespace=k8s.io images import {shlex.quote(str(each))}" for each in images),
             (
                 f"kubelet --config={name}/kubelet.json --kubeconfig=admin --hostname-override={name}"
                 f" --node-ip={NODES[name]} &"
