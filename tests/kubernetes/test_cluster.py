@@ -20,7 +20,12 @@ from tests.kubernetes.load import S3_SECRET
 from tests.kubernetes.test_pods import TALLIES, TALLY
 from zactor.version import VERSION
 
-pytestmark = [pytest.mark.live, pytest.mark.extra, pytest.mark.skipif(bool(missing()), reason=missing())]
+pytestmark = [
+    pytest.mark.live,
+    pytest.mark.extra,
+    pytest.mark.cluster,
+    pytest.mark.skipif(bool(missing()), reason=missing()),
+]
 
 OTHERS = sorted(
     {path.stem for path in ROOT.glob("configs/*.yaml") if "trial" not in path.stem}

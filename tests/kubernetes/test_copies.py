@@ -14,7 +14,12 @@ from tests.kubernetes.applied import Applied
 from tests.kubernetes.cluster import missing, started
 from tests.kubernetes.images import Builder
 
-pytestmark = [pytest.mark.live, pytest.mark.extra, pytest.mark.skipif(bool(missing()), reason=missing())]
+pytestmark = [
+    pytest.mark.live,
+    pytest.mark.extra,
+    pytest.mark.cluster,
+    pytest.mark.skipif(bool(missing()), reason=missing()),
+]
 
 
 def test_no_order_is_lost_while_a_computer_is_drained_a_volume_deleted_and_pods_come_and_go(tmp_path: Path) -> None:
