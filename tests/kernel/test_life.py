@@ -309,6 +309,19 @@ def test_a_child_that_escalates_is_stopped_and_its_parent_supervised() -> None:
     assert_all_balanced(virtual)
 
 
+def test_an_error_without_a_text_is_named_by_its_class() -> None:
+    class Hungry(Stopping):
+        @on
+        def eat(self, message: Break) -> None:
+            raise MemoryError
+
+    virtual, _, outside = one(Hungry)
+    outside.say("it", Break())
+
+    with pytest.raises(ActorStopped, match="it: failed: MemoryError"):
+        virtual.result(outside.ask(outside.to("it"), Add(number=1)))
+
+
 def test_an_escalation_at_the_top_ends_the_process() -> None:
     virtual, kernel, outside = one(Escalating)
 

@@ -439,7 +439,7 @@ class Lifecycle:
             directive = "restart"  # there is no object to go on with
         if directive == "restart" and starting and cell.durable is not None and isinstance(error, UserError):
             self.end(
-                cell, f"{cell.name} cannot start: {_text(error)}"
+                cell, f"{cell.name} cannot start: {_reason(error)}"
             )  # its state does not fit its class, whatever is tried
             return
         self._kernel.log(
@@ -451,17 +451,17 @@ class Lifecycle:
         if directive == "restart":
             self._suspend(cell, error, decision.delay_ns)
         elif directive == "stop":
-            self.stop_now(cell, f"failed: {_text(error)}")
+            self.stop_now(cell, f"failed: {_reason(error)}")
         elif directive == "escalate":
             parent = cell.parent
             if parent is None and cell in self._kernel.stopping.stops:
-                self.stop_now(cell, f"{UNFINISHED}it failed during its stop: {_text(error)}")
+                self.stop_now(cell, f"{UNFINISHED}it failed during its stop: {_reason(error)}")
                 return
             if parent is None:
-                self.end(cell, f"{cell.name} failed: {decision.because}, the last: {_text(error)}")
+                self.end(cell, f"{cell.name} failed: {decision.because}, the last: {_reason(error)}")
                 return
-            self.stop_now(cell, f"failed: {_text(error)}")
-            failure = ActorFailed(f"its child {cell.name} failed: {_text(error)}")
+            self.stop_now(cell, f"failed: {_reason(error)}")
+            failure = ActorFailed(f"its child {cell.name} failed: {_reason(error)}")
             if self._kernel.tap is not None:
                 self._kernel.fresh = True
                 self._kernel.tap.input(parent, "child", failure)
@@ -539,6 +539,10 @@ def _copy_of(kind: type[Actor], given: dict[str, Any]) -> dict[str, Any]:
 def _advice(error: BaseException) -> str:
     advice = advice_for(error)
     return advice and f"; {advice}"
+
+
+def _reason(error: BaseException) -> str:
+    return _text(error) or type(error).__name__  # a `MemoryError` has no text
 
 
 def _text(error: BaseException) -> str:
