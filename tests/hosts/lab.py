@@ -20,6 +20,9 @@ from typing import IO
 NEEDED = ("unshare", "nsenter", "ip", "nft", "sshd", "ssh-keygen", "ssh")
 
 PATIENCE_S = 60.0
+
+HANGS_S = 600.0
+"""The time after which a command counts as hanging. An `up` that moves copies takes minutes on a busy machine."""
 ROOT = Path(__file__).parents[2]
 
 _BOOT = """
@@ -137,7 +140,7 @@ class Lab:
     ) -> subprocess.CompletedProcess[str]:
         """Run a command on a host, in its home."""
         done = subprocess.run(
-            [*self.enter(name), *words], text=True, capture_output=True, input=text, timeout=PATIENCE_S
+            [*self.enter(name), *words], text=True, capture_output=True, input=text, timeout=HANGS_S
         )
         assert not check or done.returncode == 0, f"{name}: {' '.join(words)}\n{done.stdout}{done.stderr}"
         return done
