@@ -139,9 +139,7 @@ class Lab:
         self, name: str, *words: str, check: bool = True, text: str | None = None
     ) -> subprocess.CompletedProcess[str]:
         """Run a command on a host, in its home."""
-        done = subprocess.run(
-            [*self.enter(name), *words], text=True, capture_output=True, input=text, timeout=HANGS_S
-        )
+        done = subprocess.run([*self.enter(name), *words], text=True, capture_output=True, input=text, timeout=HANGS_S)
         assert not check or done.returncode == 0, f"{name}: {' '.join(words)}\n{done.stdout}{done.stderr}"
         return done
 
