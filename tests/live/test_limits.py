@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import select
 import sys
 from collections import Counter
 from contextlib import ExitStack, contextmanager
@@ -163,12 +164,11 @@ def test_a_gateway_ends_slow_and_idle_callers_and_holds_only_so_many_bodies(tmp_
     with running(tmp_path, **nodes) as client, ExitStack() as stack:
         url = client.ask("api", Endpoint(), LONG_S)
         slow, idle = stack.enter_context(raw(url, hold(100)[:-1])), stack.enter_context(raw(url, post("/v1/x/Y", b"")))
-        held = [stack.enter_context(raw(url, hold(size))) for size in (*[8 * MIB - KIB] * 8, 100)]
-        refused = stack.enter_context(raw(url, hold(100 * KIB)))
+        held = [stack.enter_context(raw(url, hold(size))) for size in (*[8 * MIB - KIB] * 9, 100)]
 
-        assert refused.recv(12) == b"HTTP/1.1 503"
+        assert select.select(held, [], [], LONG_S)[0]  # the one that was read last is refused
         (tmp_path / "go").touch()
-        assert {each.recv(12) for each in held} == {b"HTTP/1.1 200"}
+        assert Counter(each.recv(12) for each in held) == {b"HTTP/1.1 200": 9, b"HTTP/1.1 503": 1}
         for connection, status in ((slow, b"408"), (idle, b"404")):
             connection.settimeout(LONG_S)
             assert b"".join(iter(lambda connection=connection: connection.recv(4096), b""))[9:12] == status
