@@ -55,6 +55,7 @@ for number in range(10):
     socket = context.socket(zmq.DEALER)
     socket.routing_id = b"flood%d#1#control#t" % number
     socket.linger = 0
+    socket.reconnect_ivl = 1  # it is back under the same identity before its old queue is read
     socket.connect(sys.argv[1])
     sockets.append(socket)
 while True:

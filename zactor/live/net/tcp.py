@@ -352,6 +352,9 @@ class Tcp:
     def _take_first(self, inbox: Socket, identity: bytes) -> None:
         """Read the first message of an identity, and note the sender and its connection."""
         part = inbox.recv(copy=False)
+        if _is_replaced(identity, part):  # its descriptor may be a member's by now. A member sends it again.
+            _blobs(inbox)
+            return
         assert self._monitor is not None
         descriptor = int(part.get(zmq.SRCFD))
         if self._outcasts.get(identity) == descriptor and self._monitor.is_new(descriptor):
@@ -422,6 +425,16 @@ class Tcp:
             self._admission.close()
             self._admission = None
         _CONTEXTS.give_back(self._context)
+
+
+def _is_replaced(identity: bytes, part: zmq.Frame) -> bool:
+    """Return whether a message is left of a connection whose identity went to a newer one: libzmq then makes one up."""
+    try:
+        return identity.startswith(b"\0") and bool(part.get("Identity"))
+    except zmq.ZMQError:  # it has named none
+        return False
+    except UnicodeDecodeError:
+        return True
 
 
 def _blobs(socket: Socket) -> list[bytes]:

@@ -8,6 +8,7 @@ ever.
 
 from __future__ import annotations
 
+import array
 import asyncio
 import contextlib
 import os
@@ -42,6 +43,10 @@ EVENTS, POLLIN = int(zmq.EVENTS), int(zmq.POLLIN)
 _event = struct.Struct("=hi")
 _tcp_info = struct.Struct("128xQ")  # linux/tcp.h: tcpi_bytes_received
 
+SO_ATTACH_FILTER = 26
+_DROP = array.array("B", struct.pack("HBBI", 6, 0, 0, 0))  # linux/filter.h: the program `ret #0`
+_DROP_ALL = struct.pack("HP", 1, _DROP.buffer_info()[0])
+
 
 class Monitor:
     """Calls a function with each event of a socket: its number, its value, and the local address or the remote one."""
@@ -72,6 +77,26 @@ class Monitor:
         self._loop.remove_reader(int(self._socket.get(zmq.FD)))
         self._watched.monitor(None, 0)
         self._socket.close(0)
+
+
+def _end(connection: socket.socket) -> None:
+    """End both directions of a connection: the system resets a sender that goes on."""
+    connection.shutdown(socket.SHUT_RDWR)
+
+
+def _end_input(connection: socket.socket) -> None:
+    """End a connection whose queue may be full, so that the peer hears of it only when libzmq has closed it.
+
+    Else the peer connects again before that queue is read. ROUTER_HANDOVER then ends the queue, and libzmq 4.3.5 waits
+    for room in it for ever, with the descriptor open.
+    """
+    try:
+        connection.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, _DROP_ALL)
+    except OSError:  # the system allows no filter
+        _end(connection)
+        return
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))  # a FIN's answer is dropped
+    connection.shutdown(socket.SHUT_RD)
 
 
 class TcpMonitor:
@@ -200,7 +225,7 @@ class TcpMonitor:
         self._monitor.drain()
         if identity not in self._descriptors:  # it has just ended: the descriptor may belong to another one
             return None
-        self._shut(descriptor, "shut out", f"{count} frames of {source[:100]} were refused")
+        self._shut(descriptor, "shut out", f"{count} frames of {source[:100]} were refused", _end_input)
         return descriptor
 
     def shut(self, identity: bytes, reason: str, detail: str) -> None:
@@ -227,11 +252,11 @@ class TcpMonitor:
             raise OSError(f"{descriptor} is no connection of {self._addresses[0]}")
         return connection
 
-    def _shut(self, descriptor: int, reason: str, detail: str) -> None:
+    def _shut(self, descriptor: int, reason: str, detail: str, end: Callable[[socket.socket], None] = _end) -> None:
         """Shut a connection down. libzmq, which owns it, then notices its end."""
         name = self._name(descriptor)
         with contextlib.suppress(OSError), self._ours(descriptor) as connection:
-            connection.shutdown(socket.SHUT_RDWR)  # both directions: the system resets a sender that goes on
+            end(connection)
             for _ in range(DISCARDS_MAX):  # libzmq would read the data that has arrived already
                 if not connection.recv(DISCARDED_BYTES, socket.MSG_DONTWAIT):
                     break
