@@ -46,6 +46,18 @@ def refusal(folder: Path, text: str) -> list[str]:
     return [str(diagnostic).splitlines()[0] for diagnostic in raised.value.diagnostics]
 
 
+@pytest.mark.parametrize(
+    ("good", "copied", "says"),
+    [
+        ("name: quickstart", "name:\xa0quickstart", "line 2 has U+00A0"),
+        ("replicas: 2", "replicas:\xa02", "line 6 has U+00A0"),
+        ("  other:", "\u2002\u2002other:", "line 9 has U+2002"),
+    ],
+)
+def test_a_space_that_yaml_takes_for_a_letter_is_named(folder: Path, good: str, copied: str, says: str) -> None:
+    assert any(says in error for error in refusal(folder, GOOD.replace(good, copied)))
+
+
 def test_a_good_file_becomes_a_checked_and_placed_model(folder: Path) -> None:
     topology = load(folder, GOOD)
 

@@ -179,6 +179,7 @@ CARTS, LEDGER = "carts: {kind: .Cart, replicas: 2}", "ledger: {kind: .Ledger, co
         (["a: {kind: .Ledger, repair_after: 5s}"], "a.repair_after: there are no other copies"),
         (["a: {kind: .Cart, shards: 65}"], "a.shards: expected a number from 1 to 64, found 65"),
         (["a: {kind: .Cart, copies: 0}"], "a.copies: expected a number from 1 to 7, found 0"),
+        (["a: {kind: .Cart, copies: '3'}"], "a.copies: expected a number from 1 to 7, found '3'; write it without"),
         (["a: {kind: .Cart, repair_after: 60}"], "a.repair_after: expected"),
         ([CARTS, "a: {kind: .Cart, subscribe: carts}"], "a.subscribe: a keyed node cannot subscribe; let a plain"),
         ([CARTS, "a: {kind: .Ledger, copies: 3, subscribe: carts}"], "a node with copies cannot subscribe"),

@@ -98,7 +98,8 @@ class Values:
         number: Any = tree.value
         if type(number) is int and 1 <= number <= most:
             return number
-        self._report.add(tree.at, path, f"expected a number from 1 to {most}, found {word(number)}")
+        hint = "; write it without quotes" if isinstance(number, str) and number.isdecimal() else ""
+        self._report.add(tree.at, path, f"expected a number from 1 to {most}, found {word(number)}", hint)
         return None
 
     def one_of(self, tree: SourceTree, path: str, choices: tuple[W, ...]) -> W:
