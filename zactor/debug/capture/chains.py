@@ -129,10 +129,9 @@ def _end(
         rendered = None  # it would take longer than all else
     else:
         rendered = last(logger, method, dict(fields))
-    name = _named(fields, before).get("event", "")
-    if not _is_renderer(last):
-        fields = as_rendered(fields, rendered, str(name))
-    fields = _named(fields, before)
+    named = _named(fields, before)
+    name = named.get("event", "")
+    fields = named if _is_renderer(last) else _named(as_rendered(fields, rendered, str(name)), before)
     if isinstance(logger, logging.Logger | logging.LoggerAdapter):  # its levels and handlers decide
         _rendered.set((rendered, fields))
         return rendered
