@@ -87,6 +87,15 @@ class Ledger(Actor, durable=True):
             self.tell(self.to, Cargo(content=bytes(message.size)))
 
 
+class Picky(Ledger):
+    """Fails at each `Cargo` that has content."""
+
+    @on
+    def cargo(self, message: Cargo) -> None:
+        assert not message.content
+        self.taken += 1
+
+
 class Account(Ledger, keyed=True):
     pass
 

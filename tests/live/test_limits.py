@@ -81,6 +81,21 @@ def test_a_full_outbox_refuses_and_all_in_it_arrives_after_a_kill(tmp_path, coun
         eventually(lambda: client.ask("other", Kept(), LONG_S)[0] == count * fit, LONG_S)
 
 
+def test_a_message_beyond_the_parked_ones_waits_with_those_behind_it(tmp_path):
+    with running(tmp_path, ledger=node("Ledger", links={"to": "picky"}), picky=node("Picky")) as client:
+        client.ask("ledger", Pass(count=1001, size=1), LONG_S)
+        client.ask("ledger", Pass(count=1), LONG_S)
+        eventually(lambda: "picky:1000 " in do(tmp_path, "lost"), LONG_S)
+        do(tmp_path, "kill picky")
+        assert client.ask("picky", Kept(), LONG_S)[0] == 0
+        assert "picky:1001 " not in do(tmp_path, "lost")
+
+        do(tmp_path, "lost drop picky:1")
+
+        eventually(lambda: client.ask("picky", Kept(), LONG_S)[0] == 1, LONG_S)
+        assert "picky:1001 " in do(tmp_path, "lost")
+
+
 def test_idempotency_keys_beyond_their_number_are_refused_and_none_is_forgotten(tmp_path):
     async def fill():
         async with AsyncClient(tmp_path / "t.yaml") as client:
