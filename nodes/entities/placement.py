@@ -14,7 +14,7 @@ from zactor.actor import Actor, Down, Up, on
 from zactor.entities.copies import DescribeShards, DrainProcesses, RecoverShards, ShardStatus, StepAside
 from zactor.entities.store import PLACEMENT_NAME, ShardHost, host_of, wake
 from zactor.errors import Corrupt, DiskFull, Refused, UserError
-from zactor.message import Message, Ref
+from zactor.message import Envelope, Message, Ref
 from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.storage.setbacks import clear_setback, read_setback
 
@@ -77,7 +77,8 @@ class ShardPlacement(Actor):
         self._said: object = None
         self._known: object = None
         self._timer = self._timer_ns = self._rested_ns = self._received = 0
-        self._receiving, self._receiving_ns, self._refused_ns = -1, 0, (0, 0)
+        self._receiving, self._receiving_ns = -1, 0
+        self._refused_ns: dict[Ref[Any] | None, tuple[int, int]] = {}  # by asker: the first and the last time
         self._is_changed = self._is_woken = self._is_writing = self._is_running = self._opens = self._undoes = False
         self._warnings: dict[str, str] | None = {"state_outdated": "it reads its copies"}
         self._follow_instances()
@@ -443,26 +444,27 @@ class ShardPlacement(Actor):
     def _numbers(self, names: tuple[str, ...]) -> set[int]:
         return {number_in(name) for name in names if name.partition("/")[0] == self.census.node}
 
-    def _patiently(self, verdict: ResizeVerdict, refusal: str) -> ResizeVerdict:
-        """Turn a verdict into `wait` at first, and into `no` when it has been given for a while."""
-        now_ns = self.now_ns()
+    def _patiently(self, verdict: ResizeVerdict, refusal: str, asker: Ref[Any] | None) -> ResizeVerdict:
+        """Turn a verdict into `wait` at first, and into `no` when one command has been given it for a while."""
+        now_ns, patience_ns = self.now_ns(), PATIENCE_NS["refusal"]
+        self._refused_ns = {each: span for each, span in self._refused_ns.items() if now_ns - span[1] < patience_ns}
+        first_ns, _ = self._refused_ns.pop(asker, (now_ns, now_ns))
         if verdict.word != refusal:
-            self._refused_ns = 0, 0
             return verdict
-        first_ns, last_ns = self._refused_ns
-        first_ns = first_ns if first_ns and now_ns - last_ns < PATIENCE_NS["refusal"] else now_ns
-        self._refused_ns = first_ns, now_ns
-        return ResizeVerdict("no" if now_ns - first_ns >= PATIENCE_NS["refusal"] else "wait", verdict.text)
+        if now_ns - first_ns >= patience_ns:
+            return ResizeVerdict("no", verdict.text)
+        self._refused_ns[asker] = first_ns, now_ns
+        return ResizeVerdict("wait", verdict.text)
 
     @on
-    def may_go(self, message: MayGo) -> ResizeVerdict:
+    def may_go(self, message: MayGo, envelope: Envelope) -> ResizeVerdict:
         """Say whether processes can be emptied."""
         going = self._numbers(message.going)
         if not going or not self._is_running:
             return ResizeVerdict("pass", "it starts") if going else ResizeVerdict("yes")
         coming = self._numbers(message.coming)
         verdict = verdicts.may_go(self.census, going, coming)
-        return verdict if verdict.word == "no" else self._patiently(verdict, "wait")
+        return verdict if verdict.word == "no" else self._patiently(verdict, "wait", envelope.sender)
 
     @on(interleave=True)
     async def let_go(self, message: LetGo) -> ResizeVerdict:
@@ -515,13 +517,13 @@ class ShardPlacement(Actor):
         return verdict
 
     @on(interleave=True)
-    async def step_aside(self, message: StepAside) -> ResizeVerdict:
+    async def step_aside(self, message: StepAside, envelope: Envelope) -> ResizeVerdict:
         """Hand over the shards that this process leads, since it is about to be restarted."""
         if not self._is_running or not self.memory.is_open:
             return ResizeVerdict("yes")
         await self._refresh()
         found = verdicts.step_aside(self.census)
-        verdict = self._patiently(found, "no")
+        verdict = self._patiently(found, "no", envelope.sender)
         if message.only_asks:
             return verdict if found.word == "no" else ResizeVerdict("yes")
         was_aside = self._due_ns.pop("aside", None)

@@ -390,6 +390,9 @@ def test_a_restart_that_would_cost_a_majority_is_refused():
         assert verdict.word == "no"
         assert "carts/2 is missing" in verdict.text
 
+        cluster.start("carts/2")  # the next command waits anew, until carts/0 has heard of it
+        assert cluster.agree(StepAside(), ["carts/0"]).word == "yes"
+
 
 @pytest.mark.parametrize(("before", "after"), [(1, 3), (3, 1)])
 @pytest.mark.extra
