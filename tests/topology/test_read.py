@@ -58,6 +58,12 @@ def test_a_space_that_yaml_takes_for_a_letter_is_named(folder: Path, good: str, 
     assert any(says in error for error in refusal(folder, GOOD.replace(good, copied)))
 
 
+def test_such_a_space_hides_no_other_hint(folder: Path) -> None:
+    errors = refusal(folder, GOOD.replace("peer_timeout: 2s\ntry:", "peer_timeout: |\n \xa02s\ntryy:"))
+
+    assert any("Did you mean 'try'?" in error for error in errors)
+
+
 def test_a_good_file_becomes_a_checked_and_placed_model(folder: Path) -> None:
     topology = load(folder, GOOD)
 

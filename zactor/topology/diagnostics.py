@@ -24,7 +24,7 @@ SHOWN_LENGTH_MAX = 100
 _LINE_BREAK = re.compile(r"\r\n|\r|\n")
 
 _ODD_SPACE = re.compile(r" *(?:- )?(?:[\w.-]+:|-)?([\xa0\u2000-\u200b\u202f\u3000])")
-"""What looks like a space of the indent, or the one after a key, in text that was copied from a page."""
+"""A Unicode space in the indent or after a key, as in text that was copied from a web page."""
 
 
 class Position(NamedTuple):
@@ -108,10 +108,10 @@ class Diagnostics:
 
     def add(self, at: Position, path: str, message: str, hint: str = "") -> None:
         """Add an error. `hint` ends the sentence: it begins with a space, or is empty."""
-        for line in range(max(1, at.line - 1), at.line + 1):  # YAML notices it in the next line
-            odd = _ODD_SPACE.match(self.line(at._replace(line=line)))
-            if odd:
-                hint = f" (line {line} has U+{ord(odd[1]):04X}, which YAML takes for a letter: type a space instead)"
+        for line in (at.line, max(1, at.line - 1)):  # YAML may notice an odd space only in the next line
+            if odd := _ODD_SPACE.match(self.line(at._replace(line=line))):
+                hint += f" (line {line} has U+{ord(odd[1]):04X}, which YAML takes for a letter: type a space instead)"
+                break
         diagnostic = Diagnostic(at.file or self.file, at.line, at.column, path, message, hint, self.line(at))
         self._found.setdefault((at, path), diagnostic)
 
