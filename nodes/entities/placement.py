@@ -445,7 +445,7 @@ class ShardPlacement(Actor):
         return {number_in(name) for name in names if name.partition("/")[0] == self.census.node}
 
     def _patiently(self, verdict: ResizeVerdict, refusal: str, asker: Ref[Any] | None) -> ResizeVerdict:
-        """Turn a verdict into `wait` at first, and into `no` when one command has been given it for a while."""
+        """Answer `wait` for the verdict `refusal`, and `no` when the same asker has waited for a while."""
         now_ns, patience_ns = self.now_ns(), PATIENCE_NS["refusal"]
         self._refused_ns = {each: span for each, span in self._refused_ns.items() if now_ns - span[1] < patience_ns}
         first_ns, _ = self._refused_ns.pop(asker, (now_ns, now_ns))

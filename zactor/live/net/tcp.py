@@ -352,7 +352,7 @@ class Tcp:
     def _take_first(self, inbox: Socket, identity: bytes) -> None:
         """Read the first message of an identity, and note the sender and its connection."""
         part = inbox.recv(copy=False)
-        if _is_replaced(identity, part):  # its descriptor may be a member's by now. A member sends it again.
+        if _is_replaced(identity, part):  # drop it: another connection may have its descriptor by now
             _blobs(inbox)
             return
         assert self._monitor is not None
@@ -428,10 +428,13 @@ class Tcp:
 
 
 def _is_replaced(identity: bytes, part: zmq.Frame) -> bool:
-    """Return whether a message is left of a connection whose identity went to a newer one: libzmq then makes one up."""
+    """Return whether a newer connection has taken over the identity of a message's connection.
+
+    libzmq then gives the old one a generated identity, which begins with a zero byte. Members resend such messages.
+    """
     try:
         return identity.startswith(b"\0") and bool(part.get("Identity"))
-    except zmq.ZMQError:  # it has named none
+    except zmq.ZMQError:  # the peer has set no identity
         return False
     except UnicodeDecodeError:
         return True

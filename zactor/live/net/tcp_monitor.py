@@ -95,7 +95,8 @@ def _end_input(connection: socket.socket) -> None:
     except OSError:  # the system allows no filter
         _end(connection)
         return
-    connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))  # a FIN's answer is dropped
+    # Close with a reset: the filter would drop the ACK of a FIN.
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
     connection.shutdown(socket.SHUT_RD)
 
 
