@@ -72,7 +72,7 @@ def test_in_the_simulated_world_it_tells_the_same(name: str, seed: int, harm: tu
 @again_and_again
 @pytest.mark.parametrize("transport", TRANSPORTS)
 @every_program
-@pytest.mark.share(4)
+@pytest.mark.share(7)
 def test_with_real_processes_it_tells_the_same(
     name: str, transport: Transport, again: int, runtime: Path, tmp_path: Path
 ) -> None:

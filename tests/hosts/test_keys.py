@@ -100,6 +100,7 @@ def test_a_revoked_key_ends_its_connections_and_lets_nobody_in(two: Launched) ->
         Client(file)
 
 
+@pytest.mark.extra
 def test_a_program_goes_on_when_a_process_is_restarted_and_when_the_topology_is(two: Launched) -> None:
     with Client(key(two, "steady")) as client:
         watch = iter(client.watch("far", timeout_s=20.0))

@@ -82,7 +82,7 @@ def test_a_broken_search_is_found_by_brute_force(name: str, monkeypatch: pytest.
 
 
 @pytest.mark.parametrize("name", GUIDES)
-@pytest.mark.share(3)
+@pytest.mark.share(5)
 def test_a_wrong_guide_is_found_by_brute_force(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     module = broken(deductions, *GUIDES[name])
     for changed in ("shown_of_appends", "shown_of_queue", "shown_of_writes"):

@@ -86,6 +86,7 @@ def test_a_planted_password_reaches_the_pods_and_only_files_of_mode_600(project:
     ]
 
 
+@pytest.mark.extra
 def test_a_new_secret_replaces_its_pods_alone_by_a_checksum_that_needs_the_key(project: Project) -> None:
     project.put("vault.py", VAULT)
     project.put("t.yaml", "name: t\nnodes: {vault: {kind: ./vault.py:Vault}, other: {kind: hello.greeter}}")
@@ -238,6 +239,7 @@ def pod(name: str, *, is_ready: bool = True, revision: str = "old") -> dict[str,
         ("02", "2", "--image=new", "t-kv-0 is not ready"),
     ],
 )
+@pytest.mark.share(2)
 def test_a_quorum_with_a_pod_down_is_not_changed(
     project: Project, down: str, stuck: str, flags: str, says: str
 ) -> None:

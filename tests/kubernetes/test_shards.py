@@ -32,6 +32,7 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Project:
 
 
 @pytest.mark.parametrize(("copies", "counts"), [(3, (3, 7)), (1, (1, 2))])
+@pytest.mark.share(2)
 def test_a_node_is_one_set_with_a_budget_of_one_and_more_pods_replace_none(project, copies, counts):
     templates = []
     for count in counts:

@@ -120,6 +120,7 @@ def test_a_field_leads_to_its_message_its_request_and_its_replay_in_a_moved_proj
     assert (again[0]["event"], again[0]["message_id"], outcome["difference"]) == ("paid", pay["id"], None)
 
 
+@pytest.mark.extra
 def test_an_orderly_down_logs_no_warning(events: list[dict[str, Any]]) -> None:
     assert [event for event in events if event["level"] == "warning" and "logger" not in event] == []
 

@@ -86,7 +86,7 @@ class Pair:
 
 
 @pytest.mark.parametrize("transport", WAYS)
-@pytest.mark.share(2)
+@pytest.mark.share(4)
 def test_what_two_fresh_kernels_tell_once_arrives_without_a_retry(runtime: Path, transport: str) -> None:
     async def tell_once(number: int) -> int:
         pair = Pair(runtime, transport, number)

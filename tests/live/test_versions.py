@@ -106,6 +106,7 @@ def seen(launched: Launched, more_than: int) -> tuple[int, int, int]:
     return asyncio.run(main())
 
 
+@pytest.mark.extra
 def test_no_field_is_misread_while_processes_of_two_versions_talk(tmp_path: Path) -> None:
     write(tmp_path, 0)
     with Launched(tmp_path, TOPOLOGY) as launched:

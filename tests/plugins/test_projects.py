@@ -108,7 +108,7 @@ def project(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     return tmp_path
 
 
-@pytest.mark.share(2)
+@pytest.mark.extra
 def test_files_of_one_name_serve_programs_and_all_commands(project: Path) -> None:
     zactor("up", "-d", "shop.yaml", folder=project)
     try:

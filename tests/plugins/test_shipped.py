@@ -33,7 +33,7 @@ def printed(folder: Path, files: dict[str, str], *lines: str) -> list[str]:
 @pytest.mark.parametrize("other", OTHERS)
 @pytest.mark.parametrize("place", [0, 99], ids=["before", "behind"])
 @pytest.mark.parametrize("step", [1, -1], ids=["ours first", "theirs first"])
-@pytest.mark.share(5)
+@pytest.mark.share(8)
 def test_both_are_imported_and_each_module_once(other: str, place: int, step: int, tmp_path: Path) -> None:
     files, theirs = OTHERS[other]
     path = f"import sys; sys.path.insert({place}, {str(tmp_path)!r})"
@@ -43,6 +43,7 @@ def test_both_are_imported_and_each_module_once(other: str, place: int, step: in
 
 
 @pytest.mark.parametrize("files", [LOOSE, PACKAGE], ids=["folder", "package"])
+@pytest.mark.share(2)
 def test_a_kind_in_a_folder_called_nodes_is_the_class_that_programs_import(
     files: dict[str, str], tmp_path: Path
 ) -> None:

@@ -100,6 +100,7 @@ def test_each_seed_is_a_test(suite: pytest.Pytester) -> None:
     )
 
 
+@pytest.mark.extra
 def test_the_command_that_is_shown_runs_it_again(suite: pytest.Pytester) -> None:
     again = suite.runpytest_subprocess("test_echo.py::test_simulated[seed-3]", "--zactor-seed", "3")
     assert again.ret == pytest.ExitCode.TESTS_FAILED

@@ -122,6 +122,7 @@ def test_what_does_not_come_up_is_no_verdict(trial: Path) -> None:
     assert "it never starts" in done.stderr
 
 
+@pytest.mark.extra
 def test_what_a_schedule_cannot_do_is_said_and_left_out(trial: Path) -> None:
     pauses = ", ".join(f"{{at: {at}, do: pause, node: register, for: 1s}}" for at in ("100ms", "200ms"))
     kills = "{at: 300ms, do: kill, node: other}, {at: 1500ms, do: kill, node: register, writing: true}"
@@ -155,6 +156,7 @@ def test_it_can_be_interrupted_while_processes_are_held_up(trial: Path, number: 
     assert not processes_here()
 
 
+@pytest.mark.extra
 def test_nothing_is_left_when_it_is_killed_while_processes_are_held_up(trial: Path) -> None:
     with _begun(topology(trial, LONG_PAUSE)) as process:
         nodes = eventually(_nodes)

@@ -39,6 +39,7 @@ def replayed(capsys: pytest.CaptureFixture[str], node: str, folder: Path) -> lis
     return [json.loads(line) for line in capsys.readouterr().out.splitlines()]
 
 
+@pytest.mark.extra
 def test_every_incarnation_of_every_process_does_the_same_again(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

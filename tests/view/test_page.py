@@ -54,6 +54,7 @@ def card(page: Page, node: str) -> Locator:
     return page.locator(f".card[data-key='{node}']")
 
 
+@pytest.mark.extra
 def test_the_mistake_of_the_bank_is_found_by_clicks_alone(browser: Browser, place: Place, tmp_path: Path) -> None:
     assert place.shell("zactor up -d bank.yaml").code == 0
     server = place.start("exec zactor view")

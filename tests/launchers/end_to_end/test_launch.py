@@ -75,6 +75,7 @@ async def ask_until_answered(client: AsyncClient, node: str, message: Any) -> An
 
 
 # --- up and down
+@pytest.mark.extra
 def test_up_and_down_leave_nothing_behind_however_often(tmp_path: Path, runtime: Path) -> None:
     (tmp_path / "t.yaml").write_text(TINY)
     before = {path for path in runtime.rglob("*") if path.name != "zactor"}  # of launchers that a test has killed
@@ -177,6 +178,7 @@ def test_ctrl_c_twice_kills(tmp_path: Path) -> None:
         assert not any(map(alive, pids))
 
 
+@pytest.mark.extra
 def test_a_process_that_does_not_stop_is_killed(tmp_path: Path) -> None:
     with Launched(
         tmp_path, f"name: stubborn\nnodes:\n  node: {{kind: {kind('NeverStops')}, stop_timeout: 1s}}\n"
@@ -379,6 +381,7 @@ def test_up_reads_no_standard_input_and_survives_its_terminal(tmp_path: Path) ->
     process.stdout.close()
 
 
+@pytest.mark.extra
 def test_up_goes_on_when_nobody_reads_what_it_says(tmp_path: Path) -> None:
     with Launched(tmp_path, TINY) as launched:  # its home is where we look
         launched.ready()

@@ -88,6 +88,7 @@ def programs(launched: Launched, runtime: Path) -> Iterator[Programs]:
     eventually(lambda: not found.status()["workers"])
 
 
+@pytest.mark.extra
 def test_each_is_served_in_its_own_words(programs: Programs) -> None:
     worker, client = programs.worker(), programs.socket(zmq.REQ)
     client.send(b"tea")

@@ -109,7 +109,7 @@ def test_a_file_outlives_the_disk_of_a_host_since_its_copies_lie_apart(seed: int
         ),  # copies stay where they are
     ],
 )
-@pytest.mark.share(2)
+@pytest.mark.extra
 def test_copies_that_lie_together_are_found(owner: Any, function: str, before: str, after: str, says: str) -> None:
     with mistaken(owner, function, before, after):
         verdict, because = on_hosts(4 if owner is hosts else 2)

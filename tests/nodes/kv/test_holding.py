@@ -73,6 +73,7 @@ def test_who_is_told_to_end_ends_its_command_first(
     assert lines(log) == ["begun", "told", "ended", "child ended", "next"]
 
 
+@pytest.mark.extra
 def test_ctrl_c_may_end_the_command_before_its_holder_does(store: Launched, log: Path) -> None:
     for _ in range(3):
         words = ("lock", "deploy", "--", "sh", "-c", "echo begun >> log; exec sleep 60")
@@ -111,6 +112,7 @@ def test_a_second_signal_ends_a_command_that_does_not_listen(store: Launched, lo
     assert holder.wait(PATIENCE_S) == 128 + signal.SIGTERM
 
 
+@pytest.mark.extra
 def test_a_command_under_two_locks_ends_before_the_outer_one_is_free(store: Launched, log: Path) -> None:
     inner = command("kv", "lock", "inner", "--", "sh", "-c", f"echo $$ >> log; {DEAF}")
     holder = begin(store, "lock", "deploy", "--", *inner)

@@ -203,6 +203,7 @@ def test_no_clock_is_sure_of_a_wrong_time_when_a_leap_second_comes(simulated: Si
     assert not simulated.logged("clock_stepped")
 
 
+@pytest.mark.extra
 def test_clients_that_ask_each_other_have_the_time_from_servers_alone(simulated: Simulated) -> None:
     """Else each takes the other's doubts into its own, and back; and without a server they would call that the time."""
     for name in ("t1", "t2"):

@@ -117,6 +117,7 @@ def server_port(launched: Launched) -> str:
     return re.findall(r"listening address=127\.0\.0\.1:(\d+)", found)[0]  # type: ignore[no-any-return]
 
 
+@pytest.mark.extra
 def test_chronyd_reads_the_offset_that_our_server_was_told_to_have(clocks: Launched, tmp_path: Path) -> None:
     lines = (f"server 127.0.0.1 port {server_port(clocks)} iburst maxsamples 4", "cmdport 0", "bindcmdaddress /")
     done = subprocess.run(

@@ -152,7 +152,7 @@ def test_a_mistake_is_found(kind: type, name: str, wrong: Any, monkeypatch: pyte
         "counts what was accepted in another ballot",
     ],
 )
-@pytest.mark.share(2)
+@pytest.mark.share(3)
 def test_a_slip_is_found(owner: type, function: str, before: str, after: str) -> None:
     with mistaken(owner, function, before, after), pytest.raises(AssertionError):
         trials(200)

@@ -34,6 +34,7 @@ def test_a_seed_finds_nothing_wrong(seed: int) -> None:
     assert (result.verdict, result.because) == ("ok", "")
 
 
+@pytest.mark.extra
 def test_of_several_primary_clocks_one_leads_in_the_end() -> None:
     topology = load(TRIAL, overrides=["master.clock_class=6"])
 

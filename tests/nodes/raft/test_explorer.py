@@ -33,12 +33,13 @@ def test_one_term_with_a_kill_is_right_in_every_state() -> None:
 
 
 @pytest.mark.parametrize("each", SCOPES, ids=lambda each: each.name)
-@pytest.mark.share(3)
+@pytest.mark.share(5)
 def test_the_first_states_of_each_scope_are_right(each: Scope) -> None:
     Explorer(each).run(1_000)
 
 
 @pytest.mark.parametrize("name", SEEN_SOON)
+@pytest.mark.share(2)
 def test_a_mistake_is_found(name: str) -> None:
     assert hunt(MUTANTS[name], STATES_MAX)
 
@@ -52,6 +53,7 @@ def test_a_violation_says_how_it_came_to_that() -> None:
     assert caught.value.steps[-1].endswith("Vote(term=1, is_granted=True, is_pre=False, lineage=())")
 
 
+@pytest.mark.extra
 def test_states_that_differ_by_names_are_one() -> None:
     """With each peer as the one who begins, there are as many states as with any other."""
     kept = set()

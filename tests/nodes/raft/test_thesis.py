@@ -230,6 +230,7 @@ def test_5_2_a_vote_that_is_not_saved_elects_two() -> None:
         [elections_among_peers_that_die(seed) for seed in range(10)]
 
 
+@pytest.mark.extra
 def test_5_3_a_log_that_is_cut_without_a_conflict_is_seen_at_random() -> None:
     with broken("a follower cuts its log without a conflict (PySyncObj)"), pytest.raises(AssertionError):
         [at_random(seed) for seed in range(20)]
@@ -466,7 +467,7 @@ def followers3(leader: str) -> list[str]:
 
 @pytest.mark.parametrize("asked", ASKED)
 @pytest.mark.parametrize("victims", ["the leader", "a follower", "a new one", "all"])
-@pytest.mark.share(7)
+@pytest.mark.share(11)
 def test_4_3_a_crash_at_any_step_leaves_a_group_that_goes_on(asked: str, victims: str) -> None:
     what = ASKED[asked]
     for count in range(70):
