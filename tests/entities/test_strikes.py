@@ -34,7 +34,9 @@ class Mine(Actor, durable=True, keyed=True):
         if message.harm:
             with open(message.witness, "a") as file:
                 file.write("x")
-            os._exit(9) if message.harm == "kill" else time.sleep(3)
+            # The second attempt blocks until the first has ended and another copy leads. If it ended before that
+            # election, it would be committed.
+            os._exit(9) if message.harm == "kill" else time.sleep(2 if os.path.getsize(message.witness) == 1 else 5)
         self.total += 1
         return self.total
 """
