@@ -270,7 +270,7 @@ async def _million(stack: AsyncExitStack, size: int) -> list[Row]:
 
     return [
         Row(f"million: fill {count} entities", "1/s", partial(ours.fill, count), once=True),
-        Row("million: memory", "B", memory, bar=Bar(ours=300e6)),
+        Row("million: memory", "B", memory, bar=Bar(ours=300e6), once=True),  # later rounds have a new process
         Row("million: random keys", "1/s", partial(ours.many, 80, count), Peer("active keys", active), Bar(ratio=0.5)),
         Row("million: first answer after kill -9", "s", start, bar=Bar(ours=2)),
     ]
