@@ -53,7 +53,7 @@ def test_ctrl_c_ends_logs_that_follow(stage: Place) -> None:
 
 
 @pytest.mark.parametrize("jobs", [1, 2])
-@pytest.mark.share(2)
+@pytest.mark.extra
 def test_ctrl_c_ends_a_campaign(alone: Place, jobs: int) -> None:
     sim = alone.start(f"zactor sim trial.yaml --seeds 1..999 -j {jobs}")
     lines_until(sim, lambda lines: lines[-1].startswith("seed 1"))

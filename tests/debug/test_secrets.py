@@ -100,6 +100,7 @@ nodes:
 
 
 @pytest.mark.live
+@pytest.mark.extra
 def test_no_file_of_a_run_has_it_also_behind_a_balancer() -> None:
     place = Place()
     (place.folder / "vault.py").write_text(VAULT)

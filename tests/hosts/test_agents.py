@@ -23,6 +23,7 @@ def two(tmp_path: Path) -> Iterator[Launched]:
         eventually(lambda: not processes_here())
 
 
+@pytest.mark.extra
 def test_another_launcher_goes_on_with_the_same_processes_when_the_first_is_killed(two: Launched) -> None:
     zactor("kv", "put", "greeting", "hello", folder=two.folder)
     before = two.pids()

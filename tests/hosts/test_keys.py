@@ -117,6 +117,7 @@ def test_a_program_goes_on_when_a_process_is_restarted_and_when_the_topology_is(
         assert client.ask("greeter", Greet(name="you")) == "Hello, you!"
 
 
+@pytest.mark.extra
 def test_keys_outlive_their_topology_s_run_and_are_made_without_one(two: Launched) -> None:
     zactor("down", folder=two.folder)
     early = key(two, "early", "-t", str(two.file))

@@ -298,7 +298,7 @@ def test_an_actor_is_re_executed_alone_from_the_tap_to_the_last_output(seed: int
 
 
 @pytest.mark.parametrize("seed", range(3))
-@pytest.mark.share(3)
+@pytest.mark.extra
 def test_a_record_that_ends_anywhere_as_after_kill_9_differs_nowhere(seed: int) -> None:
     whole = recorded(seed, steps=40)
 

@@ -170,6 +170,7 @@ def test_each_problem_has_a_line_and_nothing_is_written(project: Project) -> Non
     assert set(os.listdir()) - {"__pycache__"} == before
 
 
+@pytest.mark.extra
 def test_a_gateway_has_a_port_and_its_pods_alone_have_its_keys(project: Project) -> None:
     project.put("keys.yaml", f"admin: {{secret: {PLANTED}-of-the-door}}", 0o600)
     project.put("../tls.pem", "pem")

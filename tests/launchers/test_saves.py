@@ -169,6 +169,7 @@ def test_no_file_of_a_save_leads_out_of_the_state(tmp_path: Path, path: str) -> 
         read_save(tmp_path / "saved")
 
 
+@pytest.mark.extra
 def test_a_save_that_a_crash_has_ended_is_none(tmp_path: Path) -> None:
     home = home_with(tmp_path, NEW)
     effects = 0

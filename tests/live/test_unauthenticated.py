@@ -457,7 +457,7 @@ def is_shut(connection: socket.socket) -> bool:
     return True
 
 
-@pytest.mark.share(2)
+@pytest.mark.extra
 def test_half_handshakes_and_silence_are_cut_off_and_named(target: Launched) -> None:
     starts = (b"", GREETING[:1], GREETING[:10], GREETING[:40], GREETING)
     with unharmed(target), contextlib.ExitStack() as stack:

@@ -55,6 +55,7 @@ def test_a_kind_in_a_folder_called_nodes_is_the_class_that_programs_import(
     ]
 
 
+@pytest.mark.extra
 def test_the_other_package_does_not_run_unless_it_is_used(tmp_path: Path) -> None:
     path = "import sys; sys.path.append('.')"
 

@@ -84,6 +84,7 @@ def is_refusal(text):
     ("line", "shown"),
     [("check tour.yaml", "tour: ok"), ("sim durable-trial.yaml --seeds 1..2 -j 2", "2 seeds: 2 ok")],
 )
+@pytest.mark.share(2)
 def test_check_and_sim_need_no_call_of_linux(elsewhere, line, shown):
     done = elsewhere("-m", "zactor.cli.main", *line.split())
 

@@ -159,6 +159,7 @@ def _mypy(folder: Path, program: str) -> tuple[str, int]:
     return report, status
 
 
+@pytest.mark.extra
 def test_mypy_knows_the_type_of_an_answer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(ROOT)
 

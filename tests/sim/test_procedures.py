@@ -36,6 +36,7 @@ def scheduled(name: str, text: str = EACH) -> tuple[runner.Topology, runner.Seed
 
 
 @pytest.mark.parametrize("name", ["raft", pytest.param("paxos", marks=pytest.mark.extra)])
+@pytest.mark.extra
 def test_each_fault_of_operators_acts_and_loses_nothing_without_a_word(name: str) -> None:
     result = runner.run(*scheduled(name))
 

@@ -145,7 +145,7 @@ def test_what_runs_cannot_be_copied(trial: Path) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-@pytest.mark.share(2)
+@pytest.mark.extra
 def test_it_can_be_interrupted_while_processes_are_held_up(trial: Path, number: signal.Signals) -> None:
     with _begun(topology(trial, LONG_PAUSE)) as process:
         nodes = eventually(_nodes)

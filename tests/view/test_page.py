@@ -99,6 +99,7 @@ def test_the_mistake_of_the_bank_is_found_by_clicks_alone(browser: Browser, plac
     assert (server.communicate()[1], server.returncode) == (b"", 130)
 
 
+@pytest.mark.extra
 def test_a_failing_seed_shows_two_leaders(browser: Browser, place: Place, tmp_path: Path) -> None:
     with broken("who voted votes again for another"):
         said = place.command("zactor sim raft-trial.yaml --seed 1").out

@@ -100,6 +100,7 @@ def test_a_process_that_fails_too_often_is_given_up_where_everybody_can_see_it(t
         eventually(lambda: ask(launched, "watcher", word("Told")())[-1] == "up")
 
 
+@pytest.mark.extra
 def test_a_process_that_stands_still_is_hung_and_can_be_stopped_killed_and_started(tmp_path: Path) -> None:
     with Launched(tmp_path, TWO) as launched:
         pid = launched.ready().pid("one")

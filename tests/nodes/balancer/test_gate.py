@@ -164,6 +164,7 @@ def cook(worker: zmq.Socket[bytes], dishes: int) -> None:
         idle = 0 if rest else idle + 1
 
 
+@pytest.mark.extra
 def test_majordomo_s_asynchronous_client_gets_all_its_answers(programs: Programs) -> None:
     """As `mdclient2` of the ZeroMQ guide: it sends all requests, here before there is a worker, and then counts."""
     count, address = 5_000, f"{programs.address}.crowd"

@@ -33,7 +33,7 @@ def test_a_seed_finds_nothing_wrong(seed: int) -> None:
 
 
 @pytest.mark.parametrize("mutant", FOUND, ids=lambda mutant: mutant.name)
-@pytest.mark.share(2)
+@pytest.mark.extra
 def test_a_mistake_is_found(mutant: Mutant, thorough: bool) -> None:
     with checkout(mutant) as copy:
         assert hunt_in(copy, mutant.seed, mutant.seed, TRIAL, CALM if thorough else None).counts()

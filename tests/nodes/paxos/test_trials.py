@@ -35,7 +35,7 @@ def test_a_mistake_can_still_be_made(mutant: Mutant) -> None:
 
 
 @pytest.mark.parametrize("mutant", [mutant for mutant in MUTANTS if mutant.seed], ids=lambda mutant: mutant.name)
-@pytest.mark.share(3)
+@pytest.mark.extra
 def test_a_mistake_is_found_under_faults_and_not_without_them(mutant: Mutant, thorough: bool) -> None:
     with checkout(mutant) as copy:
         found = hunt_in(copy, mutant.seed, mutant.seed, TRIAL, () if thorough else None)

@@ -44,7 +44,7 @@ def test_of_several_primary_clocks_one_leads_in_the_end() -> None:
 
 
 @pytest.mark.parametrize("mutant", FOUND, ids=lambda mutant: mutant.name)
-@pytest.mark.share(2)
+@pytest.mark.extra
 def test_a_mistake_is_found(mutant: Mutant, thorough: bool) -> None:
     with checkout(mutant) as copy:
         assert hunt_in(copy, mutant.seed, mutant.seed, TRIAL, () if thorough else None).counts()

@@ -220,6 +220,7 @@ def elections_among_peers_that_die(seed: int) -> Group:
     return group
 
 
+@pytest.mark.extra
 def test_5_2_peers_that_die_elect_one_leader_in_a_term() -> None:
     for seed in range(10):
         assert elections_among_peers_that_die(seed).leaders
