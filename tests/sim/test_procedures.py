@@ -35,7 +35,7 @@ def scheduled(name: str, text: str = EACH) -> tuple[runner.Topology, runner.Seed
     return topology, msgspec.structs.replace(runner.plan_of(topology, 1), replicas={"kv": 3})
 
 
-@pytest.mark.parametrize("name", ["raft", pytest.param("paxos", marks=pytest.mark.extra)])
+@pytest.mark.parametrize("name", ["raft", "paxos"])
 @pytest.mark.extra
 def test_each_fault_of_operators_acts_and_loses_nothing_without_a_word(name: str) -> None:
     result = runner.run(*scheduled(name))
