@@ -102,6 +102,7 @@ def test_it_is_drawn_anew_until_q(terminal: Callable[[str], Terminal]) -> None:
 
 @pytest.mark.live
 @pytest.mark.parametrize(("end", "code"), [(b"\x03", 130), (signal.SIGTERM, 0)], ids=["Ctrl-C", "SIGTERM"])
+@pytest.mark.share(2)
 def test_the_terminal_is_as_before_however_it_ends(
     terminal: Callable[[str], Terminal], end: bytes | signal.Signals, code: int
 ) -> None:

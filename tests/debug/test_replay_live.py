@@ -214,6 +214,7 @@ def test_after_kill_9_no_recorded_input_is_lost(tmp_path: Path, number: int) -> 
 
 
 @pytest.mark.parametrize(("index", "shown"), [(7, "7000"), (None, "0")])
+@pytest.mark.share(2)
 def test_the_debugger_stops_in_the_handler_of_a_message(tmp_path: Path, index: int | None, shown: str) -> None:
     (tmp_path / "diary.py").write_text(DIARY)
     with Launched(tmp_path, TOPOLOGY) as launched:

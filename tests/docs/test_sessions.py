@@ -51,7 +51,11 @@ def checkout() -> Iterator[Place]:
     place.close()
 
 
-@pytest.mark.parametrize("page", SESSIONS, ids=lambda page: page.stem)
+@pytest.mark.parametrize(
+    "page",  # that about simulation runs two campaigns
+    [pytest.param(page, marks=pytest.mark.extra if page.stem == "simulation" else []) for page in SESSIONS],
+    ids=lambda page: page.stem,
+)
 def test_every_file_and_command_of_a_page_does_what_it_says(page: Path, checkout: Place) -> None:
     for example in examples(page):
         if example.language == "console":

@@ -163,7 +163,7 @@ def crowded_history(seed: int, stale: bool = False) -> History:
 
 
 @pytest.mark.parametrize("seed", range(4))
-@pytest.mark.share(4)
+@pytest.mark.extra
 def test_the_model_of_notes_decides_crowded_histories(seed: int) -> None:
     judge = judge_named("linearizable")
 

@@ -116,6 +116,7 @@ def test_the_order_of_a_client_holds_for_calls_without_an_answer_and_for_those_t
 
 @pytest.mark.parametrize("model", SERVICES)
 @pytest.mark.parametrize("criterion", [LINEARIZABLE, SEQUENTIAL, STALE], ids=["linearizable", "sequential", "stale"])
+@pytest.mark.share(4)
 def test_a_counterexample_has_no_order_whatever_the_others_did_and_no_less_does(
     model: str, criterion: Criterion
 ) -> None:

@@ -70,7 +70,7 @@ def broken(whole: ModuleType, old: str, new: str) -> ModuleType:
 
 
 @pytest.mark.parametrize("name", MUTANTS)
-@pytest.mark.share(3)
+@pytest.mark.share(7)
 def test_a_broken_search_is_found_by_brute_force(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     module = broken(search, *MUTANTS[name])
     for changed in ("LinearizationSearch", "SearchItem", "chains", "take_turns"):

@@ -407,6 +407,7 @@ def test_watchers_of_a_process_that_leaves_hear_down_though_its_actors_were_not_
 # --- both, all
 @pytest.mark.parametrize("flood", [0, FLOOD])
 @pytest.mark.parametrize("apart_ns", [0, 1, LATENCY_NS // 2, LATENCY_NS, 2 * LATENCY_NS])
+@pytest.mark.share(3)
 def test_two_leave_at_once_or_nearly_so(flood: int, apart_ns: int) -> None:
     virtual, kernels = processes("front", "back")
     front, back = kernels

@@ -349,7 +349,7 @@ def run_all(seeds: Iterable[int]) -> None:
 
 
 @pytest.mark.parametrize("first", range(0, 200, 20))
-@pytest.mark.share(3)
+@pytest.mark.share(5)
 def test_two_links_agree_and_deliver_in_order_and_once_whatever_goes_wrong(first: int) -> None:
     run_all(range(first, first + 20))
 

@@ -53,7 +53,7 @@ async def taken(rig: Rig) -> dict[str, bytes]:
 
 
 @pytest.mark.parametrize("seed", range(8))
-@pytest.mark.share(4)
+@pytest.mark.share(8)
 def test_an_image_is_what_was_there_at_its_moment_whatever_is_done_while_it_is_read(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
 

@@ -92,6 +92,7 @@ def test_check_and_sim_need_no_call_of_linux(elsewhere, line, shown):
     assert shown in done.stdout
 
 
+@pytest.mark.extra
 def test_a_seed_that_fails_is_recorded_without_a_call_of_linux(elsewhere, tmp_path):
     trial = (tmp_path / "configs" / "durable-trial.yaml").read_text()
     (tmp_path / "configs" / "lost.py").write_text("def never(actors):\n    return 'it is never so'\n")

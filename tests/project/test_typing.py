@@ -168,6 +168,7 @@ def test_mypy_knows_the_type_of_an_answer(tmp_path: Path, monkeypatch: pytest.Mo
     assert (status, report.splitlines()) == (0, ["Success: no issues found in 1 source file"])
 
 
+@pytest.mark.extra
 def test_mypy_refuses_each_mistake_on_its_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(ROOT)
 

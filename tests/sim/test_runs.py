@@ -223,7 +223,7 @@ BREAKING = ("kill", "power", "blink", "pause", "partition", "cut", "refuse", "lo
 
 
 @pytest.mark.parametrize("kind", FAULTS)
-@pytest.mark.share(2)
+@pytest.mark.share(4)
 def test_each_fault_acts_and_is_counted_where_it_does(kind: str) -> None:
     at = "10ms" if kind == "full_disk" else "1s"  # the only file does not grow after its first write
     faults = f"{{at: {at}, do: {kind}, {ACTS[kind][1:]}, {{at: 5s, do: kill, node: register}}"  # it reads its disk
@@ -285,6 +285,7 @@ def test_a_run_that_does_not_count_yet_goes_on_with_the_faults_that_are_left() -
     assert (result.verdict, result.faults) == ("ok", {"cut": 1, "kill": 1, "pause": 1})
 
 
+@pytest.mark.extra
 def test_damage_beyond_the_budget_is_spared() -> None:
     rot = "{at: 5s, do: rot, node: register, times: 20}"
 
@@ -353,6 +354,7 @@ def test_dates_are_made_and_known_as_ever() -> None:
         assert msgspec.json.decode(msgspec.json.encode(made), type=type(EPOCH)) == made
 
 
+@pytest.mark.extra
 def test_a_storm_of_events_names_who_makes_it() -> None:
     result = stage.run(stage.topology(register="storm: true"))
 
@@ -374,6 +376,7 @@ def test_a_workload_that_is_wrong_is_one_clear_message(wrong: str, because: str)
     assert re.search(because, result.because)
 
 
+@pytest.mark.extra
 def test_a_failure_in_a_file_runs_again_with_the_same_trace(tmp_path: Path) -> None:
     trial = load(TRIAL)
     plan = msgspec.structs.replace(runner.plan_of(trial, 2), for_ns=3 * 10**9)
@@ -404,6 +407,7 @@ def test_a_file_that_is_no_bundle_is_one_clear_message(tmp_path: Path, content: 
         read_bundle(path)
 
 
+@pytest.mark.extra
 def test_a_failure_is_shrunk_to_the_faults_that_it_needs() -> None:
     faults = ", ".join(f"{{at: {at}s, do: step, node: register, by: 1s}}" for at in range(1, 18))
     trial = stage.topology(register="careless: true", faults=f"{faults}, {POWER}")

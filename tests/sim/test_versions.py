@@ -8,7 +8,7 @@ from tests.sim.versions import problem
 from zactor.message import decoder
 
 
-@pytest.mark.share(4)
+@pytest.mark.share(12)
 @pytest.mark.parametrize("seed", range(12))
 def test_no_field_is_misread_and_each_message_is_handled_or_counted(seed: int) -> None:
     assert problem(seed) == ""

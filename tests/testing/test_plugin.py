@@ -117,6 +117,7 @@ def test_the_command_that_is_shown_runs_it_again(suite: pytest.Pytester) -> None
         (["--zactor-seed", "1", "--zactor-seeds", "2"], "ERROR: *exclude each other: leave one of them out"),
     ],
 )
+@pytest.mark.share(3)
 def test_seeds_that_cannot_be_meant_are_refused(suite: pytest.Pytester, options: list[str], text: str) -> None:
     result = suite.runpytest_subprocess(*options)
 

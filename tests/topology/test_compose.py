@@ -143,6 +143,7 @@ def test_a_reference_that_cannot_be_filled_is_refused_where_it_stands(folder: Pa
     assert refusal(folder, text) == [f"t.yaml:4:51: nodes.a.settings.salutation: {says}"]
 
 
+@pytest.mark.extra
 def test_variables_cannot_blow_a_topology_up(folder: Path) -> None:
     items = ", ".join(["x"] * 1000)
     uses = ", ".join(["'${v}'"] * 1000)

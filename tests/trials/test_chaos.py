@@ -55,6 +55,7 @@ def trial(runtime: Path, tmp_path: Path) -> Path:
     return tmp_path
 
 
+@pytest.mark.extra
 def test_a_register_that_keeps_its_promises_is_ok_while_it_is_killed_and_paused(trial: Path) -> None:
     faults = f"{KILL}, {{at: 1s, do: pause, node: '*', for: 200ms}}, {{at: 1s, do: power, node: register}}"
     done = zactor("chaos", str(topology(trial, faults)), "--json", folder=trial)

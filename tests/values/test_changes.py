@@ -136,6 +136,7 @@ class Classes:
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.share(3)
 def test_random_changes_keep_the_meaning_of_stored_values_or_are_refused(seed: int) -> None:
     rng, numbers = random.Random(seed), itertools.count(10)
     fields = {number: (f"f{number}", "int", " = 0") for number in (1, 2, 3)}

@@ -257,7 +257,7 @@ def test_the_manual_says_whether_a_type_travels_and_is_kept(row: Row, tmp_path: 
 
 
 @pytest.mark.parametrize("seed", sorted({*range(SEEDS), 588}))  # 588 replays a SecretBytes in a subclass
-@pytest.mark.share(2)
+@pytest.mark.share(5)
 def test_a_value_of_random_classes_comes_back_on_every_way(seed: int, tmp_path: Path) -> None:
     made = generated(seed, KEEPER)
     value, kind = made.make(), made.Put

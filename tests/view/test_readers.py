@@ -86,6 +86,7 @@ def test_causes_answers_and_failures_are_those_of_trace(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("in_python", [False, True])
+@pytest.mark.share(2)
 def test_any_bytes_in_a_record_give_a_page(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_python: bool, thorough: bool
 ) -> None:
@@ -213,6 +214,7 @@ def test_the_folder_has_at_most_3000_lines() -> None:
 
 
 @pytest.mark.parametrize("words", ["view", "diagram", "diff a b", "export perfetto"])
+@pytest.mark.share(4)
 def test_without_numpy_a_verb_says_what_to_install(words: str) -> None:
     program = "import runpy, sys; sys.modules['numpy'] = None; runpy.run_module('zactor.cli.main', run_name='__main__')"
 

@@ -256,6 +256,7 @@ processes:
     assert "bad: failed: no such luck" in launched.text().partition("did not come up")[2]
 
 
+@pytest.mark.extra
 def test_up_names_the_node_whose_on_start_never_returns(tmp_path: Path) -> None:
     topology = f"""\
 name: slow

@@ -316,6 +316,7 @@ def test_the_namespace_says_what_the_model_says(seed: int) -> None:
         (Inodes, "pieces", "return [(part, ", "return [(inode, "),
     ],
 )
+@pytest.mark.share(4)
 def test_mistakes_are_found(owner: type, function: str, before: str, after: str) -> None:
     with mistaken(owner, function, before, after), pytest.raises((AssertionError, KeyError)):
         compare(0)

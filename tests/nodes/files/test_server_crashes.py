@@ -45,6 +45,7 @@ def all_is_whole(stage: Stage, name: str) -> None:
 
 @CRASHES
 @pytest.mark.parametrize("victim", [A, B])
+@pytest.mark.share(3)
 def test_a_chunk_whose_seal_was_answered_is_whole_and_else_is_whole_or_can_be_sealed_again(
     victim: str, crash: str
 ) -> None:

@@ -58,7 +58,7 @@ def lines(log: Path) -> list[str]:
         (["elect", "chief", "me"], signal.SIGINT),
     ],
 )
-@pytest.mark.share(2)
+@pytest.mark.share(3)
 def test_who_is_told_to_end_ends_its_command_first(
     store: Launched, log: Path, verb: list[str], number: signal.Signals
 ) -> None:

@@ -53,6 +53,7 @@ def test_what_rots_on_all_disks_is_not_made_up_for() -> None:
 
 
 @pytest.mark.parametrize("mutant", FOUND, ids=lambda mutant: mutant.name)
+@pytest.mark.extra
 def test_a_mistake_is_found_under_faults_and_not_without_them(mutant: Mutant, thorough: bool) -> None:
     with checkout(mutant) as copy:
         found = hunt_in(copy, mutant.seed, mutant.seed, TRIAL, () if thorough else None)

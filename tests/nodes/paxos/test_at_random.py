@@ -86,6 +86,7 @@ def test_no_two_values_are_chosen_whatever_happens(seed: int) -> None:
     all_agree(at_random(seed))
 
 
+@pytest.mark.extra
 def test_what_is_rare_does_happen() -> None:
     groups = [at_random(seed) for seed in range(20)]
 

@@ -45,6 +45,7 @@ def test_two_ballots_are_right_in_every_state(scope: Scope) -> None:
 
 
 @pytest.mark.parametrize("mutant", [each for each in MUTANTS if not each.is_deep], ids=lambda mutant: mutant.name)
+@pytest.mark.share(4)
 def test_a_mistake_is_found(mutant: Mutant) -> None:
     assert hunt(mutant, STATES_MAX)
 

@@ -43,6 +43,7 @@ def test_a_mistake_is_found_under_faults_and_not_without_them(mutant: Mutant, th
     assert (found.seed, found.calm) == (mutant.seed, 0)
 
 
+@pytest.mark.extra
 def test_seed_39_goes_on_until_a_value_is_chosen() -> None:
     topology = load(CONFIGS / "paxos-trial.yaml")
 

@@ -39,7 +39,7 @@ def test_the_first_states_of_each_scope_are_right(each: Scope) -> None:
 
 
 @pytest.mark.parametrize("name", SEEN_SOON)
-@pytest.mark.share(2)
+@pytest.mark.share(5)
 def test_a_mistake_is_found(name: str) -> None:
     assert hunt(MUTANTS[name], STATES_MAX)
 

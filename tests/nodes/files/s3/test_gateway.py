@@ -258,6 +258,7 @@ def test_rights_hold_below_their_folder_and_keys_change_without_a_restart(doors:
     eventually(lambda: b"InvalidAccessKeyId" in fetch(reader.generate_presigned_url("get_object", at))[1])
 
 
+@pytest.mark.extra
 def test_a_new_certificate_is_used_and_a_broken_one_is_not(doors: Doors) -> None:
     file, first = doors.launched.folder / "tls.pem", ssl.get_server_certificate(doors.address("tls"))
     file.write_text("half of it")
@@ -397,6 +398,7 @@ def test_bad_keys_on_standard_input_are_refused(
         cli.s3(keys=Path("-"), certificate=pem)
 
 
+@pytest.mark.extra
 def test_an_upload_that_nobody_finishes_expires(tmp_path: Path) -> None:
     text = TOPOLOGY.partition("  keyed")[0].replace("listen:", "expire_after: 1s, listen:")
     with private_runtime(), Launched(tmp_path, text) as launched, ExitStack() as stack:
