@@ -357,8 +357,10 @@ class Tcp:
             return
         assert self._monitor is not None
         descriptor = int(part.get(zmq.SRCFD))
-        if self._outcasts.get(identity) == descriptor and self._monitor.is_new(descriptor):
+        if self._outcasts.get(identity) == descriptor:
             self._drop(inbox, identity)  # perhaps left behind by it, and the descriptor is a member's by now
+            if not self._monitor.is_new(descriptor) and self._monitor.is_connected(identity):
+                self._outcasts[identity] = NOWHERE  # it is back, and its next message comes by the new connection
             return
         is_here = self._monitor.met(identity, descriptor)
         if not is_here and identity in self._outcasts:

@@ -113,6 +113,7 @@ class TcpMonitor:
         *,
         has_keys: bool,
     ) -> None:
+        self._inbox = inbox
         self._ended = ended
         self._is_behind = is_behind
         self._note_rejection = note_rejection
@@ -143,11 +144,14 @@ class TcpMonitor:
                 self._refused.pop(identity, None)
                 self._ended(identity)
         elif event == zmq.EVENT_ACCEPTED:
-            self._waiting[value] = (self._loop.time(), self._name(value))
-            if self._timer is None:
-                self._timer = self._loop.call_later(LOOK_S, self._look)
+            self._await_introduction(value)
         elif event != zmq.EVENT_HANDSHAKE_FAILED_AUTH:  # the code that refused an unknown key has reported it
             self._failed[address] = event, value
+
+    def _await_introduction(self, descriptor: int) -> None:
+        self._waiting[descriptor] = (self._loop.time(), self._name(descriptor))
+        if self._timer is None:
+            self._timer = self._loop.call_later(LOOK_S, self._look)
 
     def _look(self) -> None:
         """Close connections that were silent for too long, or that send data which never arrives here."""
@@ -194,15 +198,29 @@ class TcpMonitor:
         for them.
         """
         self._monitor.drain()
-        if descriptor not in self._waiting:
-            return False
         before = self._identities.get(descriptor)
+        if descriptor not in self._waiting:
+            if before is None or not self.is_connected(identity) or self.is_connected(before):
+                return False
+            self._await_introduction(descriptor)  # it was introduced by a message of the connection before it
         if before is not None:  # one of the two came too late; which one is unknown, so neither counts as introduced
             del self._descriptors[before]
             self._refused.pop(before, None)
             self._ended(before)
         self._identities[descriptor] = identity
         self._descriptors[identity] = descriptor
+        return True
+
+    def is_connected(self, identity: bytes) -> bool:
+        """Return whether an identity has a connection. libzmq tells that only to a sender, so it gets an empty frame.
+
+        A member would count that frame as undecodable: ask only when a descriptor is in doubt.
+        """
+        Bare.get(self._inbox, EVENTS)  # the socket learns of the latest ends
+        try:
+            self._inbox.send_multipart((identity, b""), zmq.NOBLOCK)
+        except zmq.ZMQError as problem:
+            return problem.errno != zmq.EHOSTUNREACH
         return True
 
     def is_new(self, descriptor: int) -> bool:
@@ -216,7 +234,7 @@ class TcpMonitor:
         self._waiting.pop(self._descriptors.get(identity, -1), None)
 
     def refused(self, identity: bytes, source: str) -> int | None:
-        """Count a refused message. If its connection was closed for that, return its descriptor."""
+        """Count a refused message. If that was one too many, close its connection and return its descriptor."""
         descriptor = self._descriptors.get(identity)
         if descriptor is None:  # it has ended
             return None
@@ -226,7 +244,8 @@ class TcpMonitor:
         self._monitor.drain()
         if identity not in self._descriptors:  # it has just ended: the descriptor may belong to another one
             return None
-        self._shut(descriptor, "shut out", f"{count} frames of {source[:100]} were refused", _end_input)
+        if self.is_connected(identity):  # else the messages were left by an earlier connection with that descriptor
+            self._shut(descriptor, "shut out", f"{count} frames of {source[:100]} were refused", _end_input)
         return descriptor
 
     def shut(self, identity: bytes, reason: str, detail: str) -> None:

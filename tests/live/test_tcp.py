@@ -1,0 +1,132 @@
+"""What an ended tcp connection left unread has its descriptor, and is not taken for the word of the next connection.
+
+libzmq's threads go on while a test does not await: so the inbox is like that of a process whose handler blocks.
+"""
+
+import asyncio
+import contextlib
+import socket
+
+import pytest
+
+from tests.live.running import PATIENCE_S, eventually_in_loop
+from tests.live.test_unauthenticated import GREETING, command
+from zactor.live.net import tcp_monitor
+from zactor.live.net.tcp import Tcp
+from zactor.live.net.transport import REFUSED_MAX
+
+pytestmark = pytest.mark.live
+
+
+class Inbox:
+    """An owner that accepts only the frame `hello`, and counts what is read."""
+
+    is_bound = True
+
+    def __init__(self):
+        self.outlets, self.read, self.reasons = {}, 0, []
+        self.tcp = Tcp(self, 0, None, "", is_client=False)
+        self.address = self.tcp.bind("tcp://127.0.0.1:*")[0]
+
+    def take_in(self, work, *arguments):
+        work(*arguments)
+
+    def meet(self, identity, outlet):
+        self.outlets[identity.decode()] = outlet
+        return identity.decode()
+
+    def take(self, source, frame, blobs):
+        self.read += 1
+        return frame == b"hello"
+
+    take_first = take
+
+    def ended(self, source):
+        del self.outlets[source]
+
+    def note_rejection(self, source, reason, detail):
+        self.read += reason == "poured on"
+        self.reasons.append(reason)
+
+    def connect(self, peer, identity, *frames):
+        host, port = self.address.removeprefix("tcp://").split(":")
+        peer.settimeout(PATIENCE_S)
+        peer.connect((host, int(port)))
+        properties = b"\x0bSocket-Type\0\0\0\x06DEALER\x08Identity" + len(identity).to_bytes(4) + identity
+        peer.sendall(GREETING + command(b"READY", properties))
+        read_until(peer, b"READY")
+        send(peer, *frames)
+
+
+def send(peer, *frames):
+    peer.sendall(b"".join(bytes([0, len(each)]) + each for each in frames))
+
+
+def read_until(peer, word):
+    came = b""
+    while word not in came:
+        more = peer.recv(4096)
+        assert more, "it was shut out"
+        came += more
+
+
+def hang_up(peer):
+    """Return when the inbox has closed its descriptor. Ours stays, so that the next connection gets that one."""
+    with contextlib.suppress(OSError):  # it was reset
+        peer.shutdown(socket.SHUT_WR)
+        while peer.recv(4096):
+            pass
+
+
+@contextlib.contextmanager
+def inbox_and_peers():
+    inbox = Inbox()
+    with contextlib.closing(inbox.tcp), socket.socket() as one, socket.socket() as two, socket.socket() as three:
+        yield inbox, one, two, three
+
+
+async def assert_answered(inbox, member, count):
+    await eventually_in_loop(lambda: inbox.read == count)
+    assert list(inbox.outlets) == ["member"]
+    assert inbox.outlets["member"].send(b"welcome", [])
+    read_until(member, b"welcome")
+
+
+@pytest.mark.parametrize("was_shut_out", [False, True])
+def test_nobody_is_shut_out_for_what_the_connection_before_it_has_sent(was_shut_out, monkeypatch):
+    monkeypatch.setattr(tcp_monitor, "LEFT_BEHIND_S", 0.0)  # a busy process reads it later than that
+    garbage = [b"garbage"] * REFUSED_MAX
+
+    async def main():
+        with inbox_and_peers() as (inbox, earlier, flood, member):
+            if was_shut_out:
+                inbox.connect(earlier, b"flood", *garbage)
+                await eventually_in_loop(lambda: "shut out" in inbox.reasons)
+                with contextlib.suppress(ConnectionResetError):
+                    while earlier.recv(4096):
+                        pass
+            count = inbox.read + 2 * len(garbage)
+            inbox.connect(flood, b"flood", *garbage, *garbage)
+            hang_up(flood)
+            inbox.connect(member, b"member")
+            await eventually_in_loop(lambda: inbox.read == count)
+
+            assert inbox.reasons.count("shut out") == was_shut_out
+            send(member, b"hello")
+            await assert_answered(inbox, member, count + 1)
+
+    asyncio.run(main())
+
+
+def test_a_client_is_answered_although_one_before_it_greeted_and_gave_up():
+    async def main():
+        with inbox_and_peers() as (inbox, impatient, member, _):
+            inbox.connect(impatient, b"impatient", b"hello")
+            hang_up(impatient)
+            inbox.connect(member, b"member")
+            await eventually_in_loop(lambda: inbox.read == 1)
+
+            send(member, b"hello")
+            await assert_answered(inbox, member, 2)
+
+    asyncio.run(main())
