@@ -56,6 +56,7 @@ def test_in_virtual_time_a_program_tells_its_story(name: str, golden: Callable[[
 
 
 @every_program
+@pytest.mark.share(3)
 def test_in_virtual_time_its_story_is_always_the_same(name: str) -> None:
     assert on_virtual.story(program(name)) == virtual_story(name)
 

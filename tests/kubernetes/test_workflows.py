@@ -50,6 +50,7 @@ class Trip(Workflow):
 """
 
 
+@pytest.mark.extra
 def test_an_export_refuses_code_that_would_strand_a_run_of_the_cluster(tmp_path, monkeypatch):
     project = Project(tmp_path, monkeypatch)
     project.put("flow_kind.py", FLOW)

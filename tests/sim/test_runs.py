@@ -233,7 +233,7 @@ def test_each_fault_acts_and_is_counted_where_it_does(kind: str) -> None:
 
 
 @pytest.mark.parametrize("kind", BREAKING)
-@pytest.mark.share(3)
+@pytest.mark.share(8)
 def test_what_breaks_connections_is_noticed_by_their_ends(kind: str) -> None:
     fault = f"{{at: 2s, do: {kind}, {ACTS[kind][1:]}"
     result, logs = stage.run_with_logs(stage.topology(faults=fault))

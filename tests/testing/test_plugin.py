@@ -88,6 +88,7 @@ def test_what_a_probe_did_not_expect_is_named(suite: pytest.Pytester) -> None:
     result.stdout.no_fnmatch_line("*raise AssertionError*")
 
 
+@pytest.mark.extra
 def test_each_seed_is_a_test(suite: pytest.Pytester) -> None:
     result = suite.runpytest_subprocess("-k", "simulated", "--zactor-seeds", "4")
 

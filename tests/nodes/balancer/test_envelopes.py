@@ -253,6 +253,7 @@ def test_rfc_7_nothing_is_sent_after_disconnect(outside: Outside, last: bytes) -
     assert outside.stage.ask("door", Heard()) == ()
 
 
+@pytest.mark.extra
 def test_services_that_nobody_offers_or_wants_are_forgotten(outside: Outside) -> None:
     for number in range(1_100):
         outside.say(b"c%d" % number, b"", OLD, b"cook%d" % number, b"tea")

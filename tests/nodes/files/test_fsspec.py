@@ -391,6 +391,7 @@ def test_the_files_of_a_transaction_appear_at_its_end(fs: ZactorFileSystem) -> N
     assert (fs.cat("/a"), fs.cat("/b")) == (b"small", LARGE)
 
 
+@pytest.mark.extra
 def test_a_put_that_does_not_fit_is_told_to_who_writes(tmp_path: Path) -> None:
     topology = tmp_path / "t.yaml"
     topology.write_text(FSSPEC.replace("fsspec", "little").replace("256MiB", "32MiB"))

@@ -170,7 +170,7 @@ def test_a_command_may_read_from_the_terminal(store: Launched, log: Path) -> Non
         (b"a word", b"a word\n"),
     ],
 )
-@pytest.mark.share(5)
+@pytest.mark.extra
 def test_the_bytes_of_a_value_reach_a_pipe(store: Launched, value: bytes, shown: bytes) -> None:
     subprocess.run(command("kv", "put", "a", "-"), cwd=store.folder, input=value, check=True, capture_output=True)
 

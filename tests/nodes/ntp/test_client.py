@@ -234,6 +234,7 @@ def test_who_has_the_time_from_here_is_no_server_of_a_majority(simulated: Simula
     assert [status(simulated, name).status for name in "ab"] == ["synced", "synced"]
 
 
+@pytest.mark.extra
 def test_a_ring_of_clients_without_a_server_counts_itself_out(simulated: Simulated) -> None:
     simulated.add("time", NtpServer)
     for name, other in (("a", "b"), ("b", "c"), ("c", "a")):

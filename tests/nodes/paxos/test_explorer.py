@@ -29,6 +29,7 @@ from zactor.sansio.effects import Effect
 STATES_MAX = 10_000
 
 
+@pytest.mark.extra
 def test_three_ballots_with_majorities_are_right_in_every_state() -> None:
     explorer = Explorer(SCOPES[0])
 

@@ -66,7 +66,7 @@ def test_states_that_differ_by_names_are_one() -> None:
 
 
 @pytest.mark.parametrize("kills", [0, 1])
-@pytest.mark.share(2)
+@pytest.mark.extra
 def test_what_is_left_out_leaves_nothing_out(kills: int) -> None:
     """Without any of its thoughts the explorer comes to the same peers with the same pasts."""
     explorer = Explorer(Scope("tiny", 1, 0, kills, is_quick=True, is_sure=True, electors=(0, 1)))

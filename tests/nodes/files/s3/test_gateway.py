@@ -351,6 +351,7 @@ def test_clients_wait_while_a_door_restarts_and_its_recording_replays(doors: Doo
     assert all(LARGE[:100] not in each.read_bytes() for each in doors.launched.run_folder().glob("open.*.rec"))
 
 
+@pytest.mark.extra
 def test_a_command_opens_a_door_beside_a_topology(doors: Doors, at: Any) -> None:
     words = command("fs", "s3", "-t", str(doors.launched.file), "--listen")
     with subprocess.Popen([*words, "127.0.0.1:0"], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as door:
