@@ -12,6 +12,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.cli.transcript import Place
+from tests.support.ports import free_port
 from zactor.cli.prometheus import CONNECTIONS_MAX, LOOPBACK, exposition
 
 ODD = 'a "b"\\\n'
@@ -83,12 +84,6 @@ def test_actors_that_are_no_nodes_are_left_out() -> None:
 
 
 # --- at its port
-def free_port() -> int:
-    with socket.create_server((LOOPBACK, 0)) as server:
-        port: int = server.getsockname()[1]
-        return port
-
-
 def get(port: int, path: str, method: str = "GET") -> tuple[int, str]:
     connection = http.client.HTTPConnection(LOOPBACK, port, timeout=10.0)
     try:

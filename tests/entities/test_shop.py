@@ -11,7 +11,6 @@ import json
 import os
 import random
 import shutil
-import socket
 import sys
 import threading
 import time
@@ -23,6 +22,7 @@ import pytest
 
 from tests.cli.transcript import Place, forking
 from tests.docs.pages import ROOT
+from tests.support.ports import free_port
 from zactor import Refused
 from zactor.plugins import registry
 
@@ -137,8 +137,7 @@ class Customer:
 
 class RunningShop:
     def __init__(self, place, provider):
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            self.port = free.getsockname()[1]
+        self.port = free_port()
         self.place, self.provider, self.kills = place, provider, 0
         file = place.folder / "shop" / "shop.yaml"
         shutil.copytree(SHOP, file.parent, ignore=shutil.ignore_patterns(".zactor"))

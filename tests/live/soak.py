@@ -16,13 +16,12 @@ import os
 import random
 import re
 import shutil
-import socket
 import sys
 import tempfile
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import ExitStack, asynccontextmanager, suppress
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 import httpx
@@ -30,6 +29,7 @@ import httpx
 from nodes.files import AsyncFiles
 from tests.docs.pages import ROOT
 from tests.live.running import Launched, private_runtime, tried
+from tests.support.ports import free_port
 
 MIB = 1 << 20
 CUSTOMERS, ORDERS_OF_EACH, PAUSE_S, KILL_EVERY_S, PATIENCE_S = 4, 100, 1.0, 20.0, 120.0
@@ -155,8 +155,7 @@ def stays_level(quarters: list[Figures]) -> bool:
 
 
 def soak(folder: Path, minutes: float) -> bool:
-    with ExitStack() as stack:
-        ports = [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(3)]
+    ports = [free_port() for _ in range(3)]
     shutil.copytree(ROOT / "configs", folder, dirs_exist_ok=True, ignore=shutil.ignore_patterns(".zactor"))
     source = folder / "shop/shop.py"
     source.write_text(

@@ -14,6 +14,7 @@ import zmq
 from tests.live.test_process import assignment
 from tests.live.test_sockets import Bare
 from tests.live.test_unauthenticated import is_shut, shake_hands
+from tests.support.ports import free_port
 from zactor.errors import UserError
 from zactor.live.net import addresses, transport
 from zactor.live.net.addresses import to_listen
@@ -117,18 +118,6 @@ def test_a_stranger_is_shut_out_by_ipv4_and_ipv6(address: str, monkeypatch: pyte
         sockets.close()
 
     asyncio.run(main())
-
-
-def free_port() -> int:
-    """The first of two ports that nobody has."""
-    while True:
-        with socket.create_server(("127.0.0.1", 0)) as first:
-            port: int = first.getsockname()[1]
-            try:
-                socket.create_server(("127.0.0.1", port + 1)).close()
-            except OSError:
-                continue
-            return port
 
 
 def test_a_process_listens_where_its_assignment_says_and_at_the_next_port_for_bulk(

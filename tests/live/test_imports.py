@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import socket
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.live.running import Launched, command, zactor
+from tests.support.ports import free_port
 
 SHOP = """
 import os, pathlib, socket, time
@@ -103,9 +103,7 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     (folder / "shop.py").write_text(SHOP)
     (folder / "shop.env").write_text("URL=first\n")
     (folder / "password").write_text("one\n")
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
-    with Launched(folder, TOPOLOGY % port) as launched:
+    with Launched(folder, TOPOLOGY % free_port()) as launched:
         assert "loading" not in launched.ready().text()
         yield folder
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 import json
 import re
 import shutil
-import socket
 
 import pytest
 
 from tests.cli.transcript import Place, forking
 from tests.docs.pages import ROOT
 from tests.live.running import eventually
+from tests.support.ports import free_port
 from zactor.sim import runner
 from zactor.topology.read import load
 
@@ -45,8 +45,7 @@ def place():
     place = Place()
     for name in ("tour.yaml", "tour.py", "tour_zeromq.py"):
         shutil.copy(TOUR.with_name(name), place.folder)
-    with socket.create_server(("127.0.0.1", 0)) as one, socket.create_server(("127.0.0.1", 0)) as other:
-        ports = {"8750": one.getsockname()[1], "5750": other.getsockname()[1]}  # several tours may run at once
+    ports = {"8750": free_port(), "5750": free_port()}  # several tours may run at once
     for file in (place.folder / "tour.yaml", place.folder / "tour_zeromq.py"):
         file.write_text(re.sub("8750|5750", lambda found: str(ports[found[0]]), file.read_text()))
     yield place

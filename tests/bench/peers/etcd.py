@@ -9,7 +9,6 @@ from __future__ import annotations
 import json
 import os
 import shutil
-import socket
 import subprocess
 import time
 import urllib.request
@@ -20,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.bench.parted import Parted
+from tests.support.ports import free_port
 
 HERE = Path(__file__).parent
 
@@ -128,7 +128,7 @@ class Etcd:
     def __init__(self, folder: Path, timeouts: Timeouts, places: Parted | None) -> None:
         self._timeouts = timeouts
         if places is None:
-            ends = [f"127.0.0.1:{port}" for port in _free_ports(2 * MEMBERS)]
+            ends = [f"127.0.0.1:{free_port()}" for _ in range(2 * MEMBERS)]
             self.members = [Member(f"m{index}", folder, *ends[2 * index : 2 * index + 2]) for index in range(MEMBERS)]
         else:
             hosts = [places.address(index) for index in range(MEMBERS)]
@@ -182,14 +182,3 @@ def running(folder: Path, timeouts: Timeouts = BY_DEFAULT, places: Parted | None
         yield cluster
     finally:
         cluster.stop()
-
-
-def _free_ports(count: int) -> Sequence[int]:
-    sockets = [socket.socket() for _ in range(count)]
-    try:
-        for each in sockets:
-            each.bind(("127.0.0.1", 0))
-        return [each.getsockname()[1] for each in sockets]
-    finally:
-        for each in sockets:
-            each.close()

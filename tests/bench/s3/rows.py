@@ -12,7 +12,6 @@ import os
 import random
 import re
 import shutil
-import socket
 import statistics
 import subprocess
 import sys
@@ -31,6 +30,7 @@ from tests.bench.files.rows import folder
 from tests.bench.harness import Bar, Bench, Peer, Row, Scale, Unit
 from tests.bench.peers.filesystems import WEED
 from tests.bench.running import topology
+from tests.support.ports import free_port
 
 HERE = Path(__file__).parent
 
@@ -133,14 +133,9 @@ async def _bucket(port: int) -> None:
             await asyncio.sleep(0.5)
 
 
-def _free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        return int(taken.getsockname()[1])
-
-
 def _seaweedfs(port: int, place: Path) -> list[str]:
-    ports = [f"-{each}.port{kind}={_free_port()}" for each in ("master", "volume", "filer") for kind in ("", ".grpc")]
-    own = [f"-s3.port={port}", f"-s3.port.grpc={_free_port()}", "-ip=127.0.0.1", "-ip.bind=127.0.0.1"]
+    ports = [f"-{each}.port{kind}={free_port()}" for each in ("master", "volume", "filer") for kind in ("", ".grpc")]
+    own = [f"-s3.port={port}", f"-s3.port.grpc={free_port()}", "-ip=127.0.0.1", "-ip.bind=127.0.0.1"]
     return [str(WEED), "server", "-s3", f"-dir={place}", "-volume.max=100", "-master.telemetry=false", *own, *ports]
 
 
@@ -156,7 +151,7 @@ PUBLIC = b'{"Statement":[{"Effect":"Allow","Principal":"*","Action":"s3:*","Reso
 
 def _start(stack: AsyncExitStack, name: str) -> int:
     """Start a peer, and return its port; 0 if it is not installed."""
-    port, place = _free_port(), folder(stack)
+    port, place = free_port(), folder(stack)
     words = PEERS[name][0](port, place)
     if shutil.which(words[0]) is None:
         return 0

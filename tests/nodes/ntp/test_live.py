@@ -6,7 +6,6 @@ import json
 import os
 import re
 import shutil
-import socket
 import struct
 import subprocess
 from collections.abc import Iterator
@@ -20,6 +19,7 @@ from nodes.ntp.packet import code, decode, encode, from_ns
 from tests.bench.parted import WITHOUT_CLOCK
 from tests.live.running import Launched, eventually, private_runtime, tried
 from tests.nodes.ntp.test_packet import CAPTURED
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.live
 
@@ -31,13 +31,6 @@ nodes:
   stamper: {kind: ntp.stamper, replicas: 2}
   outside: {kind: ntp.client, settings: {hosts: ["127.0.0.1:PORT"], poll: 250ms}}
 """
-
-
-def free_port() -> int:
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as found:
-        found.bind(("127.0.0.1", 0))
-        port: int = found.getsockname()[1]
-        return port
 
 
 def chronyd(*arguments: str) -> list[str]:
