@@ -52,7 +52,7 @@ def checkout() -> Iterator[Place]:
 
 
 @pytest.mark.parametrize(
-    "page",  # that about simulation runs two campaigns
+    "page",  # simulation.md is slow: it runs two campaigns
     [pytest.param(page, marks=pytest.mark.extra if page.stem == "simulation" else []) for page in SESSIONS],
     ids=lambda page: page.stem,
 )

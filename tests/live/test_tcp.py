@@ -1,6 +1,6 @@
-"""What an ended tcp connection left unread has its descriptor, and is not taken for the word of the next connection.
+"""A new tcp connection may reuse the descriptor of one that left unread messages. They must not count as its own.
 
-libzmq's threads go on while a test does not await: so the inbox is like that of a process whose handler blocks.
+Between two awaits only libzmq's threads run, as in a process whose handler blocks.
 """
 
 import asyncio
@@ -10,8 +10,8 @@ import socket
 import pytest
 
 from tests.live.running import PATIENCE_S, eventually_in_loop
-from tests.live.test_unauthenticated import GREETING, command
-from zactor.live.net import tcp_monitor
+from tests.live.test_unauthenticated import GREETING, command, is_shut
+from zactor.live.net import addresses, tcp_monitor
 from zactor.live.net.tcp import Tcp
 from zactor.live.net.transport import REFUSED_MAX
 
@@ -49,7 +49,7 @@ class Inbox:
         self.reasons.append(reason)
 
     def connect(self, peer, identity, *frames):
-        host, port = self.address.removeprefix("tcp://").split(":")
+        host, port = addresses.split(self.address)
         peer.settimeout(PATIENCE_S)
         peer.connect((host, int(port)))
         properties = b"\x0bSocket-Type\0\0\0\x06DEALER\x08Identity" + len(identity).to_bytes(4) + identity
@@ -72,10 +72,8 @@ def read_until(peer, word):
 
 def hang_up(peer):
     """Return when the inbox has closed its descriptor. Ours stays, so that the next connection gets that one."""
-    with contextlib.suppress(OSError):  # it was reset
-        peer.shutdown(socket.SHUT_WR)
-        while peer.recv(4096):
-            pass
+    peer.shutdown(socket.SHUT_WR)
+    assert is_shut(peer)
 
 
 @contextlib.contextmanager
@@ -102,9 +100,7 @@ def test_nobody_is_shut_out_for_what_the_connection_before_it_has_sent(was_shut_
             if was_shut_out:
                 inbox.connect(earlier, b"flood", *garbage)
                 await eventually_in_loop(lambda: "shut out" in inbox.reasons)
-                with contextlib.suppress(ConnectionResetError):
-                    while earlier.recv(4096):
-                        pass
+                assert is_shut(earlier)
             count = inbox.read + 2 * len(garbage)
             inbox.connect(flood, b"flood", *garbage, *garbage)
             hang_up(flood)

@@ -177,7 +177,7 @@ async def another_has_more(peer: Peer) -> None:
 
 @pytest.mark.parametrize("power", [False, True])
 @pytest.mark.parametrize("act", [saves, snapshots, another_has_more])
-@pytest.mark.share(4)
+@pytest.mark.share(5)
 def test_a_crash_between_any_two_steps_leaves_what_was_promised(
     act: Callable[[Peer], Awaitable[None]], power: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
