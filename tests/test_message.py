@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from zactor.errors import Failure, Refused, TooLarge
-from zactor.kernel.lane import EMPTY, FrameBuilder, frame
-from zactor.kernel.wire import (
+from zactor.kernel.connections.lane import EMPTY, FrameBuilder, frame
+from zactor.kernel.formats.wire import (
     BULK,
     CONTROL,
     FRAME_BYTES,

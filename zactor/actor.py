@@ -47,8 +47,8 @@ if typing.TYPE_CHECKING:
     from zactor.kernel import signatures
     from zactor.kernel.cell import Cell, Wait
     from zactor.kernel.runtime import DurableClass
-    from zactor.kernel.stream_iterate import LibraryItems
-    from zactor.kernel.stream_reader import ActorStream
+    from zactor.kernel.streaming.stream_iterate import LibraryItems
+    from zactor.kernel.streaming.stream_reader import ActorStream
 
 
 class Down(Message[None]):

@@ -62,13 +62,13 @@ class Later(Generic[A]):
     def is_patient(self) -> bool:
         """Whether the message is a task of `map`, which would rather wait than be shed."""
         ask = self.mail.ask
-        return ask is not None and bool(ask.flags & 1)  # `zactor.kernel.wire.PATIENT`
+        return ask is not None and bool(ask.flags & 1)  # `zactor.kernel.formats.wire.PATIENT`
 
     @property
     def is_job(self) -> bool:
         """Whether the sender does not wait for the work: the message was told, or a gateway answers it with 202."""
         ask = self.mail.ask
-        return ask is None or bool(ask.flags & 4)  # `zactor.kernel.wire.JOB`
+        return ask is None or bool(ask.flags & 4)  # `zactor.kernel.formats.wire.JOB`
 
     def accept(self) -> bool:
         """Take on a job: a message that `is_job`. A gateway then answers 202.

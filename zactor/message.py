@@ -1,7 +1,7 @@
 """Messages, references and ids.
 
-A `Message` is a typed, frozen value. On the wire it is a msgpack array in the order of its fields; `kernel/layouts.py`
-reads those that another version of their class wrote.
+A `Message` is a typed, frozen value. On the wire it is a msgpack array in the order of its fields;
+`kernel/formats/layouts.py` reads those that another version of their class wrote.
 """
 
 from __future__ import annotations
@@ -227,7 +227,7 @@ class Opaque(Message["Opaque"], wire="zactor.Opaque"):
     is_idempotent: bool = False
     load: Load | None = None
     layout: Any = None
-    """The layout that its sender gave it: a `zactor.kernel.layouts.Layout`."""
+    """The layout that its sender gave it: a `zactor.kernel.formats.layouts.Layout`."""
     is_stream: bool = False
     """Whether it holds a `Stream`. Its items are then `Opaque`, too."""
 

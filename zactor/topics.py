@@ -1,6 +1,6 @@
 """Topics, on which actors publish, and the pure rules for them: which messages a subscriber wants, and which are kept.
 
-`zactor.kernel.publishing` and `zactor.kernel.subscribing` carry the messages.
+`zactor.kernel.topics.publishing` and `zactor.kernel.topics.subscribing` carry the messages.
 """
 
 from __future__ import annotations

@@ -17,9 +17,9 @@ from zactor.actor import Down
 from zactor.backoff import Backoff
 from zactor.context import Later
 from zactor.errors import ActorStopped, AskTimeout, ConnectionLost, Failure, NotBegun, Overloaded, Refused, Unhandled
-from zactor.kernel.capacity import Capacity, EndIfStuck, GetCapacity
-from zactor.kernel.deferring import ReadersBehind as ReadersBehind
-from zactor.kernel.left_threads import ThreadsLeft as ThreadsLeft
+from zactor.kernel.actors.left_threads import ThreadsLeft as ThreadsLeft
+from zactor.kernel.delivery.deferring import ReadersBehind as ReadersBehind
+from zactor.kernel.queries.capacity import Capacity, EndIfStuck, GetCapacity
 from zactor.message import Message, Opaque, Ref
 from zactor.units import format_duration
 

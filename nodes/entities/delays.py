@@ -1,7 +1,7 @@
 """Long work deposes nobody: a copy waits for a leader whose process is busy, and a leader for busy followers.
 
-A process whose loop is busy sends signs instead of heartbeats (`zactor.kernel.busy`). They only delay elections. So a
-sign that is missing or wrong costs time, and never data.
+A process whose loop is busy sends signs instead of heartbeats (`zactor.kernel.delivery.busy`). They only delay
+elections. So a sign that is missing or wrong costs time, and never data.
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from zactor.kernel.layouts import layout_of, reading
+from zactor.kernel.formats.layouts import layout_of, reading
 from zactor.message import Message, Opaque, decoder
 from zactor.topics import key_of
 from zactor.values import words

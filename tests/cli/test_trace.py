@@ -10,7 +10,7 @@ import msgspec
 from zactor.cli.commands.trace import _text
 from zactor.debug.formatting import Contents
 from zactor.debug.trace import Hop
-from zactor.kernel.layouts import layout_of
+from zactor.kernel.formats.layouts import layout_of
 from zactor.message import Message, Ref, encode
 from zactor.recording.scan import RecordingFacts
 

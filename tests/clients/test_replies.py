@@ -11,7 +11,7 @@ from tests.live.running import eventually_in_loop
 from zactor.clients import replies
 from zactor.clients.plainrouter import PlainRouterServer
 from zactor.clients.router import RouterServer
-from zactor.kernel import progress
+from zactor.kernel.connections import progress
 from zactor.live.net import zmtp
 
 pytestmark = pytest.mark.live

@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from tests.conformance.on_virtual import played
 from tests.conformance.stage import PATIENCE_S, Program
-from zactor.kernel.wire import Inspect
+from zactor.kernel.formats.wire import Inspect
 from zactor.message import Message, Ref
 from zactor.sim.heap import SECOND_NS
 from zactor.sim.world import Knobs

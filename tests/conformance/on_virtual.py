@@ -7,8 +7,8 @@ from typing import Any, TypeVar
 
 from tests.conformance.stage import PATIENCE_S, Program
 from zactor.kernel.cell import Wait
+from zactor.kernel.formats.wire import Inspect
 from zactor.kernel.scheduler import Kernel
-from zactor.kernel.wire import Inspect
 from zactor.message import Message, Ref
 from zactor.sim.virtual import Outside, Virtual
 from zactor.topology.instances import add_instance

@@ -12,15 +12,15 @@ from tests.conformance import on_sim, on_virtual
 from tests.conformance.stage import Program
 from zactor.actor import Up
 from zactor.errors import Failure
+from zactor.kernel.actors.life import Lifecycle
+from zactor.kernel.actors.waits import Waits
+from zactor.kernel.actors.watching import Watching
+from zactor.kernel.asking.cycles import Cycles
 from zactor.kernel.cell import NOTHING
-from zactor.kernel.cycles import Cycles
-from zactor.kernel.life import Lifecycle
-from zactor.kernel.link import PeerLink, SessionLost
-from zactor.kernel.mailroom import Mailroom
-from zactor.kernel.peers import Peers
+from zactor.kernel.connections.link import PeerLink, SessionLost
+from zactor.kernel.delivery.mailroom import Mailroom
+from zactor.kernel.delivery.peers import Peers
 from zactor.kernel.scheduler import Kernel
-from zactor.kernel.waits import Waits
-from zactor.kernel.watching import Watching
 from zactor.sim.virtual import Virtual
 from zactor.sim.world import Knobs, ProcessWorld
 

@@ -18,8 +18,8 @@ import zactor
 from tests.docs.pages import DOCS
 from zactor.cli.prometheus import exposition
 from zactor.errors import Failure, Refused
-from zactor.kernel.jobs import FAILED
-from zactor.kernel.mailroom import TAKEN_BACK
+from zactor.kernel.asking.jobs import FAILED
+from zactor.kernel.delivery.mailroom import TAKEN_BACK
 from zactor.supervision import SECOND_NS, Supervision
 from zactor.values.words import typed
 
@@ -102,7 +102,7 @@ def test_every_counter_is_in_the_table() -> None:
 
 
 def test_every_reason_of_a_dead_letter_is_in_the_table() -> None:
-    text = "".join(path.read_text() for path in KERNEL.glob("*.py"))
+    text = "".join(path.read_text() for path in KERNEL.rglob("*.py"))
     reasons = set(re.findall(r'dead_letter\(\s*"([a-z ]+)"', text)) | {TAKEN_BACK, FAILED}
 
     assert {first_code(row[0]) for row in rows("debugging", "reasons")} == reasons

@@ -11,7 +11,7 @@ from tests.durability.harness import Ground
 from tests.durability.shapes import JOURNAL, ONE_COPY, Shape, only_in
 from zactor import Actor, Message, Ref, on
 from zactor.durability.messages import AdoptState
-from zactor.kernel.inspection import inspect
+from zactor.kernel.queries.inspection import inspect
 from zactor.sim.disk import Files
 from zactor.testing.faults import Simulated
 

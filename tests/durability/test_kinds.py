@@ -26,8 +26,8 @@ from zactor.actor import describe
 from zactor.durability import client_sessions, outbox
 from zactor.durability.entries import Entries
 from zactor.durability.messages import GetCopy, GiveBack, ListAside
-from zactor.kernel.rights import Rights
-from zactor.kernel.wire import AGAIN, NO_MORE, TOLD, Asked, Letter
+from zactor.kernel.connections.rights import Rights
+from zactor.kernel.formats.wire import AGAIN, NO_MORE, TOLD, Asked, Letter
 from zactor.message import CLIENT_NUMBER, first_id
 
 in_all_shapes = pytest.mark.usefixtures("shape")

@@ -12,7 +12,7 @@ from tests.durability.shapes import KEYED, THREE_COPIES, WITHOUT_KEYS, Shape, on
 from zactor import Actor, ActorFailed, Down, LinkChanged, Message, Ref, Refs, Topic, Up, link, on
 from zactor.durability.export import pieces_of
 from zactor.durability.messages import GetCopy
-from zactor.kernel import inspection
+from zactor.kernel.queries import inspection
 from zactor.sim.virtual import VirtualWorld
 from zactor.testing import Simulated
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 
-from zactor.kernel.wire import ConnectionRoute
+from zactor.kernel.formats.wire import ConnectionRoute
 from zactor.sim.virtual import LATENCY_NS, Virtual, VirtualWorld
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.kernel.ways import ZACTOR
-from zactor.kernel.link import CLOSED, NEW, OURS, THEIRS
+from zactor.kernel.connections.link import CLOSED, NEW, OURS, THEIRS
 
 README = ZACTOR / "kernel" / "README.md"
 

@@ -7,9 +7,18 @@ from typing import Any
 
 import msgspec
 
-from zactor.kernel.lane import FrameBuilder, frame
+from zactor.kernel.connections.lane import FrameBuilder, frame
+from zactor.kernel.formats.wire import (
+    CONTROL,
+    MAIL,
+    PROTOCOL_VERSION,
+    PROTOCOLS,
+    ConnectionRoute,
+    Frame,
+    Welcome,
+    decode_frame,
+)
 from zactor.kernel.scheduler import Kernel
-from zactor.kernel.wire import CONTROL, MAIL, PROTOCOL_VERSION, PROTOCOLS, ConnectionRoute, Frame, Welcome, decode_frame
 from zactor.sim.virtual import Virtual
 
 WELCOME = Welcome("key", 0, PROTOCOL_VERSION)

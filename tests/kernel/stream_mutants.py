@@ -15,8 +15,10 @@ from tests.support.mutation import ROOT, Ground, main
 TRIAL = ROOT / "configs" / "trials" / "streams-trial.yaml"
 UNITS = ("tests/kernel/test_streams.py", "tests/kernel/test_stream_peers.py", "tests/kernel/test_backlogs.py")
 
-READER, WRITER, STREAMS = (f"zactor/kernel/{stem}.py" for stem in ("stream_reader", "stream_writer", "streams"))
-CANCELLING = "zactor/kernel/cancelling.py"
+READER, WRITER, STREAMS = (
+    f"zactor/kernel/streaming/{stem}.py" for stem in ("stream_reader", "stream_writer", "streams")
+)
+CANCELLING = "zactor/kernel/asking/cancelling.py"
 
 MUTANTS = (
     Mutant(
@@ -97,7 +99,7 @@ MUTANTS = (
     ),
     Mutant(
         "burst: a writer goes on waiting for a reader that is lost",
-        "zactor/kernel/peers.py",
+        "zactor/kernel/delivery/peers.py",
         "        self._kernel.backlogs.forget(link)\n",
         "        if link.is_client:\n            self._kernel.backlogs.forget(link)\n",
     ),

@@ -9,10 +9,10 @@ import pytest
 from tests.kernel.balance import assert_balanced
 from zactor.actor import Actor, Down, Up, on
 from zactor.errors import AskTimeout, ConnectionLost, Overloaded
-from zactor.kernel.lane import OUTBOX_MESSAGES
-from zactor.kernel.peers import ProcessEntry
+from zactor.kernel.connections.lane import OUTBOX_MESSAGES
+from zactor.kernel.delivery.peers import ProcessEntry
+from zactor.kernel.formats.wire import BULK, MAIL
 from zactor.kernel.scheduler import Kernel
-from zactor.kernel.wire import BULK, MAIL
 from zactor.message import Bulk, Envelope, Message, Ref
 from zactor.sim.virtual import Outside, Virtual
 

@@ -11,10 +11,10 @@ from hypothesis import strategies as st
 
 from tests.kernel.raw import WELCOME, RawClient
 from zactor.actor import Actor, on
-from zactor.kernel.lane import FrameBuilder, frame
-from zactor.kernel.layouts import signed
-from zactor.kernel.link import LocalIdentity, PeerLink
-from zactor.kernel.wire import FRAME_LETTERS, MAIL, Letter, decode_frame, unfolded
+from zactor.kernel.connections.lane import FrameBuilder, frame
+from zactor.kernel.connections.link import LocalIdentity, PeerLink
+from zactor.kernel.formats.layouts import signed
+from zactor.kernel.formats.wire import FRAME_LETTERS, MAIL, Letter, decode_frame, unfolded
 from zactor.message import Message, encode
 from zactor.sim.virtual import Virtual
 

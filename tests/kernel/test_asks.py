@@ -23,8 +23,8 @@ from zactor.errors import (
     TooLarge,
     Unhandled,
 )
+from zactor.kernel.formats.wire import CHAIN_LENGTH_MAX
 from zactor.kernel.scheduler import Kernel
-from zactor.kernel.wire import CHAIN_LENGTH_MAX
 from zactor.message import MESSAGE_SIZE_MAX, Envelope, Message, Ref, format_id
 from zactor.sim.virtual import Virtual
 

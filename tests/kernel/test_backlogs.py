@@ -14,9 +14,9 @@ from nodes.balancer import Broker
 from tests.kernel.balance import assert_balanced
 from zactor import Actor, ConnectionLost, Message, Ref, Stream, on
 from zactor.debug.replay import Replay
-from zactor.kernel import backlogs
-from zactor.kernel.progress import PATIENCE_NS, RATE_MIN, SECOND_NS, ReaderProgress
-from zactor.kernel.wire import BULK, INDEPENDENT
+from zactor.kernel.connections.progress import PATIENCE_NS, RATE_MIN, SECOND_NS, ReaderProgress
+from zactor.kernel.delivery import backlogs
+from zactor.kernel.formats.wire import BULK, INDEPENDENT
 from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual

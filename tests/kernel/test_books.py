@@ -13,7 +13,7 @@ from tests.kernel.balance import assert_all_balanced, assert_balanced
 from zactor.actor import Actor, Down, Up, on
 from zactor.context import Later
 from zactor.errors import ConnectionLost, Failure, Overloaded, Refused
-from zactor.kernel.lane import FrameBuilder, frame
+from zactor.kernel.connections.lane import FrameBuilder, frame
 from zactor.message import Message, Ref
 from zactor.sim.virtual import Virtual
 from zactor.supervision import Supervision

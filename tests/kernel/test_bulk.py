@@ -13,9 +13,9 @@ from tests.kernel.balance import assert_all_balanced, assert_balanced
 from zactor.actor import Actor, on
 from zactor.debug.replay import Replay
 from zactor.errors import ActorFailed, TooLarge, Unhandled
-from zactor.kernel.lane import FrameBuilder, frame
+from zactor.kernel.connections.lane import FrameBuilder, frame
+from zactor.kernel.formats.wire import BULK, CONTROL, LETTER_BYTES, split
 from zactor.kernel.scheduler import Kernel
-from zactor.kernel.wire import BULK, CONTROL, LETTER_BYTES, split
 from zactor.message import MESSAGE_SIZE_MAX, Bulk, Message, Ref, encode
 from zactor.recording.extract import ActorExtract
 from zactor.recording.file import MemoryRecording

@@ -10,7 +10,7 @@ from tests.kernel.balance import assert_all_balanced
 from zactor.actor import Actor, on
 from zactor.context import Later
 from zactor.errors import AskCycle, AskTimeout
-from zactor.kernel.cycles import PROBE_NS
+from zactor.kernel.actors.tasks import PROBE_NS
 from zactor.message import Message, Ref
 from zactor.sim.virtual import Virtual
 

@@ -9,9 +9,9 @@ import msgspec
 
 from zactor import Actor, Message, on
 from zactor.errors import ActorStopped, Forbidden, Refused
-from zactor.kernel.describing import Describe, Encoded, Show, Write, controls
-from zactor.kernel.descriptions import FieldArgument, ShownAnswer
-from zactor.kernel.rights import Rights
+from zactor.kernel.connections.rights import Rights
+from zactor.kernel.queries.describing import Describe, Encoded, Show, Write, controls
+from zactor.kernel.queries.descriptions import FieldArgument, ShownAnswer
 from zactor.message import answer_decoder, decoder, encode
 from zactor.units import Duration
 

@@ -15,10 +15,10 @@ from tests.kernel.raw import RawClient
 from zactor.actor import Actor, on
 from zactor.clocks.hlc import AHEAD_NS_MAX
 from zactor.errors import Refused
-from zactor.kernel.lane import EMPTY, FrameBuilder, frame
-from zactor.kernel.peers import CLIENTS_MAX
+from zactor.kernel.connections.lane import EMPTY, FrameBuilder, frame
+from zactor.kernel.delivery.peers import CLIENTS_MAX
+from zactor.kernel.formats.wire import CONTROL, LANES, PROTOCOL_VERSION, PROTOCOLS, decode_frame
 from zactor.kernel.scheduler import Kernel
-from zactor.kernel.wire import CONTROL, LANES, PROTOCOL_VERSION, PROTOCOLS, decode_frame
 from zactor.message import Message, Ref, encode
 from zactor.sim.heap import WALL_NS
 from zactor.sim.virtual import Virtual

@@ -11,8 +11,8 @@ from tests.kernel.fake_network import Cables
 from tests.kernel.raw import RawClient
 from zactor.actor import Actor, Down, Up, on
 from zactor.errors import ActorStopped, ConnectionLost, Failure
+from zactor.kernel.formats.wire import BULK, MAIL, decode_frame
 from zactor.kernel.scheduler import Kernel
-from zactor.kernel.wire import BULK, MAIL, decode_frame
 from zactor.message import Bulk, Message, Ref
 from zactor.sim.virtual import LATENCY_NS, Virtual
 

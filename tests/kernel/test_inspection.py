@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from zactor.actor import Actor, on
-from zactor.kernel.inspection import SLOW_EVERY_NS, SLOW_NS, STATUS_LENGTH_MAX, STATUS_LINES_MAX
+from zactor.kernel.queries.inspection import SLOW_EVERY_NS, SLOW_NS, STATUS_LENGTH_MAX, STATUS_LINES_MAX
 from zactor.kernel.scheduler import Kernel
 from zactor.message import Bulk, Message
 from zactor.sim.virtual import Virtual

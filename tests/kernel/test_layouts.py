@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from zactor.kernel.layouts import Layout, LayoutMismatch, answer_layout, layout_of, reading, signed
+from zactor.kernel.formats.layouts import Layout, LayoutMismatch, answer_layout, layout_of, reading, signed
 from zactor.message import Bulk, Message, Ref, decoder, encode, field
 
 

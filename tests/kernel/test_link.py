@@ -6,11 +6,11 @@ import pytest
 
 from tests.kernel.raw import WELCOME
 from zactor.errors import TooLarge
-from zactor.kernel.lane import LETTERS_FIRST, OUTBOX_BYTES, OUTBOX_MESSAGES, OWED_MAX, WINDOW_BYTES
-from zactor.kernel.layouts import signed
-from zactor.kernel.link import GAP, REPEATED, LocalIdentity, PeerLink, SessionLost
-from zactor.kernel.window import WINDOW_FRAMES
-from zactor.kernel.wire import (
+from zactor.kernel.connections.lane import LETTERS_FIRST, OUTBOX_BYTES, OUTBOX_MESSAGES, OWED_MAX, WINDOW_BYTES
+from zactor.kernel.connections.link import GAP, REPEATED, LocalIdentity, PeerLink, SessionLost
+from zactor.kernel.connections.window import WINDOW_FRAMES
+from zactor.kernel.formats.layouts import signed
+from zactor.kernel.formats.wire import (
     BULK,
     CONTROL,
     FRAME_BYTES,

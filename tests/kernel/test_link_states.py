@@ -14,7 +14,7 @@ import msgspec
 import pytest
 
 from tests.kernel.raw import WELCOME
-from zactor.kernel.link import (
+from zactor.kernel.connections.link import (
     CLOSED,
     GAP,
     GONE,
@@ -35,8 +35,8 @@ from zactor.kernel.link import (
     SessionBegun,
     SessionLost,
 )
-from zactor.kernel.window import WINDOW_FRAMES
-from zactor.kernel.wire import CONTROL, ConnectionRoute, Frame, Welcome, decode_frame, unfolded
+from zactor.kernel.connections.window import WINDOW_FRAMES
+from zactor.kernel.formats.wire import CONTROL, ConnectionRoute, Frame, Welcome, decode_frame, unfolded
 
 SECOND_NS = 1_000_000_000
 TIMEOUT_NS = 5 * SECOND_NS

@@ -9,8 +9,9 @@ import pytest
 from tests.kernel.balance import assert_all_balanced
 from zactor.actor import Actor, link, on
 from zactor.errors import ActorFailed, Overloaded, TooLarge
-from zactor.kernel.lane import OUTBOX_MESSAGES
-from zactor.kernel.mailroom import MAILBOX_BYTES, PROCESS_BYTES
+from zactor.kernel.cell import MAILBOX_BYTES
+from zactor.kernel.connections.lane import OUTBOX_MESSAGES
+from zactor.kernel.delivery.mailroom import PROCESS_BYTES
 from zactor.kernel.scheduler import Kernel
 from zactor.message import MESSAGE_SIZE_MAX, Message, Ref
 from zactor.sim.virtual import Virtual

@@ -14,8 +14,8 @@ from prometheus_client.parser import text_string_to_metric_families
 from zactor import Actor, Message, on
 from zactor.cli.commands import top
 from zactor.cli.prometheus import exposition
-from zactor.kernel.inspection import early_warnings
 from zactor.kernel.metrics import BEYOND, NAMES_MAX, Measures
+from zactor.kernel.queries.inspection import early_warnings
 from zactor.live.health import LOOKS_MIN, Lookout
 from zactor.testing import Simulated, Stage
 

@@ -6,7 +6,7 @@ import pytest
 
 from tests.kernel.test_topics import Emit, Reading, Sensor
 from zactor.clients.subscriptions import _holder_of
-from zactor.kernel.missed import MissedCount, PublishedSoFar
+from zactor.kernel.topics.missed import MissedCount, PublishedSoFar
 from zactor.sim.virtual import Virtual
 from zactor.topics import Interest, Keep
 
@@ -104,7 +104,7 @@ def test_the_first_messages_of_a_restarted_publisher_are_counted(is_killed):
 
 @pytest.mark.parametrize(("key", "counts"), [("*", (0, 4, True)), ("d", (0, 0, False))])
 def test_beyond_the_keys_that_are_counted_a_pattern_says_that_it_is_not_exact(monkeypatch, key, counts):
-    monkeypatch.setattr("zactor.kernel.publishing.KEYS_MAX", 2)
+    monkeypatch.setattr("zactor.kernel.topics.publishing.KEYS_MAX", 2)
     listening = Listening(key)
     listening.cut()
     listening.emit(1, ("a", "b", "c", "d"))

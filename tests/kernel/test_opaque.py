@@ -12,8 +12,8 @@ from zactor.actor import Actor, on
 from zactor.context import Later
 from zactor.debug.replay import Replay
 from zactor.errors import ActorStopped, Failure, Refused, Unhandled
+from zactor.kernel.formats.wire import BULK, lane_of
 from zactor.kernel.scheduler import Kernel
-from zactor.kernel.wire import BULK, lane_of
 from zactor.message import Bulk, Message, Opaque, Ref, encode
 from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder

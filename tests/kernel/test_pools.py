@@ -11,7 +11,7 @@ from zactor.actor import Actor, on
 from zactor.context import Later
 from zactor.errors import ActorFailed, Refused
 from zactor.kernel.cell import GATEWAY
-from zactor.kernel.wire import SHIELDED
+from zactor.kernel.formats.wire import SHIELDED
 from zactor.message import Envelope, Message, Ref
 from zactor.sim.virtual import Outside
 from zactor.supervision import Supervision

@@ -9,9 +9,9 @@ import pytest
 from nodes.hello.actor import Greeter
 from nodes.hello.messages import Greet
 from zactor.errors import ConnectionLost
-from zactor.kernel.link import PeerLink
+from zactor.kernel.connections.link import PeerLink
+from zactor.kernel.formats.wire import Hello
 from zactor.kernel.scheduler import Kernel
-from zactor.kernel.wire import Hello
 from zactor.sim.virtual import Virtual
 
 
@@ -44,7 +44,7 @@ def greeted(near: tuple[int, int], far: tuple[int, int]) -> tuple[Any, Kernel, K
 def test_two_versions_speak_the_highest_that_both_know(
     monkeypatch: pytest.MonkeyPatch, near: tuple[int, int], far: tuple[int, int], spoken: int
 ) -> None:
-    monkeypatch.setattr("zactor.kernel.link.Hello", Later)
+    monkeypatch.setattr("zactor.kernel.connections.link.Hello", Later)
     ask, front, back = greeted(near, far)
 
     assert ask() == "Hello, you!"

@@ -10,10 +10,10 @@ import pytest
 from tests.kernel.balance import assert_balanced
 from tests.kernel.raw import RawClient
 from zactor.actor import Actor, on
-from zactor.kernel.lane import FrameBuilder, frame, greeting
-from zactor.kernel.rights import Rights, covers
+from zactor.kernel.connections.lane import FrameBuilder, frame, greeting
+from zactor.kernel.connections.rights import Rights, covers
+from zactor.kernel.formats.wire import BOOK, BULK, CONTROL, MAIL, PROTOCOL_VERSION, ConnectionRoute
 from zactor.kernel.scheduler import Kernel
-from zactor.kernel.wire import BOOK, BULK, CONTROL, MAIL, PROTOCOL_VERSION, ConnectionRoute
 from zactor.message import CLIENT_NUMBER, Bulk, Message, encode, first_id
 from zactor.sim.virtual import Virtual
 

@@ -15,10 +15,10 @@ from tests.kernel.fake_network import Cables
 from tests.kernel.raw import RawClient
 from zactor.actor import Actor, Down, Up, on
 from zactor.errors import ConnectionLost
-from zactor.kernel.lane import EMPTY, FrameBuilder, frame
-from zactor.kernel.peers import ProcessEntry
+from zactor.kernel.connections.lane import EMPTY, FrameBuilder, frame
+from zactor.kernel.delivery.peers import ProcessEntry
+from zactor.kernel.formats.wire import BULK, CONTROL, MAIL, PROTOCOLS, ConnectionRoute, Frame, decode_frame
 from zactor.kernel.scheduler import Kernel
-from zactor.kernel.wire import BULK, CONTROL, MAIL, PROTOCOLS, ConnectionRoute, Frame, decode_frame
 from zactor.message import Bulk, Message, Ref
 from zactor.sim.virtual import LATENCY_NS, Virtual
 

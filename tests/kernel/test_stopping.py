@@ -9,7 +9,7 @@ import pytest
 
 from zactor import Actor, ActorStopped, Message, Ref, Refs, on
 from zactor.debug.replay import Replay
-from zactor.kernel.stopping import waves
+from zactor.kernel.actors.stopping import waves
 from zactor.recording.file import Mapped, read
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual

@@ -16,9 +16,9 @@ from tests.kernel.test_streams import Blocks, Count, Read, Reader, Source, Words
 from zactor.actor import Actor, on
 from zactor.debug.replay import Replay
 from zactor.errors import ConnectionLost, Unhandled
-from zactor.kernel.rights import Rights
-from zactor.kernel.stream_parts import WINDOW_ITEMS, StreamPart, joined
-from zactor.kernel.wire import ENDLESS_NS
+from zactor.kernel.connections.rights import Rights
+from zactor.kernel.formats.wire import ENDLESS_NS
+from zactor.kernel.streaming.stream_parts import WINDOW_ITEMS, StreamPart, joined
 from zactor.message import Message, Stream, encode
 from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder

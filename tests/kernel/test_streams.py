@@ -12,7 +12,7 @@ from nodes.balancer.actor import Broker
 from tests.kernel.balance import assert_balanced
 from zactor.actor import Actor, on
 from zactor.errors import ActorFailed, ActorStopped, AskTimeout, Cancelled, Failure, Refused, Unhandled
-from zactor.kernel.stream_parts import WINDOW_BYTES, WINDOW_ITEMS
+from zactor.kernel.streaming.stream_parts import WINDOW_BYTES, WINDOW_ITEMS
 from zactor.message import MESSAGE_SIZE_MAX, Bulk, Message, Ref, Stream
 from zactor.sim.escapes import SimulationEscape
 from zactor.testing import Stage

@@ -13,9 +13,9 @@ from tests.kernel.raw import RawClient
 from zactor import Actor, ActorFailed, Bulk, Message, Ref, Topic, UserError, on
 from zactor.actor import describe
 from zactor.debug.replay import Replay
-from zactor.kernel import publishing
-from zactor.kernel.rights import Rights
+from zactor.kernel.connections.rights import Rights
 from zactor.kernel.scheduler import Kernel
+from zactor.kernel.topics import publishing
 from zactor.launchers.changes import differences
 from zactor.message import CLIENT_NUMBER, first_id
 from zactor.recording.file import MemoryRecording

@@ -11,7 +11,7 @@ import pytest
 
 from zactor.actor import Actor, on
 from zactor.errors import Unhandled
-from zactor.kernel.link import PeerLink
+from zactor.kernel.connections.link import PeerLink
 from zactor.message import Bulk, Message, Opaque, Ref, field
 from zactor.sim.virtual import Virtual
 

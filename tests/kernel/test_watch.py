@@ -9,7 +9,7 @@ import pytest
 from tests.kernel.balance import assert_all_balanced
 from zactor.actor import Actor, Down, Up, on
 from zactor.errors import ActorFailed, ConnectionLost
-from zactor.kernel.peers import ProcessEntry
+from zactor.kernel.delivery.peers import ProcessEntry
 from zactor.kernel.scheduler import Kernel
 from zactor.message import Message, Ref
 from zactor.sim.virtual import Virtual

@@ -7,8 +7,8 @@ from collections import deque
 
 import pytest
 
-from zactor.kernel.window import BLOCKS_BYTES, ROUTE_NS, WINDOW_BYTES_MAX, Window
-from zactor.kernel.wire import FRAME_BYTES
+from zactor.kernel.connections.window import BLOCKS_BYTES, ROUTE_NS, WINDOW_BYTES_MAX, Window
+from zactor.kernel.formats.wire import FRAME_BYTES
 
 MS = 1_000_000
 SECOND_NS = 1_000 * MS

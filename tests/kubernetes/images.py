@@ -12,7 +12,7 @@ from pathlib import Path
 
 from tests.kubernetes.cluster import alone
 from tests.launchers.end_to_end.test_upgrade import CHANGES, LONGER, later
-from zactor.kernel.wire import PROTOCOLS
+from zactor.kernel.formats.wire import PROTOCOLS
 from zactor.version import VERSION
 
 ROOT = Path(__file__).parents[2]
@@ -50,9 +50,9 @@ class Builder:
         trusted = [f"--secret=id=certificates,src={os.environ['PIP_CERT']}"] if "PIP_CERT" in os.environ else []
         self._build(THIS, ROOT, f"--file={ROOT}/configs/Containerfile", f"--build-arg=BASE={BASE}", *trusted)
         newer = {name: later(name, (ROOT / "zactor" / name).read_text()) for name in CHANGES | LONGER}
-        foreign = newer["kernel/wire.py"].replace(f"= {(PROTOCOLS[0], PROTOCOLS[1] + 1)}", "= (90, 90)")
+        foreign = newer["kernel/formats/wire.py"].replace(f"= {(PROTOCOLS[0], PROTOCOLS[1] + 1)}", "= (90, 90)")
         self._derive(LATER, f"FROM {THIS}\nCOPY . {INSTALLED}", newer)
-        self._derive(FOREIGN, f"FROM {LATER}\nCOPY . {INSTALLED}", {"kernel/wire.py": foreign})
+        self._derive(FOREIGN, f"FROM {LATER}\nCOPY . {INSTALLED}", {"kernel/formats/wire.py": foreign})
         self._derive("localhost/pause:1", f'FROM {BASE}\nCMD ["bash", "-c", "sleep infinity & wait"]', {})
         archives = {
             name: self._folder / f"{name.partition(':')[2]}.tar" for name in (THIS, LATER, FOREIGN, "localhost/pause:1")

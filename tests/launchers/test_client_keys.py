@@ -10,7 +10,7 @@ from zactor.errors import UserError
 from zactor.home import client_keys
 from zactor.home.client_keys import ADDRESSES_MAX, REVOKED_MAX, addresses_of, admitted, revoked
 from zactor.home.folders import Home
-from zactor.kernel.rights import Rights
+from zactor.kernel.connections.rights import Rights
 from zactor.live.world import Book, BookEntry
 from zactor.topology.model import Host, Topology
 

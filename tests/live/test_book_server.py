@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from zactor.kernel.rights import Rights
+from zactor.kernel.connections.rights import Rights
 from zactor.live.book_server import excerpt
 from zactor.live.world import Book, BookEntry
 

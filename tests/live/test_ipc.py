@@ -14,7 +14,7 @@ import zmq
 
 from tests.live.running import eventually_in_loop
 from tests.live.test_sockets import Bare
-from zactor.kernel.wire import CONTROL, MAIL
+from zactor.kernel.formats.wire import CONTROL, MAIL
 from zactor.live.net import zmtp
 from zactor.live.net.transport import HIGH_WATER_FRAMES, PARTS_MAX
 

@@ -16,8 +16,8 @@ from tests.live.running import eventually_in_loop
 from tests.live.test_sockets import Bare
 from zactor.actor import Actor, on
 from zactor.errors import ConnectionLost
-from zactor.kernel.rights import Rights
-from zactor.kernel.wire import CONTROL, MAIL
+from zactor.kernel.connections.rights import Rights
+from zactor.kernel.formats.wire import CONTROL, MAIL
 from zactor.live.net import addresses, curve, sockets
 from zactor.live.net.curve import KeyPair, new_secret
 from zactor.live.world import Book, BookEntry, LiveWorld

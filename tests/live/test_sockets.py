@@ -18,7 +18,7 @@ import zmq
 from tests.live.running import eventually_in_loop
 from tests.live.test_unauthenticated import connect
 from zactor.actor import Actor, on
-from zactor.kernel.wire import CONTROL, MAIL
+from zactor.kernel.formats.wire import CONTROL, MAIL
 from zactor.live.net import addresses, sockets, tcp, tcp_monitor, zmtp
 from zactor.live.net.curve import new_secret
 from zactor.live.net.sockets import Sockets

@@ -22,8 +22,8 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from tests.live.running import PATIENCE_S, Launched, eventually, kind, resident_bytes, word
-from zactor.kernel.lane import FrameBuilder, frame
-from zactor.kernel.wire import FRAME_SIZE_MAX, PROTOCOL_VERSION, PROTOCOLS, SOCKET_SIZE_MAX, decode_frame
+from zactor.kernel.connections.lane import FrameBuilder, frame
+from zactor.kernel.formats.wire import FRAME_SIZE_MAX, PROTOCOL_VERSION, PROTOCOLS, SOCKET_SIZE_MAX, decode_frame
 from zactor.live.net import addresses
 from zactor.live.net.sockets import BESIDE
 from zactor.live.net.transport import PARTS_MAX, REFUSED_MAX

@@ -10,7 +10,7 @@ from tests.nodes.paxos.peers import Peers as PaxosPeers
 from tests.nodes.raft.ledger import Ledger
 from tests.nodes.raft.peers import Peers
 from tests.replication.test_operators import SLOW, put_back, start, stop, until_whole
-from zactor.kernel.inspection import inspect
+from zactor.kernel.queries.inspection import inspect
 from zactor.replication import bootstrap
 from zactor.replication.messages import Recover
 from zactor.storage.setbacks import Setback, marking

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.mutants import mistaken
-from zactor.kernel.life import Lifecycle
+from zactor.kernel.actors.life import Lifecycle
 from zactor.sim.runner import plan_of, run
 from zactor.topology.read import load
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from zactor.kernel.lane import FrameBuilder, frame
-from zactor.kernel.wire import MAIL
+from zactor.kernel.connections.lane import FrameBuilder, frame
+from zactor.kernel.formats.wire import MAIL
 from zactor.sim.world import Knobs, Simulation
 
 

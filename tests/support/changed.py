@@ -1,6 +1,7 @@
 """Prints the tests of the packages that differ from main, for `bin/test --changed`.
 
-`tests/` follows the folders of the code, so `zactor/kernel/asks.py` leads to `tests/kernel`. `ELSEWHERE` has the rest.
+`tests/` follows the folders of the code, so `zactor/kernel/asking/asks.py` leads to `tests/kernel`. `ELSEWHERE` has the
+rest.
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ import structlog
 
 from zactor import Actor, Message, OutcomeUnknown, Ref, on
 from zactor.errors import ConnectionLost
-from zactor.kernel.mailroom import TAKEN_BACK
+from zactor.kernel.delivery.mailroom import TAKEN_BACK
 from zactor.testing import Simulated, Stage
 
 

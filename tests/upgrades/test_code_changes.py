@@ -17,7 +17,7 @@ from tests.upgrades.places import MODULES, Deployment, give_back, load
 from zactor import GetResult, GetStatus, Refused, Secret, renamed
 from zactor.durability.export import pieces_of
 from zactor.durability.messages import GetCopy
-from zactor.kernel import link
+from zactor.kernel.connections import link
 from zactor.testing import Stage
 from zactor.workflows.calls import Call, RunCalls
 from zactor.workflows.history import STEP, RunCommand

@@ -19,8 +19,8 @@ from tests.durability.harness import Ground
 from zactor import Actor, ActorFailed, Bulk, Message, Ref, Table, on
 from zactor.debug.replay import Replay
 from zactor.errors import TooLarge, Unhandled
-from zactor.kernel.layouts import layout_of
-from zactor.kernel.wire import BULK, lane_of
+from zactor.kernel.formats.layouts import layout_of
+from zactor.kernel.formats.wire import BULK, lane_of
 from zactor.message import Opaque
 from zactor.recording.file import Mapped, read
 from zactor.recording.recorder import Recorder

@@ -252,9 +252,11 @@ def test_a_class_is_imported_when_a_value_needs_it(tmp_path: Path, monkeypatch: 
 
 
 def test_a_class_of_zactor_is_found_under_its_old_name() -> None:
-    from zactor.kernel.wire import ConnectionRoute
+    from zactor.kernel.formats.wire import ConnectionRoute
 
-    content = stored.dumps(ConnectionRoute("p", 1, 0, "x")).replace(b"\xb2zactor.kernel.wire", b"\xabzactor.wire")
+    content = stored.dumps(ConnectionRoute("p", 1, 0, "x")).replace(
+        b"\xbazactor.kernel.formats.wire", b"\xabzactor.wire"
+    )
 
     assert b"kernel" not in content
     assert stored.loads(content) == ConnectionRoute("p", 1, 0, "x")

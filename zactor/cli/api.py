@@ -29,7 +29,7 @@ RESULTS = {
     "zactor": {
         "zactor.context": "Log BoundLog ClusterClock Udp ZeroMQPort",
         "zactor.clocks.clock": "Interval",
-        "zactor.kernel.stream_reader": "ActorStream",
+        "zactor.kernel.streaming.stream_reader": "ActorStream",
         "zactor.clients.blocking": "Subscription Watch",
         "zactor.clients.subscriptions": "AsyncSubscription",
         "zactor.clients.aio": "AsyncWatch",

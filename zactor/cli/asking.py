@@ -1,7 +1,7 @@
 """Messages for `ask` and `send`, made without importing the files of users.
 
 A kind that ships with zactor is imported here. For any other kind the process of the node describes its messages,
-encodes the arguments and shows the answer (`zactor.kernel.describing`). If none can, a throwaway process does.
+encodes the arguments and shows the answer (`zactor.kernel.queries.describing`). If none can, a throwaway process does.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ from zactor.errors import (
     TooLarge,
     UserError,
 )
-from zactor.kernel.describing import Describe, Encoded, Question, Show, Write
-from zactor.kernel.descriptions import KindDescription, MessageDescription, ShownAnswer, built, shown
-from zactor.kernel.retries import is_passing, pauses_ns
+from zactor.kernel.asking.retries import is_passing, pauses_ns
+from zactor.kernel.queries.describing import Describe, Encoded, Question, Show, Write
+from zactor.kernel.queries.descriptions import KindDescription, MessageDescription, ShownAnswer, built, shown
 from zactor.message import Message, Opaque, decoder
 from zactor.plugins.apart import ForeignCode, apart, only_shipped, quietly
 from zactor.topology.instances import kinds_in

@@ -12,7 +12,14 @@ import typer
 
 from zactor.actor import Actor, describe
 from zactor.errors import UserError
-from zactor.kernel.descriptions import FieldArgument, FieldDescription, MessageDescription, built, described, passes_on
+from zactor.kernel.queries.descriptions import (
+    FieldArgument,
+    FieldDescription,
+    MessageDescription,
+    built,
+    described,
+    passes_on,
+)
 from zactor.message import MESSAGE_SIZE_MAX, Message, Opaque
 from zactor.plugins import registry
 from zactor.topology.model import Instance

@@ -33,12 +33,12 @@ from zactor.errors import ActorStopped, ConnectionLost, Failure, Forbidden, Outc
 from zactor.home.address_books import BOOK, BookFile, Books
 from zactor.home.discovery import find_running
 from zactor.home.folders import FILE_SUFFIXES, KEY_SUFFIX, Home, NotRunning
+from zactor.kernel.asking.mapping import AsyncMap, MapOptions, TaskWindow
+from zactor.kernel.asking.numbered import ask_numbered
+from zactor.kernel.asking.retries import check_repeatable, is_passing, pauses_ns
 from zactor.kernel.cell import Wait
-from zactor.kernel.mapping import AsyncMap, MapOptions, TaskWindow
-from zactor.kernel.numbered import ask_numbered
-from zactor.kernel.retries import check_repeatable, is_passing, pauses_ns
-from zactor.kernel.rights import Right
-from zactor.kernel.wire import Inspect, Layouts, Taken
+from zactor.kernel.connections.rights import Right
+from zactor.kernel.formats.wire import Inspect, Layouts, Taken
 from zactor.live import tells
 from zactor.live.world import Book
 from zactor.message import BUILT_IN, Keyed, Message, Opaque, Ref, Stream, detached
@@ -514,7 +514,7 @@ class AsyncClient(AsyncRunCalls):
         return self._ask_kernel(process, Taken(), timeout_s)
 
     def layouts(self, process: str, timeout_s: TimeSpan = 5.0) -> Awaitable[dict[str, bytes]]:
-        """Ask for the layouts of the messages of a process's nodes, by wire name; see `zactor.kernel.layouts`."""
+        """Ask for the layouts of the messages of a process's nodes, by wire name (`zactor.kernel.formats.layouts`)."""
         return self._ask_kernel(process, Layouts(), timeout_s)
 
     def _ask_kernel(self, process: str, message: Message[A], timeout_s: TimeSpan) -> Awaitable[A]:

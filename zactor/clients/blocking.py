@@ -36,7 +36,7 @@ from zactor.clients.workflows import RunCalls
 from zactor.durability.idempotency import IdempotencyKey
 from zactor.errors import OutcomeUnknown
 from zactor.home.folders import Home
-from zactor.kernel.mapping import MapOptions, TaskWindow
+from zactor.kernel.asking.mapping import MapOptions, TaskWindow
 from zactor.live.world import Book
 from zactor.message import Message, Ref, Stream
 from zactor.units import TimeSpan, to_seconds

@@ -18,7 +18,7 @@ from collections.abc import Callable, Coroutine, Iterator
 from typing import Any
 
 from zactor.clients.waiting_inputs import is_collection, waits_for_others
-from zactor.kernel.mapping import MapTask, TaskWindow
+from zactor.kernel.asking.mapping import MapTask, TaskWindow
 from zactor.message import Message, detached
 
 Run = Callable[[Callable[[], Coroutine[Any, Any, Any]]], Any]

@@ -20,10 +20,10 @@ from zactor.clients.entities import node_of
 from zactor.durability.session import NumberedAsk, NumberedAsks
 from zactor.errors import ConnectionLost, Forbidden
 from zactor.kernel.addresses import instances_of
+from zactor.kernel.asking.numbered import ask_numbered
 from zactor.kernel.cell import GATEWAY, Cell, Wait
-from zactor.kernel.numbered import ask_numbered
-from zactor.kernel.rights import Right
-from zactor.kernel.wire import SHIELDED
+from zactor.kernel.connections.rights import Right
+from zactor.kernel.formats.wire import SHIELDED
 from zactor.live import tells
 from zactor.live.world import Book, LiveWorld
 from zactor.message import CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS, Message, Ref

@@ -1,7 +1,7 @@
 """The answers that wait for their readers in an HTTP server: who is too slow, and when new requests have to wait.
 
-A reader is judged by the rule of progress (`zactor.kernel.progress`), and never by how much waits for it. Memory is
-bounded at the other end: while much waits, new requests do not begin.
+A reader is judged by the rule of progress (`zactor.kernel.connections.progress`), and never by how much waits for it.
+Memory is bounded at the other end: while much waits, new requests do not begin.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Any, Literal, TypeAlias
 
 import msgspec
 
-from zactor.kernel.progress import SECOND_NS, ReaderProgress
+from zactor.kernel.connections.progress import SECOND_NS, ReaderProgress
 
 FULL_BYTES = 48 << 20
 """While so many bytes wait for readers, requests like theirs wait. At twice as many all requests wait."""

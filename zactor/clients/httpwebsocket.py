@@ -12,7 +12,7 @@ from websockets.protocol import State
 
 from zactor.clients.httpconnection import HttpConnection
 from zactor.clients.httprules import DRAIN_S, HttpFault, busy
-from zactor.kernel.progress import SECOND_NS, ReaderProgress
+from zactor.kernel.connections.progress import SECOND_NS, ReaderProgress
 
 POLICY_VIOLATION = 1008
 INTERNAL_ERROR = 1011

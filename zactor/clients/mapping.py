@@ -1,4 +1,4 @@
-"""`map` of the clients: its transport, and the inputs of `AsyncClient.map`. `zactor.kernel.mapping` has the rules."""
+"""`map` of the clients: its transport, and the inputs of `AsyncClient.map`. See `zactor.kernel.asking.mapping`."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from zactor.clients.entities import is_routed, without_key
+from zactor.kernel.asking.mapping import Ended, PlainInput, TaskInput, TaskWindow
 from zactor.kernel.cell import Wait
-from zactor.kernel.mapping import Ended, PlainInput, TaskInput, TaskWindow
-from zactor.kernel.wire import PATIENT
+from zactor.kernel.formats.wire import PATIENT
 from zactor.message import Message
 
 if TYPE_CHECKING:

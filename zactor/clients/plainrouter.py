@@ -25,7 +25,7 @@ from zactor.clients.router import (
     UNREAD_BYTES_MAX,
     RouterClient,
 )
-from zactor.kernel.rights import Rights
+from zactor.kernel.connections.rights import Rights
 from zactor.live.net import zmtp
 from zactor.live.net.openfiles import raise_limit
 

@@ -1,7 +1,8 @@
 """The replies that wait for the clients of a ZeroMQ gateway. Both routers count them here.
 
-A client loses its connection only by the rule of progress (`zactor.kernel.progress`), and never for the size of its
-backlog. When the backlogs together are large, the gateway is told, and leaves further answers at their nodes.
+A client loses its connection only by the rule of progress (`zactor.kernel.connections.progress`), and never for the
+size of its backlog. When the backlogs together are large, the gateway is told, and leaves further answers at their
+nodes.
 """
 
 from __future__ import annotations
@@ -14,8 +15,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any
 
-from zactor.kernel import progress
-from zactor.kernel.progress import ReaderProgress
+from zactor.kernel.connections import progress
+from zactor.kernel.connections.progress import ReaderProgress
 
 FULL_BYTES = 64 << 20
 """Bytes of all backlogs from which on the gateway takes no more large answers from nodes."""

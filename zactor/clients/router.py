@@ -22,7 +22,7 @@ import zmq
 from zactor.backoff import Backoff
 from zactor.clients.replies import RouterClient as RouterClient
 from zactor.clients.replies import WaitingReplies, tcp_counters
-from zactor.kernel.rights import Rights
+from zactor.kernel.connections.rights import Rights
 from zactor.live.net.curve import Admission, KeyPair, secure
 from zactor.live.net.curve import new_secret as new_secret
 from zactor.live.net.openfiles import raise_limit

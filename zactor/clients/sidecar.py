@@ -17,15 +17,15 @@ from zactor.clients.streams import AsyncStream
 from zactor.clients.subscriptions import AsyncSubscription
 from zactor.durability.idempotency import IdempotencyKey
 from zactor.errors import ActorStopped, Failure, Refused
+from zactor.kernel.actors.stopping import STOP_TIMEOUT_NS
 from zactor.kernel.addresses import NoLeader as NoLeader
-from zactor.kernel.capacity import Capacity, GetCapacity
 from zactor.kernel.cell import Mail
-from zactor.kernel.layouts import Layout as Layout
-from zactor.kernel.progress import RATE_MIN as RATE_MIN
-from zactor.kernel.rights import Right as Right
-from zactor.kernel.rights import Rights as Rights
-from zactor.kernel.stopping import STOP_TIMEOUT_NS
-from zactor.kernel.wire import ACCEPTANCE, ENDLESS_NS, INDEPENDENT, JOB, PATIENT, SHIELDED
+from zactor.kernel.connections.progress import RATE_MIN as RATE_MIN
+from zactor.kernel.connections.rights import Right as Right
+from zactor.kernel.connections.rights import Rights as Rights
+from zactor.kernel.formats.layouts import Layout as Layout
+from zactor.kernel.formats.wire import ACCEPTANCE, ENDLESS_NS, INDEPENDENT, JOB, PATIENT, SHIELDED
+from zactor.kernel.queries.capacity import Capacity, GetCapacity
 from zactor.live import speakers, stdout
 from zactor.live.book import Book
 from zactor.live.listeners import BACKLOG as BACKLOG

@@ -7,7 +7,7 @@ import contextlib
 from collections.abc import Callable, Coroutine
 from typing import Any, Generic, Self, TypeVar
 
-from zactor.kernel.stream_reader import StreamInflow, StreamItems
+from zactor.kernel.streaming.stream_reader import StreamInflow, StreamItems
 
 A = TypeVar("A")
 

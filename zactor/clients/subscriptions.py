@@ -17,9 +17,9 @@ from typing import Any, Generic, Self, TypeVar
 from zactor.actor import SYNC, Actor, Handler
 from zactor.errors import UserError
 from zactor.kernel.cell import Cell
-from zactor.kernel.missed import MissedCount
 from zactor.kernel.scheduler import Kernel
-from zactor.kernel.subscribing import SubscriptionFeed
+from zactor.kernel.topics.missed import MissedCount
+from zactor.kernel.topics.subscribing import SubscriptionFeed
 from zactor.message import Message, bulk_fields, decoder
 from zactor.topics import PATTERN_LENGTH_MAX, Interest
 

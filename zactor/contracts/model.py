@@ -16,7 +16,7 @@ Schema: TypeAlias = dict[str, Any]
 """A JSON Schema (draft 2020-12). Its references lead to its own `$defs`."""
 
 LayoutParts: TypeAlias = tuple[str, bytes]
-"""The mark and the text of a `zactor.kernel.layouts.Layout`."""
+"""The mark and the text of a `zactor.kernel.formats.layouts.Layout`."""
 
 BodyFormat: TypeAlias = Literal["json", "msgpack"]
 

@@ -9,12 +9,12 @@ from zactor.debug.outcome import Differs
 from zactor.debug.shown import own_message, recorded_text, same_value, text_of
 from zactor.durability.continuity import UNEXPECTED
 from zactor.errors import ActorFailed, Failure
-from zactor.kernel.asks import unsendable_answer
+from zactor.kernel.asking.asks import unsendable_answer
 from zactor.kernel.cell import Cell, Mail, RemoteAsk
-from zactor.kernel.layouts import layout_of
+from zactor.kernel.formats.layouts import layout_of
+from zactor.kernel.formats.wire import split, split_answer, unwrap
 from zactor.kernel.runtime import runtime_of
 from zactor.kernel.tap import digest_of
-from zactor.kernel.wire import split, split_answer, unwrap
 from zactor.message import BUILT_IN, MESSAGE_SIZE_MAX, Opaque, Ref, format_id
 from zactor.recording.extract import ActorExtract, RecordedOutput, Turn
 from zactor.recording.objects import Placeholder

@@ -1,7 +1,7 @@
 """Finds dead letters in the log of a run: messages that nobody handled, each with its reason, and their numbers.
 
-A process logs the first ones of each reason singly, and the others as sums (`zactor.kernel.ledger`). Each event has the
-number so far. For a process that was killed, the last number in its log counts.
+A process logs the first ones of each reason singly, and the others as sums (`zactor.kernel.delivery.ledger`). Each
+event has the number so far. For a process that was killed, the last number in its log counts.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from zactor.debug.runlog import Event, time_ns
-from zactor.kernel.mailroom import TAKEN_BACK
+from zactor.kernel.delivery.mailroom import TAKEN_BACK
 
 ENDINGS = ("process_restarting", "process_waiting", "process_gone", "process_stopped")
 """The events by which a launcher says that a process has ended."""

@@ -20,7 +20,7 @@ from zactor.durability.step_runner import StepEnded
 from zactor.durability.steps import StepDue
 from zactor.durability.stored_errors import error_text
 from zactor.kernel.envelopes import ENVELOPES
-from zactor.kernel.layouts import MARK
+from zactor.kernel.formats.layouts import MARK
 from zactor.message import BUILT_IN, UNDECODABLE, Opaque
 from zactor.recording.handlers import Handling
 from zactor.recording.scan import RecordingFacts

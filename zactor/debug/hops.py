@@ -9,8 +9,8 @@ import msgspec
 
 from zactor.clocks.hlc import WALL_MASK
 from zactor.kernel.addresses import place_in
-from zactor.kernel.layouts import MARK
-from zactor.kernel.wire import TOLD, Frame, Letter, decode_frame, targets_of, unfolded
+from zactor.kernel.formats.layouts import MARK
+from zactor.kernel.formats.wire import TOLD, Frame, Letter, decode_frame, targets_of, unfolded
 from zactor.message import BUILT_IN, UNDECODABLE, Opaque
 from zactor.recording.extract import TIMER_FIELDS, each_row
 from zactor.recording.file import (

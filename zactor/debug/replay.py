@@ -34,10 +34,10 @@ from zactor.errors import UserError
 from zactor.kernel import events
 from zactor.kernel.cell import NOTHING, SENT_FLAGS, Cell, Mail, RemoteAsk, Wait, mails_of
 from zactor.kernel.envelopes import shown_name
-from zactor.kernel.layouts import MARK, Layout, layout_of
+from zactor.kernel.formats.layouts import MARK, Layout, layout_of
+from zactor.kernel.formats.wire import unsplit
 from zactor.kernel.scheduler import Kernel
 from zactor.kernel.versions import read_answer
-from zactor.kernel.wire import unsplit
 from zactor.message import Load, Opaque, Ref, format_id
 from zactor.recording.boundlogs import with_cell
 from zactor.recording.extract import (

@@ -17,9 +17,9 @@ from typing import Any
 from zactor.debug.formatting import OUTCOMES, Contents, unwrap
 from zactor.kernel.cell import Cell
 from zactor.kernel.envelopes import ENVELOPES
-from zactor.kernel.layouts import layout_of
+from zactor.kernel.formats.layouts import layout_of
+from zactor.kernel.formats.wire import unsplit
 from zactor.kernel.versions import read_message
-from zactor.kernel.wire import unsplit
 from zactor.message import UNDECODABLE, Message, Opaque, decoder, encode, format_id
 from zactor.recording.extract import ActorExtract, RecordedOutput, Turn
 from zactor.recording.values import LostValue

@@ -23,7 +23,7 @@ from zactor.debug.hops import Hop as Hop
 from zactor.debug.hops import gather, hop_of, letters_of, turn_time
 from zactor.debug.where import WhereCondition, check_fields, paths_in
 from zactor.errors import UserError
-from zactor.kernel.wire import targets_of
+from zactor.kernel.formats.wire import targets_of
 from zactor.message import SEQUENCE_BITS, encode, format_id, parse_id
 from zactor.recording.entities import HANDLED
 from zactor.recording.extract import TIMER_FIELDS

@@ -19,7 +19,7 @@ from zactor.durability.journaled import JournaledActor
 from zactor.errors import UserError
 from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait
 from zactor.kernel.events import STAMPS
-from zactor.kernel.wire import IsDurable
+from zactor.kernel.formats.wire import IsDurable
 from zactor.message import Opaque, Ref, format_id
 from zactor.recording.extract import ActorExtract, RecordedInput, RecordedOutput, Turn
 from zactor.recording.values import FUNCTIONS, operation_digest

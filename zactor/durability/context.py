@@ -22,10 +22,10 @@ from zactor.durability.strikes import CRASH_MARKER, MarkerFile
 from zactor.durability.timers import Timers
 from zactor.errors import Failure, Overloaded, Refused, TooLarge, Unhandled, UserError
 from zactor.kernel.addresses import NotYet, channel_of
-from zactor.kernel.asks import unsendable_answer
+from zactor.kernel.asking.asks import unsendable_answer
 from zactor.kernel.cell import FAILURES, Cell, Mail, sender_name
-from zactor.kernel.publishing import check_topic
 from zactor.kernel.runtime import class_of
+from zactor.kernel.topics.publishing import check_topic
 from zactor.kernel.versions import read_message
 from zactor.message import Envelope, Message, Ref, detached
 from zactor.topics import Topic

@@ -16,8 +16,8 @@ from msgspec import Raw
 from zactor.durability.entries import ADOPTED, OUTDATED, RECEIVED
 from zactor.durability.messages import WentBack
 from zactor.durability.outbox import Outbox
+from zactor.kernel.asking.numbered import ask_as
 from zactor.kernel.cell import Mail
-from zactor.kernel.numbered import ask_as
 from zactor.message import Opaque, Ref, decoder, encode
 
 if TYPE_CHECKING:

@@ -17,10 +17,10 @@ from zactor.durability.entries import Kept
 from zactor.durability.outbox import Outbox, Outgoing, is_too_much
 from zactor.errors import Overloaded, Unhandled
 from zactor.kernel.addresses import channel_of
+from zactor.kernel.asking.numbered import ask_as, ask_numbered
 from zactor.kernel.cell import NOTHING, Cell, Mail, Wait
-from zactor.kernel.numbered import ask_as, ask_numbered
+from zactor.kernel.formats.wire import TOLD, IsDurable
 from zactor.kernel.versions import read_message
-from zactor.kernel.wire import TOLD, IsDurable
 from zactor.message import Message, Opaque, Ref
 
 if TYPE_CHECKING:

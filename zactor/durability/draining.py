@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol
 
+from zactor.kernel.actors.stopping import STOP_TIMEOUT_NS
 from zactor.kernel.cell import NOTHING, Cell, Wait
-from zactor.kernel.stopping import STOP_TIMEOUT_NS
 from zactor.message import BUILT_IN, Message, Ref
 from zactor.units import format_duration
 
@@ -111,7 +111,7 @@ class NodeSteps:
                 self._cut_ns = now_ns
         return not runner.is_busy or now_ns >= max(drain.until_ns, drain.left_ns) + COMMIT_NS
 
-    # --- a stop: see `zactor.kernel.stopping.StoppingSteps`
+    # --- a stop: see `zactor.kernel.actors.stopping.StoppingSteps`
     def begin_stop(self, now_ns: int) -> None:
         """Begin no more attempts."""
         self._stop_ns = now_ns

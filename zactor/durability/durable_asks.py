@@ -17,7 +17,7 @@ from zactor.durability.kept_shapes import SHAPES_MARK, Form, KeptType, kept_type
 from zactor.durability.stored_errors import error_from, stored_error
 from zactor.errors import Failure, Refused, Unhandled
 from zactor.kernel.addresses import NotYet
-from zactor.kernel.layouts import Layout
+from zactor.kernel.formats.layouts import Layout
 from zactor.kernel.versions import read_answer, read_body, read_message
 from zactor.message import BUILT_IN, Message, Opaque
 from zactor.values.classes import attributes_in, without_imports

@@ -22,7 +22,7 @@ from zactor.durability.kept_shapes import (
 )
 from zactor.errors import TooLarge
 from zactor.kernel.envelopes import shown_name_of_encoded
-from zactor.kernel.layouts import MARK, Layout, answer_layout, layout_of, unreadable_layout
+from zactor.kernel.formats.layouts import MARK, Layout, answer_layout, layout_of, unreadable_layout
 from zactor.message import MESSAGE_SIZE_MAX, Message, Opaque
 from zactor.values.changes import Shapes, decode_shapes, shapes_of
 from zactor.values.codec import PLAIN, check_readable, encoded, packed

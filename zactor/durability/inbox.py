@@ -19,8 +19,8 @@ from zactor.durability.client_sessions import ClientSessions
 from zactor.durability.entries import RECEIVED, Entries
 from zactor.durability.idempotent_answers import IdempotentAnswers
 from zactor.durability.ordered_sessions import OrderedSessions
-from zactor.kernel.numbered import Numbering
-from zactor.kernel.wire import FIRST
+from zactor.kernel.asking.numbered import Numbering
+from zactor.kernel.formats.wire import FIRST
 
 Verdict = Literal["new", "done", "unknown", "early", "dropped"]
 """"unknown": nobody can say whether it was done. "early": one before it is missing. "dropped": its session is gone."""

@@ -26,8 +26,8 @@ from zactor.durability.step_runner import StepRunner
 from zactor.durability.store import DurableStore, store_of
 from zactor.durability.timers import FULL_NS, Timers, must_park
 from zactor.errors import ActorStopped, Failure, Unhandled, UserError
+from zactor.kernel.asking.numbered import direct_numbering
 from zactor.kernel.cell import FAILURES, Cell, Mail, sender_name
-from zactor.kernel.numbered import direct_numbering
 from zactor.message import Message, Opaque, Ref, encode
 from zactor.values.codec import decode_any
 from zactor.values.secret import Secret

@@ -15,7 +15,7 @@ import msgspec
 from crc32c import crc32c
 
 from zactor.durability.error_changes import migrated_error, migrated_wire
-from zactor.kernel.layouts import answer_layout, layout_of
+from zactor.kernel.formats.layouts import answer_layout, layout_of
 from zactor.message import Message
 from zactor.values.changes import Migration, Shapes, classes_named_in, shape_of, shapes_of
 from zactor.values.classes import class_named, is_shipped, with_subclasses

@@ -16,7 +16,7 @@ import msgspec
 from zactor.durability.entries import IDEMPOTENT, LAYOUT, OUTGOING
 from zactor.durability.kept_shapes import SHAPES_MARK, converted, has_changed
 from zactor.errors import Failure, plugin_name
-from zactor.kernel.layouts import MARK
+from zactor.kernel.formats.layouts import MARK
 
 FAILURE = "!"
 """Stands in the place of a mark for the answers that are failures."""

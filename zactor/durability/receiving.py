@@ -20,10 +20,10 @@ from zactor.durability.published import Publications
 from zactor.durability.state_store import DurableRequest
 from zactor.errors import Corrupt, Failure, OutcomeUnknown, Overloaded, Refused, Unhandled
 from zactor.kernel.addresses import INSPECTED, REPEATED, SENT, OutOfOrder, SessionDropped
+from zactor.kernel.asking.numbered import Numbering
 from zactor.kernel.cell import Published, sender_name
-from zactor.kernel.numbered import Numbering
+from zactor.kernel.formats.wire import TOLD
 from zactor.kernel.tap import digest_of
-from zactor.kernel.wire import TOLD
 from zactor.message import detached
 from zactor.values.plain import Unkeepable
 

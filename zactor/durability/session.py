@@ -20,9 +20,9 @@ from zactor.errors import (
     Unhandled,
     UserError,
 )
-from zactor.kernel.numbered import ask_numbered
-from zactor.kernel.retries import PAUSES_NS, is_passing
-from zactor.kernel.wire import AGAIN, FIRST, Chain, IsDurable
+from zactor.kernel.asking.numbered import ask_numbered
+from zactor.kernel.asking.retries import PAUSES_NS, is_passing
+from zactor.kernel.formats.wire import AGAIN, FIRST, Chain, IsDurable
 from zactor.message import Message, Opaque, Ref, detached, is_idempotent
 from zactor.units import TimeSpan, to_ns
 

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any, Protocol
 import msgspec
 
 from zactor.actor import Handler
+from zactor.kernel.asking.numbered import Numbering
 from zactor.kernel.cell import Cell, Mail
-from zactor.kernel.numbered import Numbering
 from zactor.message import Message
 
 if TYPE_CHECKING:

@@ -26,7 +26,7 @@ from zactor.durability.stored_errors import LostClass, error_text, stored_error
 from zactor.errors import Cancelled, Failure, OutcomeUnknown, Refused, Unhandled, ZactorError
 from zactor.kernel.cell import NOTHING, Cell, Mail, Wait, without_ask
 from zactor.kernel.events import step_owner
-from zactor.kernel.wire import IsDurable
+from zactor.kernel.formats.wire import IsDurable
 from zactor.message import BUILT_IN, Message, Ref
 from zactor.units import TimeSpan, to_ns
 from zactor.values.secret import hidden

@@ -22,7 +22,7 @@ from zactor.entities.messages import NoSuchEntity
 from zactor.errors import Failure, TooLarge
 from zactor.kernel.addresses import slot_of
 from zactor.kernel.cell import FAILURES, Cell
-from zactor.kernel.wire import KEY_FORMAT
+from zactor.kernel.formats.wire import KEY_FORMAT
 from zactor.message import Message, encode
 from zactor.values.codec import decode_any
 

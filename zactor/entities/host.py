@@ -1,8 +1,8 @@
 """The runtime of one process of a keyed node, or of a node with copies: it runs the shards that this process leads.
 
 The kernel sees one cell of the user's class. Its object only has the settings and links, and each entity gets a copy of
-them. Messages come from routers (`zactor.kernel.routing`), with their key in the chain of the ask. Read `receive`, then
-`end_turn`.
+them. Messages come from routers (`zactor.kernel.asking.routing`), with their key in the chain of the ask. Read
+`receive`, then `end_turn`.
 """
 
 from __future__ import annotations
@@ -30,7 +30,6 @@ from zactor.entities.store import PLACEMENT, PLACEMENT_NAME, ShardStore
 from zactor.entities.strikes import Strikes
 from zactor.entities.subscriber import CopiedSubscriber
 from zactor.errors import Unhandled, UserError
-from zactor.kernel import inspection
 from zactor.kernel.addresses import (
     NODE_LENGTH_MAX,
     Leaders,
@@ -41,8 +40,9 @@ from zactor.kernel.addresses import (
     shard_of,
     slot_of,
 )
+from zactor.kernel.asking.numbered import routed_numbering
 from zactor.kernel.cell import Cell, Mail, Published, Wait, sender_name
-from zactor.kernel.numbered import routed_numbering
+from zactor.kernel.queries import inspection
 from zactor.kernel.runtime import class_of
 from zactor.message import Message, Ref, decoder
 from zactor.plugins import registry

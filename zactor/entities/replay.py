@@ -34,7 +34,7 @@ from zactor.errors import UserError
 from zactor.kernel.addresses import Sharding
 from zactor.kernel.cell import NOTHING, Cell, Mail, RemoteAsk
 from zactor.kernel.envelopes import shown_name
-from zactor.kernel.layouts import MARK, layout_of
+from zactor.kernel.formats.layouts import MARK, layout_of
 from zactor.kernel.scheduler import Kernel
 from zactor.message import BUILT_IN, Message, Opaque, format_id
 from zactor.recording.entities import Deed, EntityInput, EntityStay

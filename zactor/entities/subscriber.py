@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from zactor.actor import Handler
 from zactor.durability.state_store import DurableRequest
+from zactor.kernel.asking.numbered import Numbering
 from zactor.kernel.cell import Mail, sender_name
-from zactor.kernel.numbered import Numbering
 from zactor.message import detached
 
 if TYPE_CHECKING:

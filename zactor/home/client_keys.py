@@ -13,7 +13,7 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.home.folders import Home
-from zactor.kernel.rights import Rights
+from zactor.kernel.connections.rights import Rights
 from zactor.live.net import addresses
 from zactor.live.net.sockets import BESIDE
 from zactor.live.world import Book

@@ -16,18 +16,21 @@ from typing import TYPE_CHECKING, Any, ClassVar, TypeAlias
 import msgspec
 
 from zactor.actor import Actor, Handler
+from zactor.kernel.formats.wire import ACCEPTANCE, INDEPENDENT, JOB, PATIENT, SHIELDED, Asking, Chain
 from zactor.kernel.metrics import Measures
-from zactor.kernel.wire import ACCEPTANCE, INDEPENDENT, JOB, PATIENT, SHIELDED, Asking, Chain
 from zactor.message import Load, Message, Opaque, Ref
 from zactor.supervision import Restarts, Supervision
 
 if TYPE_CHECKING:
     from zactor.context import ClusterClock
+    from zactor.kernel.actors.dispatcher import Dispatcher
     from zactor.kernel.addresses import Sharding
-    from zactor.kernel.deferring import DeferredWork
-    from zactor.kernel.dispatcher import Dispatcher
+    from zactor.kernel.delivery.deferring import DeferredWork
     from zactor.kernel.runtime import DurableRuntime
     from zactor.kernel.scheduler import Kernel
+
+MAILBOX_BYTES = 64 << 20
+"""Bytes of messages from other processes in one mailbox from which on their senders are paused."""
 
 SENT_FLAGS = PATIENT | SHIELDED | JOB | ACCEPTANCE | INDEPENDENT
 """The flags of an ask that travel with it."""

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 from zactor.kernel.cell import Cell
-from zactor.kernel.layouts import MARK
+from zactor.kernel.formats.layouts import MARK
 from zactor.kernel.versions import read_message
 from zactor.message import BUILT_IN, UNDECODABLE, Opaque
 

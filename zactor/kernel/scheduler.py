@@ -26,35 +26,36 @@ from zactor.clocks import hlc
 from zactor.clocks.clock import Clock
 from zactor.context import Later
 from zactor.errors import ActorStopped, AskTimeout, Overloaded, Unhandled
-from zactor.kernel import asks, cancelling, events, forwarding, mapping, retries
-from zactor.kernel.backlogs import Backlogs
+from zactor.kernel import events
+from zactor.kernel.actors.dispatcher import Dispatcher
+from zactor.kernel.actors.following import Following
+from zactor.kernel.actors.left_threads import LeftThreads
+from zactor.kernel.actors.life import Lifecycle
+from zactor.kernel.actors.stopping import Stopping
+from zactor.kernel.actors.tasks import ask_now, begin, call, go_on, resume, synced
+from zactor.kernel.actors.waits import Waits
+from zactor.kernel.actors.watching import Watching
+from zactor.kernel.asking import asks, cancelling, forwarding, mapping, retries
+from zactor.kernel.asking.cycles import Cycles
+from zactor.kernel.asking.jobs import JobCounts, accept, unheard
+from zactor.kernel.asking.routing import Routing
 from zactor.kernel.cell import FAILURES, NOTHING, Cell, Effect, Mail, Task, Wait, sender_name, without_ask
-from zactor.kernel.cycles import Cycles
-from zactor.kernel.dispatcher import Dispatcher
+from zactor.kernel.connections.link import LocalIdentity
+from zactor.kernel.connections.rights import Rights
+from zactor.kernel.delivery.backlogs import Backlogs
+from zactor.kernel.delivery.ledger import DeadLetterCounts, reason_of
+from zactor.kernel.delivery.mailroom import PROCESS_BYTES, TAKEN_BACK, Mailroom
+from zactor.kernel.delivery.peers import Peers
 from zactor.kernel.envelopes import shown_name
-from zactor.kernel.following import Following
-from zactor.kernel.inspection import SLOW_NS, SlowHandlers, inspect, inspect_for
-from zactor.kernel.jobs import JobCounts, accept, unheard
-from zactor.kernel.layouts import layout_of
-from zactor.kernel.ledger import DeadLetterCounts, reason_of
-from zactor.kernel.left_threads import LeftThreads
-from zactor.kernel.life import Lifecycle
-from zactor.kernel.link import LocalIdentity
-from zactor.kernel.mailroom import PROCESS_BYTES, TAKEN_BACK, Mailroom
+from zactor.kernel.formats.layouts import layout_of
+from zactor.kernel.formats.wire import split
 from zactor.kernel.metrics import Measures
-from zactor.kernel.peers import Peers
-from zactor.kernel.publishing import Publishing
-from zactor.kernel.rights import Rights
-from zactor.kernel.routing import Routing
-from zactor.kernel.stopping import Stopping
-from zactor.kernel.streams import Streams
-from zactor.kernel.subscribing import Subscribing
+from zactor.kernel.queries.inspection import SLOW_NS, SlowHandlers, inspect, inspect_for
+from zactor.kernel.streaming.streams import Streams
 from zactor.kernel.tap import Tap, digest_of
-from zactor.kernel.tasks import ask_now, begin, call, go_on, resume, synced
+from zactor.kernel.topics.publishing import Publishing
+from zactor.kernel.topics.subscribing import Subscribing
 from zactor.kernel.versions import read_message
-from zactor.kernel.waits import Waits
-from zactor.kernel.watching import Watching
-from zactor.kernel.wire import split
 from zactor.message import BUILT_IN, Message, Opaque, Ref, first_id, format_id
 from zactor.values.codec import encoded
 from zactor.world import World
@@ -225,7 +226,7 @@ class Kernel:
         cell.due.append(mail)
         self.schedule(cell)
 
-    # --- asks and their answers: `zactor.kernel.asks`
+    # --- asks and their answers: `zactor.kernel.asking.asks`
     ask, ask_for, ask_soon, then = asks.ask, asks.ask_for, asks.ask_soon, asks.then
     answer, later, answer_later, dropped = asks.answer, asks.later, asks.answer_later, asks.dropped
     settle, fail_ask = asks.settle, asks.fail_ask

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any, overload
 if TYPE_CHECKING:
     from zactor.actor import A, M, P
     from zactor.context import Later
-    from zactor.kernel.stream_iterate import LibraryItems
-    from zactor.kernel.stream_reader import ActorStream
+    from zactor.kernel.streaming.stream_iterate import LibraryItems
+    from zactor.kernel.streaming.stream_reader import ActorStream
     from zactor.message import Message, Opaque, Ref, Stream
     from zactor.topics import Topic
     from zactor.units import TimeSpan

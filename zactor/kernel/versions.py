@@ -1,7 +1,7 @@
 """Messages and answers from another version of their class: finding their handlers, and decoding them.
 
-A kind in a frame is a wire name with the mark of its layout (`zactor.kernel.layouts`). An actor finds its handler by
-it. The first message of each layout is handled here; from then on the actor knows that kind, too.
+A kind in a frame is a wire name with the mark of its layout (`zactor.kernel.formats.layouts`). An actor finds its
+handler by it. The first message of each layout is handled here; from then on the actor knows that kind, too.
 """
 
 from __future__ import annotations
@@ -14,8 +14,17 @@ import msgspec
 
 from zactor.actor import Actor, Handler, describe
 from zactor.kernel.cell import Cell
-from zactor.kernel.layouts import MARK, Layout, LayoutMismatch, Reading, answer_layout, layout_of, reading, signed
-from zactor.kernel.wire import Several, unsplit
+from zactor.kernel.formats.layouts import (
+    MARK,
+    Layout,
+    LayoutMismatch,
+    Reading,
+    answer_layout,
+    layout_of,
+    reading,
+    signed,
+)
+from zactor.kernel.formats.wire import Several, unsplit
 from zactor.message import Message, Opaque, answer_decoder, bulk_fields, decoder
 from zactor.values.codec import encoded, read
 from zactor.values.reading import is_beyond_c

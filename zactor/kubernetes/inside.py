@@ -10,8 +10,8 @@ from pathlib import Path
 import msgspec
 
 from zactor.errors import UserError
-from zactor.kernel.rights import Rights
-from zactor.kernel.wire import PROTOCOLS
+from zactor.kernel.connections.rights import Rights
+from zactor.kernel.formats.wire import PROTOCOLS
 from zactor.kubernetes.layout import in_pods
 from zactor.launchers.remote.protocol import PROTOCOL
 from zactor.storage.atomic import write_whole

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from zactor.errors import UserError
-from zactor.kernel.rights import Rights
+from zactor.kernel.connections.rights import Rights
 from zactor.kubernetes import layout
 from zactor.kubernetes.draining import drainers_of
 from zactor.kubernetes.gateways import GatewayPort, gateways_of, unreachable

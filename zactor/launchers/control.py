@@ -22,7 +22,7 @@ import msgspec
 from zactor.errors import UserError
 from zactor.home import client_keys
 from zactor.home.folders import Busy, Home, Late, Unreachable, command_name, file_of
-from zactor.kernel.rights import Rights
+from zactor.kernel.connections.rights import Rights
 from zactor.launchers.backup.coordinator import TAKE_S
 from zactor.launchers.changes import NodeChange
 from zactor.launchers.changes import chosen as chosen

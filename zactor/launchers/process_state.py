@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping
 
 import msgspec
 
-from zactor.kernel.stopping import KILLED, UNFINISHED
+from zactor.kernel.actors.stopping import KILLED, UNFINISHED
 from zactor.launchers.local import Handle
 from zactor.live.book import BookEntry
 from zactor.live.faults import ProcessFault

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from zactor.kernel.rights import Rights
+from zactor.kernel.connections.rights import Rights
 
 PEER_TIMEOUT_NS = 5_000_000_000
 """How long another process may be silent before it counts as lost, unless the topology sets another time."""

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from zactor.kernel.rights import Rights
-from zactor.kernel.wire import CONTROL
+from zactor.kernel.connections.rights import Rights
+from zactor.kernel.formats.wire import CONTROL
 
 if TYPE_CHECKING:
     from zactor.live.book import Book

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Literal
 
 import msgspec
 
-from zactor.kernel.wire import ConnectionRoute
+from zactor.kernel.formats.wire import ConnectionRoute
 from zactor.live.net.sockets import RETRY_S
 from zactor.units import format_duration
 

@@ -10,7 +10,7 @@ from collections.abc import Collection
 from pathlib import Path
 from time import monotonic
 
-from zactor.kernel.inspection import degradation, early_warnings
+from zactor.kernel.queries.inspection import degradation, early_warnings
 from zactor.kernel.scheduler import Kernel
 from zactor.live.diskwarnings import DiskWarnings
 

@@ -18,10 +18,10 @@ import msgspec
 
 from zactor.actor import Actor
 from zactor.errors import UserError
-from zactor.kernel.layouts import Layout
-from zactor.kernel.mailroom import TAKEN_BACK
-from zactor.kernel.rights import Rights
-from zactor.kernel.stopping import UNFINISHED
+from zactor.kernel.actors.stopping import UNFINISHED
+from zactor.kernel.connections.rights import Rights
+from zactor.kernel.delivery.mailroom import TAKEN_BACK
+from zactor.kernel.formats.layouts import Layout
 from zactor.kernel.versions import layouts_of
 from zactor.live import masking, tells
 from zactor.live.book import Book

@@ -1,8 +1,8 @@
 """The watchdog of a process with shards: a thread that notices a busy loop, and tells the log and the other copies.
 
 It shares no socket with the loop. While the loop is busy, it sends a `BusySign` on connections of its own
-(`zactor.kernel.busy`). It reads the kernel and never changes it. Like any thread it needs the interpreter, so one call
-of a C library that keeps the interpreter for a second silences it, too.
+(`zactor.kernel.delivery.busy`). It reads the kernel and never changes it. Like any thread it needs the interpreter, so
+one call of a C library that keeps the interpreter for a second silences it, too.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from collections.abc import Callable
 from types import FrameType
 from typing import TYPE_CHECKING
 
-from zactor.kernel.busy import SIGN_EVERY_NS
 from zactor.kernel.cell import Cell
-from zactor.kernel.wire import CONTROL
+from zactor.kernel.delivery.busy import SIGN_EVERY_NS
+from zactor.kernel.formats.wire import CONTROL
 from zactor.live.net.sockets import Sockets
 from zactor.live.speakers import Speaker
 

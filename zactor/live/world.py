@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from zactor.clocks import hlc
-from zactor.kernel.peers import ProcessEntry
+from zactor.kernel.delivery.peers import ProcessEntry
 from zactor.kernel.scheduler import Kernel
 from zactor.live import stdout
 from zactor.live.book import PEER_TIMEOUT_NS as PEER_TIMEOUT_NS

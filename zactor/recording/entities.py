@@ -18,8 +18,8 @@ from typing import Any, TypeAlias
 
 import msgspec
 
-from zactor.kernel.layouts import MARK
-from zactor.kernel.wire import decode_frame, unfolded
+from zactor.kernel.formats.layouts import MARK
+from zactor.kernel.formats.wire import decode_frame, unfolded
 from zactor.message import encode
 from zactor.recording.extract import body_of
 from zactor.recording.file import ACTOR, FRAME, INPUT, KIND, RECEIVED, STAMP, Recording

@@ -15,8 +15,8 @@ import msgspec
 
 from zactor.errors import ActorFailed, Refused
 from zactor.kernel.addresses import place_in
-from zactor.kernel.layouts import MARK
-from zactor.kernel.wire import FRAME_LETTERS, Frame, Letter, decode_frame, targets_of, unfolded
+from zactor.kernel.formats.layouts import MARK
+from zactor.kernel.formats.wire import FRAME_LETTERS, Frame, Letter, decode_frame, targets_of, unfolded
 from zactor.message import Opaque
 from zactor.recording.file import (
     CHECKPOINT,

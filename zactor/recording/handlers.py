@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 
 from zactor.actor import Actor, describe
-from zactor.kernel.layouts import answer_layout, layout_of
+from zactor.kernel.formats.layouts import answer_layout, layout_of
 from zactor.message import Opaque
 from zactor.values.secret import BLANK, holds_secret
 

@@ -22,10 +22,10 @@ from typing import Any
 
 from zactor.errors import DiskFull
 from zactor.kernel.cell import Cell, Mail, Wait, chain_of, sender_name
-from zactor.kernel.layouts import layout_of
+from zactor.kernel.formats.layouts import layout_of
+from zactor.kernel.formats.wire import split, split_answer
 from zactor.kernel.scheduler import Kernel
 from zactor.kernel.versions import read_message
-from zactor.kernel.wire import split, split_answer
 from zactor.message import Opaque, encode, is_idempotent, is_stream
 from zactor.recording.boundlogs import without_cell
 from zactor.recording.file import (

@@ -22,7 +22,7 @@ import crc32c
 import msgspec
 
 from zactor.errors import UserError
-from zactor.kernel.wire import decode_frame, targets_of, unfolded
+from zactor.kernel.formats.wire import decode_frame, targets_of, unfolded
 from zactor.message import UNDECODABLE, Opaque
 from zactor.recording.compile import compiled_path
 from zactor.recording.extract import each_row

@@ -12,7 +12,7 @@ from collections.abc import Generator, Iterator
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast
 
 from zactor.errors import DiskFull, Failure, Refused
-from zactor.kernel.cancelling import finish_anyway
+from zactor.kernel.asking.cancelling import finish_anyway
 from zactor.message import Message, Ref
 
 if TYPE_CHECKING:

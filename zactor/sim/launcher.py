@@ -12,8 +12,8 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from zactor.errors import ZactorError
-from zactor.kernel.following import FollowedLinks
-from zactor.kernel.peers import ProcessEntry
+from zactor.kernel.actors.following import FollowedLinks
+from zactor.kernel.delivery.peers import ProcessEntry
 from zactor.kernel.scheduler import Kernel
 from zactor.sim.heap import MILLISECOND_NS, IntegerRng
 from zactor.sim.world import ProcessWorld, Simulation

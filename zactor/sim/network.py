@@ -19,8 +19,8 @@ from collections.abc import Sequence
 from heapq import heappush
 from typing import TYPE_CHECKING, Any
 
-from zactor.kernel.layouts import MARK
-from zactor.kernel.wire import CONTROL, LANES, ConnectionRoute, decode_frame
+from zactor.kernel.formats.layouts import MARK
+from zactor.kernel.formats.wire import CONTROL, LANES, ConnectionRoute, decode_frame
 from zactor.sim.heap import IntegerRng
 
 if TYPE_CHECKING:

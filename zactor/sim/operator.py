@@ -13,7 +13,7 @@ from typing import Any, TypeAlias, TypeVar, cast
 from zactor.actor import Actor
 from zactor.errors import Failure
 from zactor.kernel.cell import Cell, Wait
-from zactor.kernel.inspection import early_warnings
+from zactor.kernel.queries.inspection import early_warnings
 from zactor.message import CLIENT_NUMBER, Message, Ref
 from zactor.replication.member import Member
 from zactor.replication.resizing import ROUND_S, ResizeVerdict, decide

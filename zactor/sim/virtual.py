@@ -14,9 +14,9 @@ from typing import Any
 
 from zactor.actor import Actor
 from zactor.kernel.cell import Wait
-from zactor.kernel.peers import ProcessEntry
+from zactor.kernel.delivery.peers import ProcessEntry
+from zactor.kernel.formats.wire import ConnectionRoute
 from zactor.kernel.scheduler import Kernel
-from zactor.kernel.wire import ConnectionRoute
 from zactor.message import Message, Ref
 from zactor.sim.disk import MemoryDisk
 from zactor.sim.escapes import StandIns, stand_in

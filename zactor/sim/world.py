@@ -21,12 +21,12 @@ from typing import Any
 
 import msgspec
 
-from zactor.kernel.busy import SIGN_EVERY_NS
+from zactor.kernel.actors.following import FollowedLinks
 from zactor.kernel.cell import NOTHING, Cell, Mail
-from zactor.kernel.following import FollowedLinks
-from zactor.kernel.peers import ProcessEntry
+from zactor.kernel.delivery.busy import SIGN_EVERY_NS
+from zactor.kernel.delivery.peers import ProcessEntry
+from zactor.kernel.formats.wire import CONTROL, ConnectionRoute
 from zactor.kernel.scheduler import Kernel
-from zactor.kernel.wire import CONTROL, ConnectionRoute
 from zactor.sim.clock import SimClock
 from zactor.sim.datagrams import Datagrams, SimUdpPort
 from zactor.sim.disk import Machine
@@ -248,7 +248,7 @@ class ProcessWorld:
             self.paused_ns = self.sim.now_ns
 
     def block(self) -> None:
-        """Run nothing until `resume`, as in a long turn. Only the signs of `zactor.kernel.busy` go on."""
+        """Run nothing until `resume`, as in a long turn. Only the signs of `zactor.kernel.delivery.busy` go on."""
         if self.missed is None:
             self.pause()
             self.is_blocked = True

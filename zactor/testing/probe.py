@@ -15,8 +15,8 @@ from zactor.durability.session import NumberedAsks
 from zactor.errors import Failure
 from zactor.kernel.addresses import parse_address
 from zactor.kernel.cell import Cell, Wait
-from zactor.kernel.stream_reader import StreamInflow, StreamItems
-from zactor.kernel.wire import split
+from zactor.kernel.formats.wire import split
+from zactor.kernel.streaming.stream_reader import StreamInflow, StreamItems
 from zactor.message import BUILT_IN, Envelope, Message, Opaque, Stream
 from zactor.testing.repeated import RepeatedAsk
 from zactor.testing.story import shown, unpacked

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from zactor.durability.session import NumberedAsk, NumberedAsks
+from zactor.kernel.asking.numbered import ask_numbered
 from zactor.kernel.cell import Cell, Wait
-from zactor.kernel.numbered import ask_numbered
 from zactor.message import Message, Ref
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from zactor.actor import Actor, describe
 from zactor.errors import UserError
-from zactor.kernel.life import Lifecycle
+from zactor.kernel.actors.life import Lifecycle
 from zactor.plugins import registry
 from zactor.topology.imports import Imports
 from zactor.topology.model import Instance, Process

@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
 from zactor.actor import Actor, ActorLink, describe
-from zactor.kernel.descriptions import passes_on
+from zactor.kernel.queries.descriptions import passes_on
 from zactor.message import Message, Opaque
 from zactor.plugins.loaded_code import namesake
 from zactor.plugins.registry import did_you_mean

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from zactor.kernel.stopping import waves
+from zactor.kernel.actors.stopping import waves
 from zactor.topology.model import Instance, Process
 
 ENDING_S = 2.5

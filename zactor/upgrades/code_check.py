@@ -11,7 +11,7 @@ import msgspec
 from zactor.clients.topology_client import TopologyClient
 from zactor.errors import Failure
 from zactor.home.folders import Home, command_name
-from zactor.kernel.layouts import Layout, misfit
+from zactor.kernel.formats.layouts import Layout, misfit
 from zactor.kernel.versions import layouts_of
 from zactor.plugins.apart import apart
 from zactor.topology.interfaces import KindInterface, interface_of

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from zactor.durability.durable_asks import WrappedValue, wrapped
 from zactor.errors import Failure
-from zactor.kernel.publishing import check_topic
+from zactor.kernel.topics.publishing import check_topic
 from zactor.workflows.execution import Execution
 from zactor.workflows.history import ASK, PUBLISH, STEP, TELL
 from zactor.workflows.limits import ASK_OVERHEAD, SentAmounts, outbox_full

@@ -17,7 +17,7 @@ from nodes.files.clients.connect import AsyncFiles
 from nodes.kv.client import KvClient
 from nodes.kv.connection import connect
 from tests.live.running import Launched, command, eventually_in_loop
-from zactor.kernel.wire import PROTOCOLS
+from zactor.kernel.formats.wire import PROTOCOLS
 from zactor.storage.statefolder import STATE_NOTE
 from zactor.version import VERSION
 
@@ -38,12 +38,12 @@ LATER = "99.0"
 
 CHANGES = {
     "version.py": (f'"{VERSION}"', f'"{LATER}"'),
-    "kernel/wire.py": (f"PROTOCOLS = {PROTOCOLS}", f"PROTOCOLS = {(PROTOCOLS[0], PROTOCOLS[1] + 1)}"),
+    "kernel/formats/wire.py": (f"PROTOCOLS = {PROTOCOLS}", f"PROTOCOLS = {(PROTOCOLS[0], PROTOCOLS[1] + 1)}"),
 }
 """How a later version differs: by its number, and the protocol that it speaks with its like."""
 
 LONGER = {
-    "kernel/wire.py": "Hello",
+    "kernel/formats/wire.py": "Hello",
     "storage/journal.py": "Writer",
     "live/process.py": "ProcessReport",
     "launchers/control.py": "Nodes",

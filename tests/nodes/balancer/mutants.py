@@ -320,7 +320,7 @@ MUTANTS = (
     # --- bursts, and jobs that nobody waits for
     Mutant(
         "burst: a balancer goes on waiting for a reader that is lost",
-        "zactor/kernel/backlogs.py",
+        "zactor/kernel/delivery/backlogs.py",
         "                self._decide_on_bulk()\n            self._resume(link.process)\n",
         "                self._decide_on_bulk()\n                self._resume(link.process)\n",
     ),
@@ -332,14 +332,14 @@ MUTANTS = (
     ),
     Mutant(
         "jobs: one on a connection that ends is dropped without a word",
-        "zactor/kernel/asks.py",
+        "zactor/kernel/asking/asks.py",
         "        if error is not None:\n            unheard(",
         '        if error is not None and "connection" not in str(error):\n            unheard(',
         2,
     ),
     Mutant(
         "jobs: one behind a gap in the frames is dropped without a word",
-        "zactor/kernel/jobs.py",
+        "zactor/kernel/asking/jobs.py",
         "    if not mail.id:  #",
         '    if not mail.id or "lost on the way" in str(error):  #',
         2,

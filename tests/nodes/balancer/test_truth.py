@@ -13,8 +13,8 @@ from tests.kernel.balance import assert_balanced
 from zactor import Actor, ActorFailed, Later, Message, Overloaded, Refused, on
 from zactor.debug.dead_letters import Losses
 from zactor.debug.replay import Replay
-from zactor.kernel.capacity import GetCapacity
-from zactor.kernel.wire import ACCEPTANCE, JOB, PATIENT
+from zactor.kernel.formats.wire import ACCEPTANCE, JOB, PATIENT
+from zactor.kernel.queries.capacity import GetCapacity
 from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual

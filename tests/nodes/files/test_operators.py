@@ -21,8 +21,8 @@ from tests.docs.pages import ROOT
 from tests.nodes.files.conftest import System
 from tests.nodes.files.machine import Machine
 from zactor.errors import UserError
-from zactor.kernel.inspection import early_warnings
-from zactor.kernel.inspection import status as own_status
+from zactor.kernel.queries.inspection import early_warnings
+from zactor.kernel.queries.inspection import status as own_status
 from zactor.message import encode
 from zactor.replication.messages import Unavailable
 from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome

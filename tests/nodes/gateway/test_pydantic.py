@@ -22,8 +22,8 @@ from zactor.contracts.describe import contract_of
 from zactor.contracts.inputs import WrongField, accepted
 from zactor.contracts.outputs import rendered
 from zactor.contracts.schemas import schema_of
-from zactor.kernel.descriptions import FieldArgument, built
-from zactor.kernel.layouts import layout_of
+from zactor.kernel.formats.layouts import layout_of
+from zactor.kernel.queries.descriptions import FieldArgument, built
 
 
 class Cat(BaseModel, alias_generator=to_camel):

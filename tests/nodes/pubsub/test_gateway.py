@@ -14,7 +14,7 @@ import zactor
 from nodes.pubsub.frames import frames_of, message_of
 from tests.live.running import private_runtime
 from zactor.cli.main import run
-from zactor.kernel.layouts import layout_of
+from zactor.kernel.formats.layouts import layout_of
 from zactor.message import Message, Opaque, encode
 from zactor.testing import Simulated
 

@@ -20,7 +20,7 @@ from zactor.cli.common import (
 )
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.message_args import ExactOption
-from zactor.kernel.descriptions import ShownAnswer
+from zactor.kernel.queries.descriptions import ShownAnswer
 
 app = Commands()
 

@@ -217,7 +217,7 @@ def _messages_of(line: CompletionLine) -> Mapping[str, Any]:
     import asyncio
 
     from zactor.cli.message_args import messages_of
-    from zactor.kernel.descriptions import described
+    from zactor.kernel.queries.descriptions import described
     from zactor.plugins.apart import ForeignCode, only_shipped
 
     node = line.get("NODE") or line.get("NODE:KEY") or ""

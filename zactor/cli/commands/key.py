@@ -26,7 +26,7 @@ from zactor.errors import UserError
 from zactor.home import client_keys
 from zactor.home.address_books import BOOK
 from zactor.home.folders import KEY_SUFFIX, Home, NotRunning, command_name
-from zactor.kernel.rights import RIGHTS, Right, Rights
+from zactor.kernel.connections.rights import RIGHTS, Right, Rights
 from zactor.launchers.control import Admit, RevokeRequest, ask_launcher
 from zactor.live.net.curve import KeyPair, new_secret
 from zactor.live.world import Book

@@ -27,7 +27,7 @@ from zactor.clients.node_states import states
 from zactor.errors import UserError
 from zactor.home.folders import command_name
 from zactor.kernel.addresses import parse_address, shard_of
-from zactor.kernel.mailroom import TAKEN_BACK
+from zactor.kernel.delivery.mailroom import TAKEN_BACK
 from zactor.values.text import harmless
 
 app = typer.Typer()

@@ -36,7 +36,7 @@ from zactor.cli.common import (
 )
 from zactor.clients.node_states import states
 from zactor.errors import UserError
-from zactor.kernel.mailroom import TAKEN_BACK
+from zactor.kernel.delivery.mailroom import TAKEN_BACK
 from zactor.kernel.metrics import quantile
 from zactor.values.text import harmless
 

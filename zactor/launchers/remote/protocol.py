@@ -11,7 +11,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from zactor.kernel.rights import Rights
+from zactor.kernel.connections.rights import Rights
 from zactor.launchers.remote.stream import ReliableStream
 from zactor.live.book import Book
 from zactor.live.process import Assignment, Command, ProcessReport

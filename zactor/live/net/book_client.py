@@ -16,8 +16,8 @@ from typing import Any
 
 import zmq
 
-from zactor.kernel.lane import greeting
-from zactor.kernel.wire import BOOK, CONTROL, ConnectionRoute
+from zactor.kernel.connections.lane import greeting
+from zactor.kernel.formats.wire import BOOK, CONTROL, ConnectionRoute
 from zactor.live.net.addresses import is_ipv6
 from zactor.live.net.curve import KeyPair, secure
 from zactor.live.net.handshakes import FAILED, explain, is_silence

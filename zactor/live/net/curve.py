@@ -14,7 +14,7 @@ import zmq
 from zmq.utils import z85
 
 from zactor.errors import UserError
-from zactor.kernel.rights import Rights
+from zactor.kernel.connections.rights import Rights
 from zactor.live.net.addresses import is_ipv6
 
 DOMAIN = b"zactor"

@@ -21,7 +21,7 @@ from functools import partial
 from pathlib import Path
 
 from zactor.backoff import Backoff
-from zactor.kernel.wire import CONTROL, SOCKET_SIZE_MAX, ConnectionRoute
+from zactor.kernel.formats.wire import CONTROL, SOCKET_SIZE_MAX, ConnectionRoute
 from zactor.live.net import addresses, transport, zmtp
 from zactor.live.net.openfiles import AT_ONCE, CLOSED_S, PLENTY, is_full, raise_limit
 from zactor.live.net.transport import HIGH_WATER_FRAMES, LINGER_MS, PARTS_MAX, Owner

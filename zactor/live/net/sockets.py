@@ -10,8 +10,8 @@ import asyncio
 import secrets
 from collections.abc import Callable, Mapping, Sequence
 
-from zactor.kernel.rights import Rights
-from zactor.kernel.wire import BULK, ConnectionRoute
+from zactor.kernel.connections.rights import Rights
+from zactor.kernel.formats.wire import BULK, ConnectionRoute
 from zactor.live.net import addresses
 from zactor.live.net.curve import KeyPair
 from zactor.live.net.ipc import Ipc

@@ -18,8 +18,8 @@ from collections.abc import Callable, Mapping
 
 import zmq
 
-from zactor.kernel.rights import Rights
-from zactor.kernel.wire import BULK, CONTROL, SOCKET_SIZE_MAX, ConnectionRoute
+from zactor.kernel.connections.rights import Rights
+from zactor.kernel.formats.wire import BULK, CONTROL, SOCKET_SIZE_MAX, ConnectionRoute
 from zactor.live.net import addresses
 from zactor.live.net.curve import RUN, Admission, KeyPair, secure
 from zactor.live.net.handshakes import FAILED, Refusals

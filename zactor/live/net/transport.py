@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from zactor.kernel.window import WINDOW_FRAMES
-from zactor.kernel.wire import FRAME_LETTERS, SOCKET_SIZE_MAX, ConnectionRoute
+from zactor.kernel.connections.window import WINDOW_FRAMES
+from zactor.kernel.formats.wire import FRAME_LETTERS, SOCKET_SIZE_MAX, ConnectionRoute
 
 PARTS_MAX = 4 * FRAME_LETTERS
 """Most parts of a message. No process of zactor sends more."""

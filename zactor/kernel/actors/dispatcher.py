@@ -1,0 +1,283 @@
+"""The turns of an actor that has handlers with `concurrency` or `batch`. Other actors have no dispatcher.
+
+A message beyond the `concurrency` of its handler leaves the mailbox for a queue of that handler, so that other messages
+can pass it. It still counts against the size of the mailbox, and it outlives a restart. A batch is the messages of one
+class at the head of the mailbox; they stay there until the batch begins.
+
+Invariant: given the messages that a turn took, its batches and the handlers that it begins follow from the actor's own
+inputs. So a replay needs to know neither how long a batch has waited, nor which messages were left for later.
+Begin with `take`.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, OrderedDict, deque
+from collections.abc import Iterator
+from functools import partial
+from itertools import islice
+from typing import TYPE_CHECKING, Any
+
+from zactor.actor import ASYNC, SYNC, Handler
+from zactor.context import Later
+from zactor.kernel.actors.tasks import begin, call
+from zactor.kernel.cell import FAILURES, NOTHING, BatchAsk, Cell, Mail, chain_of, without_ask
+from zactor.kernel.formats.wire import ENDLESS_NS, SHIELDED
+from zactor.message import Opaque
+
+if TYPE_CHECKING:
+    from zactor.kernel.scheduler import Kernel
+
+
+class Dispatcher:
+    """Gives one actor its messages, in batches and within the limits of its handlers."""
+
+    def __init__(self, kernel: Kernel, cell: Cell) -> None:
+        self._kernel, self._cell = kernel, cell
+        self.batch_max = max(handler.batch for handler in cell.handlers.values())
+        self._running: Counter[str] = Counter()  # the places that are taken, by handler
+        self._queues: dict[str, tuple[int, OrderedDict[int, Mail]]] = {}  # by handler: its limit, and who waits
+        self._keys: dict[int, tuple[str, int]] = {}  # handler and key of each message in a queue, by its id
+        self._arrivals = 0
+        self._fills_until_ns = 0  # of the batch at the head of the mailbox
+        self._blocked_at = 0  # the length of the mailbox when its head could not begin
+        self.count = 0
+        """The number of messages in the queues of handlers."""
+        self.batches: dict[int, BatchAsk] = {}
+        """The batches whose handlers wait, by the ids of their asks."""
+
+    def take(self, budget: int, end_ns: int) -> None:
+        """Begin the messages that have waited for a place, then take those of the mailbox until that time."""
+        kernel, cell = self._kernel, self._cell
+        self._blocked_at = 0
+        if self.count:
+            self._begin_queued()
+        mailbox = cell.mailbox
+        if not mailbox:
+            self._fills_until_ns = 0
+        if not mailbox or cell.held or not budget:
+            return
+        offered = min(len(mailbox), max(budget, self.batch_max))
+        handler, count = self._next(mailbox)
+        if not count:
+            self._blocked_at = len(mailbox)
+            return
+        if kernel.tap is not None:
+            kernel.tap.mail(cell, offered)
+        taken = 0
+        while count and taken + count <= offered:  # a batch is not cut at the end of a turn: the next one has it whole
+            taken += count
+            if handler is not None and handler.batch:
+                self._begin_batch(handler, [mailbox.popleft() for _ in range(count)])
+            else:
+                self.give(mailbox.popleft())
+            if taken == offered or cell.held or cell.must_defer or kernel.world.now_ns() > end_ns:
+                break
+            handler, count = self._next(mailbox)
+        if kernel.tap is not None and offered > 1:
+            kernel.tap.taken(cell, taken)
+
+    def has_work(self) -> bool:
+        """Return whether another turn could begin a message."""
+        if len(self._cell.mailbox) not in (0, self._blocked_at):
+            return True
+        return self.count > 0 and any(queue and self._running[name] < n for name, (n, queue) in self._queues.items())
+
+    def handler_of(self, mail: Mail) -> Handler | None:
+        """Return the handler that a message will get, also one that must be converted to or from an `Opaque` first."""
+        message, handlers = mail.message, self._cell.handlers
+        handler = handlers.get(message.__class__) or handlers.get(Opaque)
+        if handler is None and message.__class__ is Opaque and message.name in self._cell.wires:
+            return handlers.get(self._cell.wires[message.name].message)
+        return handler
+
+    def give(self, mail: Mail) -> None:
+        """Give one message to its handler, or put it into the queue of that handler."""
+        handler = self.handler_of(mail)
+        if handler is not None and handler.batch:  # a timer
+            self._begin_batch(handler, [mail])
+            return
+        if handler is not None and handler.concurrency:
+            name = handler.function.__qualname__
+            if name not in self._queues:
+                self._queues[name] = handler.concurrency, OrderedDict()
+            limit, queue = self._queues[name]
+            if queue or self._running[name] >= limit:
+                self._arrivals += 1
+                queue[self._arrivals], self._keys[mail.id] = mail, (name, self._arrivals)
+                self._counted(1)
+                return
+        self._begin(handler, mail)
+
+    def reset(self) -> None:
+        """Free all places: the actor's object has ended, with all its handlers."""
+        self._running.clear()
+        self.batches.clear()
+
+    # --- the queues of handlers
+    def __iter__(self) -> Iterator[Mail]:
+        return (mail for _, queue in self._queues.values() for mail in queue.values())
+
+    def heads(self) -> list[Mail]:
+        """Return the first message of each queue."""
+        return [next(iter(queue.values())) for _, queue in self._queues.values() if queue]
+
+    def queued(self, number: int) -> Mail | None:
+        """Return the message with this id, if it is in a queue."""
+        name, key = self._keys.get(number, ("", 0))
+        return self._queues[name][1].get(key) if key else None
+
+    def unqueue(self, number: int) -> Mail:
+        """Remove and return a message that is in a queue."""
+        name, key = self._keys.pop(number)
+        self._counted(-1)
+        return self._queues[name][1].pop(key)
+
+    def _counted(self, count: int) -> None:
+        """Count messages in queues, and take their number off the capacity of the mailbox."""
+        cell = self._cell
+        self.count += count
+        cell.capacity -= count
+        if cell.mailbox.__class__ is not tuple and not cell.waiters:
+            cell.limit = cell.capacity
+
+    def _begin_queued(self) -> None:
+        kernel, cell = self._kernel, self._cell
+        budget = cell.turn_messages
+        for name, (limit, queue) in self._queues.items():
+            while queue and budget and self._running[name] < limit and not cell.held:
+                if kernel.fresh and kernel.tap is not None:  # without an input, a recording would not have this turn
+                    kernel.tap.input(cell, "queued")
+                budget -= 1
+                _, mail = queue.popitem(last=False)
+                self._keys.pop(mail.id, None)
+                self._counted(-1)
+                self._begin(self.handler_of(mail), mail)
+
+    # --- handlers
+    def _begin(self, handler: Handler | None, mail: Mail) -> None:
+        kernel, cell = self._kernel, self._cell
+        if self._admit(handler, [mail]):
+            assert handler is not None
+            kernel.current = mail
+            try:
+                call(kernel, cell, handler, mail)
+            except FAILURES as error:
+                kernel.life.failed(cell, mail, error, "handler")
+            if handler.concurrency:
+                self._hold_place(handler, mail)
+        kernel._last, kernel.current = mail, NOTHING
+
+    def _admit(self, handler: Handler | None, mails: list[Mail]) -> list[Mail]:
+        """Count messages as handled, and return those to begin. Expired and unreadable ones become dead letters."""
+        kernel, cell = self._kernel, self._cell
+        kind, now_ns = None if handler is None else handler.message, kernel.now_ns
+        kernel.handled += len(mails)
+        cell.handled += len(mails)
+        admitted, size = [], 0
+        for mail in mails:
+            size += mail.size
+            if mail.ask is not None and mail.ask.deadline_ns <= now_ns:
+                kernel.expired(cell, mail)
+            elif mail.message.__class__ is kind or (kind is not None and kernel.convert(cell, mail)):
+                admitted.append(mail)
+            else:
+                kernel.unhandled(cell, mail)
+        if size:
+            kernel.free(cell, size)
+        return admitted
+
+    def _hold_place(self, handler: Handler, mail: Mail) -> None:
+        """Keep a place for the handler that was just begun, if it waits."""
+        task = next(reversed(self._cell.tasks or ()), None)
+        if task is None or task.mail is not mail:
+            return
+        name, ask = handler.function.__qualname__, mail.ask
+        numbers = tuple(ask.waiting) if isinstance(ask, BatchAsk) else ()
+        if isinstance(ask, BatchAsk):
+            self.batches |= dict.fromkeys(numbers, ask)
+        self._running[name] += 1
+        task.on_end = partial(self._release, name, numbers)
+
+    def _release(self, name: str, numbers: tuple[int, ...]) -> None:
+        self._running[name] -= 1
+        for number in numbers:
+            self.batches.pop(number, None)
+
+    # --- batches
+    def _next(self, mailbox: deque[Mail]) -> tuple[Handler | None, int]:
+        """Return the handler for the head of the mailbox, and how many messages it takes now; 0 if it must wait."""
+        handler = self.handler_of(mailbox[0])
+        if handler is None or not handler.batch:
+            return handler, 1
+        if handler.concurrency and self._running[handler.function.__qualname__] >= handler.concurrency:
+            return handler, 0
+        kind, count = handler.message, 0
+        for mail in islice(mailbox, handler.batch):
+            if mail.message.__class__ is not kind and self.handler_of(mail) is not handler:
+                return handler, count
+            count += 1
+        if handler.wait_ns and count < handler.batch and self._kernel.fills(self, handler.wait_ns):
+            return handler, 0
+        return handler, count
+
+    def fills(self, wait_ns: int) -> bool:
+        """Return whether a batch that is not full waits on for more messages. The first call begins that time."""
+        kernel = self._kernel
+        if not self._fills_until_ns:
+            self._fills_until_ns = kernel.now_ns + wait_ns
+            kernel.waits.at(self._fills_until_ns, partial(kernel.schedule, self._cell))
+        return kernel.now_ns < self._fills_until_ns
+
+    def _begin_batch(self, handler: Handler, mails: list[Mail]) -> None:
+        kernel, cell = self._kernel, self._cell
+        self._fills_until_ns = 0
+        mails = self._admit(handler, mails)
+        if not mails:
+            return
+        if kernel.tap is not None:
+            kernel.output(cell, "batch", len(mails))
+        messages = [mail.message for mail in mails]
+        if handler.takes_laters:
+            kernel._last = self._promise(handler, mails, messages)
+        else:
+            kernel._last = kernel.current = whole = _as_one(mails)
+            try:
+                result = handler.function(cell.actor, messages)
+                if handler.mode == SYNC:
+                    kernel.answer(cell, whole.ask, result, None)
+                else:
+                    begin(kernel, cell, result, whole, handler.mode == ASYNC)
+            except FAILURES as error:
+                kernel.life.failed(cell, whole, error, "handler")
+            self._hold_place(handler, whole)
+        kernel.current = NOTHING
+
+    def _promise(self, handler: Handler, mails: list[Mail], messages: list[Any]) -> Mail:
+        """Call a batch handler with a `Later` for each message. Return the cause of what it sends."""
+        kernel, cell = self._kernel, self._cell
+        if cell.laters is None:
+            cell.laters = {}
+        promised = cell.laters
+        promised.update({mail.id: mail.ask for mail in mails if mail.ask is not None})
+        kernel.current = first = without_ask(mails[0])
+        laters: list[Later[Any]] = [Later(cell, mail) for mail in mails]
+        try:
+            handler.function(cell.actor, messages, laters)
+        except FAILURES as error:
+            whole = _as_one(mails)
+            assert isinstance(whole.ask, BatchAsk)
+            whole.ask.mails = [mail for mail in mails if mail.id in promised]
+            kernel.life.failed(cell, whole, error, "handler")
+        return first
+
+
+def _as_one(mails: list[Mail]) -> Mail:
+    """Return the mail that stands for a batch. It has the ids of its first message, and the latest deadline."""
+    first, asks = mails[0], {mail.id: mail.ask for mail in mails if mail.ask is not None}
+    latest = max(asks.values(), key=lambda ask: ask.deadline_ns, default=None)
+    has_tells = len(asks) < len(mails)
+    deadline_ns = ENDLESS_NS if latest is None or has_tells else latest.deadline_ns
+    flags = SHIELDED * any(ask.flags & SHIELDED for ask in asks.values())
+    ask = BatchAsk("", first.id, deadline_ns, chain_of(latest), flags=flags, mails=mails, waiting=asks)
+    ask.has_tells = has_tells
+    return Mail(first.message, first.id, first.cause, first.root, first.hlc, first.sender, ask)

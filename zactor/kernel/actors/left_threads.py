@@ -1,0 +1,164 @@
+"""Threads that outlive their requests. A handler can be cancelled, and the function that it runs in a thread cannot.
+
+Such a *left thread* keeps its place until it returns. An actor is *stuck* for a class of messages when left threads
+hold all places of its handler, or all threads that the actor can use. Each balancer that has asked for the capacity of
+an actor is told of its left threads, and may have the process of a stuck worker restarted.
+
+None of this is an input or an output of the worker, so its recording does not change.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import msgspec
+
+from zactor.actor import Handler
+from zactor.kernel.cell import Cell, Mail, Task, Wait, mails_of
+from zactor.message import BUILT_IN, Message, decoder, format_id
+from zactor.world import InThread, Iterate
+
+if TYPE_CHECKING:
+    from zactor.kernel.connections.link import PeerLink
+    from zactor.kernel.formats.wire import Letter
+    from zactor.kernel.scheduler import Kernel
+
+LEFT_THREADS = "$left_threads"
+
+
+class LeftRequest(msgspec.Struct, frozen=True):
+    """A request that has ended, and whose thread goes on: the wire name of its message, and its id."""
+
+    message: str
+    id: int
+
+
+class ThreadsLeft(Message[None], wire=f"{BUILT_IN}ThreadsLeft"):
+    """Tells a balancer of all left threads of a worker. `stuck` has the messages for which it has no place left."""
+
+    worker: str
+    requests: tuple[LeftRequest, ...]
+    stuck: tuple[str, ...]
+
+
+class _LeftThread(NamedTuple):
+    cell: Cell
+    handler: Handler
+    requests: tuple[LeftRequest, ...]  # several for a batch
+    function: str
+    is_generator: bool
+    is_pooled: bool  # whether the thread belongs to a pool: a generator may have one of its own
+
+
+_notice = decoder(ThreadsLeft)
+
+
+class LeftThreads:
+    """The left threads of one kernel. `shared_count` is the size of the pool that actors share; 0: no limit."""
+
+    def __init__(self, kernel: Kernel) -> None:
+        self._kernel = kernel
+        self.shared_count = 0
+        self.threads: dict[int, _LeftThread] = {}  # by the token of their operations
+        self._balancers: dict[str, dict[str, None]] = {}  # by worker
+
+    def add(self, task: Task, wait: Wait) -> None:
+        """Note that a handler is cancelled at a wait. It leaves a thread if that is what it has waited for."""
+        operation = wait.operation
+        handler = task.cell.handlers.get(task.mail.message.__class__)
+        if not isinstance(operation, InThread | Iterate) or handler is None or wait.id not in self._kernel.pending:
+            return
+        requests = tuple(LeftRequest(mail.message.wire, mail.id) for mail in mails_of(task.mail))
+        is_generator = isinstance(operation, Iterate)
+        is_pooled = not is_generator or task.cell in self._kernel.waits.threads
+        function = name_of(operation.function)
+        self.threads[wait.id] = _LeftThread(task.cell, handler, requests, function, is_generator, is_pooled)
+        self._tell_all()
+
+    def ended(self, token: int, error: BaseException | None = None) -> None:
+        """Note that an operation has ended. No handler waits for the error of a left thread, so it is logged."""
+        thread = self.threads.pop(token, None)
+        if thread is None:
+            return
+        if error is not None and not thread.is_generator:  # the kernel itself ends a generator with an error
+            fields = {"function": thread.function, "error": type(error).__name__}
+            fields["message_id"] = format_id(thread.requests[0].id)
+            self._kernel.world.log("warning", thread.cell.name, "left_thread_failed", fields)
+        self._tell_all(thread.cell)
+
+    def forget(self, cell: Cell) -> None:
+        """Forget the threads of an actor that restarts or stops: their ends will not be reported."""
+        for token in [token for token, thread in self.threads.items() if thread.cell is cell]:
+            self.ended(token)
+
+    def stuck(self, cell: Cell) -> tuple[str, ...]:
+        """Return the wire names of the messages for which left threads hold all places of an actor."""
+        own = [thread for thread in self.threads.values() if thread.cell is cell]
+        counts = Counter(thread.handler.function for thread in own)
+        has_no_thread = bool(own) and self._has_no_thread(cell)
+        names = {
+            request.message
+            for thread in own
+            if (has_no_thread and thread.is_pooled) or 0 < thread.handler.concurrency <= counts[thread.handler.function]
+            for request in thread.requests
+        }
+        return tuple(sorted(names))
+
+    def _has_no_thread(self, cell: Cell) -> bool:
+        pools = self._kernel.waits.threads
+        pooled = [thread.cell for thread in self.threads.values() if thread.is_pooled]
+        if cell in pools:
+            return pooled.count(cell) >= pools[cell].count
+        return 0 < self.shared_count <= sum(each not in pools for each in pooled)
+
+    def warnings(self, cell: Cell) -> dict[str, str]:
+        """Return the early warning about the left threads of an actor, if it has any."""
+        own = [thread for thread in self.threads.values() if thread.cell is cell]
+        if not own:
+            return {}
+        functions = ", ".join(sorted({thread.function for thread in own}))
+        what = "1 thread outlives its request" if len(own) == 1 else f"{len(own)} threads outlive their requests"
+        places = "all places are taken" if self.stuck(cell) else "each keeps a place"
+        return {"threads_left": f"{what} in {functions}, and {places}; give that call a timeout of its own"}
+
+    def end_if_stuck(self, name: str) -> None:
+        """End this process if a worker is still stuck. Nothing else ends a thread."""
+        cell = self._kernel.cells.get(name)
+        if cell is not None and self.stuck(cell):
+            self._kernel.life.end(cell, f"{name} is stuck: {self.warnings(cell)['threads_left']}")
+
+    # --- balancers
+    def add_balancer(self, worker: Cell, balancer: str) -> None:
+        """Tell a balancer of the left threads of a worker from now on."""
+        self._balancers.setdefault(worker.name, {})[balancer] = None
+        if any(thread.cell is worker for thread in self.threads.values()):
+            self._tell(worker, balancer)
+
+    def _tell_all(self, *also: Cell) -> None:
+        """Tell the balancers of all workers here that have left threads, since they may share a pool."""
+        for cell in dict.fromkeys((*also, *(thread.cell for thread in self.threads.values()))):
+            for balancer in self._balancers.get(cell.name, ()):
+                self._tell(cell, balancer)
+
+    def _tell(self, worker: Cell, balancer: str) -> None:
+        requests = [request for thread in self.threads.values() if thread.cell is worker for request in thread.requests]
+        notice = ThreadsLeft(worker=worker.name, requests=tuple(requests), stuck=self.stuck(worker))
+        if balancer in self._kernel.cells:
+            self._deliver(balancer, notice)
+        else:
+            self._kernel.mailroom.control(balancer, LEFT_THREADS, worker.name, notice)
+
+    def on_notice(self, _link: PeerLink, balancer: str, _worker: str, letter: Letter) -> None:
+        """Handle the notice of a worker's kernel."""
+        self._deliver(balancer, _notice(letter.body))
+
+    def _deliver(self, balancer: str, notice: ThreadsLeft) -> None:
+        cell = self._kernel.cells.get(balancer)
+        if cell is not None and cell.actor is not None and ThreadsLeft in cell.handlers:
+            self._kernel.push_due(cell, Mail(notice, 0, 0, 0, 0, notice.worker))
+
+
+def name_of(function: Any) -> str:
+    """Return the name of a function that runs in a thread, for people."""
+    return str(getattr(function, "__qualname__", type(function).__name__))

@@ -1,0 +1,586 @@
+"""The lifecycle of an actor: created, starting, ready, restarting, stopping, stopped.
+
+Invariants: the ref, the cell and the mailbox outlive a restart, and all else of the old object ends with it. Asks to an
+actor that fails or stops fail at once. Children stop before their parent. `zactor.supervision` decides what follows a
+failure, and this module does it.
+"""
+
+from __future__ import annotations
+
+import inspect
+import re
+import traceback
+from collections import deque
+from collections.abc import Awaitable, Callable, Mapping
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from zactor.actor import Actor, Down, Up, assemble, describe
+from zactor.errors import ActorFailed, ActorStopped, AskTimeout, ConnectionLost, DiskFailed, Failure, Refused, UserError
+from zactor.kernel.actors.awaiting import advice_for
+from zactor.kernel.actors.dispatcher import Dispatcher
+from zactor.kernel.actors.stopping import KILLED, UNFINISHED
+from zactor.kernel.actors.tasks import begin
+from zactor.kernel.addresses import Sharding
+from zactor.kernel.cell import FAILURES, NOTHING, ON_STOP, Cell, Mail, Task, is_shielded, mails_of, sender_name
+from zactor.kernel.envelopes import shown_text
+from zactor.message import NAME_LENGTH_MAX, Keyed, Ref
+from zactor.supervision import Restarts, Supervision
+from zactor.topics import Interests, Keep
+from zactor.values.copying import copied
+from zactor.values.secret import Secret
+from zactor.values.text import one_line, readable
+
+if TYPE_CHECKING:
+    from zactor.kernel.scheduler import Kernel
+
+AWAY = (ActorStopped, AskTimeout, ConnectionLost)
+"""Errors that an `on_start` may get when it asks an actor that is not running."""
+
+CHILDREN_NS = 10_000_000
+"""The time between two looks whether the children of an actor that restarts have gone."""
+
+TEXT_LENGTH_MAX = 20_000
+"""Most characters of the text of an exception, in the log and for its asker."""
+
+NAME = re.compile(r"[a-z0-9@][a-z0-9_-]*")
+
+
+class Lifecycle:
+    """Starts, restarts and stops the actors of one kernel."""
+
+    def __init__(self, kernel: Kernel) -> None:
+        self._kernel = kernel
+        self.has_failed = False  # whether a handler has; the owner of the recording resets it
+        self.told: Callable[[str], str] = str
+        """Returns the detail for an asker, from the traceback of a handler that failed."""
+        self.leaving: dict[Cell, str] = {}
+        """The actors that wait for their async `on_stop`, or for that of a child, with the reasons for their stops."""
+
+    def add(
+        self,
+        name: str,
+        kind: type[Actor],
+        given: dict[str, Any] | None = None,
+        links: dict[str, tuple[str, ...] | str] | None = None,
+        policy: Supervision | None = None,
+        *,
+        mailbox_size: int | None = None,
+        drops: Mapping[str, bool] | None = None,
+        stop_timeout_ns: int | None = None,
+        sharding: Sharding | None = None,
+    ) -> Ref[Any]:
+        """Create a node; it starts when `start` is called. A link is a name, whose actor need not exist.
+
+        `mailbox_size` and `drops` (whether a full target drops, by its name) override what kinds say. `sharding` is for
+        a process of a node with keys or copies; a keyed class has a default.
+        """
+        cell = self._create(name, kind, dict(given or {}))
+        cell.sharding = sharding
+        if kind._durability is not None:
+            kind._durability.prepare(cell)
+        if stop_timeout_ns is not None:
+            self._kernel.stopping.timeouts_ns[name] = stop_timeout_ns
+        if policy is not None:
+            # The kind's directives apply to errors, and not to restarts.
+            cell.policy = msgspec.structs.replace(policy, directives=(*policy.directives, *kind.supervision.directives))
+        cell.capacity = mailbox_size or cell.capacity
+        linked: dict[str, None] = {}
+        for role, names in (links or {}).items():
+            link = describe(kind).links[role]
+            make = Keyed if link.keyed else self._kernel.ref
+            several = (names,) if isinstance(names, str) else names
+            refs = tuple(make(each, drop=(drops or {}).get(each, link.drop)) for each in several)
+            cell.given[role] = refs[0] if isinstance(names, str) else refs
+            linked |= dict.fromkeys(several)
+        cell.linked = tuple(linked)
+        return cell.ref()
+
+    def add_topics(
+        self,
+        name: str,
+        subscriptions: Mapping[str, Interests],
+        subscribers: Mapping[str, Interests],
+        keep: Mapping[str, Keep],
+    ) -> None:
+        """Give a node that was added its subscriptions, the subscribers to expect, and what its topics keep."""
+        kernel = self._kernel
+        if describe(kernel.cells[name].kind).topics:
+            kernel.publishing.set_up(name, keep, subscribers)
+            kernel.subscribing.renew_at(name)
+        for publisher, interests in subscriptions.items():
+            kernel.subscribing.subscribe(kernel.cells[name], publisher, interests)
+
+    def start(self) -> None:
+        """Start the nodes that were added."""
+        for cell in list(self._kernel.cells.values()):
+            if cell.state == "created" and cell.linked is not None:
+                self.start_node(cell)
+
+    def start_node(self, cell: Cell) -> None:
+        """Start one node that was added, once. Greet the processes that it links to, without waiting."""
+        assert cell.linked is not None, "only a node has links"
+        peers = self._kernel.peers
+        linked = {peers.process_of(name) for name in cell.linked} - {self._kernel.process}
+        for process in sorted(linked):
+            peers.greet(process)
+        self._begin(cell)
+
+    def spawn(self, kind: type[Actor], name: str, **given: Any) -> Ref[Any]:
+        """Create and start an actor at once, which is in no topology."""
+        return self._spawn(self._create(name, kind, given))
+
+    def _spawn(self, cell: Cell) -> Ref[Any]:
+        try:
+            self._begin(cell)
+        except FAILURES:  # a missing or unknown setting or link, or an `__init__` that raises
+            self.stop_now(cell, "it could not be made")
+            raise
+        return cell.ref()
+
+    def spawn_child(self, parent: Cell, kind: type[Actor], name: str | None, given: dict[str, Any]) -> Ref[Any]:
+        """Do an actor's `spawn`."""
+        if kind._durability is not None:
+            raise TypeError(f"{kind.__name__} is durable, so it cannot be a child: make it a node of the topology")
+        if parent.children is None:
+            parent.children = {}
+        if name is None:
+            # Numbered by a counter, and not by the number of children: the parent does not know which have stopped.
+            name = f"{kind.__name__.lower()}-{parent.spawned}"
+            parent.spawned += 1
+        elif not NAME.fullmatch(name):
+            raise ValueError(f"{name!r} is no name for a child: use a-z, 0-9, - and _")
+        if self._kernel.tap is not None:
+            self._kernel.output(parent, "spawn", (name, kind.__name__))
+        given = given and _copy_of(kind, given)
+        try:
+            cell = self._create(f"{parent.name}/{name}", kind, given)
+        except ValueError as problem:  # whether a name is free again does not follow from the parent's own inputs
+            if self._kernel.tap is not None:
+                self._kernel.tap.input(parent, "spawned", problem)
+            raise
+        if self._kernel.tap is not None:
+            self._kernel.tap.input(parent, "spawned", None)
+        cell.parent = parent
+        cell.recorded = parent.recorded
+        parent.children[name] = cell
+        return self._spawn(cell)
+
+    def _create(self, name: str, kind: type[Actor], given: dict[str, Any]) -> Cell:
+        if name in self._kernel.cells:
+            raise ValueError(f"there is an actor {name} already")
+        if len(name) > NAME_LENGTH_MAX:
+            raise ValueError(f"the name {name[:40]}... has {len(name)} characters; at most {NAME_LENGTH_MAX} travel")
+        cell = Cell(self._kernel, name, kind, given)
+        if kind._is_pooled:
+            cell.dispatcher = Dispatcher(self._kernel, cell)
+        self._kernel.cells[name] = cell
+        return cell
+
+    def _begin(self, cell: Cell) -> None:
+        """Create the actor's object in a cell, and start it."""
+        if self._kernel.tap is not None:
+            self._kernel.fresh = True
+            self._kernel.tap.input(cell, "boot")
+        given = cell.given
+        if given:  # this object may change a list among them, and the next one begins without that
+            cell.given = _copy_of(cell.kind, given)
+        cell.actor = assemble(cell.kind, cell, given)
+        cell.state = "starting"
+        if cell.kind.on_start is Actor.on_start and cell.durable is None:
+            self.ready(cell)
+        else:
+            self._kernel.direct(cell, "start", None)
+
+    def ready(self, cell: Cell) -> None:
+        """Let an actor handle messages: its `on_start` has returned."""
+        if cell.state == "stopping":  # it was stopped in its `on_start`
+            return
+        again = cell.generation > 0
+        cell.state = "ready"
+        cell.held = cell.is_closed or cell.busy() is not None
+        if cell.parent is None:
+            self._kernel.observer(cell.name, "ready", f"restart {cell.generation}" if again else "started")
+        if cell.name in self._kernel.watching.watchers:
+            self._kernel.watching.notify(cell.name, Up(ref=Ref(cell.name)))
+        if cell.mailbox or cell.deferred is not None or (cell.dispatcher is not None and cell.dispatcher.count):
+            self._kernel.schedule(cell)
+
+    def stop(self, name: str, because: str = "stopped") -> None:
+        """Stop an actor and its children, in its next turn."""
+        cell = self._kernel.cells.get(name)
+        if cell is not None:
+            self._kernel.direct(cell, "stop", because)
+
+    def stop_from(self, cell: Cell, child: Ref[Any] | None) -> None:
+        """Do an actor's `stop`."""
+        target = cell if child is None else self._kernel.cells.get(child.name)
+        if self._kernel.tap is not None:
+            self._kernel.output(cell, "stop", None if child is None else child.name)
+        if target is None:
+            return
+        if target is not cell and target.parent is not cell:
+            raise ValueError(f"{cell.name} can stop itself and its children, not {target.name}")
+        if target is cell:
+            cell.state = "stopping"
+            cell.held = True
+        self._kernel.direct(target, "stop", "stopped by itself" if target is cell else f"stopped by {cell.name}")
+
+    def stop_now(self, cell: Cell, because: str) -> None:
+        """Stop an actor, after its children. It is gone at once, unless it or a child has an async `on_stop`."""
+        if cell.state == "stopped" or (self.leaving and cell in self.leaving):
+            return
+        cell.state = "stopping"
+        if cell.children:
+            for child in list(cell.children.values()):
+                self.stop_now(child, because)
+            if cell.children:  # it goes on when the last of them has gone
+                cell.held, self.leaving[cell] = True, because
+                return
+        self._leave(cell, because)
+
+    def _leave(self, cell: Cell, because: str) -> None:
+        """Give `on_stop` its turn, in an actor that has no children any more."""
+        coroutine = None if cell.actor is None else self._call_on_stop(cell, because)
+        if coroutine is None:
+            self._remove(cell, because)
+            return
+        kernel, before = self._kernel, self._kernel.current
+        cell.held, self.leaving[cell] = True, because
+        self._end_handlers(cell, ActorStopped(f"{cell.name}: {because}"))
+        left_ns = kernel.stopping.left_ns(cell)
+        kernel.current = NOTHING
+        begin(kernel, cell, self._on_stop(cell, coroutine), ON_STOP, True)
+        kernel.current = before
+        if cell.state != "stopped":
+            kernel.waits.at(kernel.world.now_ns() + left_ns, lambda: kernel.direct(cell, "cancel", 0))
+
+    async def _on_stop(self, cell: Cell, coroutine: Awaitable[None]) -> None:
+        try:
+            await coroutine
+        except FAILURES as error:
+            self._on_stop_failed(cell, error)
+
+    def go_on_leaving(self, cell: Cell) -> None:
+        """Go on with the stop of an actor whose last child has gone."""
+        if cell in self.leaving:
+            self._leave(cell, self.leaving[cell])
+
+    def finish(self, cell: Cell) -> None:
+        """Remove an actor whose async `on_stop` has ended."""
+        self._remove(cell, self.leaving[cell])
+
+    def cut_off(self, cell: Cell) -> None:
+        """Remove an actor whose async `on_stop` has not ended in time."""
+        if cell not in self.leaving:
+            return
+        if self._kernel.tap is not None:
+            self._kernel.tap.input(cell, "cancel", 0)
+        self._kernel.log("error", cell, "on_stop_cut_off", {})
+        node = cell
+        while node.parent is not None and node.parent in self.leaving:
+            node = node.parent
+        whose = "its on_stop" if node is cell else f"the on_stop of {cell.name}"
+        self.leaving[node] = f"{KILLED}{whose} was cut off; raise its stop_timeout"
+        self.finish(cell)
+
+    def _remove(self, cell: Cell, because: str) -> None:
+        """Fail all asks to an actor that has stopped, make dead letters of its messages, and forget it."""
+        if self.leaving:
+            because = self.leaving.pop(cell, because)
+        if self._kernel.waits.threads:
+            self._kernel.waits.threads.pop(cell, None)
+        parent, error = cell.parent, ActorStopped(f"{cell.name}: {because}")
+        self._abandon(cell, error)
+        left = cell.mailbox if cell.dispatcher is None and cell.deferred is None else list(cell.waiting_mail())
+        if cell.bytes:
+            self._kernel.free(cell, cell.bytes)
+        # Leave no cycle for the garbage collector: actor, cell and ref lose their references to each other.
+        cell.limit, cell.mailbox, cell.held, cell.dispatcher = 0, (), True, None
+        cell.deferred = None
+        cell.must_defer = False
+        for mail in left:
+            self._kernel.dead_letter("stopped", mail, cell.name, error)
+        waiters, cell.waiters = cell.waiters, None
+        for wait, _, mail in waiters or ():
+            self._kernel.dead_letter("stopped", mail, cell.name, error)
+            self._kernel.settle(wait, None, error)
+        if cell.paused:
+            self._kernel.mailroom.resume(cell)
+        cell.state = "stopped"
+        if cell.linked is not None:
+            self._kernel.subscribing.stopped(cell)
+        self._kernel.cells.pop(cell.name, None)
+        if cell.parent is not None and cell.parent.children is not None:
+            cell.parent.children.pop(cell.name.rpartition("/")[2], None)
+        if cell.name in self._kernel.watching.watchers:
+            self._kernel.watching.notify(cell.name, Down(ref=Ref(cell.name), reason=readable(because), final=True))
+        self._kernel.watching.unwatched(cell.name)
+        if cell.actor is not None:
+            cell.actor._cell = None  # type: ignore[assignment]
+        cell.actor = cell.durable = cell.reference = cell.parent = cell.children = None
+        cell.given = {}
+        if "/" not in cell.name or cell.linked is not None:
+            self._kernel.observer(cell.name, "stopped", because)
+            if cell in self._kernel.stopping.stops:
+                self._kernel.stopping.gone(cell)
+        elif self.leaving and parent in self.leaving and not parent.children:
+            self._kernel.direct(parent, "leave", None)
+
+    def _call_on_stop(self, cell: Cell, because: str) -> Awaitable[None] | None:
+        """Call `on_stop`. Return its coroutine if it is async."""
+        assert cell.actor is not None
+        kernel = self._kernel
+        if kernel.tap is not None:
+            kernel.fresh = True
+            kernel.tap.input(cell, "stop", because)
+        if cell.durable is not None:
+            cell.durable.stop(because)
+        elif cell.kind.on_stop is not Actor.on_stop:
+            try:
+                result = cell.actor.on_stop()
+            except FAILURES as error:
+                self._on_stop_failed(cell, error)
+            else:
+                return result if inspect.iscoroutine(result) else None
+        return None
+
+    def _on_stop_failed(self, cell: Cell, error: BaseException) -> None:
+        fields = {"error": Secret.masked(repr(error)) + _advice(error), "traceback": _rendered(error)}
+        self._kernel.log("error", cell, "on_stop_failed", fields)
+        if cell in self._kernel.stopping.stops:
+            self.leaving[cell] = f"{UNFINISHED}its on_stop raised {readable(fields['error'])}"
+
+    def _end_handlers(self, cell: Cell, error: Failure) -> None:
+        """Close suspended handlers, and fail the asks that they serve."""
+        tasks, cell.tasks = cell.tasks, None
+        for task in tasks or ():
+            if task.mail.ask is not None:
+                self._kernel.serving.pop(task.mail.ask.id, None)
+            task.wait.leave(task)
+            self._close(cell, task)
+            self._kernel.answer(cell, task.mail.ask, None, error)
+            for mail in mails_of(task.mail):
+                if _is_told_by_another(cell, mail) and task.is_handler:
+                    self._cut_off(cell, mail, error)
+        if cell.dispatcher is not None:
+            cell.dispatcher.reset()
+
+    def _cut_off(self, cell: Cell, mail: Mail, error: Failure) -> None:
+        """Report the unfinished handler of a message that nobody waits for. A restart loses that message."""
+        if isinstance(error, ActorFailed):
+            self._kernel.unheard(cell, mail, error)
+            return
+        fields = {"message": type(mail.message).__name__, "sender": sender_name(mail), "because": str(error)}
+        self._kernel.world.log("warning", cell.name, "handler_cut_off", fields)
+
+    def _abandon(self, cell: Cell, error: Failure) -> None:
+        """End the handlers and promises of an actor, and drop all that it waits for."""
+        if cell.tasks:
+            self._end_handlers(cell, error)
+        if cell.laters:
+            for ask in list(cell.laters.values()):
+                self._kernel.answer(cell, ask, None, error)
+        if cell.outstanding:
+            for wait in [wait for wait in self._kernel.pending.values() if wait.cell is cell]:
+                del self._kernel.pending[wait.id]
+                if wait.operation is not None:
+                    self._kernel.world.cancel(wait.id)
+                elif wait.target is not None:
+                    self._kernel.cancel_ask(wait, False)
+        if cell.deferred is not None:
+            cell.deferred.forget_results()
+        if self._kernel.left_threads.threads:
+            self._kernel.left_threads.forget(cell)
+        if cell.timers:
+            self._kernel.waits.forget_timers(cell)
+        if cell.disk is not None:
+            cell.disk.wanted = []
+        if cell.watching:
+            for name in sorted(cell.watching):
+                self._kernel.watching.unwatch(cell, name)
+        # Timers and notices that are due become messages only when they are handled, so these are no dead letters.
+        cell.tasks = cell.inputs = cell.laters = cell.watching = cell.due = cell.soon = None
+        cell.outstanding = 0
+
+    def _close(self, cell: Cell, task: Task) -> None:
+        self._kernel.current = task.mail
+        try:
+            task.coroutine.close()
+        except FAILURES as problem:  # a `finally` that raises, or awaits
+            self._kernel.log("error", cell, "close_failed", {"error": repr(problem)})
+        self._kernel.current = NOTHING
+
+    def failed(self, cell: Cell, mail: Mail, error: BaseException, where: str) -> None:
+        """Handle an error of a handler: its asker gets it, and the policy decides about the actor."""
+        if isinstance(error, Refused) and where == "handler":
+            self._kernel.answer(cell, mail.ask, None, error)
+            if mail.ask is None:
+                self._kernel.log("info", cell, "refused", {"error": str(error), "to": sender_name(mail)})
+            return
+        self._kernel.answer(cell, mail.ask, None, self.report(cell, mail, error, where))
+        if cell.state in ("stopping", "stopped"):
+            return
+        if isinstance(error, DiskFailed):
+            self.end(cell, f"{cell.name}: the disk failed: {error}")
+            return
+        self._supervise(cell, mail, error, starting=where == "on_start")
+
+    def report(self, cell: Cell, mail: Mail, error: BaseException, where: str, name: str = "") -> ActorFailed:
+        """Log an error of a handler, and return the failure for its asker. `name` is that of an entity."""
+        text = readable(f"{one_line(name) or cell.name}: {type(error).__name__}: {_text(error)}{_advice(error)}")
+        rendered = _rendered(error)
+        cell.last_error, self.has_failed = text, True
+        self._kernel.log(
+            "error",
+            cell,
+            "handler_failed",
+            {"where": where, "message": shown_text(cell, mail.message)[:200], "error": text, "traceback": rendered},
+        )
+        return ActorFailed(text, self.told(rendered))
+
+    def _supervise(self, cell: Cell, mail: Mail, error: BaseException, *, starting: bool) -> None:
+        if cell.restarts is None:
+            cell.restarts = Restarts()
+        handler = cell.handlers.get(mail.message.__class__)
+        decision = cell.restarts.decide(
+            cell.policy,
+            error,
+            self._kernel.now_ns,
+            self._kernel.world.random("supervision"),
+            needs_others=starting and isinstance(error, AWAY),
+            resumes=handler is not None and handler.is_pooled,
+            is_shielded=cell.policy is Actor.supervision and is_shielded(mail),
+        )
+        directive = decision.directive
+        if directive == "resume" and starting:
+            directive = "restart"  # there is no object to go on with
+        if directive == "restart" and starting and cell.durable is not None and isinstance(error, UserError):
+            self.end(
+                cell, f"{cell.name} cannot start: {_reason(error)}"
+            )  # its state does not fit its class, whatever is tried
+            return
+        self._kernel.log(
+            "warning",
+            cell,
+            "supervised",
+            {"directive": directive, "because": decision.because, "delay_ns": decision.delay_ns},
+        )
+        if directive == "restart":
+            self._suspend(cell, error, decision.delay_ns)
+        elif directive == "stop":
+            self.stop_now(cell, f"failed: {_reason(error)}")
+        elif directive == "escalate":
+            parent = cell.parent
+            if parent is None and cell in self._kernel.stopping.stops:
+                self.stop_now(cell, f"{UNFINISHED}it failed during its stop: {_reason(error)}")
+                return
+            if parent is None:
+                self.end(cell, f"{cell.name} failed: {decision.because}, the last: {_reason(error)}")
+                return
+            self.stop_now(cell, f"failed: {_reason(error)}")
+            failure = ActorFailed(f"its child {cell.name} failed: {_reason(error)}")
+            if self._kernel.tap is not None:
+                self._kernel.fresh = True
+                self._kernel.tap.input(parent, "child", failure)
+            self.failed(parent, NOTHING, failure, "child")
+
+    def _suspend(self, cell: Cell, error: BaseException, delay_ns: int) -> None:
+        """Remove the object from a cell. A new one replaces it after a while. The mailbox stays."""
+        for child in list((cell.children or {}).values()):
+            self.stop_now(child, f"its parent {cell.name} restarts")
+        because = f"{type(error).__name__}: {_text(error)}"
+        self._abandon(cell, ActorFailed(f"{cell.name}: {because}"))
+        cell.state = "restarting"
+        cell.held = True
+        cell.spawned = 0
+        cell.commands = deque(entry for entry in cell.commands or () if entry[0] == "stop")
+        if cell.actor is not None:
+            cell.actor._cell = None  # type: ignore[assignment]
+        cell.actor = None
+        cell.generation += 1
+        self._kernel.watching.notify(cell.name, Down(ref=Ref(cell.name), reason=readable(because), final=False))
+        if cell.parent is None:
+            self._kernel.observer(cell.name, "restarting", because)
+        self._kernel.waits.at(self._kernel.world.now_ns() + delay_ns, lambda: self._revive(cell))
+
+    def _revive(self, cell: Cell) -> None:
+        if cell.state != "restarting":
+            return
+        if cell.children:  # they are still in their `on_stop`, and the new object may spawn their names
+            self._kernel.waits.at(self._kernel.world.now_ns() + CHILDREN_NS, lambda: self._revive(cell))
+            return
+        try:
+            self._begin(cell)
+        except FAILURES as error:  # a setting that its `__init__` refuses now
+            self.failed(cell, NOTHING, error, "on_start")
+
+    def end(self, cell: Cell | None, because: str) -> None:
+        """End this process after a failure of an actor, or (None) of its own. Its launcher decides what follows."""
+        name = "" if cell is None else cell.name
+        self._kernel.world.log("error", name, "process_ends", {"because": because})
+        if self._kernel.fatal is None:
+            self._kernel.fatal = because
+            self._kernel.observer(name, "failed", because)
+
+    def watch(self, cell: Cell, target: Ref[Any]) -> None:
+        """Do an actor's `watch`."""
+        if Down not in cell.handlers:
+            raise TypeError(f"{cell.kind.__name__} watches {target.name} but has no handler for Down")
+        if self._kernel.tap is not None:
+            self._kernel.output(cell, "watch", target.name)
+        if cell.watching is None:
+            cell.watching = set()
+        cell.watching.add(target.name)
+        self._kernel.watching.watch(cell, target.name)
+
+    def unwatch(self, cell: Cell, target: Ref[Any]) -> None:
+        """Do an actor's `unwatch`."""
+        if self._kernel.tap is not None:
+            self._kernel.output(cell, "unwatch", target.name)
+        if cell.watching is not None:
+            cell.watching.discard(target.name)
+        self._kernel.watching.unwatch(cell, target.name)
+
+    def notice(self, cell: Cell, notice: Down | Up) -> None:
+        """Deliver a notice to a watcher here, even if its mailbox is full, if it still watches."""
+        if cell.watching is not None and notice.ref.name in cell.watching and type(notice) in cell.handlers:
+            self._kernel.push_due(cell, Mail(notice, 0, 0, 0, 0, notice.ref.name))
+
+
+def _is_told_by_another(cell: Cell, mail: Mail) -> bool:
+    """Return whether another actor has told a message. What an actor begins by itself may be a loop without end."""
+    is_from_here = isinstance(mail.sender, Cell) and mail.sender is not cell
+    return mail.ask is None and (mail.size > 0 or is_from_here)
+
+
+def _copy_of(kind: type[Actor], given: dict[str, Any]) -> dict[str, Any]:
+    """Return settings and links that share no value that can change with these."""
+    links = describe(kind).links
+    return {name: each if name in links else copied(each, shares_handles=True) for name, each in given.items()}
+
+
+def _advice(error: BaseException) -> str:
+    advice = advice_for(error)
+    return advice and f"; {advice}"
+
+
+def _reason(error: BaseException) -> str:
+    return _text(error) or type(error).__name__  # a `MemoryError` has no text
+
+
+def _text(error: BaseException) -> str:
+    try:
+        return _shortened(Secret.masked(str(error)))
+    except Exception:  # its `__str__` is people's code
+        return "<exception str() failed>"
+
+
+def _rendered(error: BaseException) -> str:
+    return readable("".join(_shortened(Secret.masked(part)) for part in traceback.format_exception(error)))
+
+
+def _shortened(text: str) -> str:
+    """Return the start of a long text. An exception may quote a whole input."""
+    return text if len(text) <= TEXT_LENGTH_MAX else f"{text[:TEXT_LENGTH_MAX]}... ({len(text):,} characters)"

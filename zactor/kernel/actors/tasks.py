@@ -1,0 +1,189 @@
+"""Suspended handlers: the kernel runs their coroutines itself, and resumes them when a result is there.
+
+A handler is a `Task` from its first wait until its end. While a busy one waits, its actor handles no other message.
+Begin with `begin`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from zactor.actor import ASYNC, SYNC, WITH_ENVELOPE
+from zactor.context import Later
+from zactor.errors import Cancelled
+from zactor.kernel.actors.awaiting import wrong_await
+from zactor.kernel.cell import FAILURES, NOTHING, ON_STOP, Cell, Mail, Task, Wait, without_ask
+from zactor.message import Envelope, Ref
+
+if TYPE_CHECKING:
+    from zactor.kernel.scheduler import Kernel
+
+PROBE_NS = 20_000_000
+"""How long an ask waits until it is probed. Nearly all answers come sooner, and so need no probe."""
+
+
+def call(kernel: Kernel, cell: Cell, handler: Any, mail: Mail) -> None:
+    """Call a handler that is async or wants the envelope."""
+    mode = handler.mode
+    if mode & WITH_ENVELOPE:
+        ask = mail.ask
+        left_ns = None if ask is None else max(0, ask.deadline_ns - kernel.now_ns)
+        sender = mail.sender
+        if isinstance(sender, str):
+            sender = Ref(sender)
+        elif sender is not None:
+            sender = sender.ref()
+        envelope = Envelope(sender, mail.id, mail.cause, mail.root, left_ns)
+        result = handler.function(cell.actor, mail.message, envelope)
+        mode &= ~WITH_ENVELOPE
+    else:
+        result = handler.function(cell.actor, mail.message)
+    if mode == SYNC:
+        if result.__class__ is not Later:
+            kernel.answer(cell, mail.ask, result, None)
+    else:
+        begin(kernel, cell, result, mail, mode == ASYNC)
+
+
+def resume(kernel: Kernel, cell: Cell, wait: Wait) -> None:
+    """Give a result or an error to all that wait for it. Without one, a failed operation is a disk failure."""
+    if wait.is_awaited:
+        while task := wait.task or (wait.others and wait.others[0]):  # those that have not ended meanwhile
+            wait.leave(task)
+            go_on(kernel, cell, task)
+    elif wait.notify is not None:
+        _notify(kernel, cell, wait, wait.notify)
+    elif wait.operation is not None and not wait.awaited and isinstance(wait.error, FAILURES):
+        _disk_failed(kernel, cell, wait.error)
+
+
+def _notify(kernel: Kernel, cell: Cell, wait: Wait, notify: Callable[[Wait], None]) -> None:
+    kernel.current = mail = wait.mail or NOTHING
+    try:
+        notify(wait)
+    except FAILURES as error:
+        kernel.life.failed(cell, mail, error, "handler")
+    kernel._last, kernel.current = mail, NOTHING
+
+
+def ask_now(kernel: Kernel, cell: Cell) -> None:
+    """At the end of a turn, send the asks of `ask_soon`. An error is raised where the answer is awaited."""
+    while cell.soon:
+        wait, make, timeout_ns, kernel.current = cell.soon.popleft()
+        try:
+            asked = None if wait.done else make()
+            if asked is not None:
+                kernel.ask(cell, *asked, timeout_ns, wait)
+        except FAILURES as error:
+            wait.done, wait.error = True, error
+            if wait.is_awaited or wait.notify is not None:
+                resume(kernel, cell, wait)
+            else:
+                kernel.life.failed(cell, kernel.current, error, "ask_soon")
+    cell.soon = None
+    kernel.current = NOTHING
+
+
+def synced(kernel: Kernel, cell: Cell, write_id: int | None, error: BaseException | None) -> None:
+    """Tell an actor that a sync of its disk has ended, if no handler waits for it."""
+    if isinstance(error, Exception):
+        _disk_failed(kernel, cell, error)
+        return
+    try:
+        assert write_id is not None
+        assert cell.actor is not None
+        assert cell.disk is not None
+        kernel.current = kernel._last = without_ask(cell.disk.synced_cause)
+        cell.actor.on_synced(write_id)
+    except FAILURES as problem:
+        kernel.life.failed(cell, NOTHING, problem, "on_synced")
+    kernel.current = NOTHING
+
+
+def _disk_failed(kernel: Kernel, cell: Cell, error: Any) -> None:
+    try:
+        assert cell.actor is not None
+        cell.actor.on_disk_failed(error)
+    except FAILURES as problem:
+        kernel.life.failed(cell, NOTHING, problem, "on_disk_failed")
+
+
+def begin(kernel: Kernel, cell: Cell, coroutine: Any, mail: Mail, busy: bool) -> None:
+    """Run a handler until it ends or waits for a result that is not there yet; then it becomes a `Task`."""
+    try:
+        wait = coroutine.send(None)
+    except StopIteration as ended:
+        _returned(kernel, cell, mail, ended.value)
+        return
+    task = Task(cell, coroutine, mail, busy, wait)
+    if cell.tasks is None:
+        cell.tasks = {}
+    cell.tasks[task] = None
+    cell.held = cell.held or busy
+    ask = mail.ask
+    if ask is not None:
+        kernel.serving[ask.id] = task
+        kernel.waits.watch_deadline(ask.deadline_ns)
+    if wait.__class__ is Wait and wait.cell is cell:
+        go_on(kernel, cell, task, wait=wait)
+    else:
+        go_on(kernel, cell, task, wrong_await(cell, wait, coroutine))
+
+
+def go_on(
+    kernel: Kernel, cell: Cell, task: Task, thrown: BaseException | None = None, wait: Wait | None = None
+) -> None:
+    """Run a suspended handler until it ends or waits again.
+
+    `thrown` is raised where it waits; `wait` is its first wait, if it has only just begun.
+    """
+    kernel.current = mail = task.mail
+    coroutine = task.coroutine
+    try:
+        if wait is None:
+            wait = coroutine.send(None) if thrown is None else coroutine.throw(thrown)
+        while wait.__class__ is not Wait or wait.cell is not cell:
+            wait = coroutine.throw(wrong_await(cell, wait, coroutine))
+        task.wait = wait
+        if wait.task is None:
+            wait.task = task
+        else:
+            wait.others = [*(wait.others or ()), task]
+        if task.busy and wait.target is not None:  # it may wait for itself: see `cycles`
+            cycles = kernel.cycles
+            cycles.blocked[cell] = (wait, kernel.now_ns, PROBE_NS)
+            if wait.target.cell is cell or not cycles.looking:
+                cycles.suspended(cell, wait)
+    except BaseException as ended:
+        _ended(kernel, cell, task)
+        try:
+            if isinstance(ended, StopIteration):
+                _returned(kernel, cell, mail, ended.value)
+            elif not isinstance(ended, Cancelled):
+                raise
+        except FAILURES as error:
+            kernel.life.failed(cell, mail, error, "on_start" if mail is NOTHING else "handler")
+    kernel._last, kernel.current = mail, NOTHING
+
+
+def _returned(kernel: Kernel, cell: Cell, mail: Mail, value: Any) -> None:
+    """Handle the result of a handler that returned."""
+    if mail.ask is not None and value.__class__ is not Later:
+        kernel.answer(cell, mail.ask, value, None)
+    elif mail is NOTHING:
+        kernel.life.ready(cell)
+    elif mail is ON_STOP:
+        kernel.life.finish(cell)
+
+
+def _ended(kernel: Kernel, cell: Cell, task: Task) -> None:
+    """Remove a suspended handler that has ended."""
+    assert cell.tasks is not None
+    del cell.tasks[task]
+    if task.busy:
+        cell.held = cell.is_closed or cell.state != "ready"
+    if task.mail.ask is not None:
+        kernel.serving.pop(task.mail.ask.id, None)
+    if task.on_end is not None:
+        task.on_end()

@@ -1,0 +1,303 @@
+"""Asks and their answers within one process: functions of the kernel, which `Kernel` has as methods.
+
+An ask is a `Wait` in `Kernel.pending` until it is settled, once: by its answer, its deadline, or the end of its target.
+An answer never queues behind a mailbox; it reaches the asker in its next turn.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any
+
+from msgspec import Raw
+
+from zactor.context import Later
+from zactor.errors import ActorFailed, ActorStopped, Failure, NeverAnswered, Overloaded, Refused, TooLarge, Unhandled
+from zactor.kernel.asking.forwarding import post_answer, post_ask
+from zactor.kernel.asking.jobs import unheard
+from zactor.kernel.cell import BatchAsk, Cell, JobAsk, Mail, RemoteAsk, Wait, asking, sender_name
+from zactor.kernel.formats.layouts import answer_layout
+from zactor.kernel.formats.wire import CHAIN_LENGTH_MAX, SHIELDED, split_answer
+from zactor.kernel.versions import read_answer
+from zactor.message import Message, Opaque, Ref, answer_copier, format_id
+from zactor.values.codec import SCALARS, encoded
+from zactor.values.copying import copied
+from zactor.values.shapes import is_array
+
+if TYPE_CHECKING:
+    from zactor.kernel.scheduler import Kernel
+
+SAME_TIME_NS = 1_000_000
+"""Asks that inherit a deadline so soon after their turn began send the same remaining time, and so share a letter."""
+
+
+def ask(
+    kernel: Kernel,
+    cell: Cell,
+    target: Ref[Any],
+    message: Message[Any],
+    timeout_ns: int,
+    promised: Wait | None = None,
+    flags: int = 0,
+) -> Wait:
+    """`Actor.ask`. `promised` is the `Wait` that `ask_soon` has returned for it."""
+    current = kernel.current
+    parent = current.ask
+    now_ns = kernel.world.now_ns()
+    deadline_ns = now_ns + timeout_ns
+    depth = 1
+    if parent is not None:
+        depth = parent.depth + 1
+        if parent.flags:
+            flags |= parent.flags & SHIELDED
+        if parent.deadline_ns < deadline_ns:
+            deadline_ns = parent.deadline_ns
+            if now_ns - kernel.now_ns < SAME_TIME_NS:
+                now_ns = kernel.now_ns
+    kernel.sequence = number = kernel.sequence + 1
+    if promised is None:
+        wait = Wait(cell, number, deadline_ns, target, parent, depth, message)
+    else:
+        wait = promised
+        wait.id, wait.deadline_ns, wait.target, wait.parent, wait.depth = number, deadline_ns, target, parent, depth
+        wait.message = message
+    if flags or cell.ask_flags:
+        wait.flags = flags | cell.ask_flags
+    kernel.pending[number] = wait
+    cell.outstanding += 1
+    if not 0 < kernel.waits.first_deadline_ns <= deadline_ns:
+        kernel.waits.watch_deadline(deadline_ns)
+    root = current.root or number
+    peer = target.peer
+    if peer is not None and target.cell is None and depth <= CHAIN_LENGTH_MAX:
+        if message.__class__ is Opaque:
+            if post_ask(kernel, peer, wait, current, now_ns):
+                return wait
+        else:
+            asked = asking(wait, now_ns)
+            letters = peer.tell(message, target.name, cell.name, number, current.id, root, kernel.hlc, asked)
+            if letters == 1:
+                kernel.peers.touch(peer)
+            if letters:
+                return wait
+    mail = Mail(message, number, current.id, root, kernel.hlc, cell, wait)
+    to = target.cell
+    if (
+        to is not None
+        and len(to.mailbox) < to.limit
+        and not (to.held or message._may_change or depth > CHAIN_LENGTH_MAX)
+    ):
+        to.mailbox.append(mail)  # as in `Actor.tell`: an actor that takes mail does not wait for this ask
+        if not to.queued:
+            to.queued = True
+            kernel.queue.append(to)
+            if not kernel.armed:
+                kernel.arm()
+        return wait
+    problem = kernel.mailroom.deliver(target, mail, wait)
+    if problem is not None:
+        kernel.dead_letter("full", mail, target.name, Overloaded(problem))
+    return wait
+
+
+def ask_for(
+    kernel: Kernel, cell: Cell, later: Later[Any], target: Ref[Any], message: Message[Any], timeout_ns: int
+) -> Wait:
+    """`Actor.ask` on behalf of the message that a `Later` answers."""
+    before, kernel.current = kernel.current, later.mail
+    try:
+        wait = kernel.ask(cell, target, message, timeout_ns)
+    finally:
+        kernel.current = before
+    wait.mail = later.mail
+    return wait
+
+
+def ask_soon(
+    kernel: Kernel, cell: Cell, make: Callable[[], tuple[Ref[Any], Message[Any]] | None], timeout_ns: int
+) -> Wait:
+    """`Actor.ask_soon`."""
+    wait = Wait(cell, 0)
+    if cell.soon is None:
+        cell.soon = deque()
+    cell.soon.append((wait, make, timeout_ns, kernel.current))
+    kernel.schedule(cell)
+    return wait
+
+
+def then(kernel: Kernel, wait: Wait, function: Callable[[Any, Any], None]) -> None:
+    """`Actor.then`."""
+    assert not wait.done, "a result that is there already needs no `then`"
+    wait.mail = wait.mail or kernel.current
+    wait.notify = lambda done: function(done.value, done.error)
+
+
+def answer(kernel: Kernel, cell: Cell, ask: Wait | RemoteAsk | None, value: Any, error: BaseException | None) -> None:
+    """Answer an ask, if there is one; never queues behind a mailbox."""
+    if ask is None:
+        return
+    if cell.laters is not None:
+        cell.laters.pop(ask.id, None)
+    if error is not None:
+        # Its frames would keep this actor, its messages and its Laters in memory as long as the asker keeps the error.
+        error.__traceback__ = error.__context__ = error.__cause__ = None
+    if ask.__class__ is Wait:
+        if error is None and (value.__class__ not in SCALARS or ask.message.__class__ is Opaque):
+            is_opaque = value.__class__ is Opaque or ask.message.__class__ is Opaque
+            value, error = _converted(ask, value) if is_opaque else _copied(cell, ask, value)
+        if kernel.pending.pop(ask.id, None) is None:  # the rest is `settle`, written out for speed
+            return
+        asker = ask.cell
+        asker.outstanding -= 1
+        if asker.inputs is None:
+            asker.inputs = deque()
+        asker.inputs.append((ask, value, error))
+        if not asker.queued:
+            asker.queued = True
+            kernel.queue.append(asker)
+            if not kernel.armed:
+                kernel.arm()
+    elif ask.__class__ is RemoteAsk:
+        kernel.mailroom.answer(cell, ask, value, error)
+    elif isinstance(ask, JobAsk):
+        kernel.jobs.held -= 1
+        if error is not None:
+            unheard(kernel, cell, ask.mail, error, is_job=True)
+    else:
+        assert isinstance(ask, BatchAsk)
+        _answer_each(
+            kernel, cell, ask.mails, _elements(cell, ask, value) if error is None else [error] * len(ask.mails)
+        )
+
+
+def _elements(cell: Cell, batch: BatchAsk, value: Any) -> Sequence[Any]:
+    """Return the answers that a batch handler has returned. Raises TypeError unless there is one for each message."""
+    count, kind = len(batch.mails), batch.mails[0].message.__class__
+    if value is None and kind.answer in (None, type(None)):
+        return [None] * count
+    if is_array(value) and value.ndim:  # as a model returns it: a row for each message
+        value = list(value)
+    if isinstance(value, list | tuple) and len(value) == count:
+        return value
+    found = f"a list of {len(value)}" if isinstance(value, list | tuple) else f"a {type(value).__name__}"
+    expected = f"a list with one answer for each message, here {count}"
+    raise TypeError(f"{_handler_name(cell, kind)} returned {found}; expected {expected}")
+
+
+def _answer_each(kernel: Kernel, cell: Cell, mails: list[Mail], elements: Sequence[Any]) -> None:
+    whole = kernel.current
+    for mail, element in zip(mails, elements, strict=True):
+        kernel.current = mail
+        if not isinstance(element, BaseException):
+            kernel.answer(cell, mail.ask, element, None)
+        elif mail.ask is not None:
+            kernel.answer(cell, mail.ask, None, _as_failure(cell, element))
+        elif not isinstance(element, ActorFailed | ActorStopped):  # those were logged for the whole batch
+            kernel.log("info", cell, "refused", {"error": str(element), "to": sender_name(mail)})
+            if not isinstance(element, Refused):
+                unheard(kernel, cell, mail, element)
+    kernel.current = whole
+
+
+def _as_failure(cell: Cell, error: BaseException) -> Failure:
+    """Return an error as a `Failure`, so that it has the same type wherever the asker lives."""
+    return error if isinstance(error, Failure) else ActorFailed(f"{cell.name}: {type(error).__name__}: {error}")
+
+
+def _handler_name(cell: Cell, kind: Any) -> str:
+    """Return class and name of the handler for a class of messages; "" if there is none."""
+    handler = cell.handlers.get(kind)
+    return "" if handler is None else f"{cell.kind.__name__}.{handler.function.__name__}"
+
+
+def _copied(cell: Cell, ask: Wait, value: Any) -> tuple[Any, BaseException | None]:
+    """Copy an answer within this process, if it can change. Returns it, or an error."""
+    message: Any = ask.message
+    try:
+        copy = answer_copier(message.__class__) or (copied if value.__class__.__hash__ is None else None)
+        return value if copy is None else copy(value), None
+    except Exception as problem:
+        return None, unsendable_answer(cell.name, problem, cell, message.__class__)
+
+
+def unsendable_answer(sender: str, problem: Exception, cell: Cell | None = None, kind: Any = None) -> Failure:
+    """Return the error for an asker whose answer is too large, or has a value that cannot be sent.
+
+    With the actor and the class of the message, its detail names the handler.
+    """
+    handler = "" if cell is None else _handler_name(cell, kind)
+    text = f"{sender}: its answer cannot be sent: {problem}"
+    if isinstance(problem, TooLarge):
+        return TooLarge(text)
+    return ActorFailed(text + (handler and f" (in {handler})"), handler and f"{handler} returned this answer")
+
+
+def _converted(ask: Wait, value: Any) -> tuple[Any, BaseException | None]:
+    """Convert an answer within this process to or from `Opaque`. Returns it, or an error."""
+    message: Any = ask.message
+    try:
+        if value.__class__ is not Opaque:
+            cell = None if ask.target is None else ask.target.cell
+            handler = None if cell is None else cell.wires.get(message.name)
+            body, blobs = split_answer(value, None if handler is None else handler.message)
+            layout = None if handler is None else answer_layout(handler.message)
+            load = None if cell is None else cell.load()
+            value = Opaque(name="", body=Raw(encoded(body)), blobs=blobs, load=load, layout=layout)
+        elif message.__class__ is not Opaque:
+            mark = "" if value.layout is None else value.layout.mark
+            value = read_answer(message.__class__, value.body, value.blobs, mark, value.layout)
+    except Exception as problem:
+        return None, Unhandled(f"the answer of {ask.target and ask.target.name}: {problem}")
+    return value, None
+
+
+def later(kernel: Kernel, cell: Cell) -> Later[Any]:
+    """`Actor.later`."""
+    ask = kernel.current.ask
+    if ask is not None:
+        if cell.laters is None:
+            cell.laters = {}
+        cell.laters[ask.id] = ask
+    return Later(cell, kernel.current)
+
+
+def answer_later(
+    kernel: Kernel, cell: Cell, ask: Wait | RemoteAsk | None, value: Any, error: BaseException | None
+) -> None:
+    """Answer by a `Later`. One that outlived its actor does nothing: its asker was told when the actor ended."""
+    if ask is None or cell.laters is None or cell.laters.pop(ask.id, None) is None:
+        return
+    if not (value.__class__ is Opaque and ask.__class__ is RemoteAsk and post_answer(kernel, cell, ask, value)):
+        kernel.answer(cell, ask, value, None if error is None else _as_failure(cell, error))
+
+
+def dropped(kernel: Kernel, cell: Cell, ask: Wait | RemoteAsk | None) -> None:
+    """Fail the ask of a `Later` that was dropped unanswered."""
+    if ask is not None and cell.laters is not None and ask.id in cell.laters:
+        kernel.answer_later(cell, ask, None, NeverAnswered(f"{cell.name} dropped its Later of {format_id(ask.id)}"))
+
+
+def settle(kernel: Kernel, wait: Wait, value: Any, error: BaseException | None) -> None:
+    """Hand a result or an error to the actor that waits for it, in its next turn."""
+    if kernel.pending.pop(wait.id, None) is None:
+        return
+    cell = wait.cell
+    cell.outstanding -= 1
+    inputs = cell.inputs
+    if inputs is None:
+        inputs = cell.inputs = deque()
+    inputs.append((wait, value, error))
+    if not cell.queued:
+        cell.queued = True
+        kernel.queue.append(cell)
+        if not kernel.armed:
+            kernel.arm()
+
+
+def fail_ask(kernel: Kernel, ask: Wait | RemoteAsk, error: BaseException) -> None:
+    """Fail an ask in the name of the kernel: the error is no output of an actor."""
+    if isinstance(ask, Wait):
+        kernel.settle(ask, None, error)
+    else:
+        kernel.mailroom.answer(None, ask, None, error)

@@ -1,0 +1,134 @@
+"""Requests and answers that pass through an actor undecoded: `Actor.forward`, and the fast paths of `Opaque`.
+
+A balancer or a gateway does little else, so the letters are written here directly. Each fast path returns False in
+any unusual case, and the ordinary path then does the same with all its checks and errors.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from zactor.context import Later
+from zactor.kernel.cell import SENT_FLAGS, Cell, Mail, RemoteAsk, Wait, asking, without_ask
+from zactor.kernel.connections.link import OPEN, PeerLink
+from zactor.kernel.formats.wire import (
+    CHAIN_LENGTH_MAX,
+    FRAME_BYTES,
+    INDEPENDENT,
+    JOB,
+    LETTER_BYTES,
+    PATIENT,
+    SHIELDED,
+    unwrap,
+)
+from zactor.message import Opaque, Ref
+
+if TYPE_CHECKING:
+    from zactor.kernel.scheduler import Kernel
+
+DAY_NS = 86_400_000_000_000
+"""How long the target of a `forward` may take for a request that has no deadline."""
+
+PASSED_FLAGS = PATIENT | JOB | INDEPENDENT
+"""The flags of a request that its target gets, too."""
+
+FRAMES_MAX = 8
+"""Waiting frames up to which an answer takes the fast path. One turn closes a few, and they hold 2 MiB at most."""
+
+
+def forward(
+    kernel: Kernel,
+    cell: Cell,
+    later: Later[Any] | None,
+    target: Ref[Any],
+    message: Opaque,
+    done: Callable[[Any, Any, Any], None],
+    tag: Any,
+) -> Wait:
+    """Do an `Actor.forward`."""
+    if message.is_stream and later is not None:
+        relayed = kernel.streams.relay(cell, later, target, message)
+        relayed.notify = partial(_ended, done, tag)
+        return relayed
+    mail = without_ask(kernel.current) if later is None else later.mail
+    parent, link, now_ns = mail.ask, target.peer, kernel.world.now_ns()
+    deadline_ns, depth, flags = now_ns + DAY_NS, 1, SHIELDED
+    if parent is not None:
+        deadline_ns, depth, flags = parent.deadline_ns, parent.depth + 1, SHIELDED | parent.flags & PASSED_FLAGS
+    number = kernel.sequence + 1
+    wait = Wait(cell, number, deadline_ns, target, parent, depth, message, flags)
+    if link is not None and target.cell is None and post_ask(kernel, link, wait, mail, now_ns):
+        kernel.sequence = number
+        kernel.pending[number] = wait
+        cell.outstanding += 1
+        if deadline_ns < kernel.waits.first_deadline_ns or not kernel.waits.first_deadline_ns:
+            kernel.waits.watch_deadline(deadline_ns)
+    else:
+        before, kernel.current = kernel.current, mail
+        try:
+            wait = kernel.ask(cell, target, message, deadline_ns - now_ns, None, flags)
+        finally:
+            kernel.current = before
+    wait.mail, wait.notify = mail, partial(_ended, done, tag)
+    return wait
+
+
+def _ended(done: Callable[[Any, Any, Any], None], tag: Any, wait: Wait) -> None:
+    done(tag, wait.value, wait.error)
+
+
+def post_ask(kernel: Kernel, link: PeerLink, wait: Wait, cause: Mail, now_ns: int) -> bool:
+    """Add the ask of an `Opaque` to the open frame of a link, as `PeerLink.tell` does. False: use `deliver`."""
+    lane, message, target = link.mail, wait.message, wait.target
+    batch = lane.batch
+    count = batch.count
+    assert isinstance(message, Opaque)
+    if count >= lane.quota or message.blobs or message.is_stream or target is None or wait.depth > CHAIN_LENGTH_MAX:
+        return False
+    kind = message.name if message.layout is None else message.name + message.layout.mark
+    if kind not in lane.kinds:
+        return False
+    number, parent = wait.id, wait.parent
+    if wait.flags and (parent is None or parent.chain is not None):  # `asking`, written out for speed
+        chain = () if parent is None else parent.chain
+        asked: Any = (wait.deadline_ns - now_ns, chain, message.is_idempotent, True, wait.flags & SENT_FLAGS, False)
+    else:
+        asked = asking(wait, now_ns)
+    try:
+        body = message.body if cause.size and message is cause.message else unwrap(message)[1]  # a frame was checked
+        batch.add(kind, target.name, wait.cell.name, number, cause.id, cause.root or number, kernel.hlc, body, asked)
+    except Exception:  # the ordinary path raises it again
+        return False
+    lane.last_ask = number
+    if batch.size >= FRAME_BYTES:
+        lane.close()
+    if not count:
+        kernel.peers.touch(link)
+    return True
+
+
+def post_answer(kernel: Kernel, cell: Cell, ask: RemoteAsk, answer: Opaque) -> bool:
+    """Add a small `Opaque` answer to the open frame of its asker's link. Return whether that was possible."""
+    link = kernel.peers.links.get(ask.process)
+    if link is None or link.ours != OPEN or answer.blobs:
+        return False
+    lane = link.lanes[0]
+    kind = "$reply" if answer.layout is None else "$reply" + answer.layout.mark
+    if answer.layout is not None and kind not in lane.kinds:
+        return False
+    if len(lane.frames) > FRAMES_MAX:  # the asker may not be reading
+        return False
+    batch, cause, load = lane.batch, kernel.current, cell.load() if ask.wants_load else None
+    try:
+        body = unwrap(answer)[1]
+        batch.add(kind, "", cell.name, ask.id, cause.id, cause.root, kernel.hlc, body, None, (), LETTER_BYTES, load)
+    except Exception:  # the ordinary path uses the bulk lane, or tells the asker why it gets no answer
+        return False
+    lane.controls += 1
+    if batch.count >= lane.letters_max or batch.size >= FRAME_BYTES:
+        lane.close()
+    if link not in kernel.peers.due:
+        kernel.peers.touch(link)
+    return True

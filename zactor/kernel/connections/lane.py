@@ -1,0 +1,386 @@
+"""One lane of a link: a stream of letters to another process, and the number of frames that came the other way.
+
+Frames with letters are numbered from 1 and acknowledged by number. At most `WINDOW_FRAMES` or the bytes of the window
+are in flight unacknowledged. So the messages of a fast sender wait in its own process, where `tell` can raise
+`Overloaded`, and not in hidden queues.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from msgspec import Raw
+
+from zactor.errors import TooLarge
+from zactor.kernel.connections.window import WINDOW_FRAMES, Window
+from zactor.kernel.formats.wire import (
+    BULK,
+    FRAME_BYTES,
+    FRAME_LETTERS,
+    FRAME_SIZE_MAX,
+    NAMES_KEPT,
+    PROTOCOL_VERSION,
+    Asked,
+    Asking,
+    Letter,
+    decode_frame,
+    unfolded,
+)
+from zactor.message import MESSAGE_SIZE_MAX, Load, encode
+from zactor.values.plain import Unkeepable, encoded
+
+WINDOW_BYTES = 8 << 20
+"""Most bytes in flight on a lane for small messages: enough for a full loopback at 4 ms a turn, and not much to hold.
+For bulk, `window.py` decides."""
+
+LETTERS_FIRST = 32
+"""Letters in the first frame of a pass. Each later one holds twice as many, up to `FRAME_LETTERS`. So the other side
+begins early, and a flood of messages still travels in full frames."""
+
+OWED_MAX = WINDOW_BYTES // 4
+"""Bytes received since the last acknowledgement after which one is sent by itself."""
+
+OWED_FRAME = OWED_MAX // (WINDOW_FRAMES // 4)
+"""Bytes that each frame counts for at least, so that one is also sent after a quarter of the window's frames."""
+
+OUTBOX_MESSAGES = 10_000
+OUTBOX_BYTES = 16 << 20
+"""Messages and bytes that may wait on one lane before `tell` raises `Overloaded`."""
+
+Closed = tuple[bytes, "list[bytes]", int, int, int]
+"""A closed frame without its header: the encoded rest, blobs, messages in it, bytes of letters, the last ask up to
+there."""
+
+
+_COUNTS = tuple(b"\xdd" + count.to_bytes(4, "big") for count in range(FRAME_LETTERS + 1))
+"""The first bytes of an array of so many elements: msgpack's array 32."""
+
+
+class FrameBuilder:
+    """Collects letters for one frame after another. Names that several letters use are written once.
+
+    Consecutive messages of one kind from an actor to another become one letter: the link's `tell` adds their bodies.
+    """
+
+    __slots__ = ("_head", "_head_names", "blobs", "bodies", "count", "letters", "like", "names", "next", "size")
+
+    def __init__(self) -> None:
+        self.names: dict[str, int] = {}
+        self._head = b""  # that many names, encoded
+        self._head_names = -1
+        self.letters: list[bytes] = []
+        self.blobs: list[bytes] = []
+        self.size = 0
+        self.count = 0  # of messages and other letters
+        self.next = 0  # the id of a message that can be added to the last letter, if all else is `like` it
+        self.like: tuple[Any, ...] = ()
+        self.bodies: list[bytes] = []  # bodies of further messages in the last letter
+
+    def add(
+        self,
+        kind: str,
+        target: str,
+        sender: str,
+        id: int,  # noqa: A002 - the envelope's own word
+        cause: int,
+        root: int,
+        hlc: int,
+        body: Any,
+        ask: Asking | None = None,
+        blobs: tuple[bytes, ...] = (),
+        size_max: int = MESSAGE_SIZE_MAX,
+        load: Load | None = None,
+    ) -> int:
+        """Encode one letter. Returns its size in bytes; raises `TooLarge`, or TypeError for a bad value."""
+        names = self.names
+        known = len(names)
+        a = names.setdefault(kind, known)
+        b = names.setdefault(target, len(names))
+        c = names.setdefault(sender, len(names))
+        try:
+            if blobs or load is not None:
+                rest = (len(blobs),) if load is None else (len(blobs), load)
+                letter = encode((a, b, c, id, cause, root, hlc, body, ask, *rest))
+                size = len(letter) + sum(map(len, blobs))
+            else:
+                letter = encode((a, b, c, id, cause, root, hlc, body, ask))
+                size = len(letter)
+            if size > size_max:
+                what = f"{kind} to {target}" if target else "it"  # an answer has no target
+                raise TooLarge(f"{what} has {size} bytes; at most {size_max} travel in one message")
+        except OverflowError:
+            self.forget_names(known)
+            if body.__class__ is Raw:
+                raise
+            body = Raw(encoded(body))  # which has numbers beyond 64 bits
+            return self.add(kind, target, sender, id, cause, root, hlc, body, ask, blobs, size_max, load)
+        except Exception as problem:
+            self.forget_names(known)
+            if isinstance(problem, Unkeepable | UnicodeEncodeError):
+                encoded(body)  # raises it with the name of the field
+            raise
+        if self.bodies:
+            self.fold()
+        self.letters.append(letter)
+        self.next = 0
+        self.blobs += blobs
+        self.size += size
+        self.count += 1
+        return size
+
+    def fold(self) -> None:
+        """Write the collected bodies into the last letter."""
+        count = len(self.bodies)
+        # An array of nine becomes one of thirteen: no blobs, no load, the count, and the bodies.
+        parts = (b"\x9d", self.letters[-1][1:], b"\x00\xc0", encode(count), _COUNTS[count], *self.bodies)
+        self.letters[-1] = b"".join(parts)
+        self.bodies.clear()
+
+    def forget_names(self, known: int) -> None:
+        """Keep only this many names. Else those of letters that are never sent would overflow the frame."""
+        for name in list(self.names)[known:]:
+            del self.names[name]
+
+    def close(self) -> bytes:
+        """Return the names and letters as encoded at the end of a frame, and begin again. Blobs travel beside it."""
+        if self.bodies:
+            self.fold()
+        letters, known = self.letters, len(self.names)
+        if known != self._head_names:
+            self._head, self._head_names = encode(list(self.names)), known
+        # Joined now and not when it is sent: a flood that waits is faster in large pieces than in many small ones.
+        whole = b"".join((self._head, _COUNTS[len(letters)], *letters))
+        letters.clear()
+        self.size = self.count = self.next = 0
+        if self.blobs:
+            self.blobs = []
+        if known > NAMES_KEPT:
+            self.names, self._head_names = {}, -1
+        return whole
+
+
+EMPTY = FrameBuilder().close()
+
+
+def frame(
+    session: int, sequence: int, acknowledged: tuple[int, int, int], rest: bytes, protocol: int = PROTOCOL_VERSION
+) -> bytes:
+    """A whole frame: its header and a closed batch."""
+    header = encode((protocol, session, sequence, acknowledged))
+    return b"\x96" + header[1:] + rest  # an array of four becomes one of six: msgpack's fixarray 0x9X
+
+
+def greeting(session: int, kind: str, body: Any, protocol: int = PROTOCOL_VERSION) -> bytes:
+    """A frame with one letter that opens or refuses a connection. It is read whatever its protocol is."""
+    batch = FrameBuilder()
+    batch.add(kind, "", "", 0, 0, 0, 0, body)
+    return frame(session, 0, (0, 0, 0), batch.close(), protocol)
+
+
+def _asking(ask: Asked, left_ns: int) -> Asking:
+    """Return the fields of an ask that was decoded, with another remaining time."""
+    fields = left_ns, ask.chain, ask.is_idempotent, ask.wants_load
+    return (*fields, ask.flags, ask.is_stream) if ask.flags or ask.is_stream else fields
+
+
+class Lane:
+    """One stream to another process, and the number of frames that came the other way."""
+
+    __slots__ = (
+        "_closed_bytes",
+        "_closed_messages",
+        "arrived",
+        "asked",
+        "batch",
+        "controls",
+        "frames",
+        "granted",
+        "kinds",
+        "last_ask",
+        "letters_max",
+        "number",
+        "quota",
+        "received",
+        "renewed_ns",
+        "sent_bytes",
+        "sequence",
+        "unacknowledged",
+        "unacknowledged_bytes",
+        "waiters",
+        "weight",
+        "window",
+    )
+
+    def __init__(self, number: int) -> None:
+        self.number = number
+        self.window = Window() if number == BULK else Window(WINDOW_BYTES)
+        self.weight = WINDOW_BYTES // self.window.bytes  # the cost of one of its bytes, relative to the smallest window
+        self.letters_max = LETTERS_FIRST
+        self.waiters: deque[Any] = deque()  # senders that wait for room
+        self.batch = FrameBuilder()
+        self.controls = 0  # letters of the open batch that are not messages
+        self.kinds: set[str] = set()  # kinds of messages already sent on this lane in this session
+        self.quota = 0  # the number of letters up to which `Link.tell` fills the open batch; 0: each uses `post`
+        self.frames: deque[Closed] = deque()  # closed frames that wait
+        self._closed_messages = 0
+        self._closed_bytes = 0
+        self.last_ask = 0  # the id of the last ask that was posted
+        self.asked = 0  # the id of the last ask that was sent
+        self.arrived = 0  # the id of the last ask that was acknowledged
+        self.renewed_ns = 0  # the last search for asks that nobody waits for
+        self.sent_bytes = 0  # of all frames of the session
+        self.sequence = 0
+        self.unacknowledged: deque[tuple[int, int, int, int]] = deque()  # (sequence, bytes, messages, last ask)
+        self.unacknowledged_bytes = 0
+        self.received = 0
+        self.granted = 0  # the last acknowledged frame; it is held back while this process holds too much
+
+    @property
+    def messages(self) -> int:
+        """Messages that were not sent yet."""
+        return self._closed_messages + self.batch.count - self.controls
+
+    @property
+    def size(self) -> int:
+        """Bytes of letters that were not sent yet."""
+        return self._closed_bytes + self.batch.size
+
+    @property
+    def in_flight(self) -> int:
+        """Messages that were sent and not acknowledged when `acknowledge` was last called."""
+        return sum(entry[2] for entry in self.unacknowledged)
+
+    def empty(self) -> bool:
+        """Return whether all letters were sent."""
+        return not (self.frames or self.batch.letters)
+
+    def full(self) -> bool:
+        """Return whether no further message is accepted. Answers and system letters always are."""
+        return self.messages >= OUTBOX_MESSAGES or self.size >= OUTBOX_BYTES
+
+    def has_capacity(self) -> bool:
+        """Return whether there is room for another whole frame."""
+        return (
+            self.messages <= OUTBOX_MESSAGES - FRAME_LETTERS
+            and self.size <= OUTBOX_BYTES - FRAME_BYTES - MESSAGE_SIZE_MAX
+        )
+
+    def post(
+        self,
+        kind: str,
+        target: str,
+        sender: str,
+        numbers: tuple[int, int, int, int],
+        body: Any,
+        ask: Asking | None = None,
+        blobs: tuple[bytes, ...] = (),
+        *,
+        is_message: bool = False,
+        size_max: int = MESSAGE_SIZE_MAX,
+        load: Load | None = None,
+    ) -> int:
+        """Add a letter, and return its size; `numbers` are id, cause, root and HLC. Raises `TooLarge`, TypeError."""
+        batch = self.batch
+        size = batch.add(kind, target, sender, *numbers, body, ask, blobs, size_max, load)
+        if not is_message:
+            self.controls += 1
+        else:
+            self.kinds.add(kind)
+            if ask is not None:
+                self.last_ask = numbers[0]
+        if batch.count >= self.letters_max or batch.size >= FRAME_BYTES:
+            self.close()
+        return size
+
+    def close(self) -> None:
+        """Close the open batch as a whole frame."""
+        self.keep(self._sealed(), is_last=True)
+        self.quota = 0
+        if self.letters_max < FRAME_LETTERS:
+            self.letters_max *= 2
+
+    def _sealed(self) -> Closed:
+        batch = self.batch
+        messages, blobs, size = batch.count - self.controls, batch.blobs, batch.size
+        self.controls = 0
+        return batch.close(), blobs, messages, size, self.last_ask
+
+    def keep(self, closed: Closed, *, is_last: bool = False) -> None:
+        """Keep a closed frame here, to be sent next, or last."""
+        if is_last:
+            self.frames.append(closed)
+        else:
+            self.frames.appendleft(closed)
+        self._closed_messages += closed[2]
+        self._closed_bytes += closed[3]
+
+    def next(self, acknowledged: int, whole_frames: bool) -> Closed | None:
+        """Take out the next frame that may be sent. `keep` puts it back if sending fails."""
+        if len(self.unacknowledged) >= WINDOW_FRAMES or self.unacknowledged_bytes >= self.window.bytes:
+            self.acknowledge(acknowledged)
+            if len(self.unacknowledged) >= WINDOW_FRAMES or self.unacknowledged_bytes >= self.window.bytes:
+                return None
+        if not whole_frames:
+            self.letters_max = LETTERS_FIRST
+        if self.frames:
+            closed = self.frames.popleft()
+            self._closed_messages -= closed[2]
+            self._closed_bytes -= closed[3]
+            return closed
+        if whole_frames or not self.batch.letters:
+            return None
+        if self.quota:
+            self.quota = LETTERS_FIRST - 1
+        # Closed only when it can be sent: while the window is full, letters collect in one frame.
+        return self._sealed()
+
+    def renew(self, left_ns: Callable[[int], int]) -> list[tuple[str, str, str, Letter]]:
+        """Encode all unsent letters again, each ask with the remaining time that `left_ns` returns for its id.
+
+        Asks without remaining time are removed, and returned with their kind, target and sender.
+        """
+        if self.batch.letters:
+            self.close()
+        frames, self.frames = self.frames, deque()
+        self._closed_messages = self._closed_bytes = 0
+        expired = []
+        for rest, blobs, *_ in frames:
+            whole, first = decode_frame(frame(0, 0, (0, 0, 0), rest)), 0
+            for letter in unfolded(whole.letters):
+                pieces, first = tuple(blobs[first : first + letter.blobs]), first + letter.blobs
+                names = whole.names[letter.kind], whole.names[letter.target], whole.names[letter.sender]
+                ask = letter.ask
+                left = 0 if ask is None else left_ns(letter.id)
+                if ask is not None and left <= 0:
+                    expired.append((*names, letter))
+                    continue
+                self.post(
+                    *names,
+                    (letter.id, letter.cause, letter.root, letter.hlc),
+                    letter.body,
+                    None if ask is None else _asking(ask, left),
+                    pieces,
+                    is_message=ask is not None or names[0][:1] != "$",
+                    size_max=FRAME_SIZE_MAX,
+                    load=letter.load,
+                )
+        return expired
+
+    def abandon(self) -> Iterator[tuple[str, str, str, Letter]]:
+        """Yield the letters of messages that will never be sent, with their kind, target and sender."""
+        if self.batch.letters:
+            self.close()
+        for rest, *_ in self.frames:
+            whole = decode_frame(frame(0, 0, (0, 0, 0), rest))
+            for letter in whole.letters:
+                if letter.ask is not None or whole.names[letter.kind][:1] != "$":
+                    yield whole.names[letter.kind], whole.names[letter.target], whole.names[letter.sender], letter
+
+    def acknowledge(self, sequence: int) -> None:
+        """Note that the other side has received all frames up to `sequence`."""
+        unacknowledged = self.unacknowledged
+        while unacknowledged and unacknowledged[0][0] <= sequence:
+            _, size, _, self.arrived = unacknowledged.popleft()
+            self.unacknowledged_bytes -= size

@@ -1,0 +1,253 @@
+"""Answers that wait for their readers. When too many wait, the actors that give them wait; nothing is dropped.
+
+A process is *behind* when `BEHIND_BYTES` of answers wait in the outbox for it. An actor that answers such a process
+*defers* it: see `deferring.py`. When the answers for all processes together fill this one, such an actor defers all of
+them. Only a client that breaks the rule of progress (`progress.py`) loses its link. A gateway applies that rule to its
+own callers, and a process of the topology is judged by its heartbeats.
+
+Invariant: the answers that wait exceed these bounds only by those of handlers that had begun. Begin with `answered`.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from zactor.kernel.cell import GATEWAY, Cell
+from zactor.kernel.connections.lane import OUTBOX_BYTES
+from zactor.kernel.connections.link import PeerLink
+from zactor.kernel.connections.progress import ReaderProgress
+from zactor.kernel.delivery.deferring import EVERYBODY, DeferredWork
+from zactor.kernel.formats.wire import BULK, CONTROL, FRAME_BYTES
+
+if TYPE_CHECKING:
+    from zactor.kernel.scheduler import Kernel
+
+BEHIND_BYTES = OUTBOX_BYTES
+"""Bytes of unsent answers from which on a client is behind. It has caught up at half of that."""
+
+PROCESS_BEHIND_BYTES = 3 * BEHIND_BYTES
+"""The same for a process of the topology. There are few of those, and their small messages should seldom wait."""
+
+SHARE_BYTES = 2 * BEHIND_BYTES
+FULL_BYTES = 3 * SHARE_BYTES
+"""Bytes of unread answers that fill a process. A reader counts with at most `SHARE_BYTES`, so that one or two slow
+readers hold up no other caller."""
+
+PASSING_BYTES_MAX = 128 << 20
+"""Bytes of unsent answers for clients from which on this process takes no more large answers from other processes. A
+balancer cannot stop the answers of requests that its workers have begun, so those have to wait at the workers."""
+
+CONTROL_FRAMES_MIN = 32
+"""Waiting frames up to which the control lane is not counted. They hold less than `BEHIND_BYTES`."""
+
+UNCOUNTED_BYTES = 512 << 10
+"""Bytes of large answers after which a reader is counted within a turn. Each flush counts it, too."""
+
+FULL_LOOK_NS = 5_000_000
+"""The time between two counts in a full process. An acknowledgement frees memory, and wakes nothing up."""
+
+JUDGE_NS = 1_000_000_000
+"""The time between two checks of the progress of clients."""
+
+
+class _LargeAnswer(msgspec.Struct, gc=False):
+    """An answer on the bulk lane. `end` is the number of all bytes of that lane up to its last one."""
+
+    end: int
+    size: int
+
+
+class _Reader:
+    """The answers that wait for one process, in one session. The bulk lane also has messages, which do not count."""
+
+    __slots__ = (
+        "_large",
+        "_large_bytes",
+        "behind_bytes",
+        "is_behind",
+        "link",
+        "progress",
+        "share_bytes",
+        "uncounted_bytes",
+        "unsent_bytes",
+        "was_behind",
+    )
+
+    def __init__(self, link: PeerLink) -> None:
+        self.link = link
+        self.behind_bytes = BEHIND_BYTES if link.is_client else PROCESS_BEHIND_BYTES
+        self.is_behind = False
+        self.was_behind = False
+        self.uncounted_bytes = 0
+        self.unsent_bytes = 0
+        self.share_bytes = 0  # what it adds to the unread answers of all readers
+        self.progress: ReaderProgress | None = None  # while answers wait for a client
+        self._large: deque[_LargeAnswer] = deque()
+        self._large_bytes = 0
+
+    def add_large(self, size: int) -> None:
+        """Note an answer that was just posted on the bulk lane."""
+        bulk = self.link.lanes[BULK]
+        self._large.append(_LargeAnswer(bulk.sent_bytes + bulk.size, size))
+        self._large_bytes += size
+        self.uncounted_bytes += size
+
+    def count(self) -> None:
+        """Update `unsent_bytes` and `share_bytes`."""
+        # While answers are being sent, the link notes the acknowledgements by itself.
+        control, _, bulk = self.link.lanes if self.uncounted_bytes else self.link.counted_lanes()
+        self.uncounted_bytes = 0
+        while self._large and self._large[0].end <= bulk.sent_bytes - bulk.unacknowledged_bytes:
+            self._large_bytes -= self._large.popleft().size
+        control_bytes = control.size
+        bulk_bytes = bulk.size
+        self.unsent_bytes = control_bytes + min(self._large_bytes, bulk_bytes)
+        # A reader acknowledges its last few bytes late, so those may have been read long ago.
+        in_flight = max(0, bulk.unacknowledged_bytes - FRAME_BYTES)
+        self.share_bytes = min(control_bytes + min(self._large_bytes, bulk_bytes + in_flight), SHARE_BYTES)
+
+
+class Backlogs:
+    """Counts the answers that wait in one kernel, and decides whose requests are deferred."""
+
+    def __init__(self, kernel: Kernel) -> None:
+        self._kernel = kernel
+        self.readers: dict[PeerLink, _Reader] = {}
+        self.takes_bulk = True
+        """Whether frames of bulk are acknowledged. If not, large answers wait at the processes that give them."""
+        self._is_paused = False
+        self._is_full = False
+        self._share_bytes = 0  # of all readers
+        self._passing_bytes = 0  # unsent to clients
+        self._deferring: dict[str, dict[Cell, DeferredWork]] = {}  # by the process that they defer, or `EVERYBODY`
+        self._is_judge_due = False
+
+    def answered(self, cell: Cell | None, link: PeerLink, large_bytes: int, asked: Any) -> None:
+        """Note an answer on the bulk lane with its size, or with 0 one on a control lane that has many frames.
+
+        `asked` is the message that it answers, or its class.
+        """
+        reader = self.readers.get(link)
+        is_new = reader is None and bool(self.readers)  # many readers with one answer each can fill a process
+        if reader is None:
+            reader = self.readers[link] = _Reader(link)
+        if large_bytes:
+            reader.add_large(large_bytes)
+            if reader.uncounted_bytes < UNCOUNTED_BYTES and not (reader.is_behind or self._is_full or is_new):
+                return
+        self._count(reader)
+        if reader.unsent_bytes > reader.behind_bytes:
+            reader.is_behind = True
+            if not reader.was_behind:  # once for a burst, in which it may catch up many times
+                reader.was_behind = True
+                fields = {"reader": link.process, "waiting_bytes": reader.unsent_bytes}
+                self._kernel.world.log("info", "" if cell is None else cell.name, "reader_behind", fields)
+        if not self._is_full and self._share_bytes > FULL_BYTES:
+            self._look_if_full()
+        if cell is None or cell.state == "stopped":
+            return
+        if self._is_full:
+            self._defer(cell, EVERYBODY, asked)
+        if reader.is_behind and (large_bytes or link.lanes[CONTROL].size > BEHIND_BYTES // 2):
+            self._defer(cell, link.process, asked)
+
+    def flushed(self, link: PeerLink) -> None:
+        """Note that frames of a link have left. Let the actors go on that have waited for its reader."""
+        reader = self.readers.get(link)
+        if reader is None:
+            return
+        self._count(reader)
+        if reader.is_behind and reader.unsent_bytes <= reader.behind_bytes // 2:
+            reader.is_behind = False
+            self._resume(link.process)
+        if not reader.unsent_bytes:
+            reader.progress = None
+            if not reader.share_bytes:
+                del self.readers[link]
+        elif reader.progress is None and link.is_client and not link.process.startswith(GATEWAY):
+            reader.progress = ReaderProgress(self._kernel.world.now_ns(), _taken_bytes(link))
+            self._judge_soon()
+
+    def forget(self, link: PeerLink) -> None:
+        """Forget the answers of a session that is over."""
+        reader = self.readers.pop(link, None)
+        if reader is not None:
+            self._share_bytes -= reader.share_bytes
+            if link.is_client:
+                self._passing_bytes -= reader.unsent_bytes
+                self._decide_on_bulk()
+            self._resume(link.process)
+
+    def pause(self, is_paused: bool) -> None:
+        """Take no more large answers from other processes, or take them again. A gateway does so for its callers."""
+        self._is_paused = is_paused
+        self._decide_on_bulk()
+
+    def _count(self, reader: _Reader) -> None:
+        share_bytes = reader.share_bytes
+        unsent_bytes = reader.unsent_bytes
+        reader.count()
+        self._share_bytes += reader.share_bytes - share_bytes
+        if reader.link.is_client:
+            self._passing_bytes += reader.unsent_bytes - unsent_bytes
+            self._decide_on_bulk()
+
+    def _decide_on_bulk(self) -> None:
+        took_bulk = self.takes_bulk
+        self.takes_bulk = not self._is_paused and self._passing_bytes <= PASSING_BYTES_MAX
+        if self.takes_bulk and not took_bulk:
+            self._kernel.peers.relieved()
+
+    # --- a full process
+    def _look_if_full(self) -> None:
+        for reader in self.readers.values():
+            self._count(reader)
+        self._is_full = self._share_bytes > FULL_BYTES - SHARE_BYTES // 2
+        if self._is_full:
+            self._kernel.waits.at(self._kernel.world.now_ns() + FULL_LOOK_NS, self._look_if_full)
+        else:
+            self._resume(EVERYBODY)
+
+    # --- actors that wait
+    def _defer(self, cell: Cell, process: str, asked: Any) -> None:
+        if cell.deferred is None:
+            cell.deferred = DeferredWork(self._kernel, cell)
+        cell.deferred.defer(process, asked)
+        self._deferring.setdefault(process, {})[cell] = cell.deferred
+
+    def _resume(self, process: str) -> None:
+        for cell, deferred in self._deferring.pop(process, {}).items():
+            if cell.deferred is deferred:  # else the actor has stopped
+                deferred.resume(process)
+
+    # --- readers that are too slow
+    def _judge_soon(self) -> None:
+        if not self._is_judge_due:
+            self._is_judge_due = True
+            self._kernel.waits.at(self._kernel.world.now_ns() + JUDGE_NS, self._judge)
+
+    def _judge(self) -> None:
+        kernel = self._kernel
+        self._is_judge_due = False
+        now_ns = kernel.world.now_ns()
+        for link, reader in list(self.readers.items()):
+            if reader.progress is None:
+                continue
+            taken_bytes = _taken_bytes(link)
+            # Only whole frames are acknowledged, so the reader may be in the middle of the oldest ones.
+            unseen_bytes = sum(lane.unacknowledged_bytes for lane in link.lanes)
+            if not reader.progress.is_too_slow(now_ns, taken_bytes, unseen_bytes):
+                self._judge_soon()
+                continue
+            because = reader.progress.because(reader.unsent_bytes)
+            client = link.process if link.rights is None else f"key {link.rights.name}"
+            kernel.world.log("warning", "", "reader_too_slow", {"client": client, "because": because})
+            kernel.peers.lose(link, f"{link.process} does not read its answers: {because}")
+
+
+def _taken_bytes(link: PeerLink) -> int:
+    """Return the bytes of this session that the other side has acknowledged."""
+    return sum(lane.sent_bytes - lane.unacknowledged_bytes for lane in link.counted_lanes())

@@ -1,0 +1,131 @@
+"""The ledger names the dead letters that are too many to be logged one by one: floods, outboxes, publications.
+
+It sums them by reason, message, sender and target, and logs each sum as a `dead_letters` event. Invariant: after
+`flush`, the log has as many dead letters as the kernel has counted. So `lost` and `ps` agree.
+
+A message for a durable actor that its sender sends again is no loss. It is counted as `TAKEN_BACK`, and never logged.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+from typing import TYPE_CHECKING
+
+from zactor.kernel.addresses import ROUTED, WhoLeads
+from zactor.kernel.cell import RemoteAsk, Wait, chain_of
+from zactor.kernel.connections.lane import Lane
+from zactor.kernel.delivery.mailroom import TAKEN_BACK
+from zactor.kernel.formats.layouts import MARK
+from zactor.kernel.formats.wire import AGAIN, FIRST, TOLD, Chain, IsDurable, Letter, lane_of, targets_of
+from zactor.message import format_id
+
+if TYPE_CHECKING:
+    from zactor.kernel.scheduler import Kernel
+
+SUMS_MAX = 100
+"""Most sums between two flushes. Further dead letters are summed by their reason alone."""
+
+OTHERS = "(others)"
+
+_AWAY = ("peer lost", "stopped", "unknown")
+_REPEATED_AFTER = {FIRST: _AWAY, AGAIN: _AWAY, TOLD: (*_AWAY, "full", "expired")}
+"""The reasons after which a numbered ask is sent again, by its sort. A client gives up at its deadline."""
+
+
+def reason_of(reason: str, wire: str, ask: Wait | RemoteAsk | Letter | None) -> str:
+    """Return the reason under which an undelivered message is counted: `TAKEN_BACK` if its sender sends it again."""
+    if ask is None:
+        return reason
+    if wire in (IsDurable.wire, WhoLeads.wire):
+        return TAKEN_BACK
+    numbers: Chain = (ask.ask.chain if ask.ask else ()) if isinstance(ask, Letter) else chain_of(ask)[:-1]
+    if len(numbers) > 2 and numbers[1][0] in (TOLD, *ROUTED):  # of a router, which reports its losses
+        return TAKEN_BACK if reason in _REPEATED_AFTER[TOLD] else reason
+    return TAKEN_BACK if len(numbers) == 2 and reason in _REPEATED_AFTER.get(numbers[1][0], ()) else reason
+
+
+def sent_again(asks: Iterable[Wait], lanes: Sequence[Lane]) -> int:
+    """Return how many of these asks were in flight in the lanes of a lost session, and will be sent again."""
+    count = 0
+    for ask in asks:
+        lane = lanes[lane_of(ask.message)]
+        if ask.message is not None and lane.arrived < ask.id <= lane.asked:
+            count += reason_of("peer lost", ask.message.wire, ask) == TAKEN_BACK
+    return count
+
+
+class DeadLetterCounts:
+    """The dead letters of one kernel that are counted, and not logged yet."""
+
+    def __init__(self, kernel: Kernel) -> None:
+        self._kernel = kernel
+        self.is_on = False  # whether somebody calls `flush` in time: a live process does, and so do topics
+        self.logged: Callable[[], None] = lambda: None  # called when the log has all losses so far
+        self.on_unsent_tell: Callable[[str, int], None] | None = None  # of a client, with target and count
+        self._sums: dict[tuple[str, str, str, str], tuple[int, int]] = {}  # how many, and the last id
+
+    def add(self, reason: str, kind: str, sender: str, target: str, number: int, count: int = 1) -> None:
+        """Count dead letters. `number` is the id of the last one."""
+        self._kernel.dead[reason] += count
+        if self.is_on and reason != TAKEN_BACK:
+            key = reason, kind, sender, target
+            if key not in self._sums and len(self._sums) >= SUMS_MAX:
+                key = reason, OTHERS, OTHERS, OTHERS
+            self._sums[key] = self._sums.get(key, (0, 0))[0] + count, number
+
+    def add_outbox(self, reason: str, lanes: Sequence[Lane], count: int) -> None:
+        """Count the `count` messages that waited in the lanes of a session that is over."""
+        if self.on_unsent_tell is not None:
+            for lane in lanes:
+                for _, target, _, letter in lane.abandon():
+                    if letter.ask is None:
+                        self.on_unsent_tell(target, 1 + letter.count)
+        if not self.is_on:
+            asks = (each for lane in lanes if lane.last_ask > lane.asked for each in lane.abandon())
+            again = sum(1 + letter.count for kind, *_, letter in asks if reason_of(reason, kind, letter) == TAKEN_BACK)
+            self._kernel.dead += Counter({reason: count - again, TAKEN_BACK: again})
+            return
+        self._kernel.unsent += count
+        for lane in lanes:
+            for kind, target, sender, letter in lane.abandon():
+                counted = reason_of(reason, kind, letter)
+                for name in targets_of(target):
+                    self._kernel.unsent -= 1 + letter.count
+                    self.add(counted, kind, sender, name, letter.id + letter.count, 1 + letter.count)
+        self.flush()
+
+    def level(self, reason: str, target: str) -> str:
+        """Return the level at which a dead letter is logged. One that crosses an orderly stop is no warning.
+
+        Heartbeats and timers go on until the last moment. Nor is it a warning if the log has warned that its process
+        was lost, unless that process is gone for good. `lost` lists them all the same.
+        """
+        kernel = self._kernel
+        if reason not in _AWAY or kernel.fatal is not None:
+            return "warning"
+        link = kernel.peers.link_to(target)
+        if reason == "peer lost" and link is not None and link.process in kernel.peers.warned_of and not link.is_over:
+            return "info"
+        has_parted = link is not None and (
+            link.is_leaving or (link.is_over and link.because == f"{link.process} has stopped")
+        )
+        is_stopping = kernel.stopping.stops or (
+            self.is_on and all(cell.linked is None for cell in kernel.cells.values())
+        )
+        return "info" if has_parted or is_stopping or kernel.peers.leaving else "warning"
+
+    def flush(self) -> None:
+        """Log the sums."""
+        kernel = self._kernel
+        kernel.publishing.settle()
+        sums, self._sums = self._sums, {}
+        totals = kernel.dead.copy()
+        for (reason, *_), (count, _) in sums.items():
+            totals[reason] -= count
+        for (reason, kind, sender, target), (count, number) in sums.items():
+            totals[reason] += count
+            names = {"message": kind.partition(MARK)[0].rpartition(".")[2], "sender": sender, "target": target}
+            numbers = {"id": format_id(number), "more": count, "count": totals[reason]}
+            kernel.world.log(self.level(reason, target), target, "dead_letters", {"reason": reason, **names, **numbers})
+        self.logged()

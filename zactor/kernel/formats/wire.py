@@ -1,0 +1,282 @@
+"""The wire format between kernels: lanes, routes, letters and frames.
+
+A **letter** is a message with its envelope; a **frame** is what one process sends another in one piece: a header, the
+names that its letters use, and the letters. Each letter's body is decoded on its own, so a bad one does not affect the
+others. All limits on the letters of a peer are here.
+"""
+
+from __future__ import annotations
+
+import typing
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, NamedTuple
+
+import msgspec
+
+from zactor.message import (
+    MESSAGE_SIZE_MAX,
+    NAME_LENGTH_MAX,
+    UNDECODABLE,
+    Load,
+    Message,
+    Opaque,
+    bulk_fields,
+    decoder,
+)
+from zactor.values.bulk import LETTER_BYTES as LETTER_BYTES
+from zactor.values.bulk import split as split
+from zactor.values.bulk import split_answer as split_answer
+from zactor.values.bulk import unsplit as unsplit
+
+PROTOCOLS = (3, 4)
+"""The lowest and the highest version of the protocol between kernels that this one speaks. Two kernels use the highest
+one that both know, as their greetings say. Greetings are only ever extended at the end."""
+
+PROTOCOL_VERSION = PROTOCOLS[1]
+
+STREAMS_PROTOCOL = 4
+"""The first version that has streams."""
+
+ENDLESS_NS = 1 << 61
+"""A deadline from which on an ask has none: 73 years. The reader of a stream cancels it instead."""
+
+FRAME_LETTERS = 128
+"""Letters after which a frame is closed. A larger frame would not be faster (see tests/bench)."""
+
+NAMES_KEPT = 8
+"""Names that a batch keeps for its next frame, since an actor that sends seldom mostly needs the same ones."""
+
+NAMES_MAX = 3 * FRAME_LETTERS + NAMES_KEPT
+"""Most names in a frame: those of its letters, and those that were kept."""
+
+FRAME_BYTES = 256 << 10
+"""Bytes after which a frame is closed. One more message may come on top."""
+
+FRAME_SIZE_MAX = MESSAGE_SIZE_MAX + FRAME_BYTES + (64 << 10)
+"""Largest size of a frame: a closed one, one largest message, and a header with its names. Larger ones are refused by
+name."""
+
+SOCKET_SIZE_MAX = 2 * FRAME_SIZE_MAX
+"""The largest frame that a socket accepts, so that the sender of a too large one can be named. Beyond it, the
+connection ends."""
+
+BOOK = "$book"
+"""The kind of a greeting by which a client asks for the book, before it knows any process by name."""
+
+PART, CREDIT = "$part", "$credit"
+"""The kinds of the letters of a stream: see `stream_parts.py`."""
+
+CONTROL, MAIL, BULK = range(3)
+LANES = ("control", "mail", "bulk")
+"""The streams of a connection: kernels and answers, messages, and messages with a `Bulk` field."""
+
+
+class ConnectionRoute(NamedTuple):
+    """The sender and the lane of a connection. Its random `token` keeps others from taking its place."""
+
+    process: str
+    incarnation: int
+    lane: int
+    token: str
+
+    def __str__(self) -> str:
+        return f"{self.process}#{self.incarnation}#{LANES[self.lane]}#{self.token}"
+
+    @classmethod
+    def parse(cls, text: str) -> ConnectionRoute | None:
+        """Parse a route from its text. Return None if it has another form."""
+        parts = text.rsplit("#", 3)
+        if len(parts) != 4 or not parts[0] or len(text) > 255 or not parts[1].isdecimal() or parts[2] not in LANES:
+            return None
+        return cls(parts[0], int(parts[1]), LANES.index(parts[2]), parts[3])
+
+
+class Inspect(Message[dict[str, Any]], wire="$inspect"):
+    """Asks a kernel for the state that `ps` shows. It answers at once, even if its mailboxes are full."""
+
+
+class Taken(Message[None], wire="$taken"):
+    """Asks a kernel whether it has received all messages that were sent before this one. It answers at once."""
+
+
+class Layouts(Message[dict[str, bytes]], wire="$layouts"):
+    """Asks a kernel for the fields of its nodes' messages. It answers at once."""
+
+
+class IsDurable(Message[None], wire="$durable", idempotent=True):
+    """Asks the kernel of an actor whether that is durable. It answers at once; `Unhandled` means no."""
+
+
+FIRST, AGAIN, TOLD = "$first", "$again", "$told"
+"""The sorts of numbered asks: a client's first attempt, a further one, a message of a durable actor."""
+
+
+# --- messages on the wire
+_one_value = decoder(msgspec.Raw)
+
+
+def unwrap(message: Opaque) -> tuple[str, msgspec.Raw, tuple[bytes, ...]]:
+    """Return the wire name, body and pieces of bulk of an `Opaque`. Raises ValueError for bad ones."""
+    if message.name[:1] == "$" or len(message.name) > NAME_LENGTH_MAX:
+        raise ValueError(f"an Opaque holds a message, and none has the name {message.name[:40]!r}")
+    try:
+        _one_value(message.body)
+    except UNDECODABLE as problem:
+        raise ValueError(f"the body of an Opaque is one msgpack value: {problem}") from None
+    return message.name, message.body, message.blobs
+
+
+def lane_of(message: Any) -> int:
+    """Return the lane for a message."""
+    kind = message.__class__
+    if kind is Opaque:
+        return BULK if message.blobs else MAIL
+    return CONTROL if kind is Inspect else BULK if bulk_fields(kind) else MAIL
+
+
+# --- letters and frames
+AND = ","
+"""Ends each name in the target of a published letter, which is for all of them. No actor has it in its name."""
+
+
+def audiences(names: Iterable[str]) -> list[str]:
+    """Return the target of a letter for these subscribers; several if their names do not fit into one."""
+    found = [""]
+    for name in names:
+        if len(found[-1]) + len(name) >= NAME_LENGTH_MAX:
+            found.append("")
+        found[-1] += name + AND
+    return found
+
+
+def targets_of(target: str) -> list[str]:
+    """Return the actors that the target of a letter means."""
+    return target[:-1].split(AND) if target[-1:] == AND else [target]
+
+
+_Index = typing.Annotated[int, msgspec.Meta(ge=0, lt=1 << 16)]
+_Id = typing.Annotated[int, msgspec.Meta(ge=0)]
+_Name = typing.Annotated[str, msgspec.Meta(max_length=NAME_LENGTH_MAX)]
+
+Chain = tuple[tuple[str, int], ...]
+"""Asks that wait for each other, outermost first: (asking actor, id)."""
+
+CHAIN_LENGTH_MAX = 64
+"""Most nested asks. No protocol needs more, and each of them sends the whole chain."""
+
+
+PATIENT, SHIELDED = 1, 2
+"""The flags of an ask: it waits and is never shed; it came through a balancer or a gateway, and so ends no node."""
+
+JOB, ACCEPTANCE = 4, 8
+"""Further flags: its first sender does not wait for it, so it is done even if its asker is gone; the asker waits only
+until a balancer has accepted it."""
+
+INDEPENDENT = 16
+"""A further flag: the ask comes from a caller of a gateway who has no other in flight, so it may pass deferred ones."""
+
+
+class Asked(msgspec.Struct, array_like=True, gc=False):
+    """The part of a letter that only an ask has. It has the remaining time and no deadline, since the clocks of two
+    hosts differ.
+
+    `chain` ends before the letter, whose sender and id are its last link. The next two fields are for balancers.
+    """
+
+    left_ns: int
+    chain: typing.Annotated[tuple[tuple[_Name, _Id], ...], msgspec.Meta(max_length=CHAIN_LENGTH_MAX - 1)]
+    is_idempotent: bool = False
+    wants_load: bool = False
+    flags: int = 0
+    is_stream: bool = False
+
+
+Asking: typing.TypeAlias = tuple[int, Chain] | tuple[int, Chain, bool, bool] | tuple[int, Chain, bool, bool, int, bool]
+"""The fields of an `Asked` when it is sent."""
+
+
+NO_MORE = msgspec.Raw(b"\x90")
+
+T = typing.TypeVar("T")
+Several = typing.Annotated[list[T], msgspec.Meta(max_length=FRAME_LETTERS)]
+"""A list with at most as many elements as a frame may have letters."""
+
+
+class Letter(msgspec.Struct, array_like=True, gc=False):
+    """A message with its envelope. `kind`, `target` and `sender` are indices into the names of its frame."""
+
+    kind: _Index
+    target: _Index
+    sender: _Index
+    id: _Id
+    cause: _Id
+    root: _Id
+    hlc: _Id
+    body: msgspec.Raw
+    ask: Asked | None = None
+    blobs: _Index = 0  # the number of blobs beside the frame that belong to it
+    load: Load | None = None  # of the answering actor
+    count: typing.Annotated[int, msgspec.Meta(ge=0, lt=FRAME_LETTERS)] = 0
+    """The number of further messages that were sent right after it: they have the next ids, and all else is the
+    same."""
+    more: msgspec.Raw = NO_MORE
+    """The array of their bodies."""
+
+
+class Frame(msgspec.Struct, array_like=True, gc=False):
+    """Letters that one process sends another in one piece, on one lane of their connection.
+
+    `sequence` counts the frames of a session and lane that have letters, from 1; in a frame with sequence 0, letters
+    greet or refuse, and without letters it only acknowledges. `acknowledged` is the last sequence taken of each lane.
+    """
+
+    version: int
+    session: _Id
+    sequence: _Id
+    acknowledged: tuple[_Id, _Id, _Id]
+    names: typing.Annotated[list[_Name], msgspec.Meta(max_length=NAMES_MAX)]
+    letters: typing.Annotated[list[Letter], msgspec.Meta(max_length=FRAME_LETTERS)]
+
+
+KEY_FORMAT = 2
+"""The `key_format` of this version."""
+
+
+class Hello(msgspec.Struct, array_like=True, frozen=True):
+    """The first letter of a connection: the sender, and the process that it expects."""
+
+    run: str
+    key: str
+    process: str
+    incarnation: int
+    expected: str
+    protocols: tuple[int, int] = (1, 1)
+    reads_objects: bool = False
+    """Whether it reads the extensions of `zactor.values.reading`, as zactor does from 0.2.0 on."""
+    key_format: int = 1
+    """The latest format of the keys of steps that it knows: see `zactor.workflows.calls`."""
+    reads_busy: bool = False
+    """Whether it takes the signs of `zactor.kernel.delivery.busy`."""
+
+
+class Welcome(msgspec.Struct, array_like=True, frozen=True, omit_defaults=True):
+    """The answer to a HELLO: the same key, the number of the client's life in the session, and the protocol to use."""
+
+    key: str
+    life: int
+    protocol: int = 1
+    reads_objects: bool = False
+
+
+decode_frame: Callable[[bytes], Frame] = msgspec.msgpack.Decoder(Frame).decode
+
+_bodies: Callable[[msgspec.Raw], list[msgspec.Raw]] = decoder(Several[msgspec.Raw])
+
+
+def unfolded(letters: list[Letter]) -> Iterator[Letter]:
+    """Yield each message in a letter of its own. Raises `msgspec.MsgspecError` if `more` is no array of bodies."""
+    for letter in letters:
+        yield letter if not letter.count else msgspec.structs.replace(letter, count=0, more=NO_MORE)
+        if letter.count:
+            for number, body in enumerate(_bodies(letter.more), letter.id + 1):
+                yield msgspec.structs.replace(letter, id=number, body=body, count=0, more=NO_MORE)

@@ -1,0 +1,127 @@
+"""The query by which a balancer learns whether a worker is ready, and how many requests its handlers take at a time.
+
+The worker's kernel answers at once, also while the mailbox is full or a handler waits. The worker notices nothing.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from zactor.actor import Actor
+from zactor.declarations import INTERLEAVED, SYNC, WITH_ENVELOPE, Handler
+from zactor.errors import ActorStopped, ConnectionLost, Failure, Unhandled
+from zactor.kernel.cell import RemoteAsk, Wait
+from zactor.kernel.formats.layouts import MARK
+from zactor.message import Message, Opaque, Ref
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from zactor.kernel.connections.link import PeerLink
+    from zactor.kernel.formats.wire import Letter
+    from zactor.kernel.scheduler import Kernel
+
+INTERLEAVED_PLACES = 64
+"""The number of requests that a balancer gives to a handler with `interleave=True`, which names no limit."""
+
+PROTOCOL_MIN = 4
+"""The first version of the protocol that has this query."""
+
+
+class HandlerCapacity(msgspec.Struct, frozen=True):
+    """A handler that works on several messages at a time. `messages` are their wire names.
+
+    `places`: how many a balancer lets it hold. `batch`: the size of its batches, or 0. `waits`: it waits for a batch to
+    fill.
+    """
+
+    messages: tuple[str, ...]
+    places: int
+    batch: int = 0
+    waits: bool = False
+
+
+class Capacity(msgspec.Struct, frozen=True):
+    """The handlers of a ready actor that work on several messages at a time, and the incarnation of its process.
+
+    `blocking`: the wire names of the messages with a `def` handler; None from a version that does not say.
+    `is_stuck`: threads that outlive their requests hold all places of a handler.
+    """
+
+    handlers: tuple[HandlerCapacity, ...] = ()
+    incarnation: int = 0
+    blocking: tuple[str, ...] | None = None
+    is_stuck: bool = False
+
+
+class GetCapacity(Message[Capacity], wire="$capacity", idempotent=True):
+    """Asks for the capacity of an actor.
+
+    Fails with `ActorStopped` or `ConnectionLost` until the actor is ready, and with `Unhandled` if its process runs a
+    version of zactor that does not know this query.
+    """
+
+
+class EndIfStuck(Message[Capacity], wire="$end_if_stuck", idempotent=True):
+    """Has the kernel of a worker end its process if the worker is still stuck. It is answered as `GetCapacity` is."""
+
+
+QUERIES = (GetCapacity, EndIfStuck)
+
+
+def capacity_of(kind: type[Actor]) -> tuple[HandlerCapacity, ...]:
+    """Return the handlers of a kind that work on several messages at a time."""
+    by_function: dict[Any, dict[str, Handler]] = {}
+    for wire, handler in kind._wires.items():  # a message has a second name, for those who import its file otherwise
+        if MARK not in wire and (handler.batch or handler.mode & INTERLEAVED):
+            by_function.setdefault(handler.function, {})[wire] = handler
+    return tuple(_described(handlers) for handlers in by_function.values())
+
+
+def _described(handlers: dict[str, Handler]) -> HandlerCapacity:
+    first, messages = next(iter(handlers.values())), tuple(handlers)
+    if first.batch and first.message is not Opaque:  # a balancer takes batches, and works on none
+        # One batch more than can run: it forms at the worker meanwhile.
+        return HandlerCapacity(messages, first.batch * (1 + (first.concurrency or 1)), first.batch, first.wait_ns > 0)
+    return HandlerCapacity(messages, first.concurrency or INTERLEAVED_PLACES)
+
+
+def _answer(kernel: Kernel, query: type, name: str, asker: str) -> tuple[Capacity | None, Failure | None]:
+    cell = kernel.cells.get(name)
+    if cell is None or cell.state != "ready" or cell.is_closed:
+        return None, ActorStopped(f"{name} is not ready")
+    if query is EndIfStuck:
+        kernel.left_threads.end_if_stuck(name)
+    elif asker[:1] != "@":  # a client asks each time
+        kernel.left_threads.add_balancer(cell, asker)
+    wires = cell.kind._wires.items()
+    blocking = tuple(wire for wire, each in wires if MARK not in wire and each.mode & ~WITH_ENVELOPE == SYNC)
+    return Capacity(capacity_of(cell.kind), kernel.incarnation, blocking, bool(kernel.left_threads.stuck(cell))), None
+
+
+def answered_locally(kernel: Kernel, target: Ref[Any], wait: Wait) -> bool:
+    """Answer a query unless another process can. Return whether it was answered."""
+    link = kernel.peers.link_to(target.name)
+    if link is None:
+        value, error = _answer(kernel, type(wait.message), target.name, wait.cell.name)
+    elif not link.is_open or link.is_leaving:  # its version is known only after the greeting
+        value, error = None, ConnectionLost(f"{link.process} is not connected", "not sent")
+    elif link.protocol < PROTOCOL_MIN:
+        value, error = None, Unhandled(f"{link.process} runs an older version of zactor")
+    else:
+        return False
+    kernel.unsent += 1
+    kernel.settle(wait, value, error)
+    return True
+
+
+def controls(kernel: Kernel) -> dict[str, Callable[[PeerLink, str, str, Letter], None]]:
+    """Return the handlers of the queries, by their wire names."""
+    return {query.wire: partial(_on_query, kernel, query) for query in QUERIES}
+
+
+def _on_query(kernel: Kernel, query: type, link: PeerLink, target: str, sender: str, letter: Letter) -> None:
+    kernel.mailroom.answer(None, RemoteAsk(link.process, letter.id, 0, ()), *_answer(kernel, query, target, sender))

@@ -1,0 +1,179 @@
+"""Queries to a kernel about the messages of its nodes, for clients that do not have their classes.
+
+For commands: `Describe` returns the messages of a node. `Write` encodes one from arguments; the asker then sends it as
+an `Opaque`, like any other message. `Show` converts the answer to JSON. Gateways have three queries of their own: see
+`zactor.contracts`. A kernel answers at once, and no actor notices. Kernels before version 0.2 do not answer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import cache, partial
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from zactor.actor import Actor, describe
+from zactor.errors import ActorFailed, ActorStopped, Failure, Forbidden, Refused, UserError
+from zactor.kernel.cell import Cell, RemoteAsk
+from zactor.kernel.connections.link import PeerLink
+from zactor.kernel.formats.layouts import Layout, layout_of
+from zactor.kernel.formats.wire import Letter, split
+from zactor.kernel.queries.descriptions import (
+    FieldArgument,
+    KindDescription,
+    ShownAnswer,
+    built,
+    description_of,
+    output_of,
+    passes_on,
+    shown,
+)
+from zactor.kernel.versions import read_answer
+from zactor.message import Message, Opaque, decoder
+from zactor.values.codec import encoded
+from zactor.values.text import readable
+
+if TYPE_CHECKING:
+    from zactor.kernel.scheduler import Kernel
+
+
+class Encoded(msgspec.Struct, frozen=True):
+    """A message or an answer as it travels: its body, its pieces of bulk, and the layout of its class."""
+
+    body: bytes
+    blobs: tuple[bytes, ...]
+    layout: Layout | None
+
+
+class Describe(Message[KindDescription], wire="$describe"):
+    """Asks for the description of a node's messages."""
+
+    node: str
+
+    def answered(self, kind: type[Actor]) -> KindDescription:
+        """Return the answer for a node of this kind."""
+        return description_of(kind)
+
+
+class Write(Message[Encoded], wire="$write"):
+    """Asks for a message of a node, made from arguments. The node does not get it. Wrong arguments are `Refused`."""
+
+    node: str
+    message: str
+    words: tuple[FieldArgument, ...]
+
+    def answered(self, kind: type[Actor]) -> Encoded:
+        """Return the answer for a node of this kind. Raises `UserError`."""
+        message = built(_message(kind, self.message), self.words)
+        body, blobs = split(message)
+        return Encoded(encoded(body), blobs, layout_of(type(message)))
+
+
+class Show(Message[ShownAnswer], wire="$show"):
+    """Asks for the answer to a message of a node, as people see it."""
+
+    node: str
+    message: str
+    result: Encoded
+    is_exact: bool = False
+
+    def answered(self, kind: type[Actor]) -> ShownAnswer:
+        """Return the answer for a node of this kind."""
+        answer = _decoded(output_of(_message(kind, self.message)), *msgspec.structs.astuple(self.result))
+        return shown(answer, is_exact=self.is_exact)
+
+
+Question = Describe | Write | Show
+
+
+def _message(kind: type[Actor], name: str) -> type[Message[Any]]:
+    found = describe(kind).messages.get(name)
+    if found is None or found is Opaque:
+        raise UserError(f"{kind.__name__} handles no {name!r}")
+    return found
+
+
+def controls(kernel: Kernel) -> dict[str, Callable[[PeerLink, str, str, Letter], None]]:
+    """Return the handlers of these queries, by their wire names."""
+    of_commands = {kind.wire: partial(_on_command, kernel, kind) for kind in (Describe, Write, Show)}
+    return of_commands | {wire: partial(_on_gateway, kernel, wire) for wire in ("$contract", "$accept", "$render")}
+
+
+def _on_command(
+    kernel: Kernel, kind: type[Question], link: PeerLink, _target: str, _sender: str, letter: Letter
+) -> None:
+    query: Question = decoder(kind)(letter.body)
+    cell = kernel.cells.get(query.node)
+    value = None
+    error: Failure | None = None
+    if link.rights is not None and not link.rights.concern(query.node):
+        error = Forbidden(f"key {link.rights.name} is not for {query.node}; it is for: {link.rights}")
+    elif cell is None:
+        error = ActorStopped(f"there is no actor {query.node}")
+    else:
+        try:
+            value = query.answered(cell.kind)
+        except UserError as problem:
+            error = Refused(str(problem))
+        except (Exception, SystemExit) as problem:  # a validator or a default of a user has failed
+            error = Refused(f"a message of {query.node} cannot be converted: {type(problem).__name__}: {problem}")
+    kernel.mailroom.answer(None, RemoteAsk(link.process, letter.id, 0, ()), value, error)
+
+
+def _on_gateway(kernel: Kernel, wire: str, link: PeerLink, _target: str, _sender: str, letter: Letter) -> None:
+    """Answer a gateway. Clients with keys may not send these queries."""
+    from zactor.contracts.model import QUERIES  # only a process behind a gateway loads them
+
+    query = decoder(QUERIES[wire])(letter.body)
+    cell = kernel.cells.get(query.node)
+    value = None
+    error: Failure | None = None
+    try:
+        if cell is None:
+            error = ActorStopped(f"there is no actor {query.node}")
+        else:
+            value = _for_gateway(cell, query)
+    except Refused as refusal:  # of a validator
+        error = refusal
+    except (Exception, SystemExit) as problem:  # a validator, a default or a serializer of a user has failed
+        error = ActorFailed(f"a message of {query.node} cannot be converted: {type(problem).__name__}: {problem}")
+    kernel.mailroom.answer(None, RemoteAsk(link.process, letter.id, 0, ()), value, error)
+
+
+def _for_gateway(cell: Cell, query: Any) -> Any:
+    from zactor.contracts import describe as contracts
+    from zactor.contracts.inputs import WrongField, accepted
+    from zactor.contracts.model import Acceptance, AcceptFields, GetContract, WireValue
+    from zactor.contracts.outputs import rendered
+
+    kind: Any = cell.kind
+    if isinstance(query, GetContract):
+        links = [cell.given.get(role) or () for role in passes_on(kind)]
+        behind = tuple(ref.name for refs in links for ref in (refs if isinstance(refs, tuple) else (refs,)))
+        contract = contracts.contract_of(kind, layout_of)
+        return msgspec.structs.replace(contract, behind=behind, failures=contracts.known_failures())
+    if isinstance(query, AcceptFields):
+        content = query.content if query.secret is None else query.secret.reveal().encode("latin-1")
+        try:
+            message = accepted(_message(kind, query.message), content, query.format)
+        except WrongField as wrong:
+            return Acceptance(None, wrong.path, readable(str(wrong)))
+        body, blobs = split(message)
+        return Acceptance(WireValue(encoded(body), blobs, layout_of(message.__class__)))
+    if query.is_published:
+        output: Any = contracts.published_by(kind)[query.message]
+    else:
+        output = output_of(_message(kind, query.message))
+    body, blobs, layout = msgspec.structs.astuple(query.output)
+    return encoded(rendered(_decoded(output, body, blobs, layout and Layout(*layout)), output))
+
+
+def _decoded(output: Any, body: bytes, blobs: tuple[bytes, ...], layout: Layout | None) -> Any:
+    """Decode an answer, an item or a published message of that type."""
+    return read_answer(_answered_by(output), msgspec.Raw(body), blobs, layout.mark if layout else "", layout)
+
+
+@cache
+def _answered_by(output: Any) -> Any:
+    return type("Output", (), {"answer": output})

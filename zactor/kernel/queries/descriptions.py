@@ -1,0 +1,232 @@
+"""Descriptions of the messages of a kind as plain values, and messages from the arguments that people write.
+
+A client that does not have the classes of a node gets the description from the node's process, and lets that process
+convert its arguments and the answer: see `describing.py`. The same functions serve a client that has the classes.
+"""
+
+from __future__ import annotations
+
+import inspect
+from typing import Any, Literal, TypeAlias
+
+import msgspec
+
+from zactor.actor import Actor, describe
+from zactor.errors import Failure, Refused, UserError
+from zactor.kernel.formats.layouts import Layout, layout_of
+from zactor.message import Message, Opaque, is_stream, item_type
+from zactor.values import words
+from zactor.values.codec import encoded, packed
+from zactor.values.exact import exact_json
+from zactor.values.rules import has_rules_within
+from zactor.values.secret import BLANK, Secret, holds_secret, is_secret
+from zactor.values.shapes import arms_of, bare
+from zactor.values.text import did_you_mean, join
+
+Takes: TypeAlias = Literal["bytes", "secret", "text", "word"]
+"""How a field takes the content of a file: as it is, as a text without its line end, as a text, or as one word."""
+
+
+class FieldDescription(msgspec.Struct, frozen=True):
+    """A field of a message. Type and default are as people write them; a field without a default is required."""
+
+    name: str
+    type: str
+    default: str | None
+    takes: Takes
+    holds_secret: bool
+
+    def __str__(self) -> str:
+        return f"{self.name}: {self.type}" + ("" if self.default is None else f" = {self.default}")
+
+
+class MessageDescription(msgspec.Struct, frozen=True):
+    """A message. `about` is its docstring, `answer` the name of a type, and `layout` has the types of all its parts."""
+
+    name: str
+    wire: str
+    about: str
+    fields: tuple[FieldDescription, ...]
+    answer: str
+    has_plain_answer: bool
+    """Whether the answer is nothing, a text, a number or a truth value, so that msgpack alone decodes it."""
+    is_idempotent: bool
+    layout: Layout
+    is_stream: bool = False
+    """Whether its handler yields. Then `answer` and `has_plain_answer` are about the items."""
+
+    def listed(self) -> str:
+        """Return its fields: `name: str, count: int = 1`."""
+        return ", ".join(map(str, self.fields)) or "no fields"
+
+
+class KindDescription(msgspec.Struct, frozen=True):
+    """The messages that a kind handles, by name, and the roles by which it passes all others on.
+
+    `refusals` are the wire names of the subclasses of `Refused` that its process knows.
+    """
+
+    name: str
+    messages: dict[str, MessageDescription]
+    passes_on: tuple[str, ...]
+    refusals: tuple[str, ...]
+
+
+class FieldArgument(msgspec.Struct, frozen=True):
+    """The text for one field; without a name, JSON for all. Recordings blank it if it comes as `secret`."""
+
+    field: str
+    content: bytes = b""
+    secret: Secret | None = None
+    is_content: bool = False
+    """Whether it is the content of a file for a field that takes texts or bytes, so that `null` is no special word."""
+
+    @classmethod
+    def of(cls, field: str, text: str, *, is_secret: bool, is_content: bool = False) -> FieldArgument:
+        """Return the argument for a text. Bytes that are no UTF-8 are escaped in it, as Python does for arguments."""
+        if is_secret:
+            return cls(field, b"", Secret(text), is_content)
+        return cls(field, text.encode("utf-8", "surrogateescape"), None, is_content)
+
+    def text(self) -> str:
+        """Return the text that it was made from."""
+        return self.content.decode("utf-8", "surrogateescape") if self.secret is None else self.secret.reveal()
+
+
+class ShownAnswer(msgspec.Struct, frozen=True):
+    """An answer for people: as JSON, and as it is if it is a text."""
+
+    json: str
+    text: str | None
+
+
+def description_of(kind: type[Actor]) -> KindDescription:
+    """Describe the messages of a kind."""
+    messages = {name: described(each) for name, each in describe(kind).messages.items() if each is not Opaque}
+    refusals = tuple(wire for wire, each in Failure.by_wire.items() if issubclass(each, Refused))
+    return KindDescription(kind.__name__, messages, passes_on(kind), refusals)
+
+
+def passes_on(kind: type[Actor]) -> tuple[str, ...]:
+    """Return the roles by which a kind passes on the messages that it does not decode."""
+    links = describe(kind).links.values() if Opaque in kind._handlers else ()
+    return tuple(link.name for link in links if Opaque in link.messages)
+
+
+def described(message: type[Message[Any]]) -> MessageDescription:
+    """Describe a message."""
+    answer = output_of(message)
+    return MessageDescription(
+        name=message.__name__,
+        wire=message.wire,
+        about=inspect.cleandoc(message.__doc__ or ""),
+        fields=tuple(map(_described_field, _fields(message).values())),
+        answer=words.type_name(answer),
+        has_plain_answer=all(arm in (None, type(None), str, int, bool) for arm in arms_of(answer)),
+        is_idempotent=message.idempotent,
+        layout=layout_of(message),
+        is_stream=is_stream(message),
+    )
+
+
+def output_of(message: Any) -> Any:
+    """Return the type that the caller of a message gets: that of the answer, or of a stream's items."""
+    return item_type(message) if is_stream(message) else message.answer
+
+
+def _described_field(field: msgspec.structs.FieldInfo) -> FieldDescription:
+    default = None
+    if field.default is not msgspec.NODEFAULT:
+        default = words.written(field.default, field.type)
+    elif field.default_factory is not msgspec.NODEFAULT:
+        default = words.written(field.default_factory(), field.type)
+    takes = _takes(field.type)
+    return FieldDescription(field.name, words.type_name(field.type), default, takes, holds_secret(field.type))
+
+
+def _takes(annotation: Any) -> Takes:
+    kinds = [bare(arm) for arm in arms_of(annotation)]
+    if bytes in kinds:
+        return "bytes"
+    if any(map(is_secret, kinds)):
+        return "secret"
+    return "text" if str in kinds else "word"
+
+
+def built(message: type[Message[Any]], given: tuple[FieldArgument, ...], start: Any = None) -> Message[Any]:
+    """Make a message from arguments; a later one wins. `start` has the other fields. Raises `UserError`."""
+    known = _fields(message)
+    written: dict[str, Any] = {}
+    for word in given:
+        if not word.field:
+            written |= _object(word.text())
+        else:
+            written[word.field] = _read(word, known[word.field], message) if word.field in known else None
+    for name in (each for each in written if each not in known):
+        hint = did_you_mean(name, known)
+        raise UserError(f"{message.__name__} has no field {name!r}.{hint} It has {described(message).listed()}")
+    for name in (each for each, field in known.items() if each not in written and field.required and start is None):
+        raise UserError(f"{message.__name__} needs {name!r}; it has {described(message).listed()}")
+    values = {} if start is None else {name: getattr(start, name) for name in known}
+    values |= {name: _convert(value, known[name], message) for name, value in written.items()}
+    for name, value in values.items():
+        try:
+            encoded(packed(value, known[name].type))
+        except UnicodeEncodeError:
+            raise UserError(f"{message.__name__}.{name}: a text in a message is UTF-8") from None
+    try:
+        return message(**values)
+    except (ValueError, TypeError) as refusal:
+        raise UserError(f"{message.__name__} refuses these values: {refusal}") from None
+
+
+def shown(answer: Any, *, is_exact: bool = False) -> ShownAnswer:
+    """Return an answer as people see it. `is_exact`: in the JSON form that names its types."""
+    if is_exact:
+        return ShownAnswer(exact_json(answer).decode(), None)
+    return ShownAnswer(words.to_json(words.plain(answer)), str.__str__(answer) if isinstance(answer, str) else None)
+
+
+def _fields(message: type[Message[Any]]) -> dict[str, msgspec.structs.FieldInfo]:
+    return {field.name: field for field in msgspec.structs.fields(message)}  # type: ignore[arg-type]
+
+
+_decode_body = words.decoder(dict[str, Any])
+
+
+def _object(text: str) -> dict[str, Any]:
+    try:
+        found: dict[str, Any] = _decode_body(text)
+    except (msgspec.MsgspecError, UnicodeError, RecursionError) as problem:
+        because = str(problem).replace("`", "")
+        first = because[:1] if because.startswith("JSON") else because[:1].lower()
+        raise UserError(f"--body is no JSON object: {first}{because[1:]}") from None
+    return found
+
+
+def _read(word: FieldArgument, field: msgspec.structs.FieldInfo, message: type[Message[Any]]) -> Any:
+    """Return the plain value of an argument for a field."""
+    if word.is_content:
+        return word.text().encode("utf-8", "surrogateescape") if _takes(field.type) == "bytes" else word.text()
+    try:
+        return words.read(word.text(), field.type)
+    except words.WrongValueError as problem:
+        text = str(problem) if word.secret is None else str(problem).replace(repr(word.text()), BLANK)
+        raise UserError(f"{message.__name__}.{field.name}: {text}") from None
+
+
+def _convert(value: Any, field: msgspec.structs.FieldInfo, message: type[Message[Any]]) -> Any:
+    """Check a value from `--body` or from an argument as strictly as one from the wire."""
+    if has_rules_within(field.type):
+        from zactor.contracts.inputs import WrongField, converted  # few messages need it
+
+        try:
+            return converted(field.type, value)
+        except WrongField as wrong:
+            raise UserError(f"{join(message.__name__, field.name, *wrong.path)}: {wrong}") from None
+    try:
+        return words.typed(value, field.type, is_code=True)
+    except words.WrongValueError as problem:
+        where = join(message.__name__, field.name, *problem.path)
+        text = f"{problem.got}; it has {described(message).listed()}" if problem.got else str(problem)
+        raise UserError(f"{where}: {text}") from None

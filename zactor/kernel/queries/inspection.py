@@ -1,0 +1,224 @@
+"""The state of a kernel as plain values, for `ps`, and a log event for each slow handler."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from zactor.actor import Actor
+from zactor.kernel.cell import NOTHING, Cell, Mail, Wait
+from zactor.kernel.connections.rights import Rights
+from zactor.message import BUILT_IN, format_id
+from zactor.values.text import readable
+from zactor.version import VERSION
+from zactor.world import Call, Hear, InThread, Listen
+
+if TYPE_CHECKING:
+    from zactor.kernel.scheduler import Kernel
+
+ERROR_LENGTH_MAX = 1000
+"""Most characters of an actor's last error in `inspect`. The log has all of it."""
+
+STATUS_LENGTH_MAX, STATUS_LINES_MAX = 200, 50
+"""Most characters in a line of an actor's status, which fit on a wide terminal, and the most lines."""
+
+SLOW_NS = 50_000_000
+"""The time of a turn above which its slowest handler is logged, since other actors wait for it."""
+
+SLOW_EVERY_NS = 60_000_000_000
+"""The time between two log events about the same slow handler."""
+
+WITHOUT_STATE = ("state_lost", "state_outdated")
+"""The early warnings of an actor that lacks its state. It is `degraded` meanwhile, and still gets its messages."""
+
+INSPECTED_MAX = 1000
+"""Most actors in an answer of `inspect`, nodes before their children: it has to fit into one message."""
+
+
+def inspect(kernel: Kernel) -> dict[str, Any]:
+    """Return message counts, dead letters, refused frames, other processes, and actors with what they wait for."""
+    kernel.ledger.flush()
+    cells = [cell for cell in kernel.cells.values() if not cell.name.startswith("@")]
+    cells.sort(key=lambda cell: cell.name.count("/") if cell.parent is not None else 0)
+    return {
+        "version": VERSION,
+        "process": kernel.process,
+        "incarnation": kernel.incarnation,
+        **kernel.loaded_code(),
+        "books": kernel.books(),
+        "dead_letters": dict(kernel.dead),
+        "strangers": dict(kernel.peers.rejections),
+        "stamps_ahead": dict(kernel.peers.stamps_ahead),
+        "lost": dict(kernel.peers.lost_messages),
+        "now_ns": kernel.world.now_ns(),
+        "busy_ns": kernel.busy_ns,
+        "bytes_received": kernel.bytes_received,
+        "late_ms": kernel.peers.late_ns() / 1e6,
+        **({"busy_peers": causes} if (causes := kernel.peers.busy.causes()) else {}),
+        "peers": [peer.about(kernel.world.now_ns()) for peer in kernel.peers.links.values()],
+        "actors": [_about(cell) for cell in cells[:INSPECTED_MAX]],
+        "actors_in_all": len(cells),
+    }
+
+
+def inspect_for(kernel: Kernel, rights: Rights) -> dict[str, Any]:
+    """Return the part of `inspect` that a client may see: the actors that it may watch."""
+    shown = [
+        _about(cell) for cell in kernel.cells.values() if cell.name[:1] != "@" and rights.allow("watch", cell.name)
+    ]
+    for about in shown:
+        if about["waits_for"] is not None and not rights.concern(about["waits_for"]):
+            about["waits_for"] = "another"
+    return {
+        "version": VERSION,
+        "process": kernel.process,
+        "incarnation": kernel.incarnation,
+        "now_ns": kernel.world.now_ns(),
+        "late_ms": kernel.peers.late_ns() / 1e6,
+        "actors": shown[:INSPECTED_MAX],
+        "actors_in_all": len(shown),
+    }
+
+
+def _about(cell: Cell) -> dict[str, Any]:
+    busy = cell.busy()
+    waits_for = None
+    if busy is not None:
+        target = busy.wait.target
+        waits_for = "itself" if target is None else target.name
+    # Other warnings count after some seconds, since a start or a quick restart is no reason for one.
+    warnings = {name: text for name, text in early_warnings(cell).items() if name in WITHOUT_STATE}
+    state = "degraded" if warnings else cell.state
+    warnings |= {
+        name: text for name, text in cell.kernel.warnings.get(cell.name, {}).items() if name not in WITHOUT_STATE
+    }
+    return {
+        "name": cell.name,
+        "kind": cell.kind.__name__,
+        "state": state,
+        "mailbox": cell.waiting_count(),
+        "handled": cell.handled,
+        "busy_ns": cell.busy_ns,
+        "restarts": 0 if cell.restarts is None else cell.restarts.count,
+        "waits_for": waits_for,
+        "awaits": None if busy is None else _awaited(busy.wait),
+        "last_error": None if cell.last_error is None else cell.last_error[:ERROR_LENGTH_MAX],
+        "status": status(cell),
+        **({} if cell.durable is None else {"durable": cell.durable.about()}),
+        **({"measures": cell.measured().about()} if cell.name in cell.kernel.measures else {}),
+        **({"warnings": warnings} if warnings else {}),
+    }
+
+
+def _awaited(wait: Wait) -> str | None:
+    """Name what a handler waits for, unless that is another actor."""
+    if wait.target is not None:
+        return None
+    if wait.operation is not None:
+        names: dict[type, str] = {InThread: "a thread", Call: "a library", Listen: "its port", Hear: "its port"}
+        return names.get(type(wait.operation), "its disk")
+    waits, disk = wait.cell.kernel.waits, wait.cell.disk
+    if wait.cell.durable is not None:
+        return "its disk"
+    if disk is not None and (wait in disk.wanted or any(wait in sync[-1] for sync in waits.syncs.values())):
+        return "its disk"
+    return "a timer" if wait.id in waits.timers else None
+
+
+def status(cell: Cell) -> str:
+    """Return the text of an actor's `status`, or why there is none. An error in `status` affects nothing else."""
+    if cell.state != "ready":
+        return ""
+    if cell.durable is None:
+        return _own_status(cell, cell.actor)
+    return "\n".join(filter(None, (_own_status(cell, cell.durable.shown_actor()), cell.durable.status())))
+
+
+def _own_status(cell: Cell, actor: Actor | None) -> str:
+    if actor is None or cell.kind.status is Actor.status:
+        return ""
+    if hasattr(cell.kind.status, "__zactor_interleave__"):  # a handler that is called so
+        return ""
+    actor._cell = _SHUT  # between turns nothing can be sent, logged or drawn at random: no recording would have it
+    try:
+        text = str(actor.status())
+    except Exception as problem:
+        text = f"its status failed: {type(problem).__name__}: {problem}"
+    finally:
+        actor._cell = cell
+    text = readable(text)
+    return "\n".join(map(_short, text[: 2 * STATUS_LENGTH_MAX * STATUS_LINES_MAX].splitlines()[:STATUS_LINES_MAX]))
+
+
+def early_warnings(cell: Cell) -> dict[str, str]:
+    """Return the `early_warnings` of an actor. An error in that method is a warning itself."""
+    actor = cell.actor
+    if actor is None or cell.state != "ready":
+        return {}
+    durable: dict[str, str] = {}
+    if cell.durable is not None:
+        durable = dict(cell.durable.warnings())
+        actor = cell.durable.shown_actor()
+    if actor is None or cell.kind.early_warnings is Actor.early_warnings:
+        return durable
+    actor._cell = _SHUT
+    try:
+        found = [
+            (str(name), str(text)) for name, text in actor.early_warnings(cell.kernel.watching.down_for(cell)).items()
+        ]
+    except Exception as problem:
+        found = [("early_warnings_failed", f"{type(problem).__name__}: {problem}")]
+    finally:
+        actor._cell = cell
+    return {_short(readable(name)): _short(readable(text)) for name, text in found[:STATUS_LINES_MAX]} | durable
+
+
+def degradation(warnings: dict[str, str]) -> str:
+    """Return why an actor with these early warnings is `degraded`, or "" if it is not."""
+    return next((warnings[name] for name in WITHOUT_STATE if name in warnings), "")
+
+
+def _short(text: str) -> str:
+    line = " ".join(text[: 2 * STATUS_LENGTH_MAX].split())
+    return line if len(line) <= STATUS_LENGTH_MAX else f"{line[: STATUS_LENGTH_MAX - 3]}..."
+
+
+class _ClosedContext:
+    """Replaces an actor's cell during a call of its `status`."""
+
+    def __getattr__(self, _name: str) -> Any:
+        raise RuntimeError("status() only looks at what the actor holds")
+
+
+_SHUT: Any = _ClosedContext()
+
+
+class SlowHandlers:
+    """Logs the handlers that make turns too long, each one once in a while."""
+
+    def __init__(self, kernel: Kernel) -> None:
+        self._kernel = kernel
+        self.watched: set[Cell] = set()
+        """Actors whose turns check the clock after each message."""
+        self._logged_ns: dict[tuple[type[Actor], str], int] = {}  # has no more entries than there are handlers
+
+    def add(self, cell: Cell, mail: Mail, busy_ns: int, count: int) -> None:
+        """Note a turn that took too long. `count` inputs were handled in it, `mail` is the last of them."""
+        now_ns = self._kernel.world.now_ns()
+        if count > 1 and cell not in self.watched:
+            # Any of them may have been slow. So for a while, turns of this actor end with the message that makes them
+            # too long.
+            self.watched.add(cell)
+            self._kernel.waits.at(now_ns + SLOW_EVERY_NS, lambda: self.watched.discard(cell))
+        handler = type(mail.message).__name__
+        if getattr(mail.message, "wire", "") == f"{BUILT_IN}Due":  # the timer of a durable actor names its message
+            handler = mail.message.message
+        elif mail is NOTHING:
+            handler = "on_stop" if cell.state == "stopped" else "on_start"
+        last_ns = self._logged_ns.get((cell.kind, handler))
+        if last_ns is not None and now_ns - last_ns < SLOW_EVERY_NS:
+            return
+        self._logged_ns[cell.kind, handler] = now_ns
+        fields: dict[str, Any] = {"message": handler, "busy_ms": round(busy_ns / 1e6, 1), "handled": count}
+        if mail.id:
+            fields["message_id"] = format_id(mail.id)
+        self._kernel.world.log("warning", cell.name, "slow_handler", fields)

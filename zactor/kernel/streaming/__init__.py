@@ -1,0 +1,3 @@
+"""Answers that come as a stream of items. Begin with `streams.py`."""
+
+__wire__ = "kernel"

@@ -1,0 +1,269 @@
+"""The streams of one kernel: it opens them, routes their parts and credit, and fails those that make no progress.
+
+A stream is an ask without a deadline. Only the kernel of its reader measures time, and cancels the ask. A balancer's
+kernel passes parts and credit on without a turn of the balancer. `stream_parts` has the wire format, `stream_writer`
+and `stream_reader` the two ends. Invariant: an actor hears of a stream only through `settle` and `StreamRelay.reading`,
+which are recorded.
+"""
+
+from __future__ import annotations
+
+import weakref
+from collections.abc import AsyncGenerator, Callable, Coroutine
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from zactor.context import Later
+from zactor.errors import Failure, Unhandled
+from zactor.kernel.cell import Cell, Mail, Wait, is_shielded, without_ask
+from zactor.kernel.connections.lane import OUTBOX_BYTES
+from zactor.kernel.delivery.backlogs import CONTROL_FRAMES_MIN
+from zactor.kernel.formats.layouts import Layout
+from zactor.kernel.formats.wire import CONTROL, CREDIT, ENDLESS_NS, PART, SHIELDED, STREAMS_PROTOCOL, Letter
+from zactor.kernel.streaming.stream_iterate import IterationHandle, LibraryItems
+from zactor.kernel.streaming.stream_parts import StreamCredit, StreamPart, body_of_part, decode_credit, decode_part
+from zactor.kernel.streaming.stream_reader import ActorStream, StreamInflow
+from zactor.kernel.streaming.stream_writer import StreamWriter
+from zactor.message import UNDECODABLE, Opaque, Ref, is_stream
+
+if TYPE_CHECKING:
+    from zactor.kernel.connections.link import PeerLink
+    from zactor.kernel.scheduler import Kernel
+
+CAPACITY_BYTES = OUTBOX_BYTES // 4
+"""Bytes in the outbox of a lane from which on writers wait. So streams leave room for other messages."""
+
+OUTBOX_POLL_NS = 2_000_000
+"""The time between two checks of an outbox that is too full for more parts. One check serves all its writers."""
+
+CHECK_NS = 1_000_000
+"""The shortest time between two checks of progress, each of which goes through all streams."""
+
+
+class StreamRelay:
+    """Passes the parts of a worker's stream to the reader of `mail`, and its credit back."""
+
+    def __init__(self, cell: Cell, mail: Mail) -> None:
+        self._cell, self._mail = cell, mail
+        self.number = 0  # of the ask to the worker
+        self.has_parts = False
+
+    def reading(self) -> int:
+        """Return `has_parts` to the actor. It changes between turns, so it is recorded as a clock is."""
+        tap, value = self._cell.kernel.tap, int(self.has_parts)
+        return value if tap is None else int(tap.reading(self._cell, value))
+
+    def on_part(self, part: StreamPart) -> None:
+        """Pass a part on."""
+        self.has_parts = True
+        self._cell.kernel.streams.send_part(self._cell, self._mail, part)
+
+    def on_credit(self, credit: StreamCredit) -> None:
+        """Pass credit back."""
+        kernel = self._cell.kernel
+        if self.number in kernel.pending:
+            kernel.streams.send_credit(kernel.pending[self.number], credit)
+
+
+class Streams:
+    """The streams that the actors of one kernel read, write and pass on."""
+
+    def __init__(self, kernel: Kernel) -> None:
+        self._kernel = kernel
+        self.inflows: dict[int, StreamInflow] = {}
+        self.sources: weakref.WeakValueDictionary[tuple[str, int], StreamWriter | StreamRelay]
+        """The receivers of credit, by the process of the reader ("" is this one) and the id of its ask."""
+        self.sources = weakref.WeakValueDictionary()
+        # The writers that wait for an outbox, by its process and by whether their parts are large.
+        self._starved: dict[tuple[str, bool], dict[Callable[[], None], None]] = {}
+        self._check_ns = 0  # the time of the next check of progress
+
+    # --- what actors and clients do
+    def open(self, cell: Cell, target: Ref[Any], message: Any, timeout_ns: int) -> StreamInflow:
+        """Ask for a stream. Raises TypeError for a message that is no `Stream`, and what `Actor.ask` raises."""
+        if not is_stream(message):
+            name = message.name if message.__class__ is Opaque else type(message).__name__
+            raise TypeError(f"{name} is no Stream, so it has one answer: use ask in place of stream")
+        inflow = StreamInflow(self._kernel, Wait(cell, 0), timeout_ns)
+        inflow.wait.reader, inflow.wait.notify = inflow, inflow.on_answer
+        current = self._kernel.current
+        self._ask(inflow.wait, without_ask(current), target, message, SHIELDED * is_shielded(current))
+        self.inflows[inflow.wait.id] = inflow
+        self._check_at(inflow.deadline_ns)
+        return inflow
+
+    def read(self, cell: Cell, target: Ref[Any], message: Any, timeout_ns: int) -> ActorStream[Any]:
+        """Do an `Actor.stream`."""
+        if cell.durable is not None:
+            raise TypeError(f"{cell.kind.__name__} is durable, so it reads no stream: let a plain actor read it")
+        return ActorStream(self.open(cell, target, message, timeout_ns))
+
+    def write(self, cell: Cell, generator: AsyncGenerator[Any, None]) -> Coroutine[Any, Any, int]:
+        """Return the coroutine that sends the items of a handler to the asker of the current message."""
+        return StreamWriter(cell, self._kernel.current, generator).run()
+
+    def iterate(self, cell: Cell, source: Any, values: tuple[Any, ...], named: dict[str, Any]) -> LibraryItems[Any]:
+        """Do an `Actor.iterate`."""
+        handle, ask = IterationHandle(cell, source, values, named), self._kernel.current.ask
+        writer = None if ask is None else self.sources.get((ask.process, ask.id))
+        if isinstance(writer, StreamWriter):
+            writer.iterations = [*(each for each in writer.iterations if not each.has_ended), handle]
+        return LibraryItems(handle)
+
+    def relay(self, cell: Cell, later: Later[Any], target: Ref[Any], message: Opaque) -> Wait:
+        """Ask a worker for the stream that `later` answers. Its parts go to the reader; the result is only its end."""
+        mail, before = later.mail, getattr(later, "relay", None)
+        if before is not None and (before.has_parts or before.number in self._kernel.pending):
+            raise RuntimeError("this stream was forwarded before: its reader would get items twice")
+        wait = Wait(cell, 0)
+        wait.reader = later.relay = relay = StreamRelay(cell, mail)
+        self._ask(wait, mail, target, message, SHIELDED)
+        relay.number = wait.id
+        if mail.ask is not None:
+            self.sources[mail.ask.process, mail.ask.id] = relay
+        return wait
+
+    def _ask(self, wait: Wait, cause: Mail, target: Ref[Any], message: Any, flags: int) -> None:
+        kernel = self._kernel
+        before, kernel.current = kernel.current, cause
+        try:
+            kernel.ask(wait.cell, target, message, 2 * ENDLESS_NS, wait, flags)
+        finally:
+            kernel.current = before
+        wait.mail = cause
+
+    def admits(self, target: Ref[Any], mail: Mail, wait: Wait | None) -> bool:
+        """Return whether a `Stream` may be sent; else it is a dead letter. Raises TypeError if nobody reads it."""
+        if wait is None or wait.reader is None:
+            name = mail.message.name if mail.message.__class__ is Opaque else type(mail.message).__name__
+            raise TypeError(f"{name} is a Stream: read its items with stream(...), since it has no single answer")
+        link = None if target.cell is not None else self._kernel.peers.link_to(target.name)
+        if link is None or not link.is_open or link.protocol >= STREAMS_PROTOCOL:
+            return True
+        self._kernel.dead_letter("unhandled", mail, target.name, _too_old(target, link))
+        return False
+
+    def refuse_unsent(self, link: PeerLink, asks: list[Wait]) -> None:
+        """Fail the streams that have waited for the greeting of a process that cannot stream."""
+        for wait in asks:
+            if wait.reader is not None and wait.target is not None:
+                self._kernel.settle(wait, None, _too_old(wait.target, link))
+
+    # --- all effects; a replay replaces these methods
+    def settle(self, wait: Wait, value: Any, error: BaseException | None) -> None:
+        """Give an actor a result, if it is still pending."""
+        self._kernel.settle(wait, value, error)
+
+    def cancel(self, wait: Wait, error: Failure) -> None:
+        """Cancel the handler of a stream, and end the stream with an error."""
+        if wait.id in self._kernel.pending:
+            self._kernel.cancel_ask(wait)
+            self._kernel.settle(wait, None, error)
+
+    def send_part(self, cell: Cell, mail: Mail, part: StreamPart) -> None:
+        """Send a part to the asker of a message."""
+        kernel, ask = self._kernel, mail.ask
+        if isinstance(ask, Wait):
+            if ask.reader is not None and ask.id in kernel.pending:
+                ask.reader.on_part(part)
+        elif ask is not None and (link := kernel.peers.links.get(ask.process)) is not None:
+            numbers = (ask.id, mail.id, mail.root, kernel.hlc)
+            large_bytes = link.answer(PART, cell.name, numbers, body_of_part(part), part.blobs, None, part.layout)
+            if large_bytes or len(link.lanes[CONTROL].frames) > CONTROL_FRAMES_MIN:
+                kernel.backlogs.answered(cell, link, large_bytes, mail.message)
+            kernel.peers.touch(link)
+
+    def send_credit(self, wait: Wait, credit: StreamCredit) -> None:
+        """Send credit to the actor that answers an ask."""
+        target = wait.target
+        if target is None or wait.id not in self._kernel.pending:
+            return
+        source = self.sources.get(("", wait.id))
+        if source is not None:
+            source.on_credit(credit)
+        elif target.peer is not None:
+            self._kernel.mailroom.post_control(target.peer, CREDIT, target.name, wait.cell.name, credit, wait.id)
+
+    def flush(self, cell: Cell, mail: Mail) -> None:
+        """Send the parts for the asker of a message now. Cancel its handler if that asker is gone."""
+        kernel, ask = self._kernel, mail.ask
+        assert ask is not None, "only asks are answered by parts"
+        if isinstance(ask, Wait) and (ask.reader is None or ask.id not in kernel.pending):
+            kernel.given_up(cell.name, ask.id, "")
+        elif kernel.peers.due:
+            kernel.peers.flush()
+
+    def has_capacity(self, mail: Mail, *, is_large: bool) -> bool:
+        """Return whether the outbox for the asker of a message takes more parts, small ones or also large ones.
+
+        Only a process needs room for messages on the bulk lane. The large parts for a client wait by `backlogs.py`.
+        """
+        link = None if mail.ask is None else self._kernel.peers.links.get(mail.ask.process)
+        if link is None:
+            return True
+        control, _, bulk = link.lanes
+        return control.size < CAPACITY_BYTES and (not is_large or link.is_client or bulk.size < CAPACITY_BYTES)
+
+    def await_capacity(self, mail: Mail, go_on: Callable[[], None], *, is_large: bool) -> None:
+        """Call a function when `has_capacity` holds again."""
+        assert mail.ask is not None, "only asks are answered by parts"
+        outbox = (mail.ask.process, is_large)
+        if outbox not in self._starved:
+            self._starved[outbox] = {}
+            self._look_for_capacity_soon(mail, outbox)
+        self._starved[outbox][go_on] = None
+
+    def _look_for_capacity_soon(self, mail: Mail, outbox: tuple[str, bool]) -> None:
+        when_ns = self._kernel.world.now_ns() + OUTBOX_POLL_NS
+        self._kernel.waits.at(when_ns, partial(self._look_for_capacity, mail, outbox))
+
+    def _look_for_capacity(self, mail: Mail, outbox: tuple[str, bool]) -> None:
+        _, is_large = outbox
+        if not self.has_capacity(mail, is_large=is_large):
+            self._look_for_capacity_soon(mail, outbox)
+            return
+        for go_on in self._starved.pop(outbox):
+            go_on()
+
+    # --- letters from other processes
+    def on_part(self, link: PeerLink, kind: str, letter: Letter, blobs: tuple[bytes, ...]) -> None:
+        """Handle a `$part`. Parts of a stream that has ended are dropped, and so are those of a process not asked."""
+        wait = self._kernel.pending.get(letter.id)
+        if wait is None or wait.reader is None or wait.target is None or wait.target.peer is not link:
+            return
+        mark = kind[len(PART) :]
+        try:
+            part = decode_part(letter.body, blobs, link.layouts.get(kind, Layout(mark, b"")) if mark else None)
+        except UNDECODABLE as problem:
+            self._kernel.peers.note_rejection(link.name, "bad control", f"{PART}: {problem}")
+            self.cancel(wait, Unhandled(f"a part of the stream of {wait.target.name}: {problem}"))
+        else:
+            wait.reader.on_part(part)
+
+    def on_credit(self, link: PeerLink, _target: str, _sender: str, letter: Letter) -> None:
+        """Handle a `$credit`."""
+        source = self.sources.get((link.process, letter.id))
+        if source is not None:
+            source.on_credit(decode_credit(letter.body))
+
+    # --- progress
+    def _check_at(self, when_ns: int) -> None:
+        if when_ns < ENDLESS_NS and (not self._check_ns or when_ns < self._check_ns):
+            self._check_ns = when_ns
+            self._kernel.waits.at(when_ns, self._check)
+
+    def _check(self) -> None:
+        """Fail the streams without progress. One timer serves all, so a stream that ends in time costs none."""
+        now_ns = self._kernel.world.now_ns()
+        if not self._check_ns or now_ns < self._check_ns:
+            return
+        self._check_ns = 0
+        for inflow in [each for each in self.inflows.values() if each.deadline_ns <= now_ns]:
+            inflow.check_progress(now_ns)
+        self.inflows = {number: each for number, each in self.inflows.items() if number in self._kernel.pending}
+        if self.inflows:
+            self._check_at(max(min(each.deadline_ns for each in self.inflows.values()), now_ns + CHECK_NS))
+
+
+def _too_old(target: Ref[Any], link: PeerLink) -> Unhandled:
+    return Unhandled(f"{target.name} cannot stream: process {link.process} has an older zactor; upgrade it")

@@ -1,0 +1,3 @@
+"""Published messages, from publishers to subscribers. Begin with `publishing.py`."""
+
+__wire__ = "kernel"
