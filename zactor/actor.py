@@ -103,7 +103,8 @@ class _OwnLog:
 
 def _tell_far(sender: Cell, target: Ref[Any], message: Message[Any]) -> bool:
     """Add a message to the open frame for another process. Return False if it needs the checks of `Kernel.tell`."""
-    kernel, peer = sender.kernel, target.peer
+    kernel = sender.kernel
+    peer = target.peer
     if peer is None:
         return False
     number = kernel.sequence + 1
@@ -199,7 +200,8 @@ class Actor:
         handlers.update(own)
         if LinkChanged not in handlers and has_following_link(cls):
             handlers[LinkChanged] = Handler(_ignore, SYNC, LinkChanged, decoder(LinkChanged), False)
-        cls._own_handlers, cls._handlers = own, handlers
+        cls._own_handlers = own
+        cls._handlers = handlers
         cls._wires = {handler.message.wire: handler for handler in handlers.values()}
         if len(cls._wires) < len(handlers):
             raise TypeError(f"{cls.__name__} handles two messages of one wire name: {sorted(cls._wires)}")
@@ -344,7 +346,8 @@ class Actor:
             kernel.tell(sender, target, message)
             return
         kernel.sequence = number = kernel.sequence + 1
-        current, mail = kernel.current, kernel.mail
+        current = kernel.current
+        mail = kernel.mail
         mailbox.append(mail(message, number, current.id, current.root or number, kernel.hlc, sender))
         if not cell.queued:  # `Kernel.schedule`
             cell.queued = True
@@ -412,7 +415,8 @@ class Actor:
             Raises:
                 ValueError: The interval is not above 0.
             """
-            cell, span_ns = self._cell, to_ns(interval)
+            cell = self._cell
+            span_ns = to_ns(interval)
             if span_ns <= 0:
                 raise ValueError(f"every takes an interval above 0, not {interval!r}")
             if cell.durable is not None:
@@ -559,7 +563,8 @@ class Actor:
         Raises:
             Overloaded: At the await, if the target is still full after `timeout_s`.
         """
-        sender, cell = self._cell, target.cell
+        sender = self._cell
+        cell = target.cell
         if cell is None:
             if _tell_far(sender, target, message):
                 return _SENT

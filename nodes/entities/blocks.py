@@ -189,7 +189,8 @@ class BlockWriter:
     def take(self) -> bytes:
         """Return the bytes that follow on those taken before."""
         self._put_twins()
-        piece, self._piece = b"".join(self._piece), []
+        piece = b"".join(self._piece)
+        self._piece = []
         return piece
 
     def finish(self, head: bytes) -> tuple[bytes, BlockIndex]:
@@ -204,16 +205,20 @@ class BlockWriter:
 
     def _close(self) -> None:
         """Put the open rows into blocks. The rows of entities share none with others."""
-        keys, values = self._keys, self._values
+        keys = self._keys
+        values = self._values
         if not keys:
             return
         if self._open_size <= self._block_size and keys[0][:1] == keys[-1][:1]:
             self._encode(keys, values)
         else:
-            low, high = bisect_left(keys, ENTITY), bisect_left(keys, _BEHIND_ENTITIES)
+            low = bisect_left(keys, ENTITY)
+            high = bisect_left(keys, _BEHIND_ENTITIES)
             for begin, end in ((0, low), (low, high), (high, len(keys))):
                 self._split(keys[begin:end], values[begin:end])
-        self._keys, self._values, self._open_size = [], [], 0
+        self._keys = []
+        self._values = []
+        self._open_size = 0
 
     def _split(self, keys: list[bytes], values: list[bytes]) -> None:
         """Put rows into as few blocks of equal size as hold them."""
@@ -226,7 +231,8 @@ class BlockWriter:
             if end - 1 > begin and ends[end - 1] - before > self._block_size:
                 end -= 1
             self._encode(keys[begin:end], values[begin:end])
-            begin, before = end, ends[end - 1]
+            begin = end
+            before = ends[end - 1]
 
     def _encode(self, keys: list[bytes], values: list[bytes]) -> None:
         content = _encode((keys, values))
@@ -251,7 +257,9 @@ class BlockMerge:
     """Gives a writer the rows of a file with changes. Call `through` for each of its blocks, and then `rest`."""
 
     def __init__(self, changes: Mapping[bytes, bytes | None], keys: Sequence[bytes], writer: BlockWriter) -> None:
-        self._changes, self._keys, self._writer = changes, keys, writer
+        self._changes = changes
+        self._keys = keys
+        self._writer = writer
         self._next = 0  # the first of the keys that was not merged yet
 
     def through(self, block: RowBlock, content: bytes) -> Iterator[bytes]:
@@ -276,9 +284,11 @@ class BlockMerge:
         self, block: RowBlock, rows: Mapping[bytes, bytes], gaps: Sequence[RowSpan], content: bytes
     ) -> Iterator[bytes]:
         """Do as `through` for a block of which these rows are known. Each gap becomes a lost block."""
-        writer, keys = self._writer, sorted(rows)
+        writer = self._writer
+        keys = sorted(rows)
         for gap in gaps:
-            known, keys = keys[: bisect_left(keys, gap.first)], keys[bisect_right(keys, gap.last) :]
+            known = keys[: bisect_left(keys, gap.first)]
+            keys = keys[bisect_right(keys, gap.last) :]
             yield from self._known_rows(known, rows, bisect_left(self._keys, gap.first, self._next))
             lost = msgspec.structs.replace(block, first=gap.first, last=gap.last)
             writer.copy(lost, content if gap == block.span else b"", is_lost=True)
@@ -302,12 +312,14 @@ class BlockMerge:
         return self._changed_rows([], [], end)
 
     def _changed_rows(self, keys: list[bytes], values: list[bytes], end: int) -> Iterator[bytes]:
-        changes, writer = self._changes, self._writer
+        changes = self._changes
+        writer = self._writer
         while self._next < end:
             step = self._keys[self._next : min(end, self._next + STEP_ROWS)]
             self._next += len(step)
             for key in step:
-                value, place = changes[key], bisect_left(keys, key)
+                value = changes[key]
+                place = bisect_left(keys, key)
                 if place < len(keys) and keys[place] == key:
                     if value is None:
                         del keys[place], values[place]

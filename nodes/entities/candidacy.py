@@ -45,7 +45,8 @@ class Candidacy:
     """The part of one copy in elections."""
 
     def __init__(self, copy: ShardCopy, census: Census) -> None:
-        self._copy, self._census = copy, census
+        self._copy = copy
+        self._census = census
         self.is_wary = self.is_superseded = False
         self._ahead: dict[int, tuple[int, int]] | None = None  # how far the others were, once they were heard
         self._wary_ns = self._patient_ns = self._hurry_ns = self._held_ns = 0
@@ -114,7 +115,8 @@ class Candidacy:
 
     def _review_doubt(self) -> None:
         """End the doubt when the log durably has all that a leader had, or each voter, after the start."""
-        copy, raft = self._copy, self._copy.core
+        copy = self._copy
+        raft = self._copy.core
         self._ahead = self._witnesses() if self._ahead is None else self._ahead
         if self._ahead is None or (raft.log.term(raft.durable_index) or 0, raft.durable_index) < self._furthest:
             return
@@ -123,7 +125,9 @@ class Candidacy:
 
     def _witnesses(self) -> dict[int, tuple[int, int]] | None:
         """Return the progress of copies among which one has each committed entry; None while a voter is awaited."""
-        copy, census, raft = self._copy, self._census, self._copy.core
+        copy = self._copy
+        census = self._census
+        raft = self._copy.core
         copies = {number: each for number, each in census.copies_of(copy.shard).items() if each.lineage == copy.lineage}
         copies.pop(census.me, None)
         leaders = {
@@ -137,7 +141,8 @@ class Candidacy:
         return {number: each.progress for number, each in copies.items() if number in voters and each.takes_part}
 
     def _review_wariness(self) -> None:
-        copy, raft = self._copy, self._copy.core
+        copy = self._copy
+        raft = self._copy.core
         if self._ahead is None:
             others = self._census.copies_of(copy.shard).items()
             self._ahead = {number: each.progress for number, each in others if each.lineage == copy.lineage}
@@ -154,10 +159,12 @@ class Candidacy:
 
     def hurry(self) -> None:
         """Stand soon, unless a leader is heard."""
-        copy, raft = self._copy, self._copy.core
+        copy = self._copy
+        raft = self._copy.core
         if not raft.members.is_voter(raft.me):
             return
-        self._hurry_ns, self._term = copy.now_ns() + HURRY_NS, raft.term
+        self._hurry_ns = copy.now_ns() + HURRY_NS
+        self._term = raft.term
         if self._timer:
             copy.cancel(self._timer)
         wanted = self._census.wanted[copy.shard] if self._census.wanted else ()
@@ -167,12 +174,15 @@ class Candidacy:
 
     def stand(self) -> None:
         """Ask who would vote for this copy, unless an election is in progress."""
-        copy, raft, now_ns = self._copy, self._copy.core, self._copy.now_ns()
+        copy = self._copy
+        raft = self._copy.core
+        now_ns = self._copy.now_ns()
         self._timer = 0
         if raft.leader or now_ns > self._hurry_ns:
             return
         if raft.term != self._term:
-            self._term, self._term_ns = raft.term, now_ns + ELECTION_NS
+            self._term = raft.term
+            self._term_ns = now_ns + ELECTION_NS
         if now_ns >= self._term_ns and copy.may_stand and (raft.election is None or raft.election.is_pre):
             raft.now_ns = now_ns
             raft.campaign(because="nobody leads")

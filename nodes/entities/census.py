@@ -19,7 +19,9 @@ class Census:
     """
 
     def __init__(self, node: str, me: int, shards: int, repair_after_ns: int) -> None:
-        self.node, self.me, self.shards = node, me, shards
+        self.node = node
+        self.me = me
+        self.shards = shards
         self._repair_after_ns = repair_after_ns
         self.names: dict[int, str] = {}
         self.zones: dict[int, str] = {}
@@ -49,15 +51,18 @@ class Census:
         self._forget()
 
     def _forget(self) -> None:
-        self._copies, self._leaders = {}, {}
+        self._copies = {}
+        self._leaders = {}
 
     def hear(self, report: ProcessReport) -> None:
         """Take a report, unless a later one is known."""
-        number, last = report.number, self.reports.get(report.number)
+        number = report.number
+        last = self.reports.get(report.number)
         if number not in self.names or (last and last.start == report.start and last.serial > report.serial):
             return
         if last is None or (last.start, last.serial) != (report.start, report.serial):
-            self.reports[number], self._gists[number] = report, report.gist
+            self.reports[number] = report
+            self._gists[number] = report.gist
         self._forget()
         self.strangers.pop(number, None)
         if number not in self.down:
@@ -195,7 +200,8 @@ class Census:
 
     def has_majority(self, shard: int, lacking: Iterable[int] = ()) -> bool:
         """Return whether a majority of a shard's voters can take part, without these processes."""
-        voters, lacking = self.voters_of(shard), set(lacking)
+        voters = self.voters_of(shard)
+        lacking = set(lacking)
         able = [name for name in voters if not self.state_of(shard, name) and number_of(name) not in lacking]
         if self.leader_of(shard) is None:
             able = [name for name in able if not self.copies_of(shard)[number_of(name)].loss]

@@ -164,7 +164,8 @@ class ShardCopy(ShardReplica):
         await self._stand_alone()
         self.storage.end_doubt()
         await folder.mark(replace(folder.memory, state="member"))
-        folder.damage, self.is_busy = "", False
+        folder.damage = ""
+        self.is_busy = False
         self.log.warning("goes_on_alone", shard=self.shard, because="an operator gave up the other copies")
 
     # --- what its placement says
@@ -263,17 +264,21 @@ class ShardCopy(ShardReplica):
 
     def summary(self) -> CopyReport | None:
         """Return its part of the report; None if it has no copy."""
-        folder, raft = self._folder, self._core
+        folder = self._folder
+        raft = self._core
         if raft is not None:
             leader = self._pilot.summary() if self._pilot is not None else None
             flaw = self._flaw or ("" if raft.is_whole or len(raft.members.voters) > 1 else "damaged")
-            voters, takes_part = raft.members.voters, raft.is_whole or len(raft.members.voters) > 1
-            is_unfit, disk = bool(self._unfit_ns), "full" if self._saving.is_full else self._disk_trouble
+            voters = raft.members.voters
+            takes_part = raft.is_whole or len(raft.members.voters) > 1
+            is_unfit = bool(self._unfit_ns)
+            disk = "full" if self._saving.is_full else self._disk_trouble
             report = CopyReport(raft.me, folder.lineage, self.progress, voters, flaw, takes_part, is_unfit, leader)
             return replace(report, loss=self.loss, disk=disk, gives_rows=True)
         if not self._flaw:
             return None
-        found, loss = folder.found, folder.damage.partition("; remove this folder")[0]
+        found = folder.found
+        loss = folder.damage.partition("; remove this folder")[0]
         if found is None:
             return CopyReport(folder.identity, folder.lineage, (-1, 0), flaw=self._flaw, takes_part=False, loss=loss)
         term = found.entries[-1].term if found.entries else found.head.term
@@ -297,7 +302,8 @@ class ShardCopy(ShardReplica):
         """Send a message to a member, or drop it if that is down or full."""
         route = self._routes.get(target)
         if route is None:
-            number, stamp = number_of(target), (token_of(self.core.me), token_of(target), *self.lineage)
+            number = number_of(target)
+            stamp = (token_of(self.core.me), token_of(target), *self.lineage)
             route = self._routes[target] = number, self._placement.copy_ref(number, self.shard), stamp
         number, ref, stamp = route
         census = self._placement.census
@@ -436,7 +442,8 @@ class ShardCopy(ShardReplica):
 
     def look_around(self) -> None:
         """Steer the group, and tell the placement what has changed."""
-        raft, pilot = self.core, self._pilot
+        raft = self.core
+        pilot = self._pilot
         if pilot is not None and pilot.leadership is not raft.leadership:
             self._pilot = pilot = None
         if self._seen != (raft.log.members_index, raft.is_whole, pilot, self._saving.is_full):

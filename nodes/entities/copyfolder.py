@@ -81,7 +81,9 @@ class CopyFolder:
     """The folder of one copy. `memory` is None while it has none. `damage`: why its files cannot be used, or ""."""
 
     def __init__(self, copy: ShardCopy, number: int) -> None:
-        self._copy, self._disk, self._number = copy, copy.disk, number
+        self._copy = copy
+        self._disk = copy.disk
+        self._number = number
         self.memory: CopyMemory | None = None
         self.found: RaftDiskState | None = None
         """The log of a copy that does not take part."""
@@ -138,7 +140,8 @@ class CopyFolder:
 
     async def create(self, lineage: Lineage, *, is_first: bool) -> RaftDiskState:
         """Create the files of a new group, or of a learner. Raises `DiskFull`, `Corrupt`."""
-        memory, storage = self.fresh(lineage), self._copy.storage
+        memory = self.fresh(lineage)
+        storage = self._copy.storage
         await self.mark(memory)
         if is_first:
             found = await self._copy.found(Members((self.identity,)))
@@ -164,7 +167,8 @@ class CopyFolder:
                 await self._disk.remove(name)
 
     async def _empty(self, memory: CopyMemory) -> None:
-        disk, aside = self._disk, f"{GIVEN_UP}{memory.token:x}"
+        disk = self._disk
+        aside = f"{GIVEN_UP}{memory.token:x}"
         kept = (COPY, FIRST_ROWS) if memory.state == "new" else (COPY,)
         names = [name for name in await disk.list() if name not in kept and not name.startswith(GIVEN_UP)]
         if memory.state == "new" or memory.is_replaced:

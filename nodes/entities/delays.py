@@ -25,22 +25,27 @@ class LeaderDelays:
     """The patience of one copy with busy processes."""
 
     def __init__(self, copy: ShardCopy, census: Census) -> None:
-        self._copy, self._census = copy, census
+        self._copy = copy
+        self._census = census
         self._led = 0, ""  # the last term with a leader, and that leader: the core forgets it in a pre-vote
         self._read_at_ns: int | None = None  # when the leader was last heard, as of the last long turn here
         self._reading_ns = 0
 
     def allow_for(self, now_ns: int, *, was_late: bool) -> bool:
         """Call this before each tick. Return whether this copy should not run for leader now."""
-        raft, census, shard = self._copy.core, self._census, self._copy.shard
+        raft = self._copy.core
+        census = self._census
+        shard = self._copy.shard
         if raft.leadership is not None:
             if was_late or any(map(self._cause_of, raft.leadership.progress)):
                 raft.leadership.postpone_check(now_ns)
             self._copy.placement.note_delay(shard, "")
             return False
         if was_late and self._read_at_ns != raft.leader_heard_ns:  # once, or a process that is always late never stands
-            self._read_at_ns, self._reading_ns = raft.leader_heard_ns, now_ns + READING_NS
-        cause, because = self._awaited(now_ns), ""
+            self._read_at_ns = raft.leader_heard_ns
+            self._reading_ns = now_ns + READING_NS
+        cause = self._awaited(now_ns)
+        because = ""
         if cause and now_ns >= raft.deadline_ns:
             because = f"shard {shard} of {census.node} waits for {census.name(number_of(self._led[1]))}: {cause}"
         self._copy.placement.note_delay(shard, because)

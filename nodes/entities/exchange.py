@@ -28,7 +28,8 @@ class ReportExchange:
     """Keeps the other processes informed. `news` counts the changes of this process's report."""
 
     def __init__(self, placement: ShardPlacement, census: Census) -> None:
-        self._placement, self._census = placement, census
+        self._placement = placement
+        self._census = census
         self.news = 0
         self._told: dict[int, int] = {}
         self._asked: set[int] = set()

@@ -72,7 +72,8 @@ class _CommittedLog:
                     found.pop(row, None)
                 else:
                     found[row] = value
-        self.entries[self.index], self.rows_at[self.index] = entry, found
+        self.entries[self.index] = entry
+        self.rows_at[self.index] = found
 
 
 class CopiesAreSafe(_ReadsRows):
@@ -105,7 +106,8 @@ class CopiesAreSafe(_ReadsRows):
         return "" if self._foundings.setdefault(copy.host.node, genesis) == genesis else "is of a second founding"
 
     def _check(self, copy: ShardCopy, checked_index: int, *, is_new_file: bool) -> str:
-        raft, key = copy.core, (copy.host.node, copy.shard, copy.lineage)
+        raft = copy.core
+        key = (copy.host.node, copy.shard, copy.lineage)
         if key not in self._logs or self._logs[key].index < raft.log.first_index - 1:
             self._logs[key] = _CommittedLog(copy.records.whole_index, self.rows_of(copy))
         known = self._logs[key]
@@ -169,12 +171,14 @@ def _shards(actors: Actors) -> Iterator[tuple[str, list[ShardCopy]]]:
 
 def _misplacement(copies: list[ShardCopy]) -> str:
     """Return how a shard differs from its layout, or ""."""
-    census, shard = copies[0].placement.census, copies[0].shard
+    census = copies[0].placement.census
+    shard = copies[0].shard
     held = [copy for copy in copies if copy.raft is not None]
     leader = next((copy for copy in held if copy.is_serving), None)
     if leader is None or census.wanted is None or len(copies) < len(census.names):
         return "has no leader, or lacks a process"
-    wanted, members = census.wanted[shard], leader.core.members
+    wanted = census.wanted[shard]
+    members = leader.core.members
     if len(wanted) != leader.host.sharding.copies or number_of(leader.core.me) != wanted[0]:
         return f"is led by {leader.core.me}, and its layout is {wanted}"
     names = sorted(copy.core.me for copy in held)

@@ -74,7 +74,8 @@ def _take_copies(rows: list[list[int]], zones: Sequence[str], new: int) -> None:
         if not offers:
             return
         *_, shard, place = max(offers)
-        old, rows[shard][place] = rows[shard][place], new
+        old = rows[shard][place]
+        rows[shard][place] = new
         load.update({old: -1, new: 1})
         if place == 0:
             leads.update({old: -1, new: 1})

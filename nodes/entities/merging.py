@@ -31,7 +31,8 @@ class ShardCutting(RaftSnapshots):
 
     def head(self) -> RaftHead:
         """Return the head of a snapshot of the table as it is now."""
-        actor, log = self._actor, self._raft.log
+        actor = self._actor
+        log = self._raft.log
         index = actor.records.whole_index
         term = log.term(index)
         assert term is not None, "what was applied is in the log, or in the snapshot before"
@@ -52,7 +53,8 @@ class ShardSnapshots(Snapshots[RaftHead]):
     def look(self) -> None:
         """Merge if the journal is long, or the file has to be checked. The parts of one record are not separated."""
         if (self._is_suspect or self._is_long) and not self._is_busy:
-            self._is_suspect, self._is_taking = False, True
+            self._is_suspect = False
+            self._is_taking = True
             self._actor.after(0.0, TakeSnapshot())
 
     def rewrite(self) -> None:
@@ -63,7 +65,8 @@ class ShardSnapshots(Snapshots[RaftHead]):
     @property
     def _is_long(self) -> bool:
         actor = self._actor
-        storage, enough = actor.storage, actor.snapshot_bytes
+        storage = actor.storage
+        enough = actor.snapshot_bytes
         if storage.grown <= max(self._due, storage.snapshot_size // SHARE) or actor.records.joiner.first_index:
             return False
         if not storage.snapshot_number:
@@ -81,19 +84,23 @@ class ShardSnapshots(Snapshots[RaftHead]):
         self._actor.note_repair()
 
     async def _write_now(self) -> int:
-        actor, storage = self._actor, self._actor.storage
+        actor = self._actor
+        storage = self._actor.storage
         self._is_suspect = False
-        grown, table = storage.grown, storage.table
+        grown = storage.grown
+        table = storage.table
         await storage.prepare()
         try:
             async with actor.saving.hold():
-                head, changes = self._log.head(), table.begin_merge()
+                head = self._log.head()
+                changes = table.begin_merge()
                 await self._log.switch(head)
             await storage.merge(head, *changes)
         finally:
             table.give_up_merge()
         self._log.compact(head.index)
-        because, rule = f"journal of {grown} bytes", self._log.rule
+        because = f"journal of {grown} bytes"
+        rule = self._log.rule
         actor.log.info("snapshot_taken", index=head.index, bytes=storage.snapshot_size, because=because, rule=rule)
         return head.index
 
@@ -116,7 +123,8 @@ class ShardSnapshots(Snapshots[RaftHead]):
         To check a large file may take longer than its sender waits. So its next attempt gets the refusal, too.
         """
         identity = source, chunk.number, chunk.size
-        refused, self._refused = self._refused, None
+        refused = self._refused
+        self._refused = None
         if refused is not None and refused[0] == identity:
             raise refused[1]
         try:

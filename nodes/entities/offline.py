@@ -83,7 +83,8 @@ def read_own_rows(folders: Sequence[Path], shards: int, *, is_keyed: bool) -> It
 def damage_in(folders: Sequence[Path], shards: int, *, is_keyed: bool) -> Iterator[str]:
     """Yield what is wrong with each shard of which all copies in the folders of a node's processes are damaged."""
     for shard in range(shards):
-        found, machine = "", machine_name(shard, shards, is_keyed=is_keyed)
+        found = ""
+        machine = machine_name(shard, shards, is_keyed=is_keyed)
         for folder in (_folder_of(each, shard) for each in folders):
             try:
                 if copy := _run(_open(folder, machine)):
@@ -130,7 +131,8 @@ class _FirstRows:
         self._values.append(value)
         if len(self._keys) >= STEP_ROWS:
             self._writer.add(self._keys, self._values)
-            self._keys, self._values = [], []
+            self._keys = []
+            self._values = []
             self._file.write(self._writer.take())
 
     def finish(self) -> None:

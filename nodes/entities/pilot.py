@@ -28,7 +28,9 @@ class GroupPilot:
     """Steers one group for one term. `is_steering`: `steer` has to be called after each turn."""
 
     def __init__(self, copy: ShardCopy, census: Census) -> None:
-        self._copy, self._census, self._raft = copy, census, copy.core
+        self._copy = copy
+        self._census = census
+        self._raft = copy.core
         assert copy.core.leadership is not None, "it leads"
         self.leadership = copy.core.leadership
         self._trust_ns = copy.now_ns() + TRUST_NS
@@ -41,7 +43,8 @@ class GroupPilot:
 
     def summary(self) -> LeaderReport | None:
         """Return what the others should know; None before the first look at the group."""
-        raft, said = self._raft, self._said
+        raft = self._raft
+        said = self._said
         if not said.members or raft.leadership is not self.leadership:
             return None
         members = tuple(sorted({*raft.members.all, *raft.log.members_at(raft.commit_index).all}))
@@ -54,7 +57,8 @@ class GroupPilot:
 
     def check(self, now_ns: int) -> None:
         """Begin to steer if a member has fallen silent or behind, or if the disk of one has become full or free."""
-        full, self._full = self._full, tuple(self._copy.without_free_space)
+        full = self._full
+        self._full = tuple(self._copy.without_free_space)
         if not self.is_steering:
             self.is_steering = full != self._full or len(self._current(now_ns)) < len(self._raft.members.all)
 
@@ -67,7 +71,8 @@ class GroupPilot:
 
     def steer(self) -> bool:
         """Take the next step. Return whether the core has something to do."""
-        copy, raft = self._copy, self._raft
+        copy = self._copy
+        raft = self._raft
         raft.now_ns = now_ns = copy.now_ns()
         group = self._view(now_ns)
         is_changing = raft.members.is_joint or raft.log.members_index > raft.commit_index or now_ns < self._transfer_ns
@@ -113,7 +118,8 @@ class GroupPilot:
         # Steps that run are not waited for on a disk that could not save their results.
         if not (copy.saving.pace.is_behind or copy.host.may_hand_over(copy.shard)) or self._raft.transfer(to):
             return False
-        copy.handover_ns, self._transfer_ns = now_ns + HANDOVER_NS, now_ns + copy.election_timeout + copy.heartbeat
+        copy.handover_ns = now_ns + HANDOVER_NS
+        self._transfer_ns = now_ns + copy.election_timeout + copy.heartbeat
         copy.log.info("transfer_begun", shard=copy.shard, to=to, term=self._raft.term, rule="Raft thesis 3.10")
         return True
 
@@ -130,8 +136,11 @@ class GroupPilot:
 
     # --- the group as it is
     def _view(self, now_ns: int) -> GroupView:
-        raft, census, shard = self._raft, self._census, self._copy.shard
-        members, current = raft.members, self._current(now_ns)
+        raft = self._raft
+        census = self._census
+        shard = self._copy.shard
+        members = raft.members
+        current = self._current(now_ns)
         wanted = census.wanted[shard] if census.wanted else tuple(sorted(map(number_of, members.all)))
         copies = census.copies_of(shard).values()
         sound = [each for each in copies if each.lineage == self._copy.lineage and each.takes_part and not each.flaw]
@@ -151,7 +160,8 @@ class GroupPilot:
         )
 
     def _current(self, now_ns: int) -> frozenset[str]:
-        raft, census = self._raft, self._census
+        raft = self._raft
+        census = self._census
         since_ns = now_ns - self._copy.election_timeout
         if now_ns - self._marks[1][0] >= ROUND_NS:
             self._marks = self._marks[1], (now_ns, raft.commit_index)
@@ -185,8 +195,10 @@ class GroupPilot:
 
     def _able(self, *, may_be_aside: bool = False) -> list[str]:
         """Return the voters that can run the shard."""
-        copy, census = self._copy, self._census
-        copies, full = census.copies_of(copy.shard), copy.without_free_space
+        copy = self._copy
+        census = self._census
+        copies = census.copies_of(copy.shard)
+        full = copy.without_free_space
         return [
             each.identity
             for number, each in copies.items()

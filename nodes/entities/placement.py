@@ -75,11 +75,13 @@ class ShardPlacement(Actor):
         self._watched: set[str] = set()
         self._delays: dict[int, str] = {}  # by shard: what keeps its leader busy
         self._due_ns = {"informed": self.now_ns() + PATIENCE_NS["informed"]}
-        self._start, self._serial = new_token(self), 0
+        self._start = new_token(self)
+        self._serial = 0
         self._said: object = None
         self._known: object = None
         self._timer = self._timer_ns = self._rested_ns = self._received = 0
-        self._receiving, self._receiving_ns = -1, 0
+        self._receiving = -1
+        self._receiving_ns = 0
         self._refused_ns: dict[Ref[Any] | None, tuple[int, int]] = {}  # by asker: the first and the last time
         self._is_changed = self._is_woken = self._is_writing = self._is_running = self._opens = self._undoes = False
         self._warnings: dict[str, str] | None = {"state_outdated": "it reads its copies"}
@@ -134,7 +136,8 @@ class ShardPlacement(Actor):
             self._explain()
 
     def _on_woken(self) -> None:
-        self._is_woken, self._is_changed = False, True
+        self._is_woken = False
+        self._is_changed = True
 
     def copy_ref(self, number: int, shard: int) -> Ref[Any]:
         """Return the actor for a shard in a process. A message to it is dropped if it is full."""
@@ -154,7 +157,8 @@ class ShardPlacement(Actor):
         """Return whether a shard may store a chunk now: a process receives one snapshot at a time."""
         if self._receiving not in (-1, shard) and now_ns < self._receiving_ns:
             return False
-        self._receiving, self._receiving_ns = shard, now_ns + PATIENCE_NS["receiving"]
+        self._receiving = shard
+        self._receiving_ns = now_ns + PATIENCE_NS["receiving"]
         return True
 
     def has_received(self, shard: int, size: int, *, is_done: bool) -> None:
@@ -172,7 +176,8 @@ class ShardPlacement(Actor):
         for name in sorted(others - self._watched):
             self._exchange.forget(number_in(name))
             self.watch(Ref(name))
-        self._watched, self._is_changed = others, True
+        self._watched = others
+        self._is_changed = True
         self._drained &= self.census.names.keys()
         self._refs.clear()
 
@@ -207,8 +212,10 @@ class ShardPlacement(Actor):
 
     def hear(self, report: ProcessReport) -> None:
         """Take the report of another process."""
-        census, memory = self.census, self.memory
-        name, before = census.name(report.number), census.gist
+        census = self.census
+        memory = self.memory
+        name = census.name(report.number)
+        before = census.gist
         if report.shards != memory.shards:
             census.on_stranger(report.number, f"{name} has {report.shards} shards, not {memory.shards}", self.now_ns())
         elif report.is_open and memory.is_open and report.genesis != memory.genesis:
@@ -219,7 +226,9 @@ class ShardPlacement(Actor):
         self._is_changed |= census.gist != before
 
     def _report(self) -> ProcessReport:
-        host, census, memory = self.host, self.census, self.memory
+        host = self.host
+        census = self.census
+        memory = self.memory
         last = census.reports.get(census.me)
         held = dict(last.held) if last else {}
         for shard, copy in self._living().items():
@@ -250,7 +259,8 @@ class ShardPlacement(Actor):
         )
         census.hear(report)
         if (gist := census.own_gist) != self._said:
-            self._said, self._is_changed = gist, True
+            self._said = gist
+            self._is_changed = True
             self._exchange.news += 1
         return report
 
@@ -265,7 +275,8 @@ class ShardPlacement(Actor):
     @on
     def review_placement(self, message: ReviewPlacement) -> None:  # noqa: ARG002
         """Review everything, since a time has passed."""
-        self._timer, self._is_changed = 0, True
+        self._timer = 0
+        self._is_changed = True
         if not self._is_running:
             self._due_ns.pop("starting", None)
 
@@ -284,7 +295,8 @@ class ShardPlacement(Actor):
             self._set_timer(self._rested_ns, now_ns)
 
     def _review(self) -> None:
-        census, now_ns = self.census, self.now_ns()
+        census = self.census
+        now_ns = self.now_ns()
         self._expire(now_ns)
         report = self._report()
         census.lay_out(now_ns)
@@ -292,7 +304,8 @@ class ShardPlacement(Actor):
             self._report()
         self._follow_founding(now_ns)
         known = (census.gist, self.is_informed, self._wary)
-        is_news, self._known = known != self._known, known
+        is_news = known != self._known
+        self._known = known
         for shard, copy in self._living().items():
             if not copy.is_busy and self.memory.genesis and not self._undoes:
                 self._follow_leader(shard, copy)
@@ -301,7 +314,8 @@ class ShardPlacement(Actor):
         self._exchange.send(now_ns)
         if is_news:
             self._explain()
-        self._is_changed, self._rested_ns = False, now_ns + REST_NS
+        self._is_changed = False
+        self._rested_ns = now_ns + REST_NS
         due = [*self._due_ns.values(), *self._exchange.retry_ns.values(), census.next_repair_ns(now_ns)]
         self._set_timer(min(filter(None, due), default=0), now_ns)
 
@@ -322,7 +336,8 @@ class ShardPlacement(Actor):
             self.cancel(self._timer)
             self._timer = 0
         if due_ns and not self._timer:
-            self._timer, self._timer_ns = self.after(max(due_ns - now_ns, 10**6) / 1e9, ReviewPlacement()), due_ns
+            self._timer = self.after(max(due_ns - now_ns, 10**6) / 1e9, ReviewPlacement())
+            self._timer_ns = due_ns
 
     def _order(self, copy: ShardCopy, message: Message[None]) -> None:
         copy.is_busy = True
@@ -331,7 +346,8 @@ class ShardPlacement(Actor):
     def _follow_leader(self, shard: int, copy: ShardCopy) -> None:
         """Create or remove the copy of a shard, as its leader wants."""
         census = self.census
-        found, own = census.leader_of(shard), census.copy_in(census.me, shard)
+        found = census.leader_of(shard)
+        own = census.copy_in(census.me, shard)
         if found is None:
             return
         leading, leader = found
@@ -346,7 +362,9 @@ class ShardPlacement(Actor):
             self._order(copy, RemoveCopy(progress=leader.committed, is_replaced=is_wanted))
 
     def _follow_founding(self, now_ns: int) -> None:
-        census, memory, copies = self.census, self.memory, self._living()
+        census = self.census
+        memory = self.memory
+        copies = self._living()
         if self._is_writing or len(copies) < census.shards or any(copy.is_busy for copy in copies.values()):
             return
         held = census.reports[census.me].held
@@ -396,16 +414,20 @@ class ShardPlacement(Actor):
                 self.memory = memory
             if self.setback is not None:
                 await clear_setback(self, of_parent=True)
-            self.setback, self._is_running, self._rested_ns = None, True, 0
+            self.setback = None
+            self._is_running = True
+            self._rested_ns = 0
             self._report()
         except DiskFull as error:
             self.log.error("placement_not_written", because=str(error))
             await self.sleep(FULL_S)
-        self._is_writing, self._is_changed = False, True
+        self._is_writing = False
+        self._is_changed = True
 
     # --- what others may see
     def _explain(self) -> None:
-        census, troubles = self.census, self.host.troubles
+        census = self.census
+        troubles = self.host.troubles
         troubles.clear()
         for shard in range(census.shards):
             # The only process of a node is ready when each shard serves, or has a trouble that lasts.
@@ -456,7 +478,8 @@ class ShardPlacement(Actor):
 
     def _patiently(self, verdict: ResizeVerdict, refusal: str, asker: Ref[Any] | None) -> ResizeVerdict:
         """Answer `wait` for the verdict `refusal`, and `no` when the same asker has waited for a while."""
-        now_ns, patience_ns = self.now_ns(), PATIENCE_NS["refusal"]
+        now_ns = self.now_ns()
+        patience_ns = PATIENCE_NS["refusal"]
         self._refused_ns = {each: span for each, span in self._refused_ns.items() if now_ns - span[1] < patience_ns}
         first_ns, _ = self._refused_ns.pop(asker, (now_ns, now_ns))
         if verdict.word != refusal:
@@ -555,7 +578,8 @@ class ShardPlacement(Actor):
             lines = [line for _, _, line in plan] or [f"each shard of {census.node} has a majority; nothing to do"]
             orders = [(number, order) for number, order, _ in plan]
         elif is_all_lost(census) and message.may_be_empty and not census.silent_ns:
-            lines, orders = [f"{census.node} begins empty"], [(number, ForgetLoss()) for number in census.present]
+            lines = [f"{census.node} begins empty"]
+            orders = [(number, ForgetLoss()) for number in census.present]
         else:
             raise Refused(verdicts.why_closed(census))
         for number, order in () if message.is_dry else orders:

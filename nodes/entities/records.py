@@ -52,7 +52,9 @@ class PartJoiner:
     def note_term(self, term: int) -> None:
         """Note the term of an entry. The parts that an earlier leader has not ended never count."""
         if term != self._term:
-            self.first_index, self._term, self._parts = 0, term, []
+            self.first_index = 0
+            self._term = term
+            self._parts = []
 
     def take(self, index: int, term: int, body: bytes, known: RowChanges | None = None) -> RowChanges | None:
         """Return the changes that end with this entry, if any do; they may be `known`. Raises `Corrupt`."""
@@ -61,7 +63,9 @@ class PartJoiner:
             self.first_index = self.first_index or index
             self._parts.append(body)
             return None
-        parts, self._parts, self.first_index = self._parts, [], 0
+        parts = self._parts
+        self._parts = []
+        self.first_index = 0
         if known is None:
             content = b"".join([memoryview(part)[1:] for part in (*parts, body)])
             known = decoded(_decode, content, "an entry of the log has no changes of rows")
@@ -129,8 +133,11 @@ class RecordService(Service):
             return
         if self.may_propose:
             self._bodies += bodies_of(self._changes)
-            self._batch, self._began_ns = (self._changes, self._dones), self._copy._cell.kernel.now_ns
-            self._changes, self._dones, self.may_propose = {}, [], False
+            self._batch = (self._changes, self._dones)
+            self._began_ns = self._copy._cell.kernel.now_ns
+            self._changes = {}
+            self._dones = []
+            self.may_propose = False
         while self._bodies and order(self._bodies[0]) is not None:
             self._bodies.popleft()
 

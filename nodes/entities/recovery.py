@@ -12,7 +12,8 @@ from .verdicts import shards_text
 
 def plan_recovery(census: Census, wall_ns: int, *, may_be_empty: bool) -> list[tuple[int, GoOnAlone, str]]:
     """Return for each such shard a process, its order, and a line for the operator. Raises `Refused`."""
-    plan, empty = [], []
+    plan = []
+    empty = []
     for shard in range(census.shards):
         if census.has_majority(shard):
             continue

@@ -83,7 +83,8 @@ class BlockRepair:
     """Repairs the blocks of one copy, and gives the other copies the rows for theirs."""
 
     def __init__(self, copy: ShardCopy, census: Census) -> None:
-        self._copy, self._census = copy, census
+        self._copy = copy
+        self._census = census
         self._timer = 0
         self._is_running = False
         self._behind_ns: dict[str, int] = {}  # since when a member refuses, as it is behind
@@ -109,7 +110,8 @@ class BlockRepair:
 
     async def run(self) -> None:
         """Do one round for each damaged block, and merge if all are settled."""
-        copy, self._timer = self._copy, 0
+        copy = self._copy
+        self._timer = 0
         if self._is_running:
             return
         self._is_running = True
@@ -133,8 +135,11 @@ class BlockRepair:
         return next((block for block, patch in patches if not patch.is_final and block not in tried), None)
 
     async def _repair(self, block: RowBlock, file: str) -> None:
-        copy, raft, table = self._copy, self._copy.core, self._copy.table
-        patch, is_final = table.patches[block], True
+        copy = self._copy
+        raft = self._copy.core
+        table = self._copy.table
+        patch = table.patches[block]
+        is_final = True
         for name in sorted(set(raft.members.all) - {raft.me}, key=lambda name: (name != raft.leader, name)):
             if not patch.gaps:
                 break
@@ -157,8 +162,10 @@ class BlockRepair:
 
     async def _fetch(self, name: str, span: RowSpan) -> SpanRows | None:
         """Return the rows that a member has, once this copy has applied as much; None if that is not possible now."""
-        copy, census = self._copy, self._census
-        state, report = census.state_of(copy.shard, name), census.copies_of(copy.shard).get(number_of(name))
+        copy = self._copy
+        census = self._census
+        state = census.state_of(copy.shard, name)
+        report = census.copies_of(copy.shard).get(number_of(name))
         if state or report is None or not report.gives_rows:
             return None
         asked = copy.stamped(FetchRows(first=span.first, last=span.last, index=copy.storage.snapshot_index))
@@ -206,10 +213,12 @@ class BlockRepair:
         return RowSlice(index, len(content), content[message.offset : end])
 
     async def _read(self, span: RowSpan, least_index: int) -> tuple[RowSpan, int, bytes]:
-        copy, table = self._copy, self._copy.table
+        copy = self._copy
+        table = self._copy.table
         if not await self._has_applied(least_index):
             raise Refused(f"{copy.ref.name} {BEHIND}")
-        file, reader = table.file, copy.storage.reader(table.file)
+        file = table.file
+        reader = copy.storage.reader(table.file)
         contents = {block: await reader.read(block) for block in table.blocks_of(span)}
         if table.file != file:
             raise Refused("a merge has replaced the file meanwhile")

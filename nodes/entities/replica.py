@@ -81,7 +81,8 @@ class ShardReplica(RaftPeer):
         self._host = host = self.find_host()
         self._pacer = pacer_of(host)
         self._is_claiming_name = self._is_woken = False
-        self._misses, self._damage = [], set()
+        self._misses = []
+        self._damage = set()
         self.snapshot_bytes = host.snapshot_bytes
         self.keep_bytes = min(self.keep_bytes, host.snapshot_bytes >> 2)
         self.machine = machine_name(self.shard, host.sharding.shards, is_keyed=self._is_keyed)
@@ -249,7 +250,8 @@ class ShardReplica(RaftPeer):
         return has_stopped
 
     def _end_store(self, because: str) -> None:
-        store, self._store = self._store, None
+        store = self._store
+        self._store = None
         if store is not None:
             self._service.discard()
             self.table.fetched.clear()
@@ -274,7 +276,8 @@ class ShardReplica(RaftPeer):
 
     def _commit(self) -> None:
         """Let the waiting records into the log. A group of one commits them before this returns, if it can."""
-        raft, service = self.core, self._service
+        raft = self.core
+        service = self._service
         service.may_propose = True
         is_alone = raft.leadership is not None and not raft.leadership.progress
         if not is_alone or raft.log.last_index != self.applied_index or not self._may_save_now:
@@ -294,7 +297,8 @@ class ShardReplica(RaftPeer):
         return not (saving.is_writing or saving.is_held or saving.is_full)
 
     def _save_now(self, ready: RaftReady) -> bool:
-        raft, save = self.core, ready.save
+        raft = self.core
+        save = ready.save
         if save is None or save.first_index <= self._saved_index or not self._storage.save_now(raft.hard_state, save):
             return False
         self._saved_index = save.first_index + len(save.entries) - 1
@@ -310,7 +314,8 @@ class ShardReplica(RaftPeer):
 
     def confirm(self, done: Callable[[], None]) -> None:
         """Call `done` when a majority has confirmed that this copy leads."""
-        raft, reads = self.core, self._service.reads
+        raft = self.core
+        reads = self._service.reads
         if raft.leadership is not self._served:
             return  # the shard ends in the next turn of this actor
         if raft.members.voters == (raft.me,) and not raft.members.outgoing and reads.is_idle:
@@ -336,14 +341,16 @@ class ShardReplica(RaftPeer):
     @on(interleave=True)
     async def fetch_blocks(self, message: FetchBlocks) -> None:  # noqa: ARG002
         """Read the blocks of all scans that wait."""
-        misses, self._misses = self._misses, []
+        misses = self._misses
+        self._misses = []
         for store, miss, done in misses:
             await self._fetch(store, *miss.args)
             if store.is_open:
                 done()
 
     async def _fetch(self, store: LeaderStore, file: str, blocks: list[RowBlock]) -> None:
-        table, reader = self.table, self._storage.reader(file, WINDOW_SIZE if len(blocks) > 2 else 0)
+        table = self.table
+        reader = self._storage.reader(file, WINDOW_SIZE if len(blocks) > 2 else 0)
         fetched = {}
         for block in blocks:
             content = b"" if block in table.patches else table.fetched.get(block) or await reader.read(block)
@@ -364,7 +371,9 @@ class ShardReplica(RaftPeer):
 
         A copy that cannot ask them for those rows stops leading, and is replaced.
         """
-        table, can_rejoin, because = self.table, self.can_rejoin, describe_damage(self.table.file, block)
+        table = self.table
+        can_rejoin = self.can_rejoin
+        because = describe_damage(self.table.file, block)
         is_repaired = can_rejoin and self.begin_repair()
         if block not in table.patches:
             table.set_patch(block, BlockPatch({}, [block.span], is_awaited=is_repaired))
@@ -389,7 +398,8 @@ class LeaderStore:
 
     def __init__(self, copy: ShardReplica) -> None:
         self._copy = copy
-        self.shard, self.term = copy.shard, copy.core.term
+        self.shard = copy.shard
+        self.term = copy.core.term
         self.scan = copy.table.scan
 
     @property

@@ -38,7 +38,9 @@ class Scrubber:
     """Reads the files of one copy, again and again."""
 
     def __init__(self, copy: ShardCopy, folder: CopyFolder) -> None:
-        self._copy, self._folder, self._disk = copy, folder, copy.disk
+        self._copy = copy
+        self._folder = folder
+        self._disk = copy.disk
         self._rate = RATE / copy.placement.host.sharding.shards
 
     def begin(self) -> None:
@@ -49,7 +51,8 @@ class Scrubber:
 
     async def run(self) -> None:
         """Do one pass, and plan the next."""
-        copy, file = self._copy, self._copy.table.file
+        copy = self._copy
+        file = self._copy.table.file
         flaws = [await self._check_rows(file) if file else "", await self._check_journal()]
         if any(flaws) and copy.table.file == file:  # else a merge has replaced both files meanwhile
             copy.log.error("file_damaged", shard=copy.shard, because=max(flaws), rule="a merge writes it again")
@@ -64,14 +67,19 @@ class Scrubber:
 
     async def _check_rows(self, file: str) -> str:
         """Check each block of the sorted file, and its index. Describe a flaw that costs no row, or return ""."""
-        copy, table, size = self._copy, self._copy.table, self._copy.storage.snapshot_size
-        flaw, begin, window = "", 0, b""
+        copy = self._copy
+        table = self._copy.table
+        size = self._copy.storage.snapshot_size
+        flaw = ""
+        begin = 0
+        window = b""
         places = sorted((offset, number) for number, each in enumerate(table.blocks) for offset in each.offsets)
         for offset, block in [(offset, table.blocks[number]) for offset, number in places]:
             if block.is_lost:
                 continue
             if offset + block.size > begin + len(window):
-                begin, window = offset, await self._read(file, offset, min(max(block.size, WINDOW_SIZE), size - offset))
+                begin = offset
+                window = await self._read(file, offset, min(max(block.size, WINDOW_SIZE), size - offset))
             is_whole = block.is_in(window[offset - begin : offset - begin + block.size])
             is_readable = is_whole or block.is_in(await copy.storage.reader(file).read(block))
             is_whole = is_whole or (is_readable and block.is_in(await self._disk.read(file, offset, block.size)))
@@ -94,7 +102,9 @@ class Scrubber:
         """Check the records of the newest journal, as far as they are synced. Describe a flaw, or return ""."""
         storage = self._copy.storage
         known = storage.durable_length
-        file, offset, wanted = f"{JOURNAL}{known.number}", 0, WINDOW_SIZE
+        file = f"{JOURNAL}{known.number}"
+        offset = 0
+        wanted = WINDOW_SIZE
         is_there = (await self._disk.size(file) or 0) >= known.size
         while is_there and offset < known.size and storage.number == known.number:
             size = min(wanted, known.size - offset)
@@ -102,13 +112,15 @@ class Scrubber:
             if not found.size and wanted > HEADER.size + RECORD_SIZE_MAX:
                 break
             # Without a whole record, the next one is larger than the window, or the read has gone wrong.
-            offset, wanted = offset + found.size, WINDOW_SIZE if found.size else 4 * wanted
+            offset = offset + found.size
+            wanted = WINDOW_SIZE if found.size else 4 * wanted
             await self._copy.sleep(len(found.records) * RECORD_COST / self._rate)
         is_damaged = offset < known.size and storage.number == known.number
         return f"{file}: the record at offset {offset} is damaged or missing" if is_damaged else ""
 
     async def _check_note(self) -> None:
-        copy, folder = self._copy, self._folder
+        copy = self._copy
+        folder = self._folder
         try:
             found = await read_note(self._disk, COPY, CopyMemory) if await self._disk.size(COPY) else None
         except Corrupt:

@@ -49,7 +49,8 @@ class HandOver(msgspec.Struct, frozen=True):
 
 def next_step(group: GroupView) -> ChangeMembers | HandOver | None:
     """Return what the leader does now, or None if it is done or has to wait."""
-    voters, learners = group.voters, group.learners
+    voters = group.voters
+    learners = group.learners
     useless = group.void | group.damaged
     kept = tuple([name for name in learners if name not in useless and number_of(name) in group.wanted])
     taken = set(map(number_of, (*voters, *learners)))

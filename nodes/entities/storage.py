@@ -159,7 +159,8 @@ class ShardStorage(RaftStorage):
             await self.begin(members, HardState())
             return RaftDiskState(HardState(), self.head(members=members), [], 0, [])
         await self.use_first_rows()
-        head, hard_state = self.head(1, 1, members=members), HardState(1)
+        head = self.head(1, 1, members=members)
+        hard_state = HardState(1)
         await self.prepare()
         await self.switch(head, hard_state, ())
         await self.merge(head, *self.table.begin_merge())
@@ -205,11 +206,15 @@ class ShardStorage(RaftStorage):
 
         Raises `DiskFull`, and the `Corrupt` of `on_damage`; then the table is as before.
         """
-        disk, table, number = self._disk, self.table, self.number
-        writer, reader = BlockWriter(self._block_size), self.reader(table.file, WINDOW_SIZE)
+        disk = self._disk
+        table = self.table
+        number = self.number
+        writer = BlockWriter(self._block_size)
+        reader = self.reader(table.file, WINDOW_SIZE)
         merge = BlockMerge(changes, keys, writer)
         await disk.remove(UNFINISHED)
-        patches, cleared = table.merging_patches, table.merging_cleared
+        patches = table.merging_patches
+        cleared = table.merging_cleared
         unsettled: Corrupt | None = None
         for block in table.blocks:
             content = await reader.read(block)
@@ -239,7 +244,9 @@ class ShardStorage(RaftStorage):
         await disk.rename(UNFINISHED, f"{SNAPSHOT}{number}")
         await disk.sync_folder()
         table.end_merge(f"{SNAPSHOT}{number}", index.blocks)
-        self.snapshot_number, self.snapshot_size, self.snapshot_index = number, writer.size, head.index
+        self.snapshot_number = number
+        self.snapshot_size = writer.size
+        self.snapshot_index = head.index
         await self._remove_older()
 
     # --- a snapshot from another copy
@@ -247,26 +254,32 @@ class ShardStorage(RaftStorage):
         """Check each block of a received snapshot, and make it durable. Raises `Corrupt`. It has no parts."""
         self._incoming.end()
         index, size = await self._read_index(TAKEN)
-        head, reader = self._head_of(index, TAKEN), BlockReader(partial(self._disk.read, TAKEN), WINDOW_SIZE)
+        head = self._head_of(index, TAKEN)
+        reader = BlockReader(partial(self._disk.read, TAKEN), WINDOW_SIZE)
         for block in index.blocks:
             if not block.is_lost and not block.is_in(await reader.read(block)):
                 raise Corrupt(describe_damage(TAKEN, block))
         await self._disk.synced()
-        self._incoming_size, self._incoming_index, self._taken = size, head.index, index.blocks
+        self._incoming_size = size
+        self._incoming_index = head.index
+        self._taken = index.blocks
         return head, iter(())
 
     def use_adopted(self) -> None:
         """Give the table the rows of the snapshot that was adopted."""
         self.table.replace(f"{SNAPSHOT}{self.snapshot_number}", self._taken)
-        self._taken, self.snapshot_index = (), self._incoming_index
+        self._taken = ()
+        self.snapshot_index = self._incoming_index
 
 
 class BlockReader:
     """Reads blocks of one file, which are mostly asked for in their order."""
 
     def __init__(self, read: Callable[[int, int], Awaitable[bytes]], window_size: int) -> None:
-        self._read, self._window_size = read, window_size
-        self._offset, self._window = 0, b""
+        self._read = read
+        self._window_size = window_size
+        self._offset = 0
+        self._window = b""
 
     async def read(self, block: RowBlock) -> bytes:
         """Return a block from the first of its copies that is whole; else the bytes that were read last."""

@@ -65,7 +65,9 @@ class RowTable:
         self._use(file, blocks, {})
 
     def _use(self, file: str, blocks: Sequence[RowBlock], changes: RowChanges) -> None:
-        self.file, self.blocks, self.changes = file, blocks, changes
+        self.file = file
+        self.blocks = blocks
+        self.changes = changes
         self.patches = {each: BlockPatch({}, [each.span]) for each in blocks if each.is_lost}
         """Each block that is known to be damaged, with what is known of its rows."""
         self.vital_loss = self._find_vital_loss()
@@ -80,7 +82,8 @@ class RowTable:
     # --- damage
     def set_patch(self, block: RowBlock, patch: BlockPatch) -> None:
         """Note that a block is damaged, and what is known of its rows."""
-        self.patches[block], self._recent = patch, None
+        self.patches[block] = patch
+        self._recent = None
         if block.is_vital:
             self.vital_loss = self._find_vital_loss()
 
@@ -137,7 +140,8 @@ class RowTable:
         """Remove all rows of an entity, except those that the same record gives it."""
         for key in list(self._in_order().irange(head, head + END)):
             self._forget(key)
-        self.cleared[head], self._recent = object(), None
+        self.cleared[head] = object()
+        self._recent = None
         self.apply({key: value for key, value in changes.items() if key.startswith(head)})
 
     def _may_be_stored(self, key: bytes) -> bool:
@@ -163,7 +167,8 @@ class RowTable:
     # --- a merge
     def begin_merge(self) -> tuple[RowChanges, list[bytes]]:
         """Return the changes as they are now, and their keys in order."""
-        self._merging, self._merging_cleared = dict(self.changes), dict(self.cleared)
+        self._merging = dict(self.changes)
+        self._merging_cleared = dict(self.cleared)
         self.merging_patches = dict(self.patches)  # a later one may have rows of entries behind the merge
         return self._merging, list(self._in_order())
 
@@ -178,7 +183,8 @@ class RowTable:
 
     def end_merge(self, file: str, blocks: Sequence[RowBlock]) -> None:
         """Go on with the file that has the changes of `begin_merge`. Those that were made since stay in memory."""
-        merged, self._merging = self._merging, None
+        merged = self._merging
+        self._merging = None
         assert merged is not None, "a merge was begun"
         self.cleared = {
             head: mark for head, mark in self.cleared.items() if self._merging_cleared.get(head) is not mark
@@ -193,7 +199,8 @@ class RowTable:
         """Return the first `limit` rows from `start` up to before `end`. Raises `NotCached`, `Corrupt`."""
         if self.vital_loss:
             raise Corrupt(self.vital_loss)
-        changes, blocks = self.changes, self.blocks
+        changes = self.changes
+        blocks = self.blocks
         changed: Iterator[bytes] = self._in_order().irange(start, end, (True, False))
         key = next(changed, end)
         first = number = bisect_left(self._lasts, start)
@@ -215,7 +222,8 @@ class RowTable:
                 count = limit - len(found) + sum(each.count for each in blocks[first:number])
                 raise NotCached(self.file, [*blocks[first:number], *self._ahead(number, end, count)])
             keys, values = rows
-            low, high = bisect_left(keys, start), bisect_left(keys, end)
+            low = bisect_left(keys, start)
+            high = bisect_left(keys, end)
             stored = zip(keys[low:high], values[low:high], strict=True)
             if key < end and key <= block.last:
                 both: RowChanges = dict(stored)
@@ -262,7 +270,9 @@ class RowTable:
         while number < len(self.blocks) and self.blocks[number].first < end and count > 0 and size < FETCH_SIZE_MAX:
             block = self.blocks[number]
             yield block
-            number, count, size = number + 1, count - block.count, size + block.size
+            number = number + 1
+            count = count - block.count
+            size = size + block.size
 
     def rows(
         self,

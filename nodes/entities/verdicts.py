@@ -85,7 +85,8 @@ def awaited_here(census: Census) -> list[int]:
     late = []
     for shard, wanted in enumerate(census.wanted or ()):
         if census.me in wanted:
-            own, found = census.copy_in(census.me, shard), census.leader_of(shard)
+            own = census.copy_in(census.me, shard)
+            found = census.leader_of(shard)
             strong = set(found[0].voters).difference(found[1].behind) if found else None
             if own is None or own.flaw or (strong is not None and own.identity not in strong):
                 late.append(shard)
@@ -98,7 +99,8 @@ def warnings_of(census: Census, wary: Collection[int]) -> dict[str, str]:
     if not me.is_open:
         is_lost = me.is_lost and is_all_lost(census)
         return {"state_lost" if is_lost else "no_group": why_closed(census)}
-    shards, found = range(census.shards), {}
+    shards = range(census.shards)
+    found = {}
     stopped = [shard for shard in shards if not census.has_majority(shard)]
     if stopped:
         more = f" (also {shards_text(stopped[1:])})" if stopped[1:] else ""
@@ -135,7 +137,8 @@ def _is_at_risk(census: Census, shard: int, weak: set[int]) -> bool:
 # --- for `ps`
 def describe(census: Census, shard: int) -> ShardStatus:
     """Return the status of a shard."""
-    found, voters = census.leader_of(shard), census.voters_of(shard)
+    found = census.leader_of(shard)
+    voters = census.voters_of(shard)
     if found is None:
         copies = [
             CopyStatus(census.name(number_of(name)), census.state_of(shard, name) or "follower") for name in voters
@@ -153,7 +156,8 @@ def describe(census: Census, shard: int) -> ShardStatus:
         state = census.state_of(shard, name) or next((state for state in states if states[state]), "follower")
         copies.append(CopyStatus(census.name(number_of(name)), state, leader.lags.get(name, 0)))
     there = set(map(number_of, voters))
-    coming, going = set(leader.wanted) - there, there - set(leader.wanted)
+    coming = set(leader.wanted) - there
+    going = there - set(leader.wanted)
     words = [f"{word} {census.listing(numbers)}" for word, numbers in (("from", going), ("to", coming)) if numbers]
     name = census.name(number_of(own.identity))
     return ShardStatus(shard, name, leader.term, tuple(copies), " ".join(words), trouble_of(census, shard))
@@ -166,7 +170,8 @@ def status_of(census: Census, lags: Mapping[int, Mapping[str, int]]) -> str:
         return why_closed(census)
     lines = [f"has {len(own.held)} of the copies"] * (own.copies > 1)
     for shard in sorted(lags):
-        status, lag = describe(census, shard), {census.name(number_of(name)): n for name, n in lags[shard].items()}
+        status = describe(census, shard)
+        lag = {census.name(number_of(name)): n for name, n in lags[shard].items()}
         facts = [f"moves {status.move}"] * bool(status.move)
         for copy in status.copies:
             if copy.state not in ("leader", "follower", "leaving"):
@@ -242,9 +247,11 @@ def welcome(census: Census, coming: set[int]) -> ResizeVerdict:
 
 def step_aside(census: Census) -> ResizeVerdict:
     """Say whether this process can be stopped without a pause. `no` may become `yes` when others have started."""
-    me, waits = census.me, []
+    me = census.me
+    waits = []
     for shard in range(census.shards):
-        voters, weak = set(map(number_of, census.voters_of(shard))), weak_voters(census, shard)
+        voters = set(map(number_of, census.voters_of(shard)))
+        weak = weak_voters(census, shard)
         if me not in voters or census.copies < 2 or not census.has_majority(shard):
             continue
         found = census.leader_of(shard)

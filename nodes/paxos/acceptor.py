@@ -28,7 +28,8 @@ class Acceptor:
 
     def __init__(self, learners: Sequence[str], memory: AcceptorState) -> None:
         self.learners = learners
-        self.promised, self.accepted = memory.promised, memory.accepted
+        self.promised = memory.promised
+        self.accepted = memory.accepted
 
     def on_prepare(self, source: str, message: Prepare) -> list[Effect]:
         """Phase 1 (b): promise, unless that ballot or a higher one was promised before."""

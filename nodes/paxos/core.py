@@ -194,7 +194,8 @@ class MultiPaxos:
 
         Peers that lose the same leader run in turn, a heartbeat apart. If there was no leader, only randomness decides.
         """
-        timeout_ns, heartbeat_ns = self.settings.election_timeout_ns, self.settings.heartbeat_ns
+        timeout_ns = self.settings.election_timeout_ns
+        heartbeat_ns = self.settings.heartbeat_ns
         if self.leader and self.scout is None:
             self._stand_ns = self.now_ns + timeout_ns + self._turn_ns + self.rng.randrange(heartbeat_ns)
         else:
@@ -205,7 +206,8 @@ class MultiPaxos:
         acceptors = {node_of(name) for name in self.quorums.acceptors}
         alike = [name for name in self.peers if (name in acceptors) == (self.me in acceptors)]
         before_me = [name for name in alike if name < self.me and name != self.leader]
-        timeout_ns, heartbeat_ns = self.settings.election_timeout_ns, self.settings.heartbeat_ns
+        timeout_ns = self.settings.election_timeout_ns
+        heartbeat_ns = self.settings.heartbeat_ns
         return min(len(before_me) * heartbeat_ns, timeout_ns - heartbeat_ns)
 
     def lead(self, ballot: Ballot, adopted: dict[int, PValue]) -> None:
@@ -360,12 +362,16 @@ class MultiPaxos:
         ready = PaxosReady(self._send_now, save, self._send_after, chosen, self._reads, self._refused_reads, [])
         if self.leadership is not None:
             ready.snapshots = self.leadership.take_snapshots()
-        self._send_now, self._send_after, self._reads, self._refused_reads = [], [], [], []
+        self._send_now = []
+        self._send_after = []
+        self._reads = []
+        self._refused_reads = []
         return ready
 
     def take_send_now(self) -> list[Sent]:
         """Return only the `send_now` of the next `ready`, for a host that cannot save at the moment."""
-        taken, self._send_now = self._send_now, []
+        taken = self._send_now
+        self._send_now = []
         return taken
 
     # --- for its parts

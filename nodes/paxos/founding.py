@@ -40,7 +40,8 @@ class PaxosFounding(bootstrap.Founding["PaxosMember", PaxosDiskState]):
             first = next(here.genesis for here in heard.values() if here and here.genesis)
             await self.begin(self.identity, first, self._write)
             if actor.is_acceptor:
-                because, rule = "it is new, or has forgotten what it promised", "Paxos Made Live 5.1"
+                because = "it is new, or has forgotten what it promised"
+                rule = "Paxos Made Live 5.1"
                 actor.log.warning("learns_only", because=because, rule=rule)
 
     async def _write(self) -> PaxosDiskState:

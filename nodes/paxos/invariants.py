@@ -66,9 +66,11 @@ class _Safety:
 
     def _acceptor(self, look: _Look) -> str | None:
         """P2: a value that a quorum has accepted is chosen, and no other value ever is."""
-        paxos, slots = look.paxos, look.paxos.slots
+        paxos = look.paxos
+        slots = look.paxos.slots
         if look.ballot != slots.promised:
-            look.ballot, look.accepted = slots.promised, slots.collected
+            look.ballot = slots.promised
+            look.accepted = slots.collected
         if not paxos.is_acceptor or paxos.durable_slot <= look.accepted:
             return None
         for each in slots.range(look.accepted + 1, paxos.durable_slot):

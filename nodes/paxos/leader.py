@@ -104,7 +104,8 @@ class PaxosLeadership:
 
     def follow_peers(self) -> None:
         """Work with the peers that there are now."""
-        paxos, next_slot = self._paxos, self._paxos.slots.chosen + 1
+        paxos = self._paxos
+        next_slot = self._paxos.slots.chosen + 1
         self.progress = {
             name: self.progress.get(name) or AcceptorProgress(next_slot, next_slot, heard_ns=paxos.now_ns)
             for name in paxos.peers
@@ -158,7 +159,8 @@ class PaxosLeadership:
 
     def tick(self) -> None:
         """Send heartbeats when they are due, and check whether a quorum still answers."""
-        paxos, now_ns = self._paxos, self._paxos.now_ns
+        paxos = self._paxos
+        now_ns = self._paxos.now_ns
         if now_ns >= self._check_ns:
             timeout_ns = paxos.settings.election_timeout_ns
             self._check_ns = now_ns + timeout_ns
@@ -176,7 +178,9 @@ class PaxosLeadership:
             return
         if isinstance(message, SlotsAccepted | HeartbeatReply):
             if progress.acceptor != message.acceptor:
-                progress.acceptor, progress.accepted, progress.round = message.acceptor, 0, 0
+                progress.acceptor = message.acceptor
+                progress.accepted = 0
+                progress.round = 0
             progress.heard_ns = self._paxos.now_ns
         if isinstance(message, SlotsAccepted):
             progress.took(message.slot)
@@ -219,7 +223,8 @@ class PaxosLeadership:
     def _look_for_losses(self, progress: AcceptorProgress, arrived: int) -> None:
         """Resend values that were sent a heartbeat ago and did not arrive. Send at once those that were never sent."""
         now_ns = self._paxos.now_ns
-        progress.arrived, progress.is_waiting = arrived, False
+        progress.arrived = arrived
+        progress.is_waiting = False
         progress.took(arrived)
         if progress.snapshot_slot:
             if arrived < progress.snapshot_slot:
@@ -286,7 +291,8 @@ class PaxosLeadership:
                 self._send_to(name, progress)
 
     def _send_to(self, name: str, progress: AcceptorProgress) -> None:
-        paxos, slots = self._paxos, self._paxos.slots
+        paxos = self._paxos
+        slots = self._paxos.slots
         if progress.next_slot <= slots.collected and not progress.is_replica:
             progress.next_slot = slots.collected + 1  # a heartbeat tells it that it may skip those before
             return
@@ -342,7 +348,8 @@ class PaxosLeadership:
     # --- snapshots
     def take_snapshots(self) -> list[str]:
         """Return the peers that need a snapshot, and forget them."""
-        taken, self._snapshots = self._snapshots, []
+        taken = self._snapshots
+        self._snapshots = []
         return taken
 
     def snapshot_ended(self, name: str, *, is_sent: bool) -> None:
@@ -352,4 +359,5 @@ class PaxosLeadership:
             return  # it has left the topology
         if is_sent:
             progress.took(progress.snapshot_slot)
-        progress.snapshot_slot, progress.is_waiting = 0, not is_sent
+        progress.snapshot_slot = 0
+        progress.is_waiting = not is_sent

@@ -267,7 +267,8 @@ class PaxosMember(member.Member[MultiPaxos]):
 
     def note(self) -> None:
         """Log the events of the core."""
-        notes, self.core.notes = self.core.notes, []
+        notes = self.core.notes
+        self.core.notes = []
         for event, fields in notes:
             self.log.info(event, **fields)
 

@@ -90,7 +90,8 @@ class Proposer:
         """Give up a ballot that is lower than another's (2.2, at its end). Let the other proposer go first (2.4)."""
         if message.promised <= self.ballot or self.value is None:
             return []
-        given_up, self.ballot = self.ballot, message.promised
+        given_up = self.ballot
+        self.ballot = message.promised
         if given_up.proposer != self.me:
             return []  # it waits for its next attempt already
         self._promises = None

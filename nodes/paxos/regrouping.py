@@ -83,12 +83,14 @@ class PaxosRegrouping(Regrouping["PaxosMember"]):
 
         Else it would need a quorum of those to lead.
         """
-        paxos, progress = self._actor.core, self._known.get(node)
+        paxos = self._actor.core
+        progress = self._known.get(node)
         kept = paxos.kept if progress is None else progress.kept
         return kept >= paxos.configs.known[-1].first_slot - 1 or (progress is not None and not progress.is_replica)
 
     def _change(self, adding: Collection[str], removing: Collection[str]) -> None:
-        actor, before = self._actor, self._acceptors
+        actor = self._actor
+        before = self._acceptors
         able = set(filter(self._has_caught_up, self.alive()))
         after = {node: name for node, name in before.items() if node not in removing}
         after |= {node: self._identity(node) for node in sorted(able) if node in after or node in adding}
@@ -99,7 +101,8 @@ class PaxosRegrouping(Regrouping["PaxosMember"]):
             actor.core.propose(NO_OP)  # a learner saves what is chosen together with the next value
 
     def _rest_of_leaving(self, going: set[str]) -> str:
-        actor, paxos = self._actor, self._actor.core
+        actor = self._actor
+        paxos = self._actor.core
         if self.voters & going or not self._is_settled:
             return "the acceptors are being changed"
         # The others must know for good what the old acceptors chose, and all that acceptors alone have forgotten.

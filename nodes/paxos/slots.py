@@ -74,7 +74,8 @@ class Slots:
         self._advance()
 
     def _advance(self) -> None:
-        accepted, slot = self._accepted, self.arrived + 1
+        accepted = self._accepted
+        slot = self.arrived + 1
         while slot in accepted and accepted[slot].ballot == self.promised:
             slot += 1
         self.arrived = slot - 1
@@ -92,7 +93,8 @@ class Slots:
         """Return the values that were accepted since the last call."""
         if not self._unsaved:
             return ()
-        unsaved, self._unsaved = self._unsaved, {}
+        unsaved = self._unsaved
+        self._unsaved = {}
         return tuple([self._accepted[slot] for slot in unsaved if slot in self._accepted])
 
     def collect(self, slot: int) -> None:

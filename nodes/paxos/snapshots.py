@@ -51,7 +51,8 @@ class PaxosSnapshots:
 
         A replica that is no acceptor keeps those that acceptors may still need, since these have no snapshots.
         """
-        slots, kept = self._slots, 0
+        slots = self._slots
+        kept = 0
         if not self._actor.core.is_acceptor:
             index = min(index, self._actor.core.covered)
         while index > slots.collected and kept <= self._actor.keep_bytes:
@@ -80,7 +81,8 @@ class PaxosSnapshots:
     # --- taken over
     async def install(self, source: str) -> None:
         """Load a complete snapshot. Messages of peers were ignored meanwhile, so the slots have not changed."""
-        actor, storage = self._actor, self._storage
+        actor = self._actor
+        storage = self._storage
         try:
             head, parts = await storage.check_taken()
         except Corrupt as error:

@@ -107,7 +107,9 @@ class PaxosStorage(LogFiles[PaxosHead]):
         await self._length.read()
         names = await self._disk.list()
         head = await self._restore(numbers(names, SNAPSHOT), restore)
-        promised, chosen, torn_size = ZERO, head.index, 0
+        promised = ZERO
+        chosen = head.index
+        torn_size = 0
         accepted: dict[int, PValue] = {}
         is_begun = False
         records: list[PaxosRecord] = []
@@ -116,7 +118,8 @@ class PaxosStorage(LogFiles[PaxosHead]):
             records = await self._read_journal(number)
             for written in records:
                 is_begun = True
-                promised, chosen = max(promised, written.promised), max(chosen, written.chosen)
+                promised = max(promised, written.promised)
+                chosen = max(chosen, written.chosen)
                 accepted.update({each.slot: each for each in written.accepted})
             torn_size += self._journal.torn_size
         lost_end = self._lost_end()
@@ -204,7 +207,8 @@ def _records(save: PaxosSave) -> Iterator[PaxosRecord]:
         size += len(each.value) + ACCEPTED_OVERHEAD
         if size > PART_SIZE_MAX and part:
             yield PaxosRecord(save.promised, 0, tuple(part))
-            part, size = [], len(each.value) + ACCEPTED_OVERHEAD
+            part = []
+            size = len(each.value) + ACCEPTED_OVERHEAD
         part.append(each)
     yield PaxosRecord(save.promised, save.chosen, tuple(part))
 

@@ -140,7 +140,9 @@ class RaftPeer(ServingMember[Raft]):
     def begin(self, me: str, found: RaftDiskState) -> None:
         """Start the core with that name and the state from the disk."""
         head = found.head
-        self._identities, self._members, self._saved_index = {}, None, 0
+        self._identities = {}
+        self._members = None
+        self._saved_index = 0
         log = RaftLog(head.members, head.index, head.term, found.entries)
         if f"{me}/0" == self.ref.name:
             me = self.ref.name  # its node had no replicas when it began
@@ -269,7 +271,8 @@ class RaftPeer(ServingMember[Raft]):
         raft = self.core
         if not raft.roles:
             return
-        roles, raft.roles = raft.roles, []
+        roles = raft.roles
+        raft.roles = []
         for role in roles:
             self.log.info(
                 f"became_{role.name}", term=role.term, leader=role.leader, because=role.because, rule=role.rule
@@ -428,7 +431,8 @@ class RaftPeer(ServingMember[Raft]):
 
     def best_voter(self, nodes: set[str]) -> str:
         """Return the other voter with the longest log, of these nodes that have free space on their disks; else ""."""
-        raft, nodes = self.core, nodes.difference(self.without_free_space)
+        raft = self.core
+        nodes = nodes.difference(self.without_free_space)
         assert raft.leadership is not None, "it leads"
         known = raft.leadership.progress
         able = [name for name in known if name in raft.members.voters and self.node_of(name) in nodes]

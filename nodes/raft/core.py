@@ -138,7 +138,8 @@ class Raft:
         self.log = log
         self.settings = settings
         self.rng = rng
-        self.term, self.voted_for = hard_state.term, hard_state.voted_for
+        self.term = hard_state.term
+        self.voted_for = hard_state.voted_for
         self._owed = (hard_state.owed_term, hard_state.owed_index)
         self.leader = ""
         self.commit_index = max(commit_index, log.first_index - 1)
@@ -210,12 +211,14 @@ class Raft:
     def _turn_ns(self) -> int:
         """Return how long after the first of these peers this one begins an election."""
         before_me = [name for name in self.members.voters if name < self.me and name != self.leader]
-        timeout_ns, heartbeat_ns = self.settings.election_timeout_ns, self.settings.heartbeat_ns
+        timeout_ns = self.settings.election_timeout_ns
+        heartbeat_ns = self.settings.heartbeat_ns
         return min(len(before_me) * heartbeat_ns, timeout_ns - heartbeat_ns)
 
     def advance_term(self, term: int, *, leader: str = "", because: str) -> None:
         """Go to a later term that was seen (Figure 2, all servers), without a vote in it yet."""
-        self.term, self.voted_for = term, ""
+        self.term = term
+        self.voted_for = ""
         self.leader = ""
         self.follow(leader, because=because, rule="Raft 5.1")
 
@@ -386,7 +389,8 @@ class Raft:
         if self.leadership is not None:
             self.leadership.send_entries()
         save = self._save()
-        first, last = self._handed_over + 1, self.commit_index
+        first = self._handed_over + 1
+        last = self.commit_index
         committed = self.log.slice(first, last) if last >= first else ()
         self._handed_over = last
         ready = RaftReady(
@@ -394,12 +398,16 @@ class Raft:
         )
         if self.leadership is not None:
             ready.snapshots = self.leadership.take_snapshots()
-        self._send_now, self._send_after, self._reads, self._refused_reads = [], [], [], []
+        self._send_now = []
+        self._send_after = []
+        self._reads = []
+        self._refused_reads = []
         return ready
 
     def take_send_now(self) -> list[Sent]:
         """Return only the `send_now` of the next `ready`, for a host that cannot save at the moment."""
-        taken, self._send_now = self._send_now, []
+        taken = self._send_now
+        self._send_now = []
         return taken
 
     # --- for its parts
@@ -480,7 +488,8 @@ class Raft:
             self.commit(index)
 
     def _on_append_entries(self, source: str, message: AppendEntries) -> None:
-        previous, term = message.previous_index, message.previous_term
+        previous = message.previous_index
+        term = message.previous_term
         if previous < self.commit_index:
             # Committed entries equal the leader's (leader completeness), so they say nothing new.
             skipped = self.commit_index - previous
@@ -553,5 +562,6 @@ class Raft:
         save = RaftSave(self.next_number, changed, first, entries, previous_term)
         self._number = save.number
         self._saves.append((save.number, self.log.last_index))
-        self._saved_state, self._unsaved = hard_state, None
+        self._saved_state = hard_state
+        self._unsaved = None
         return save

@@ -65,7 +65,8 @@ class VoteTally:
             self._count(self._raft.me, is_granted=True)
 
     def _count(self, voter: str, *, is_granted: bool) -> None:
-        raft, votes = self._raft, self._votes
+        raft = self._raft
+        votes = self._votes
         votes.setdefault(voter, is_granted)
         if raft.members.agree(lambda name: votes.get(name, False)):
             if self.is_pre:

@@ -35,7 +35,9 @@ class _Committed:
     __slots__ = ("by", "entry_term", "term")
 
     def __init__(self, entry_term: int, term: int, by: str) -> None:
-        self.entry_term, self.term, self.by = entry_term, term, by
+        self.entry_term = entry_term
+        self.term = term
+        self.by = by
 
 
 class RaftIsSafe:
@@ -92,7 +94,8 @@ class _Safety:
 
     def _logs(self, look: _Look) -> str | None:
         """Entries with equal index and term are equal everywhere, and so are all entries before them."""
-        log, me = look.raft.log, look.raft.me
+        log = look.raft.log
+        me = look.raft.me
         if look.last_index >= log.first_index and look.last_index <= log.last_index:
             is_new = log.entry(look.last_index) is not look.last
         else:
@@ -101,7 +104,8 @@ class _Safety:
             return None
         first = log.first_index if is_new else look.last_index + 1
         for index in range(first, log.last_index + 1):
-            entry, before = log.entry(index), log.term(index - 1)
+            entry = log.entry(index)
+            before = log.term(index - 1)
             known, known_before, who = self._entries.setdefault((index, entry.term), (entry, before, me))
             if known is not entry and (known != entry or known_before != before):
                 return (

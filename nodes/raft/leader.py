@@ -64,7 +64,8 @@ class RaftLeadership:
 
     def tick(self) -> None:
         """Send heartbeats when due, check for a majority, and give up a transfer that takes too long."""
-        raft, now_ns = self._raft, self._raft.now_ns
+        raft = self._raft
+        now_ns = self._raft.now_ns
         if now_ns >= self._check_ns:
             self._check_quorum()
             if raft.leadership is not self:
@@ -173,7 +174,8 @@ class RaftLeadership:
 
     def _send_to(self, name: str, progress: Progress) -> bool:
         """Send one message with entries. Return whether there were any to send."""
-        raft, log = self._raft, self._raft.log
+        raft = self._raft
+        log = self._raft.log
         if self._needs_snapshot(name, progress):
             return False
         if progress.next_index > log.last_index and progress.state is ProgressState.REPLICATE:
@@ -193,7 +195,8 @@ class RaftLeadership:
         return True
 
     def _send_append(self, name: str, progress: Progress, entries: tuple[LogEntry, ...]) -> None:
-        raft, previous_index = self._raft, progress.next_index - 1
+        raft = self._raft
+        previous_index = progress.next_index - 1
         previous_term = raft.log.term(previous_index)
         assert previous_term is not None, "what was sent is in the log"
         message = AppendEntries(
@@ -256,7 +259,8 @@ class RaftLeadership:
 
     def take_snapshots(self) -> list[str]:
         """Return the peers that need a snapshot, and forget them."""
-        taken, self._snapshots = self._snapshots, []
+        taken = self._snapshots
+        self._snapshots = []
         return taken
 
     def snapshot_sent(self, name: str) -> None:
@@ -314,12 +318,14 @@ class RaftLeadership:
             return f"{name} is no other voter; the voters are {', '.join(raft.members.voters)}"
         if self._transfer and self._transfer != name:
             return f"leadership is being handed over to {self._transfer}"
-        self._transfer, self._transfer_ns = name, raft.now_ns + raft.settings.election_timeout_ns
+        self._transfer = name
+        self._transfer_ns = raft.now_ns + raft.settings.election_timeout_ns
         self._hand_over()
         return ""
 
     def _hand_over(self) -> None:
         """Tell the next leader to begin an election, once it has the whole log. Repeat this with each heartbeat."""
-        raft, progress = self._raft, self.progress.get(self._transfer)
+        raft = self._raft
+        progress = self.progress.get(self._transfer)
         if progress is not None and progress.match_index == raft.log.last_index:
             raft.send_now(self._transfer, TimeoutNow(term=raft.term))

@@ -142,7 +142,8 @@ class RaftLog:
         assert term is not None, "a snapshot is of entries that were applied"
         members = self.members_at(index)
         del self._entries[: index - self._index]
-        self._index, self._term = index, term
+        self._index = index
+        self._term = term
         self._members = [(index, members)] + [each for each in self._members if each[0] > index]
 
     def restore(self, members: Members, index: int, term: int) -> None:

@@ -54,7 +54,8 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
             await self._join(heard)
 
     async def _join(self, heard: dict[str, PeerIdentity | None]) -> None:
-        actor, identity = self._actor, self.identity
+        actor = self._actor
+        identity = self.identity
         request = Join(identity=identity, lineage=self._joined.lineage)
         for name, here in heard.items():
             if here is None or not here.genesis:
@@ -101,7 +102,8 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
     def join(self, message: Join) -> Later[Joined]:
         """Add a node without a state, in the place of its former self. Raises `NotLeader`, `NotInvited`, `Refused`."""
         raft = self._actor.leading()
-        regrouping, node = self._actor.regrouping, self._actor.node_of(message.identity)
+        regrouping = self._actor.regrouping
+        node = self._actor.node_of(message.identity)
         if message.identity not in raft.members.all:
             is_invited = self._actor.takes_in_all or node in regrouping.members | regrouping.awaited
             if not is_invited or node in regrouping.leaving:
@@ -159,7 +161,8 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
         members = raft.members
         if members.is_joint or raft.log.members_index > raft.commit_index:
             return
-        waiting, self._waiting = self._waiting, []
+        waiting = self._waiting
+        self._waiting = []
         for identity, later in waiting:
             later.reply(Joined(raft.term, members) if identity else members)
 
@@ -181,6 +184,7 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
 
     def give_up(self, error: Failure) -> None:
         """Fail all requests, since this peer no longer leads."""
-        waiting, self._waiting = self._waiting, []
+        waiting = self._waiting
+        self._waiting = []
         for _, later in waiting:
             later.fail(error)

@@ -107,6 +107,8 @@ class Progress(msgspec.Struct, eq=False):
         self.is_waiting = True
 
     def _become(self, state: ProgressState, next_index: int) -> None:
-        self.state, self.next_index, self.is_waiting = state, next_index, False
+        self.state = state
+        self.next_index = next_index
+        self.is_waiting = False
         self.inflight.clear()
         self.inflight_size = 0

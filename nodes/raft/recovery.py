@@ -89,7 +89,8 @@ class LogRecovery:
         """Add a record, if it follows on the known entries."""
         self._hard_state = record.hard_state
         if not (record.is_carried and record.has_more):
-            self._ended, self.is_known = record.last, True
+            self._ended = record.last
+            self.is_known = True
         if self._start is None:
             self._start = record.previous
         elif record.previous == self._base and not self._has(*self._base):
@@ -144,5 +145,6 @@ class LogRecovery:
             return False
         index, term = self._start
         if self._entries:
-            index, term = index + len(self._entries), self._entries[-1].term
+            index = index + len(self._entries)
+            term = self._entries[-1].term
         return (term, index) == self._ended

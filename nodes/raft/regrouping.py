@@ -42,7 +42,8 @@ class RaftRegrouping(Regrouping["RaftPeer"]):
         return [(node, each.heard_ns, bool(each.round or each.match_index)) for node, each in self._known.items()]
 
     def _lack(self, node: str) -> str:
-        progress, commit_index = self._known.get(node), self._actor.core.commit_index
+        progress = self._known.get(node)
+        commit_index = self._actor.core.commit_index
         if progress is None or (node in self.voters and not self._is_behind(node)):
             return ""
         return f"has the log up to entry {progress.match_index} of {commit_index}"
@@ -58,7 +59,8 @@ class RaftRegrouping(Regrouping["RaftPeer"]):
         return is_late or node not in self.voters
 
     def _change(self, adding: Collection[str], removing: Collection[str]) -> None:
-        actor, raft = self._actor, self._actor.core
+        actor = self._actor
+        raft = self._actor.core
         if not self._is_settled or not (adding or self.members.intersection(removing)):
             return
         if self.check(removing).word != "yes":

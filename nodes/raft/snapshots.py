@@ -34,7 +34,8 @@ class RaftSnapshots:
     # --- taken
     def head(self) -> RaftHead:
         """Return the head of a snapshot of the machine as it is now."""
-        actor, log = self._actor, self._raft.log
+        actor = self._actor
+        log = self._raft.log
         index = actor.applied_index
         term = log.term(index)
         assert term is not None, "what was applied is in the log, or in the snapshot before"
@@ -49,7 +50,8 @@ class RaftSnapshots:
 
     def compact(self, index: int) -> None:
         """Delete entries that are in the snapshot, except for some for peers that lag a little."""
-        raft, kept = self._raft, 0
+        raft = self._raft
+        kept = 0
         while index >= raft.log.first_index and kept <= self._actor.keep_bytes:
             kept += len(raft.log.entry(index).body)
             index -= 1
@@ -79,7 +81,9 @@ class RaftSnapshots:
     # --- taken over
     async def install(self, source: str) -> None:
         """Load a complete snapshot. Messages of peers were ignored meanwhile, so the log has not changed."""
-        actor, storage, raft = self._actor, self._storage, self._raft
+        actor = self._actor
+        storage = self._storage
+        raft = self._raft
         try:
             head, parts = await storage.check_taken()
         except Corrupt as error:

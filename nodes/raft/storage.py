@@ -249,7 +249,8 @@ def _records(
     """Yield the records for entries that follow on that index and term: mostly one."""
     begin = 0
     while True:
-        end, size = begin, 0
+        end = begin
+        size = 0
         while end < len(entries):
             size += len(entries[end].body) + ENTRY_OVERHEAD
             if size > PART_SIZE_MAX and end > begin:
@@ -259,7 +260,8 @@ def _records(
         yield RaftRecord(hard_state, index + begin, term, tuple(entries[begin:end]), is_carried, has_more)
         if not has_more:
             return
-        begin, term = end, entries[end - 1].term
+        begin = end
+        term = entries[end - 1].term
 
 
 def _in_a_row(journals: list[int], first: int) -> list[int]:

@@ -41,7 +41,8 @@ class RaftOperator(Actor):
                 self.log.info("change_refused", because=str(error))
 
     async def _change(self, operator: RaftAdmin) -> None:
-        peer, dice = self._any(), self.rng.getrandbits(3)
+        peer = self._any()
+        dice = self.rng.getrandbits(3)
         if dice < 2:
             await operator.transfer(peer.name)
         elif dice < 4:

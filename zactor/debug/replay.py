@@ -130,7 +130,8 @@ class Replay:
         if story.given is not None:
             module, name = story.given[:2]
         elif story.start is not None:
-            module, name = story.start.module, story.start.kind
+            module = story.start.module
+            name = story.start.kind
         else:
             return Actor
         try:
@@ -171,7 +172,8 @@ class Replay:
         kernel.publishing.spread = self._publish
         kernel.mailroom.answer = self._comparison.answer
         kernel.mailroom.take_back = lambda cell, wait: self._comparison.output(cell, "take_back", wait.id)
-        kernel.output, kernel.log = self._comparison.output, self._log_event
+        kernel.output = self._comparison.output
+        kernel.log = self._log_event
         kernel.life._spawn = lambda cell: Ref(cell.name)
         kernel.waits.cancel_timer = lambda _cell, _token: self._told("timer_cancelled")[0]
         self._create = create = kernel.life._create
@@ -276,7 +278,8 @@ class Replay:
         if difference is not None and self._is_in_doubt():
             self._unkept = ""  # what is missing is damaged, and was kept
         if self._debugger is not None and self._debugger.quitting:
-            difference, stopped_at = None, "the debugger was left"
+            difference = None
+            stopped_at = "the debugger was left"
         counts = self._inputs, self._comparison.compared, self._comparison.unknown
         failures = tuple(self._failures.first), self._failures.count, self._failures.has_new
         return ReplayOutcome(self._story.name, *counts, difference, self._unkept, stopped_at, *failures)
@@ -284,7 +287,8 @@ class Replay:
     # --- where the recording is damaged
     def _is_in_doubt(self) -> bool:
         """Whether something that led to the turn which is replayed now may have been damaged."""
-        doubts, turn = self._story.doubts, self._turn
+        doubts = self._story.doubts
+        turn = self._turn
         return bool(doubts) and (turn is None or not any(turn is each for each in self._story.turns[: doubts[0].turn]))
 
     def _missed(self, replayed: str) -> Differs:
@@ -304,13 +308,17 @@ class Replay:
         )
 
     def _begin_at_checkpoint(self) -> None:
-        start, cell = self._story.start, self._cell
+        start = self._story.start
+        cell = self._cell
         assert start is not None
         actor = cell.kind.__new__(cell.kind)
         actor._cell = cell
         actor.from_checkpoint(with_cell(thaw(start.state), cell))
-        cell.actor, cell.generation, cell.spawned = actor, start.generation, start.spawned
-        cell.state, cell.held = "ready", False
+        cell.actor = actor
+        cell.generation = start.generation
+        cell.spawned = start.spawned
+        cell.state = "ready"
+        cell.held = False
         self._restore_rng(start.rng_state)
 
     def _restore_rng(self, state: Any) -> None:
@@ -320,7 +328,8 @@ class Replay:
             self._cell.stream.setstate((version, tuple(array("I", words)), gauss))
 
     def _play(self, turn: Turn) -> None:
-        kernel, cell = self._kernel, self._cell
+        kernel = self._kernel
+        cell = self._cell
         kernel.sequence, kernel.waits.token, kernel.hlc, kernel.now_ns = turn.when
         self._world.time_ns = kernel.now_ns
         self._answers = {each: deque(values for kind, values in turn.inputs if kind == each) for each in ANSWERS}
@@ -353,7 +362,8 @@ class Replay:
         self._kernel.life._begin(self._cell)
 
     def _feed(self, turn: Turn, inputs: list[tuple[str, list[Any]]]) -> None:
-        kernel, cell = self._kernel, self._cell
+        kernel = self._kernel
+        cell = self._cell
         for what, values in inputs:
             self._queue(what, values)
         if turn.mail:
@@ -461,16 +471,19 @@ class Replay:
                 self._note_unkept(f"an item brought {len(piece)} bytes")
             return tuple(found) if isinstance(wait.operation, List) else found, None
         kind: Any = wait.message.__class__
-        load, mark = None, ""
+        load = None
+        mark = ""
         if how == "reply":
             if wait.id not in self._story.replies:
                 raise Differs(f"the answer to {format_id(wait.id)}", "an answer", "none: its frame was not kept")
             letter, mark, blobs = self._story.replies[wait.id]
-            body, load = bytes(letter.body), letter.load
+            body = bytes(letter.body)
+            load = letter.load
         elif how == "answer":
             body = encoded(exactly(value))
         else:
-            body, load = encoded(exactly(value[1])), None if value[2] is None else Load(*value[2])
+            body = encoded(exactly(value[1]))
+            load = None if value[2] is None else Load(*value[2])
         if any(isinstance(blob, ElidedBytes) for blob in blobs):
             self._note_unkept(f"the answer to {format_id(wait.id)} brought bulk")
         if kind is Opaque:
@@ -509,7 +522,8 @@ class Replay:
         self._comparison.message(target, mail, self._turn, self._kernel.current.id)
         if mail.id in self._story.routed:
             self._kernel.sequence, self._kernel.waits.token = self._story.routed[mail.id]
-        unsent, full = self._answers["unsent"], self._answers["full"]
+        unsent = self._answers["unsent"]
+        full = self._answers["full"]
         if unsent and unsent[0][0] == mail.id:
             if wait is not None:
                 self._kernel.waits.forget(wait)
@@ -529,7 +543,8 @@ class Replay:
         self._comparison.operation(cell, number, operation)
 
     def _log_event(self, level: Any, cell: Cell, event: str, fields: dict[str, Any], is_own: bool = False) -> None:
-        self._logged, unknown = (level, event, {} if is_own else fields), self._comparison.unknown
+        self._logged = (level, event, {} if is_own else fields)
+        unknown = self._comparison.unknown
         events.log(self._kernel, level, cell, event, fields, is_own)
         if level == "error" and not is_own and "error" in fields:
             self._failures.add(self._kernel.current, event, fields, is_new=self._comparison.unknown > unknown)

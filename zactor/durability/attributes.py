@@ -69,7 +69,8 @@ class Attributes:
     )
 
     def __init__(self, actor: Actor, given: dict[str, Any], entries: Entries) -> None:
-        self._actor, self.entries = actor, entries
+        self._actor = actor
+        self.entries = entries
         self._fixed = dict(given)  # those that the actor has never changed
         self._defaults: frozenset[str] = _NO_NAMES  # the names that each start sets
         self._tables: dict[int, Table[Any, Any]] = {}  # as the entries have them, by number
@@ -77,7 +78,8 @@ class Attributes:
         self._numbers: dict[int, int] = {}  # by identity
         self._last = 0
         self._flat = _NOT_FLAT  # the names and values of attributes that cannot change in place, and their entry
-        self._writer, self._row_writer = ValueWriter(self._number), ValueWriter()
+        self._writer = ValueWriter(self._number)
+        self._row_writer = ValueWriter()
         self._row_writer.classes = self._writer.classes
         self._shaped = -1  # how many of these classes have their shapes in the entries; -1: there is no such entry
 
@@ -169,7 +171,8 @@ class Attributes:
         self._delete_again(source)
         vars(self._actor).update(stored)
         self._unfix(stored)
-        self._shaped, self._flat = 0, _NOT_FLAT
+        self._shaped = 0
+        self._flat = _NOT_FLAT
         if tables or self._tables:
             self._use(tables)
 
@@ -186,10 +189,13 @@ class Attributes:
 
     def commit(self) -> bool:
         """Put the changes into the entries, and return whether there are any. Raises `Unkeepable` and `TooLarge`."""
-        entries, own, (names, values, content) = self.entries, self._actor.__dict__, self._flat
+        entries = self.entries
+        own = self._actor.__dict__
+        (names, values, content) = self._flat
         if content is entries.values.get(ATTRIBUTES) and tuple(own) == names and all(map(is_, own.values(), values)):
             return self._commit_only_rows()
-        state, self._found = self._state(), {}
+        state = self._state()
+        self._found = {}
         try:
             content = self._writer.dumps(state)
             changes = (
@@ -228,7 +234,8 @@ class Attributes:
 
     def _note_flat(self, state: dict[str, Any]) -> None:
         """Note attributes that agree with their entry. If none can change in place, the same objects mean no change."""
-        own, fixed = self._actor.__dict__, self._fixed
+        own = self._actor.__dict__
+        fixed = self._fixed
         for name, value in own.items():
             if value.__class__ not in _FLAT and (name in state or value is not fixed[name]):
                 self._flat = _NOT_FLAT
@@ -236,7 +243,8 @@ class Attributes:
         self._flat = tuple(own), tuple(own.values()), self.entries.values[ATTRIBUTES]
 
     def _commit_shapes(self) -> None:
-        entries, classes = self.entries, self._writer.classes
+        entries = self.entries
+        classes = self._writer.classes
         classes |= entries.timer_classes
         entries.timer_classes.clear()
         if len(classes) != self._shaped:
@@ -260,7 +268,8 @@ class Attributes:
         return has_changed
 
     def _commit_table(self, number: int, table: Table[Any, Any], changed: dict[Any, Row]) -> bool:
-        entries, has_changed = self.entries, bool(changed)
+        entries = self.entries
+        has_changed = bool(changed)
         for row in settle(table, changed):
             entries.drop(f"{ROW}{number}.{row[0]}")
             has_changed = True
@@ -269,7 +278,8 @@ class Attributes:
         return has_changed
 
     def _commit_rows(self, changes: list[dict[Any, Row]]) -> bool:
-        entries, has_changed = self.entries, False
+        entries = self.entries
+        has_changed = False
         for (number, table), changed in zip(self._found.items(), changes, strict=True):
             has_changed |= self._commit_table(number, table, changed)
         if self._found.keys() != self._tables.keys():
@@ -290,7 +300,8 @@ class Attributes:
         vars(self._actor).update(loads(self.entries.values[ATTRIBUTES], self._tables.__getitem__))
 
     def _use(self, tables: dict[int, Table[Any, Any]]) -> None:
-        self._tables, self._last = tables, max(tables, default=0)
+        self._tables = tables
+        self._last = max(tables, default=0)
         self._numbers = {id(table): number for number, table in tables.items()}
 
     def _number(self, value: Any) -> int:

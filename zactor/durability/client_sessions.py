@@ -44,7 +44,8 @@ class ClientSessions:
 
     def asked(self, name: str, number: int, lowest: int, is_first: bool) -> Literal["new", "done", "unknown"]:
         """Judge an attempt of an ask. The client waits for no answer below `lowest`."""
-        entries, session = self._entries, self._sessions.get(name)
+        entries = self._entries
+        session = self._sessions.get(name)
         if session is None:
             may_be_dropped = name <= entries.values.get(FORGOTTEN, "")
             if may_be_dropped and not is_first:

@@ -71,7 +71,8 @@ class DurableContext:
     _store: MarkerFile
 
     def __init__(self, cell: Cell) -> None:
-        self.cell, self._kernel = cell, cell.kernel
+        self.cell = cell
+        self._kernel = cell.kernel
         self._about = class_of(cell.kind)
         self.must_write = self._is_stepping = False
         self._interruption = ""
@@ -206,21 +207,26 @@ class DurableContext:
 
     def _interrupt(self, error: BaseException) -> None:
         """After Ctrl-C further turns may run. They must neither keep this half, nor wipe the crash marker."""
-        self._interruption, self._store.crash_marker, self.cell.held = repr(error), bytearray(CRASH_MARKER.size), True
+        self._interruption = repr(error)
+        self._store.crash_marker = bytearray(CRASH_MARKER.size)
+        self.cell.held = True
 
     def _finish(self) -> None:
         self._is_stepping = False
         if self._stream is not None:
             seed, count = self.common.values[RNG]
             self.common.put(RNG, (seed, count + 1))
-            self._stream, self.must_write = None, True
+            self._stream = None
+            self.must_write = True
         if self.timers.changes:
             self.timers.commit()
             self.must_write = True
         if self._effects:
             for function, values in self._effects:
                 function(*values)
-            self._effects, self._amounts, self.must_write = [], {}, True
+            self._effects = []
+            self._amounts = {}
+            self.must_write = True
 
     def _undo(self) -> None:
         self._is_stepping = False
@@ -228,11 +234,15 @@ class DurableContext:
         self._attributes.undo()
 
     def _forget_step(self) -> None:
-        self._effects, self._amounts, self.timers.changes, self._stream = [], {}, {}, None
+        self._effects = []
+        self._amounts = {}
+        self.timers.changes = {}
+        self._stream = None
         self.timers.forget_declared()
 
     def _failed(self, error: BaseException, where: str) -> Failure:
-        kernel, mail = self._kernel, self._kernel.current
+        kernel = self._kernel
+        mail = self._kernel.current
         if isinstance(error, NoRoom) and (mail.ask is not None or sender_name(mail) == self.name):
             return error
         return kernel.life.report(self.cell, mail, error, where, self.name)
@@ -250,7 +260,8 @@ class DurableContext:
 
     def tell(self, target: Ref[Any], message: Message[Any]) -> None:
         """Do an `Actor.tell`."""
-        kept, channel = self.common.message(message), channel_of(target.name)
+        kept = self.common.message(message)
+        channel = channel_of(target.name)
         count, size = self._amounts.get(channel, (0, 0))
         if not self.delivery.is_full(channel, count, size):
             self._amounts[channel] = count + 1, size + len(kept[1])
@@ -300,7 +311,8 @@ OUTSIDE_OF_A_STEP = "a durable actor sends, sets timers and draws only in its ha
 
 def lose(cell: Cell, reason: str, target: str, message: Message[Any]) -> None:
     """Make a dead letter of a message that a handler has told or published, and that never leaves."""
-    kernel, cause = cell.kernel, cell.kernel.current
+    kernel = cell.kernel
+    cause = cell.kernel.current
     kernel.dead_letter(reason, Mail(message, kernel.next_id(), cause.id, cause.root, kernel.hlc, cell), target)
 
 

@@ -96,7 +96,8 @@ class Continuity:
         return reused
 
     def _compare(self, outbox: Outbox, number: int, last: int, is_first: bool) -> int:
-        target, counter = outbox.log.target, outbox.log.counter
+        target = outbox.log.target
+        counter = outbox.log.counter
         older = f"its state is an older copy: {target} has its messages up to {last}"
         if last == OTHER_EPOCH:
             self._note("state_lost", f"it started empty, and {target} has messages of an earlier state", counter, 0)
@@ -113,7 +114,9 @@ class Continuity:
         """Notify a receiver that has lost messages. A gap is no loss if this actor has parked them, or if the receiver
         was a plain actor.
         """
-        log, cell, kernel = outbox.log, self._cell, self._cell.kernel
+        log = outbox.log
+        cell = self._cell
+        kernel = self._cell.kernel
         is_sure = last > 0 and not self._shell.parked.has_ever_parked(log.slot)
         acknowledged = self.acknowledged.get(log.counter, number - 1 if is_sure else 0)
         if acknowledged <= last:

@@ -30,7 +30,8 @@ if TYPE_CHECKING:
 ANSWER_NS = 30_000_000_000
 """Time for an acknowledgement. A lost connection is noticed much sooner."""
 
-PAUSE_NS_MIN, PAUSE_NS_MAX = 10_000_000, 500_000_000
+PAUSE_NS_MIN = 10_000_000
+PAUSE_NS_MAX = 500_000_000
 PAUSES_NS = Backoff(PAUSE_NS_MIN, PAUSE_NS_MAX)
 
 PLAIN_NS = 1_000_000_000
@@ -152,7 +153,9 @@ class Delivery:
 
     def _attempt(self, outbox: Outbox, outgoing: Outgoing, receiver: Ref[Any]) -> Wait | None:
         """Send a message as an ask, whose answer is its acknowledgement. Return None if the receiver is full."""
-        kernel, cell, cause = self._kernel, self._shell.cell, outgoing.cause
+        kernel = self._kernel
+        cell = self._shell.cell
+        cause = outgoing.cause
         numbers = (outbox.log.epoch, outgoing.number), (TOLD, outbox.messages[0].number)
         target = receiver if outgoing.address == receiver.name else Ref(outgoing.address)
         message = outgoing.message or self._shell.entries.opaque(outgoing.kept)

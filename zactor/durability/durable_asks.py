@@ -130,7 +130,8 @@ def answer_of(key: str, kind: type[Message[Any]], value: Any) -> AskAnswered:
 
 def failure_of(key: str, error: Failure) -> AskAnswered:
     """Return the message that brings a failure."""
-    text, detail = readable(str(error))[:TEXT_LENGTH_MAX], readable(error.detail)[-TEXT_LENGTH_MAX:]
+    text = readable(str(error))[:TEXT_LENGTH_MAX]
+    detail = readable(error.detail)[-TEXT_LENGTH_MAX:]
     has_more = attributes_in(error).keys() - {"detail", "_stored_text"} or error.__cause__ is not None
     whole = stored_error(error) if isinstance(error, Refused) and has_more else b""
     return AskAnswered(key=key, failure=(error.wire, text, detail), error=whole)
@@ -146,7 +147,8 @@ def serve_ask(context: Any, ask: DurableAsk, passing: type[Failure]) -> Failure 
     try:
         message = unwrapped(context.cell, ask.message)
     except Unhandled as problem:
-        kept, error = None, problem
+        kept = None
+        error = problem
     else:
         context.asker = ask
         _, kept, error = context.handle(context.cell.kind._durability.handlers[type(message)], message, is_asked=True)

@@ -95,7 +95,8 @@ class Entries:
 
     def record(self) -> Changes:
         """Return the changes, and begin again."""
-        changes, self.changes = self.changes, {}
+        changes = self.changes
+        self.changes = {}
         return changes
 
     def of(self, letter: str) -> Iterator[tuple[str, Any]]:
@@ -129,7 +130,8 @@ class Entries:
 
     def answer(self, kind: type[Message[Any]], value: Any) -> Kept:
         """Encode the answer to a message. Raises TypeError and `TooLarge`."""
-        body, layout = _body_of("the answer", packed(value, kind.answer)), answer_layout(kind)
+        body = _body_of("the answer", packed(value, kind.answer))
+        layout = answer_layout(kind)
         if value.__class__ in PLAIN:
             return "" if layout is None else self._kind("", layout, None), body
         check_readable(kind.answer, body, f"the answer to {kind.__name__}")

@@ -70,7 +70,8 @@ def read_copy(content: bytes) -> Entries:
     """Return the entries of a copy. Raises `Corrupt`."""
     if not content.startswith(FIRST_LINE):
         raise Corrupt("it is no state of a durable actor; expected a file that `zactor state save` wrote")
-    checksum, body = content[len(FIRST_LINE) : len(FIRST_LINE) + 4], content[len(FIRST_LINE) + 4 :]
+    checksum = content[len(FIRST_LINE) : len(FIRST_LINE) + 4]
+    body = content[len(FIRST_LINE) + 4 :]
     damaged = Corrupt("it is damaged or cut off; use another copy")
     if crc32c(body).to_bytes(4, "little") != checksum:
         raise damaged
@@ -91,7 +92,8 @@ def pieces_of(content: bytes) -> Iterator[PutCopy]:
     """Yield the messages that restore a whole copy. No entry is cut: a recording has to see a secret to blank it."""
     values = msgspec.msgpack.decode(content[len(FIRST_LINE) + 4 :], type=tuple[int, str, dict[str, msgspec.Raw]])[2]
     sizes = [len(encode(key)) + len(memoryview(value)) for key, value in values.items()]
-    offset, end = 0, len(content) - sum(sizes)
+    offset = 0
+    end = len(content) - sum(sizes)
     for size in sizes:
         if end + size - offset > PIECE_SIZE:
             yield PutCopy(offset=offset, size=len(content), piece=content[offset:end])

@@ -52,7 +52,8 @@ def session_name(given: str | IdempotencyKey, wire: str, owner: str) -> str:
     key, scope, fingerprint = given if isinstance(given, IdempotencyKey) else IdempotencyKey(given)
     if not isinstance(key, str):
         raise UserError(f"an idempotency key is a text, not a {type(key).__name__}: write str(key)")
-    own, around = key.encode("utf-8", "surrogatepass"), scope.encode("utf-8", "surrogatepass")
+    own = key.encode("utf-8", "surrogatepass")
+    around = scope.encode("utf-8", "surrogatepass")
     if not 0 < len(own) <= KEY_SIZE_MAX:
         raise UserError(f"an idempotency key has 1 to {KEY_SIZE_MAX} bytes, and this one has {len(own):,}")
     request = digest(own, wire.encode(), fingerprint).hex() if fingerprint else ""

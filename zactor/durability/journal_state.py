@@ -74,14 +74,16 @@ class JournalState:
     # --- commits
     def keep(self) -> None:
         """Close the turn, and give its record to the journal."""
-        cell, commits = self._cell, self.shell.commits
+        cell = self._cell
+        commits = self.shell.commits
         self._journal.keep(cell, self.shell.entries.record()).notify = self.synced
         commits.close_turn(has_record=True)
         cell.held = cell.is_closed or len(commits.turns) >= RECORDS_MAX
 
     def confirm(self) -> None:
         """Close a turn without a record. No other process has this state, so it waits only for earlier turns."""
-        cell, commits = self._cell, self.shell.commits
+        cell = self._cell
+        commits = self.shell.commits
         cell.kernel.run_each(commits.join_last_turn())
         if commits.turns and len(commits.turns[-1].effects) > cell.capacity:
             cell.held = True

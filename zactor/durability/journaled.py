@@ -77,7 +77,8 @@ class JournaledActor(DurableContext):
 
     def _check_kept_values(self) -> None:
         """Raise `UserError` if the code cannot read a message in an outbox, or an answer for an idempotency key."""
-        values, check = self.entries.values, KeptCheck(self.name)
+        values = self.entries.values
+        check = KeptCheck(self.name)
         shapes = shapes_in(values)
         if marks := changed_marks(shapes):
             check.add((each for _, each in kept_in(values, marks, self._kernel.hlc & WALL_MASK)), shapes)
@@ -95,7 +96,8 @@ class JournaledActor(DurableContext):
 
     def restore(self, copy: Entries) -> None:
         """Replace attributes, timers and random state by those of an export, or change nothing. Raises `Refused`."""
-        entries, attributes = self.entries, Attributes(self._actor, self._given, copy)
+        entries = self.entries
+        attributes = Attributes(self._actor, self._given, copy)
         self._is_stepping = True
         try:
             self.timers.count_beyond(copy)
@@ -136,7 +138,8 @@ class JournaledActor(DurableContext):
 
     def due(self, message: Due) -> None:
         """Handle the message of a timer."""
-        number, name = message.timer, self.name
+        number = message.timer
+        name = self.name
         if sender_name(self._kernel.current) != name or self.timers.tokens.pop(number, None) is None:
             return  # it was cancelled when it was due already
         timer = self.timers.take(number)

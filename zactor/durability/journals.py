@@ -83,9 +83,11 @@ class Journals:
     """The files on the disk of the store, and the `states` that they have. `trouble` says why nothing is written."""
 
     def __init__(self, store: Actor, snapshot_bytes: int) -> None:
-        self._store, self._disk = store, store.disk
+        self._store = store
+        self._disk = store.disk
         self.snapshot_bytes = snapshot_bytes
-        world, self._folder = store._cell.kernel.world, store._cell.folder
+        world = store._cell.kernel.world
+        self._folder = store._cell.folder
         self._quick = world if isinstance(world, QuickDisk) else None
         self.states: States = {}
         self.trouble = ""
@@ -104,7 +106,8 @@ class Journals:
     async def recover(self) -> None:
         """Read all journals. Raises `Corrupt`."""
         await self._length.read()
-        known, files = self._length.known, journals_in(await self._disk.list())
+        known = self._length.known
+        files = journals_in(await self._disk.list())
         *self._older, last = files or [f"{JOURNAL}1"]
         for file in self._older:
             content = await self._disk.read(file)
@@ -166,7 +169,8 @@ class Journals:
         """Write one record and sync it. It waits while the disk is full."""
         size = journal.size
         while True:
-            written, synced = journal.append(payload), self._disk.synced()
+            written = journal.append(payload)
+            synced = self._disk.synced()
             try:
                 await written
                 break
@@ -205,7 +209,9 @@ class Journals:
         self._older.append(self._journal.file)
         self._facts = self._number, self._journal.size, 0, 0
         self._open(f"{JOURNAL}{self._number + 1}")
-        self._uncopied, self._snapshot_size, self._can_append = self._all_keys(), 0, True
+        self._uncopied = self._all_keys()
+        self._snapshot_size = 0
+        self._can_append = True
 
     def _piece(self) -> Batch:
         """Return the next entries of the snapshot, as they are now."""

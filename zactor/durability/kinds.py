@@ -58,7 +58,10 @@ class Durable:
     """Facts about a durable class. `handlers` are its own functions, without the shell."""
 
     def __init__(self, kind: type[Actor], version: int, snapshot_bytes: int, is_keyed: bool = False) -> None:
-        self._kind, self.version, self.snapshot_bytes, self.is_keyed = kind, version, snapshot_bytes, is_keyed
+        self._kind = kind
+        self.version = version
+        self.snapshot_bytes = snapshot_bytes
+        self.is_keyed = is_keyed
         self.handlers = kind._handlers
 
     def prepare(self, cell: Cell) -> None:

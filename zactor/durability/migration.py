@@ -33,7 +33,8 @@ class Ownership:
     """Brings the states of actors into the journals of this process."""
 
     def __init__(self, store: Actor, journals: Journals) -> None:
-        self._store, self._journals = store, journals
+        self._store = store
+        self._journals = journals
         self._list = Journal(store.disk, NODES)
         self._own: dict[str, int] = {}
 
@@ -43,7 +44,8 @@ class Ownership:
 
     async def claim(self, names: Iterable[str]) -> None:
         """Become the owner of these actors, and drop those that have moved away. Raises `Corrupt`."""
-        states, elsewhere = self._journals.states, await self._elsewhere()
+        states = self._journals.states
+        elsewhere = await self._elsewhere()
         batch: Batch = [(name, None) for name in elsewhere if name in states]
         for owner in sorted({elsewhere[name][1] for name, _ in batch}):
             await self._do(Sync(DURABLE, (f"{owner}/{NODES}",)))  # else a power failure could undo the move

@@ -60,7 +60,8 @@ class OpenedState:
         if shapes is not None and are_current(shapes) and not is_upgrade:
             self.state, self.tables = read_current(entries)
             return
-        self._rows, self._writer = rows_by_table(entries), ValueWriter(self._number)
+        self._rows = rows_by_table(entries)
+        self._writer = ValueWriter(self._number)
         for number, rows in self._rows.items():
             self.tables[number] = self._migrated(number, rows)
         self.state, content = self._read(entries.values[ATTRIBUTES], self._table)

@@ -78,7 +78,8 @@ class Operating:
 
     def serve(self, request: DurableRequest) -> Any:
         """Do what a command asks for. Raises a `Failure`. The answer waits for the commit, as all answers do."""
-        shell, message = self._shell, request.message
+        shell = self._shell
+        message = request.message
         sender = sender_name(request.mail) or ""
         if isinstance(message, WentBack):
             return shell.continuity.went_back(sender, shell.store.sender_entry(request.slot, sender), message)
@@ -125,10 +126,13 @@ class Operating:
             shell.cell.kernel.log("info", shell.cell, "state_restored", {})
 
     def _give_back(self, message: GiveBack) -> None:
-        shell, parked, number = self._shell, self._shell.parked, message.number
+        shell = self._shell
+        parked = self._shell.parked
+        number = message.number
         if number not in parked.numbers:
             raise Refused(f"no message {parked.id_of(number)} is parked; `zactor lost` lists those that are")
-        about, kept = parked.about(number), parked.kept(number)
+        about = parked.about(number)
+        kept = parked.kept(number)
         if message.drop:
             pass
         elif (key := shell.store.key_of(about.target)) is not None:

@@ -71,7 +71,9 @@ class OrderedSessions:
         self._sessions.move_to_end(name)
         self._changed[name] = session
         self._uses += 1
-        session.last, session.use, answers = number, self._uses, session.answers
+        session.last = number
+        session.use = self._uses
+        answers = session.answers
         while answers and next(iter(answers)) < lowest:
             self._size -= _size_of(answers.popitem(last=False)[1])
         if answer is not None:

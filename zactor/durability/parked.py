@@ -36,7 +36,8 @@ class ParkedMessages:
     """The messages that one actor has parked."""
 
     def __init__(self, cell: Cell, entries: Entries) -> None:
-        self._cell, self._entries = cell, entries
+        self._cell = cell
+        self._entries = entries
         self.numbers = sorted(int(number) for number, _ in entries.of(PARKED))
 
     @property

@@ -28,7 +28,8 @@ class Publications:
     """The marks of one subscriber. `before` has the highest id of each publisher at the start."""
 
     def __init__(self, cell: Cell, entries: Entries) -> None:
-        self._cell, self._entries = cell, entries
+        self._cell = cell
+        self._entries = entries
         self.changes: Changes = {}  # apart from the others: a replay has none, and must write the same records
         self.before: dict[str, int] = {
             publisher: max(Mark(*each).id for each in marks) for publisher, (_, marks) in entries.of(PUBLISHED)
@@ -51,17 +52,20 @@ class Publications:
 
     def take(self, mail: Mail) -> None:
         """Note a published message."""
-        kernel, publisher = self._cell.kernel, sender_name(mail) or ""
+        kernel = self._cell.kernel
+        publisher = sender_name(mail) or ""
         feed = kernel.subscribing.feeds.get((publisher, self._cell.name))
         patterns = ["*"] if feed is None else sorted({each.key for each in feed.interests})
         wire = mail.message.wire
         others = [tuple(each) for each in self._marks(mail) if (each.wire, list(each.patterns)) != (wire, patterns)]
-        key, entry = PUBLISHED + publisher, (kernel.peers.us.run, [*others, (wire, patterns, mail.id, mail.hlc)])
+        key = PUBLISHED + publisher
+        entry = (kernel.peers.us.run, [*others, (wire, patterns, mail.id, mail.hlc)])
         self._entries.values[key] = self.changes[key] = entry
 
     def record(self) -> Changes:
         """Return the changes of the marks, and begin again."""
-        changes, self.changes = self.changes, {}
+        changes = self.changes
+        self.changes = {}
         return changes
 
     def _marks(self, mail: Mail) -> list[Mark]:

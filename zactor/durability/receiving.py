@@ -48,7 +48,8 @@ class Receiving:
 
     def handle(self, request: DurableRequest) -> None:
         """Handle a message unless that was done before, and hold its answer."""
-        ask, numbering = request.mail.ask, request.numbering
+        ask = request.mail.ask
+        numbering = request.numbering
         error: Failure | None
         if ask is None:
             self._without_ask(request)
@@ -67,7 +68,8 @@ class Receiving:
 
     def run(self, request: DurableRequest, source: str, number: int, *, is_asked: bool) -> Outcome:
         """Run the handler of a new message. `source` and `number` name it for its strikes."""
-        store, handler = self._store, request.handler
+        store = self._store
+        handler = request.handler
         if handler is None:
             return self._serve(request)
         try:
@@ -87,7 +89,8 @@ class Receiving:
         return self._shell.park(request.key, kept, sender_name(request.mail) or "", error)
 
     def _serve(self, request: DurableRequest) -> Outcome:
-        message, numbering = request.message, request.numbering
+        message = request.message
+        numbering = request.numbering
         if request.handler is not None:
             return _failed(Unhandled(f"{type(message).__name__} is no message of a tool"))
         try:
@@ -101,7 +104,8 @@ class Receiving:
     # --- from plain actors and topics
     def _without_ask(self, request: DurableRequest) -> None:
         """Handle a message that a plain actor has told, or one that was published, unless that was taken before."""
-        mail, publications = request.mail, self.publications
+        mail = request.mail
+        publications = self.publications
         if publications.may_know(mail) and self._store.recorded(publications.was_taken(mail)):
             self._store.note("published_again")
             return
@@ -155,7 +159,9 @@ class Receiving:
 
     def _with_key(self, request: DurableRequest, session: str) -> Outcome:
         """Handle an ask with an idempotency key. Such a key belongs to one object."""
-        store, answers, message = self._store, self.inbox.idempotent, request.message
+        store = self._store
+        answers = self.inbox.idempotent
+        message = request.message
         given, fingerprint = parts_of(session)
         key = store.idempotency_entry(request, given)
         now_ns = self._kernel.hlc & WALL_MASK
@@ -188,7 +194,9 @@ class Receiving:
 
     # --- from durable actors
     def _told(self, request: DurableRequest, numbering: Numbering) -> Reply:
-        shell, epoch, number = self._shell, numbering.source, numbering.number
+        shell = self._shell
+        epoch = numbering.source
+        number = numbering.number
         sender = self._store.sender_entry(request.slot, numbering.sender)
         acknowledgement = shell.continuity.acknowledgement(sender, epoch, number)
         verdict = self.inbox.told(sender, epoch, number, numbering.lowest)

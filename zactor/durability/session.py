@@ -35,7 +35,8 @@ class NumberedAsks:
     __slots__ = ("ended", "last", "lowest", "name", "target")
 
     def __init__(self, target: str, wall_ns: int, lot: int) -> None:
-        self.target, self.name = target, f"${wall_ns >> 20:011x}{lot:016x}"
+        self.target = target
+        self.name = f"${wall_ns >> 20:011x}{lot:016x}"
         self.last, self.lowest = 0, 1  # the lowest is that of the oldest call in progress
         self.ended: set[int] = set()  # those above it
 
@@ -49,7 +50,8 @@ def calls_with_key(
     """
     wire = message.name if isinstance(message, Opaque) else message.wire
     calls = NumberedAsks(target, 0, 0)
-    calls.name, calls.last = session_name(key, wire, owner), -1
+    calls.name = session_name(key, wire, owner)
+    calls.last = -1
     if not (is_durable or is_idempotent(message)):
         name = wire.rpartition(".")[2]
         hint = f"write durable=True at its class, or idempotent=True at {name} if it may be handled twice"
@@ -63,7 +65,8 @@ class NumberedAsk:
     __slots__ = ("_calls", "_may_be_done", "_number", "_pause_ns", "deadline_ns")
 
     def __init__(self, calls: NumberedAsks, deadline_ns: int) -> None:
-        self._calls, self.deadline_ns = calls, deadline_ns
+        self._calls = calls
+        self.deadline_ns = deadline_ns
         self._number = calls.last = calls.last + 1
         self._pause_ns = 0
         self._may_be_done = False
@@ -126,7 +129,8 @@ class Session:
             IdempotencyKeyReused: The key was used for another message.
             Failure: Any other error of `Actor.ask`.
         """
-        actor, serving = self._actor, self._actor._cell.kernel.current.ask
+        actor = self._actor
+        serving = self._actor._cell.kernel.current.ask
         message = detached(message)
         deadline_ns = actor.now_ns() + to_ns(timeout_s)
         if serving is not None:
@@ -160,7 +164,8 @@ class Session:
         self, target: Ref[Any], message: Message[A], deadline_ns: int, key: str | IdempotencyKey | None
     ) -> A:
         """Ask an entity, or an actor with copies, once: the router has a session of its own, and repeats the ask."""
-        actor, left_ns = self._actor, deadline_ns - self._actor.now_ns()
+        actor = self._actor
+        left_ns = deadline_ns - self._actor.now_ns()
         calls = None if key is None else calls_with_key(target.name, key, message, is_durable=True)
         if calls is None:
             return await actor.ask(target, message, max(left_ns, 1) / 1e9)

@@ -271,7 +271,8 @@ def _operands(function: FunctionType) -> Iterator[tuple[Any, bool]]:
     cells = function.__closure__ or ()
     is_lambda = code.co_name == LAMBDA
     for is_global, names in usage.chains:
-        name, attributes = names[0], names[1:]
+        name = names[0]
+        attributes = names[1:]
         if not is_global:
             try:
                 value = cells[code.co_freevars.index(name)].cell_contents

@@ -150,12 +150,15 @@ class StepRunner:
     """The attempts that have not been taken by their owners, by their keys. `hold` waits for the commit."""
 
     def __init__(self, cell: Cell, hold: Callable[..., None]) -> None:
-        self._cell, self._kernel, self._hold = cell, cell.kernel, hold
+        self._cell = cell
+        self._kernel = cell.kernel
+        self._hold = hold
         self._jobs: dict[str, StepJob] = {}
         self._running: dict[StepJob, None] = {}
         self._waiting: deque[StepJob] = deque()
         self._threads = Threads(f"steps of {cell.name}", RUNNING_MAX, shares_loop=True, on_error=read_body)
-        self._look_ns, self._began_ns = 0, cell.kernel.now_ns
+        self._look_ns = 0
+        self._began_ns = cell.kernel.now_ns
         self._suspects: SuspectSteps = vars(cell.kernel).setdefault("suspect_steps", SuspectSteps())  # of all runners
         self._uncommitted: set[str] = set()  # the keys of ends that their owners have not kept yet
         self._is_draining = False
@@ -179,7 +182,9 @@ class StepRunner:
         return self._losses_after(owner, step, key, losses, None)
 
     def _losses_after(self, owner: str, step: str, key: str, losses: int, tap: Any) -> int:
-        kernel, before, turn = self._kernel, losses, self._kernel.current
+        kernel = self._kernel
+        before = losses
+        turn = self._kernel.current
 
         def runs() -> bool:  # its job comes at the end of this handler
             return kernel.current is turn or (key in self._jobs and self._jobs[key].ended is None)
@@ -236,7 +241,8 @@ class StepRunner:
         self._of_node.remove(self)
         self._jobs.clear()
         self._waiting.clear()
-        running, self._running = self._running, {}
+        running = self._running
+        self._running = {}
         for job in running:
             _interrupt(job, is_stopping=True)
             self._stop(job, None)
@@ -286,7 +292,9 @@ class StepRunner:
         """
         if self._jobs.get(job.key) is not job:
             return
-        kernel, values, named = self._kernel, job.values, job.named
+        kernel = self._kernel
+        values = job.values
+        named = job.named
         traits = traits_of(job.function)
         if traits.attempt_position is not None:
             job.signals = Attempt(job.attempt, job.key)
@@ -308,7 +316,8 @@ class StepRunner:
             self._start(job)
 
     def _start(self, job: StepJob) -> None:
-        kernel, wait = self._kernel, job.wait
+        kernel = self._kernel
+        wait = job.wait
         assert wait is not None, "it has begun"
         assert wait.operation is not None, "it has begun"
         if kernel.log_debug:
@@ -378,7 +387,8 @@ class StepRunner:
         """End the attempts whose time is over. This is outside of any turn, so a recording has it as their result."""
         if look_ns != self._look_ns:
             return
-        self._look_ns, now_ns = 0, self._kernel.now_ns
+        self._look_ns = 0
+        now_ns = self._kernel.now_ns
         for job in self._running:
             if 0 < job.deadline_ns <= now_ns:
                 _interrupt(job, is_cancelled=True)
@@ -395,7 +405,8 @@ class StepRunner:
             try:
                 body = stored_value(value, f"the {'answer to' if job.target else 'result of the step'} {job.name}")
             except Failure as problem:
-                error, is_final = problem, True
+                error = problem
+                is_final = True
         if error is not None:
             lost: list[LostClass] = []
             body = stored_error(error, lost)
@@ -421,7 +432,8 @@ class StepRunner:
     # --- asks of plain actors
     def ask_once(self, key: str) -> None:
         """Make an ask whose turn in its outbox has come, since its target is plain. After a crash it is dropped."""
-        job, kernel = self._jobs.get(key), self._kernel
+        job = self._jobs.get(key)
+        kernel = self._kernel
         if job is None or job.function is None or job.wait is not None:
             return
         cause = without_ask(kernel.current)

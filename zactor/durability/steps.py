@@ -74,7 +74,8 @@ def begin_step(
     actor: Any, function: Any, values: tuple[Any, ...], named: dict[str, Any], then: Any, options: StepOptions
 ) -> str:
     """Do an `Actor.step`."""
-    context, name = actor._cell.durable.stepping(), step_name(function)
+    context = actor._cell.durable.stepping()
+    name = step_name(function)
     kind, fields = _message_of(actor, then)
     row = {
         "function": _path_of(function, name),
@@ -123,7 +124,8 @@ def step_due(actor: Any, message: StepDue) -> None:
 
 def step_ended(actor: Any, message: StepEnded) -> None:
     """Take the end of an attempt: pause before the next one, or give the actor its message."""
-    context, key = own_context(actor), message.key
+    context = own_context(actor)
+    key = message.key
     steps = vars(actor).get(STEPS, {})
     row = steps.get(key)
     if row is None or row["attempt"] != message.attempt:
@@ -155,7 +157,8 @@ def step_ended(actor: Any, message: StepEnded) -> None:
 
 def steps_interrupted(actor: Any, message: StepsInterrupted) -> None:
     """Note attempts that a stop has left, or that have given up. Their watchdogs make them again."""
-    context, steps = own_context(actor), vars(actor).get(STEPS, {})
+    context = own_context(actor)
+    steps = vars(actor).get(STEPS, {})
     for key, attempt in message.attempts.items():
         context.step_runner().forget(key, attempt)  # as an effect it would store an entity that was erased
         if key in steps:
@@ -234,7 +237,8 @@ def name_in(row: dict[str, Any]) -> str:
 def job_of(owner: str, post: Callable[[Message[Any]], None], key: str, row: dict[str, Any]) -> StepJob:
     """Return the next attempt of a step."""
     values, named = row["arguments"]
-    function, timeout_ns = _function_at(row["function"]), StepOptions(*row["options"]).timeout_ns
+    function = _function_at(row["function"])
+    timeout_ns = StepOptions(*row["options"]).timeout_ns
     return StepJob(owner, post, name_in(row), key, row["attempt"], function, values, named, timeout_ns)
 
 

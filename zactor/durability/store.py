@@ -91,7 +91,8 @@ class DurableStore(Actor):
             hint = "; if that stays so, bring back a save with: zactor restore" if isinstance(error, Corrupt) else ""
             name = type(error).__name__
             if isinstance(error, LostEnd):
-                name, hint = Corrupt.__name__, f"; {choices_when_alone()}"
+                name = Corrupt.__name__
+                hint = f"; {choices_when_alone()}"
             cell.kernel.life.end(cell, f"state/{cell.folder}: {name}: {error}{hint}")
 
     def on_stop(self) -> None:
@@ -124,8 +125,12 @@ class DurableStore(Actor):
         if not (self._batch or self._loading or self.journals.is_copying):
             self._idle = kernel.waits.wait(self._cell)
             await self._idle
-        batch, keeping, loading = self._batch, self._keeping, self._loading
-        self._batch, self._keeping, self._loading = [], [], []
+        batch = self._batch
+        keeping = self._keeping
+        loading = self._loading
+        self._batch = []
+        self._keeping = []
+        self._loading = []
         if batch or self.journals.is_copying:
             await self.journals.write(batch)
         for wait in keeping:

@@ -58,7 +58,8 @@ class Timers:
     """The timers of one actor. `changes` are those of the running handler, and count from `commit` on."""
 
     def __init__(self, cell: Cell, entries: Entries) -> None:
-        self._cell, self._entries = cell, entries
+        self._cell = cell
+        self._entries = entries
         self.tokens: dict[int, int] = {}  # the kernel's, by our numbers
         self.changes: dict[int, Timer | None] = {}
         self.source = entries  # has the timers that can be cancelled; a copy does while it is upgraded
@@ -168,14 +169,16 @@ class Timers:
     # --- starts
     def begin_declaring(self, source: Entries) -> None:
         """Take the next calls of `every` for declarations, to be compared with the timers of `source`."""
-        self._stored, self._declared = {}, {}
+        self._stored = {}
+        self._declared = {}
         for name, entry in source.values.items():
             if name[0] == TIMER and sort_of(entry) >= DECLARED:
                 self._stored[int(name[1:])] = Timer(*entry), self._read(source, Timer(*entry))
 
     def declare(self, source: Entries) -> bool:
         """Make the declared timers of `source` those that `on_start` has named. Return whether that changed any."""
-        stored, declared = self._stored, self._declared or {}
+        stored = self._stored
+        declared = self._declared or {}
         self.forget_declared()
         if not (stored or declared):
             return False
@@ -194,7 +197,8 @@ class Timers:
 
     def forget_declared(self) -> None:
         """End the declarations."""
-        self._stored, self._declared = {}, None
+        self._stored = {}
+        self._declared = None
 
     def _changed(self, old: Timer, old_message: Any, new: Timer, message: Any) -> Timer:
         """Return a timer whose interval or message has changed. It comes no later than either would."""
@@ -210,7 +214,8 @@ class Timers:
 
     def resume(self) -> bool:
         """Go on with the timers of the entries. Return whether the clock was set back, so that entries have changed."""
-        kernel, entries = self._cell.kernel, self._entries
+        kernel = self._cell.kernel
+        entries = self._entries
         for token in self.tokens.values():
             kernel.waits.cancel_timer(self._cell, token)
         self.tokens = {}

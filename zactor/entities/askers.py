@@ -34,7 +34,8 @@ class WaitingAskers:
             now_ns = self._shard.cell.kernel.now_ns
             waiting[:] = [each for each in waiting if each.mail.ask is not None and each.mail.ask.deadline_ns > now_ns]
         if not self._has_alarm:
-            cell, self._has_alarm = self._shard.cell, True
+            cell = self._shard.cell
+            self._has_alarm = True
             cell.kernel.waits.sleep(cell, HOLD_NS).notify = self._give_back
 
     def wake(self, key: str) -> None:
@@ -44,7 +45,8 @@ class WaitingAskers:
 
     def take_all(self) -> list[DurableRequest]:
         """Remove all asks, and return them."""
-        requests, self._requests = self._requests, {}
+        requests = self._requests
+        self._requests = {}
         return [each for waiting in requests.values() for each in waiting]
 
     def _give_back(self, _wait: object) -> None:

@@ -16,7 +16,8 @@ ALL_ROWS = 1 << 40
 
 def entities_around(damage: DamagedRows) -> tuple[bytes, bytes]:
     """Return the first row of the first entity that has damaged rows, and the row behind the last such entity."""
-    first, last = damage.first, damage.last
+    first = damage.first
+    last = damage.last
     # An erased entity splits the damage. The parts then end just before its head, and begin at its `END`.
     begin = first if first.endswith(rows.END) else rows.head_of(rows.key_in(first))
     end = rows.head_of(rows.key_in(last)) + rows.END if b"\0\0" in last else last + b"\0"
@@ -28,7 +29,8 @@ def erase_damaged(shard: Shard, key: str) -> bool:
 
     Nobody knows which rows it has. So one change says that it has none, whatever a file has or has lost.
     """
-    host, head = shard.host, rows.head_of(key)
+    host = shard.host
+    head = rows.head_of(key)
     try:
         shard.store.scan(head, head + rows.END, ALL_ROWS)
     except DamagedRows as damage:

@@ -78,7 +78,9 @@ class EntityEntries(Entries):
                 self.values.pop(key, None)
             else:
                 self.values[key] = value
-        self.before, self.changes, self.growth = {}, {}, 0
+        self.before = {}
+        self.changes = {}
+        self.growth = 0
 
 
 class EntityTimers(Timers):
@@ -137,9 +139,14 @@ class Entity(DurableContext):
 
     def __init__(self, shard: Shard, key: str, found: list[tuple[bytes, bytes]]) -> None:
         super().__init__(shard.cell)
-        self.shard, self.key, self.slot, self._head = shard, key, slot_of(key), rows.head_of(key)
+        self.shard = shard
+        self.key = key
+        self.slot = slot_of(key)
+        self._head = rows.head_of(key)
         self.name = f"{shard.host.node}:{key}" if key else shard.host.node
-        self.common, self._store, self.delivery = shard.entries, shard.host.strikes, shard.host.outboxes
+        self.common = shard.entries
+        self._store = shard.host.strikes
+        self.delivery = shard.host.outboxes
         self.record = self.size = 0
         self.memory: Any = None
         self.may_refuse = self._is_erasing = False
@@ -154,7 +161,8 @@ class Entity(DurableContext):
 
     def _decoded(self, found: list[tuple[bytes, bytes]]) -> dict[str, Any]:
         shared, attributes, counters = decode_any(found[0][1])
-        self._shared, self._counters = rows.SHARED + shared.hex(), list(counters)
+        self._shared = rows.SHARED + shared.hex()
+        self._counters = list(counters)
         values: dict[str, Any] = {**self.shard.shared(self._shared), "a": attributes, **counters}
         for row, value in found[1:]:
             values[row[len(self._head) :].decode()] = _entry(decode_any(value))
@@ -233,7 +241,8 @@ class Entity(DurableContext):
 
     def _begin(self, entries: Entries) -> None:
         kind = self.cell.kind
-        self._actor, self._is_stepping = kind.__new__(kind), True
+        self._actor = kind.__new__(kind)
+        self._is_stepping = True
         self._attributes = Attributes(self._actor, self.shard.host.given, entries)
         self.timers = EntityTimers(self.cell, entries)
 
@@ -244,12 +253,15 @@ class Entity(DurableContext):
             self._attributes.close()
         self._is_stepping = self._is_erasing = self.must_write = False
         self._close_memory()
-        self._actor, self._first, self.segment = None, None, -1
+        self._actor = None
+        self._first = None
+        self.segment = -1
         if self.entries.before:
             self.entries.roll_back()
 
     def _close_memory(self) -> None:
-        memory, self.memory = self.memory, None
+        memory = self.memory
+        self.memory = None
         if memory is not None:
             memory.close()
 
@@ -373,7 +385,8 @@ class Entity(DurableContext):
     def _commit(self) -> bool:
         if self._is_erasing:
             return True
-        has_changed, entries = self._attributes.commit(), self.entries
+        has_changed = self._attributes.commit()
+        entries = self.entries
         if self.key and (has_changed or self.timers.changes):
             size = self.size + entries.growth
             if self.timers.changes:
@@ -437,10 +450,15 @@ class Entity(DurableContext):
     # --- its rows
     def save(self) -> None:
         """Give its shard the rows that have changed."""
-        shard, entries = self.shard, self.entries
+        shard = self.shard
+        entries = self.entries
         self.grow(entries.growth)
-        before, entries.before, entries.growth, self.must_write = entries.before, {}, 0, False
-        is_shared, is_head = not self._shared, not self._shared
+        before = entries.before
+        entries.before = {}
+        entries.growth = 0
+        self.must_write = False
+        is_shared = not self._shared
+        is_head = not self._shared
         if self._tap is not None:
             self._tap.saving(self, entries.changes)
         for name, value in entries.record().items():
@@ -487,7 +505,9 @@ class Entity(DurableContext):
             self.record = shard.commits.next_record
         self.grow(-self.size)
         self.wake_askers()
-        self.entries, self._shared, self._counters = EntityEntries({}), "", []
+        self.entries = EntityEntries({})
+        self._shared = ""
+        self._counters = []
 
     def grow(self, size: int) -> None:
         """Count bytes that it has more in memory."""

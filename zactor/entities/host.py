@@ -106,7 +106,8 @@ def _serve(actor: Actor, message: Message[Any]) -> Any:
 
 
 def _pass_on(actor: Actor, message: Message[Any]) -> Any:
-    cell, ask = actor._cell, actor._cell.kernel.current.ask
+    cell = actor._cell
+    ask = actor._cell.kernel.current.ask
     asked = cell.kernel.ask(cell, Ref(f"{cell.name}/{PLACEMENT_NAME}"), message, PASS_ON_NS)
     asked.notify = lambda done: cell.kernel.answer(cell, ask, done.value, done.error)
     return HELD
@@ -121,9 +122,14 @@ class EntityHost:
 
     def __init__(self, cell: Cell, actor: Actor) -> None:
         assert cell.sharding is not None, "it was prepared"
-        self.cell, self._kernel, about = cell, cell.kernel, class_of(cell.kind)
-        self.name, self.node, self.sharding = cell.name, cell.name.partition("/")[0], cell.sharding
-        self.version, self.is_keyed = about.version, about.is_keyed
+        self.cell = cell
+        self._kernel = cell.kernel
+        about = class_of(cell.kind)
+        self.name = cell.name
+        self.node = cell.name.partition("/")[0]
+        self.sharding = cell.sharding
+        self.version = about.version
+        self.is_keyed = about.is_keyed
         self.snapshot_bytes = JOURNAL_BYTES if about.snapshot_bytes == SNAPSHOT_BYTES else about.snapshot_bytes
         self.given = about.changeable | vars(actor)
         self.has_turn_end = cell.kind.on_turn_end is not Actor.on_turn_end
@@ -134,7 +140,8 @@ class EntityHost:
         self.size = 0
         self.current: Entity | None = None
         self.interruption = ""
-        self.strikes, self.outboxes = Strikes(self), EntityOutboxes(self)
+        self.strikes = Strikes(self)
+        self.outboxes = EntityOutboxes(self)
         self.tap: EntityTap = EntityRecorder(self)
         self.subscriber = None if self.is_keyed else CopiedSubscriber(self)
         self.fed = 0  # the id of the last message that came from no mailbox
@@ -148,7 +155,8 @@ class EntityHost:
     # --- start and stop
     async def start(self) -> None:
         """Start the copies. The only process of a node is ready when it serves all shards."""
-        kernel, cell = self._kernel, self.cell
+        kernel = self._kernel
+        cell = self.cell
         kernel.routing.on_book[self.name] = self._on_book
         if self.sharding.copies > 1 and may_have_steps(cell.kind):
             steps_of(cell).others = lambda: [name for name in self._instances if name != self.name]
@@ -189,7 +197,8 @@ class EntityHost:
         self._listeners.append(function)
 
     def _on_book(self) -> None:
-        before, self._instances = self._instances, self._kernel.routing.instances(self.node) or [self.name]
+        before = self._instances
+        self._instances = self._kernel.routing.instances(self.node) or [self.name]
         for function in self._listeners if before != self._instances else ():
             function()
 
@@ -281,7 +290,8 @@ class EntityHost:
     def is_current(self, shared: str, entries: Entries) -> bool:
         """Return whether the entities with these shared entries have the class, version and shapes of the code."""
         if shared not in self._is_current:
-            shapes, is_own = entries.shapes(), tuple(entries.values[CLASS]) == (self.cell.kind.__name__, self.version)
+            shapes = entries.shapes()
+            is_own = tuple(entries.values[CLASS]) == (self.cell.kind.__name__, self.version)
             self._is_current[shared] = is_own and shapes is not None and are_current(shapes)
         return self._is_current[shared]
 
@@ -357,7 +367,8 @@ class EntityHost:
 
     def end_turn(self) -> None:
         """End the turns of the shards that have something to do, and passivate entities."""
-        due, self._due = self._due, {}
+        due = self._due
+        self._due = {}
         for shard in due:
             if shard.is_running and not self.interruption:
                 shard.end_turn()

@@ -26,7 +26,8 @@ WAITING_MAX = 256
 
 PAUSE_NS = 1_000_000
 
-_FIRST, _END = rows.key_prefix(""), rows.key_prefix("") + rows.END
+_FIRST = rows.key_prefix("")
+_END = rows.key_prefix("") + rows.END
 
 
 class OldRuns:
@@ -67,7 +68,8 @@ class OldRuns:
         except Corrupt as damage:
             if not (self._is_first_pass and isinstance(damage, DamagedRows)):
                 return  # the next term tries again
-            found, self._cursor = [], damage.last + b"\0"
+            found = []
+            self._cursor = damage.last + b"\0"
         self._take(found)
         if self._cursor < _END:
             self._pause()

@@ -59,11 +59,13 @@ class ShardOperating:
     """Answers the commands for one shard."""
 
     def __init__(self, shard: Shard) -> None:
-        self._shard, self._host = shard, shard.host
+        self._shard = shard
+        self._host = shard.host
 
     def serve(self, request: DurableRequest) -> Any:
         """Do what a command asks for. Raises a `Failure`, and `NotCached` before anything has changed."""
-        message, node = request.message, self._host.node
+        message = request.message
+        node = self._host.node
         match message:
             case ListKeys():
                 return self._list(message)
@@ -102,8 +104,10 @@ class ShardOperating:
             raise error
 
     def _list(self, message: ListKeys) -> KeyPage:
-        limit, prefix = max(1, min(message.limit, PAGE_MAX)), rows.key_prefix(message.prefix)
-        start, end = max(prefix, rows.head_of(message.after) + rows.END), prefix + rows.END
+        limit = max(1, min(message.limit, PAGE_MAX))
+        prefix = rows.key_prefix(message.prefix)
+        start = max(prefix, rows.head_of(message.after) + rows.END)
+        end = prefix + rows.END
         keys: dict[str, None] = {}
         while start < end and not keys:
             try:
@@ -144,8 +148,10 @@ class ShardOperating:
         return RowPage(found, "", start, {name: self._shard.entries.values[name] for name in names})
 
     def _count(self) -> ShardCounts:
-        shard, shards = self._shard, self._host.sharding.shards
-        slots, unsent = slots_of(shard.store.shard, shards), sum(map(len, shard.shell.delivery.outboxes.values()))
+        shard = self._shard
+        shards = self._host.sharding.shards
+        slots = slots_of(shard.store.shard, shards)
+        unsent = sum(map(len, shard.shell.delivery.outboxes.values()))
         numbers = shard.active, shard.stored, len(shard.shell.parked.numbers), unsent
         return ShardCounts(shard.store.shard, shards, (slots.start, slots.stop), self._host.name, *numbers)
 

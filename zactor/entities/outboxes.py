@@ -117,8 +117,10 @@ class ChannelRows:
         """Return the next stored messages. With none, the shard has begun to read them."""
         if self._is_reading:
             return []
-        shard, node = self._shard, self._shard.node
-        start, end = self._prefix + first.to_bytes(8), self._prefix + (last + 1).to_bytes(8)
+        shard = self._shard
+        node = self._shard.node
+        start = self._prefix + first.to_bytes(8)
+        end = self._prefix + (last + 1).to_bytes(8)
         try:
             found = shard.store.scan(start, end, 1 if mean_size > LARGE_SIZE else PAGE)
         except NotCached as miss:

@@ -72,7 +72,8 @@ class EntityTap:
         if self.deeds is not None:
             size = len(body) if body.__class__ is bytes else 0
             if size > BODY_BYTES or (size > INLINE_BYTES and self.size > 4 * BODY_BYTES):
-                body, size = digest_of(body), 0
+                body = digest_of(body)
+                size = 0
             self.size += size + 64 + len(to) + len(kind)
             self.deeds.append((what, to, kind, body))
 
@@ -115,7 +116,9 @@ class EntityTap:
 
     def take_deeds(self) -> list[Deed]:
         """Return the deeds as they are recorded."""
-        deeds, self.deeds, self.size = self.deeds or [], None, 0
+        deeds = self.deeds or []
+        self.deeds = None
+        self.size = 0
         if len(deeds) > DEEDS_MAX:
             deeds[DEEDS_MAX:] = [("more", "", "", digest_of(deeds[DEEDS_MAX:]))]
         return deeds
@@ -126,7 +129,8 @@ class EntityRecorder(EntityTap):
 
     def __init__(self, host: EntityHost) -> None:
         super().__init__()
-        self._host, self._kernel = host, host.cell.kernel
+        self._host = host
+        self._kernel = host.cell.kernel
         self._recorder: Any = None
         self.segment = -1
         self._shared: set[str] = set()  # those that this segment has
@@ -136,9 +140,11 @@ class EntityRecorder(EntityTap):
         recorder = self._kernel.tap
         if not (isinstance(recorder, Recorder) and self._host.cell.recorded):
             return False
-        self._recorder, is_new = recorder, entity.actor is None
+        self._recorder = recorder
+        is_new = entity.actor is None
         if is_new or entity.segment != recorder.segment:
-            goes_on, entity.segment = not is_new and entity.segment >= 0, recorder.segment
+            goes_on = not is_new and entity.segment >= 0
+            entity.segment = recorder.segment
             if recorder.has_room_for(entity.size):
                 self._write_state(entity, (is_new, goes_on))
             elif not goes_on:
@@ -148,9 +154,13 @@ class EntityRecorder(EntityTap):
         return True
 
     def _write_state(self, entity: Entity, how: tuple[bool, bool]) -> None:
-        host, recorder, shared, values = self._host, self._recorder, entity._shared, entity.entries.values
+        host = self._host
+        recorder = self._recorder
+        shared = entity._shared
+        values = entity.entries.values
         if self.segment != recorder.segment:
-            self.segment, self._shared = recorder.segment, set()
+            self.segment = recorder.segment
+            self._shared = set()
             try:
                 given = freeze(host.cell.given)
             except NotRecordable as problem:
@@ -163,16 +173,22 @@ class EntityRecorder(EntityTap):
         self._write_opened(entity, how, shared, own)
 
     def _write_opened(self, entity: Entity, how: tuple[bool, bool], shared: str, own: Any) -> None:
-        kernel, rng = self._kernel, entity.common.values[RNG]
+        kernel = self._kernel
+        rng = entity.common.values[RNG]
         about = self._host.name, kernel.hlc, kernel.now_ns, rng, how, shared
         self._recorder.write((INPUT, entity.name, None, OPENED, (*about, own)), 6)
 
     def handling(self, entity: Entity, message: Message[Any] | None, is_asked: bool) -> None:
         """Write an input."""
-        kernel, self.deeds = self._kernel, []
-        mail, timer = kernel.current, entity.timers.taken
+        kernel = self._kernel
+        self.deeds = []
+        mail = kernel.current
+        timer = entity.timers.taken
         ask: Any = mail.ask
-        wire, body, asked, entity.timers.taken = "", None, None, 0
+        wire = ""
+        body = None
+        asked = None
+        entity.timers.taken = 0
         if ask is not None and message is not None:
             asked = ask.deadline_ns, (ask.chain or chain_of(ask))[1][0], is_asked
         if message is not None:

@@ -72,7 +72,10 @@ class EntityReplay(EntityTap):
 
     def __init__(self, address: str, on_log: OnLog, stop_at: int = 0, debugger: pdb.Pdb | None = None) -> None:
         super().__init__()
-        self._address, self._on_log, self._stop_at, self._debugger = address, on_log, stop_at, debugger
+        self._address = address
+        self._on_log = on_log
+        self._stop_at = stop_at
+        self._debugger = debugger
         self.has_stopped = False
         self.state_of: Callable[[Entity], str] = lambda _entity: ""  # for a class whose attributes are not for people
         self._world = ReplayWorld(self._logged)
@@ -93,8 +96,11 @@ class EntityReplay(EntityTap):
         if kind._durability is None:
             raise UserError(f"{kind.__name__} is not durable any more; replay {self._address} with the code of the run")
         self._inputs = self._compared = self._unknown = 0
-        self._failures, blanks_used = Failures(), Secret.blanks_used
-        difference, unkept, stopped_at = None, "", ""
+        self._failures = Failures()
+        blanks_used = Secret.blanks_used
+        difference = None
+        unkept = ""
+        stopped_at = ""
         for stay in stays:
             try:
                 self._play(kind, stay)
@@ -115,8 +121,11 @@ class EntityReplay(EntityTap):
             if self._debugger is not None and self._debugger.quitting:
                 break
         if self._debugger is not None and self._debugger.quitting:
-            difference, stopped_at, self._failures = None, "the debugger was left", Failures()
-        counts, failures = (self._inputs, self._compared, self._unknown), self._failures
+            difference = None
+            stopped_at = "the debugger was left"
+            self._failures = Failures()
+        counts = (self._inputs, self._compared, self._unknown)
+        failures = self._failures
         failed = tuple(failures.first), failures.count, failures.has_new
         return ReplayOutcome(self._address, *counts, difference, unkept, stopped_at, *failed)
 
@@ -163,7 +172,8 @@ class EntityReplay(EntityTap):
     def _new_shard(self, kind: type[Actor], stay: EntityStay) -> Shard:
         kernel: Any = self._kernel
         kernel.cells.clear()
-        kernel.tap, self._given = None, stay.given
+        kernel.tap = None
+        self._given = stay.given
         kernel.life.add(stay.host, kind, sharding=Sharding())
         cell = kernel.cells[stay.host]
         try:
@@ -180,7 +190,9 @@ class EntityReplay(EntityTap):
         return shard
 
     def _begin(self, each: EntityInput) -> None:
-        kernel, self._input, self._readings = self._kernel, each, deque(each.readings)
+        kernel = self._kernel
+        self._input = each
+        self._readings = deque(each.readings)
         kernel.hlc = each.stamp
         kernel.now_ns = each.now_ns
         self._mail = NOTHING
@@ -189,7 +201,8 @@ class EntityReplay(EntityTap):
             self._entity.common.values[RNG] = tuple(each.rng)
 
     def _feed(self, each: EntityInput) -> None:
-        entity, kernel = self._entity, self._kernel
+        entity = self._entity
+        kernel = self._kernel
         self._inputs += 1
         if not each.wire:
             entity.end_turn()
@@ -258,7 +271,8 @@ class EntityReplay(EntityTap):
 
     def done(self, entity: Entity) -> None:
         """Compare the deeds."""
-        deeds, recorded = self.take_deeds(), self._input.deeds
+        deeds = self.take_deeds()
+        recorded = self._input.deeds
         if recorded is None:
             self._unknown += len(deeds) * self._is_shown
             return
@@ -341,7 +355,9 @@ class EntityReplay(EntityTap):
         return content if what == "answer" else " ".join(filter(None, (what, "" if what == "step" else to, content)))
 
     def _difference(self, problem: Differs) -> Difference:
-        mail, where, each = self._mail, "", self._input
+        mail = self._mail
+        where = ""
+        each = self._input
         handling = f"{each.wire} {format_id(each.id)}" if each.wire else "on_start or on_turn_end"
         if mail.message is not None:
             handling = f"{shown_name(mail.message)} {format_id(mail.id)} from {mail.sender}: {text_of(mail.message)}"

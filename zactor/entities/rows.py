@@ -40,7 +40,9 @@ from zactor.entities.store import ENTITY
 from zactor.kernel.addresses import SLOTS, slot_of
 from zactor.message import encode
 
-OUTBOX, OWN, DUE = b"o", b"s", b"t"
+OUTBOX = b"o"
+OWN = b"s"
+DUE = b"t"
 
 END = b"\xff"
 """It follows on all rows that have a prefix, since no text in UTF-8 has it."""
@@ -145,7 +147,8 @@ def deal(row: bytes, _value: bytes) -> int | Literal["all", "none"]:
 def rows_of_durable(values: Mapping[str, Any]) -> dict[bytes, bytes]:
     """Return the rows of a shard whose only entity has these entries of a durable actor. Its sessions end."""
     shared, content = shared_entries(values)
-    head, counters = head_of(""), [name for name in values if name == NUMBER + TIMER]
+    head = head_of("")
+    counters = [name for name in values if name == NUMBER + TIMER]
     own: dict[str, Any] = {shared: content, f"{STORED}00": 1}
     rows = {head: encode_head(shared, values, counters)}
     for name, value in values.items():

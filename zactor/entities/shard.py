@@ -117,7 +117,8 @@ class Shard:
     # --- its term
     def _load(self) -> None:
         """Read its own rows. Raises `NotCached`, and goes on from there when it is called again."""
-        values, about = self.entries.values, class_of(self.cell.kind)
+        values = self.entries.values
+        about = class_of(self.cell.kind)
         while found := self.store.scan(self._cursor, rows.OWN + rows.END, 4096):
             values.update((row[1:].decode(), decode_any(value)) for row, value in found)
             self._cursor = found[-1][0] + b"\0"
@@ -191,7 +192,8 @@ class Shard:
     def post(self, key: str, message: Message[Any]) -> None:
         """Give an entity a message that is not stored."""
         if self.is_running:
-            current, handler = self._kernel.current, class_of(self.cell.kind).handlers[message.__class__]
+            current = self._kernel.current
+            handler = class_of(self.cell.kind).handlers[message.__class__]
             mail = Mail(message, 0, current.id, current.root, 0, None)
             self._waiting.append(DurableRequest(mail, message, handler, None, key, slot_of(key)))
             self.wake()
@@ -203,7 +205,8 @@ class Shard:
 
     def _handled(self, request: DurableRequest) -> bool:
         """Handle a message. Return False if it has to wait, and nothing has happened."""
-        mail, numbering = request.mail, request.numbering
+        mail = request.mail
+        numbering = request.numbering
         if numbering is not None and self.host.strikes.is_in_doubt(numbering.source, numbering.number):
             return False
         try:
@@ -265,7 +268,8 @@ class Shard:
             self.hold(self.shell.answer, ask, value, error)
 
     def _work_off(self) -> None:
-        waiting, count = self._waiting, 0
+        waiting = self._waiting
+        count = 0
         while waiting and count < TURN_MAX and not self.is_busy and not self.cell.is_closed:
             request = waiting.popleft()
             if not self._kernel.run_for(request.mail, self._handled, request):
@@ -291,7 +295,8 @@ class Shard:
             self.active += 1
         else:
             host.active.move_to_end(key)
-        host.current, entity.may_refuse = entity, False
+        host.current = entity
+        entity.may_refuse = False
         return entity
 
     activate = entity
@@ -303,7 +308,8 @@ class Shard:
     def leave(self) -> None:
         """Note that the current entity is done with its message. One that is not stored leaves nothing."""
         host = self.host
-        entity, host.current = host.current, None
+        entity = host.current
+        host.current = None
         if entity is not None:
             host.strikes.has_ended()
             if not entity.is_stored and entity.record <= self.commits.committed:
@@ -473,7 +479,8 @@ class Shard:
     def _go_on(self) -> None:
         """Go on with all that has waited for the disk."""
         if self._fetched:
-            fetched, self._fetched = self._fetched, []
+            fetched = self._fetched
+            self._fetched = []
             for function in fetched:
                 function()
         if not self.is_loaded:
@@ -491,7 +498,8 @@ class Shard:
             self.store.release()
 
     def _call_turn_ends(self) -> None:
-        stepped, self._stepped = self._stepped, {}
+        stepped = self._stepped
+        self._stepped = {}
         for entity in stepped:
             if self.host.active.get(entity.key) is entity:
                 self.host.current = entity
@@ -522,7 +530,8 @@ class Shard:
             self.wake()
 
     def _release(self) -> None:
-        shell, turns = self.shell, self.commits.turns
+        shell = self.shell
+        turns = self.commits.turns
         if not turns or not turns[0].is_committed:
             return
         shell.release()

@@ -23,7 +23,8 @@ The parent shows its `status` and its `early_warnings`. It and its children are 
 
 PLACEMENT_NAME = "shards"
 
-HEARTBEAT_NS, ELECTION_TIMEOUT_NS = 200_000_000, 1_000_000_000
+HEARTBEAT_NS = 200_000_000
+ELECTION_TIMEOUT_NS = 1_000_000_000
 
 ENTITY = b"e"
 """The first byte of the rows of entities. A shard cannot run without its other rows, so a file has those twice."""
@@ -45,7 +46,8 @@ class DamagedRows(Corrupt):
 
     def __init__(self, text: str, first: bytes, last: bytes) -> None:
         super().__init__(text)
-        self.first, self.last = first, last
+        self.first = first
+        self.last = last
 
 
 DamagedRows.wire = Corrupt.wire  # other processes get only the text

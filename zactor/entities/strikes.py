@@ -38,7 +38,8 @@ class Strikes:
     """The strikes that one process knows of. `crash_marker` is for the message whose handler runs."""
 
     def __init__(self, host: EntityHost) -> None:
-        self._host, self._kernel = host, host.cell.kernel
+        self._host = host
+        self._kernel = host.cell.kernel
         self.crash_marker: Any = bytearray(CRASH_MARKER.size)
         self._file: Any = bytearray(KEPT * STRIKE.size + CRASH_MARKER.size)
         self._by_process: dict[str, tuple[Suspect, ...]] = {}
@@ -130,7 +131,8 @@ class Strikes:
 
     def has_ended(self) -> None:
         """Note the end of a handler. One that has blocked for an election timeout has lost its turn: a strike."""
-        began_ns, self._began_ns = self._began_ns, 0
+        began_ns = self._began_ns
+        self._began_ns = 0
         if began_ns and self._kernel.world.now_ns() - began_ns > ELECTION_TIMEOUT_NS:
             self._add()
             self._learn(self._host.name, self._own())

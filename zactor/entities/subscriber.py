@@ -59,7 +59,8 @@ class CopiedSubscriber:
 
     def take_over(self, shard: Shard) -> None:
         """Give a new leader the messages that no leader before it has committed."""
-        publications, cell = shard.shell.receiving.publications, self._host.cell
+        publications = shard.shell.receiving.publications
+        cell = self._host.cell
         for publisher, mail in self._forgotten.items():
             if publications.is_new(mail):
                 amount = f"{cell.capacity:,} messages or {REMEMBERED_SIZE_MAX >> 20} MiB"

@@ -123,11 +123,13 @@ class ShardTimers:
         self._shard.wake()
 
     def _has_read(self) -> None:
-        self._is_reading, self.is_due = False, True
+        self._is_reading = False
+        self.is_due = True
 
     def _fire(self, row: bytes, value: bytes) -> bool:
         """Handle the first timer. Return False if it is not due. Raises `NotCached`."""
-        shard, (due_ns, key, number) = self._shard, rows.parse_due(row)
+        shard = self._shard
+        (due_ns, key, number) = rows.parse_due(row)
         if due_ns > self._now_ns:
             self._set_alarm(due_ns)
             return False
@@ -149,7 +151,8 @@ class ShardTimers:
 
     def _handle(self, entity: Entity, number: int, due_ns: int, root: int) -> int:
         """Give an entity the message of its timer. Return the time after which that is to be tried again, or 0."""
-        shard, name = self._shard, f"{TIMER}{number}"
+        shard = self._shard
+        name = f"{TIMER}{number}"
         own_ns = rows.due_of(entity.entries.values.get(name))
         if own_ns is None or own_ns > due_ns:
             return 0
@@ -161,7 +164,8 @@ class ShardTimers:
         return self._kernel.run_for(mail, self._run, entity, timer, number, due_ns)
 
     def _run(self, entity: Entity, timer: Timer, number: int, due_ns: int) -> int:
-        shard, name = self._shard, f"{TIMER}{number}"
+        shard = self._shard
+        name = f"{TIMER}{number}"
         is_tried = shard.host.strikes.may_try(f"{entity.key} {number}", due_ns)
         if is_tried and entity.open() is not None:
             return FAILED_NS
@@ -219,7 +223,8 @@ class ShardTimers:
         So a timer is corrected before its true time, and a step back reads no more rows than that time does anyway.
         Raises `NotCached`.
         """
-        shard, clock = self._shard, self._clock
+        shard = self._shard
+        clock = self._clock
         if clock.setbacks != self._setbacks:
             self._setbacks = clock.setbacks
             self._maybe_late.clear()
@@ -241,7 +246,8 @@ class ShardTimers:
         return False
 
     def _correct_row(self, row: bytes, value: bytes) -> None:
-        shard, (due_ns, key, number) = self._shard, rows.parse_due(row)
+        shard = self._shard
+        (due_ns, key, number) = rows.parse_due(row)
         try:
             entity = shard.entity(key)
             own_ns = rows.due_of(entity.entries.values.get(f"{TIMER}{number}"))

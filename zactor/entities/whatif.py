@@ -43,7 +43,8 @@ def find_input(stays: list[EntityStay], message: str) -> tuple[EntityStay, Entit
     """Return the last input with this id or of this type, and its stay."""
     for stay in reversed(stays):
         for each in reversed(stay.inputs):
-            wire, ids = wire_of(each), (each.id, each.cause) if each.ask else (each.id,)
+            wire = wire_of(each)
+            ids = (each.id, each.cause) if each.ask else (each.id,)
             if wire and message in (wire, wire.rpartition(".")[2], *map(format_id, ids)):
                 return stay, each
     return None
@@ -54,7 +55,9 @@ class EntityWhatIf(EntityReplay):
 
     def __init__(self, wanted: EntityInput, change: Callable[[Any], Any], *values: Any) -> None:
         super().__init__(*values)
-        self._wanted, self._change, self.number = wanted, change, wanted.id
+        self._wanted = wanted
+        self._change = change
+        self.number = wanted.id
         self._is_opening = False
         self._last: Any = None  # its entity, which a difference drops
         self._calls: dict[str, str] = {}  # the steps of this handler, by their keys
@@ -122,7 +125,8 @@ class EntityWhatIf(EntityReplay):
         if not self.changed:
             super().done(entity)
             return
-        deeds, left = self.take_deeds(), [each for each in self._input.deeds or () if _is_listed(each)]
+        deeds = self.take_deeds()
+        left = [each for each in self._input.deeds or () if _is_listed(each)]
         for new in () if self._is_opening else filter(_is_listed, deeds):
             same = next((old for old in left if self._is_same(old, new)), None)
             old = same or next((old for old in left if _is_alike(old, new)), None)

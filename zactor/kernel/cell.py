@@ -190,7 +190,8 @@ def is_shielded(mail: Mail) -> bool:
 def asking(wait: Wait, now_ns: int) -> Asking:
     """Return the fields that only the letter of an ask has: its remaining time, its chain and its flags."""
     message: Any = wait.message
-    left_ns, parent = wait.deadline_ns - now_ns, wait.parent
+    left_ns = wait.deadline_ns - now_ns
+    parent = wait.parent
     chain = () if parent is None else parent.chain or chain_of(parent)
     wants_load = message.__class__ is Opaque
     twice = message.is_idempotent if wants_load else message.idempotent
@@ -372,7 +373,8 @@ class Cell:
 
     def empty(self) -> None:
         """Drop all queues, tasks and promises of its actor."""
-        self.mailbox, self.dispatcher = (), None
+        self.mailbox = ()
+        self.dispatcher = None
         self.deferred = None
         self.tasks = self.inputs = self.laters = self.commands = self.waiters = self.due = self.soon = self.disk = None
 

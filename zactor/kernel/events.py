@@ -91,7 +91,9 @@ def log(kernel: Kernel, level: Level, cell: Cell, event: str, fields: dict[str, 
 
 def stamps(hlc: int, mail: Mail) -> dict[str, Any]:
     """Return the `STAMPS` of an event. Without a message, as in `on_start`, there is only the time."""
-    number, cause, root = mail.id, mail.cause, mail.root
+    number = mail.id
+    cause = mail.cause
+    root = mail.root
     if not number:
         return {"hlc": hlc}
     own = f"{_origin(number >> SEQUENCE_BITS)}{number & _SEQUENCE}"  # as `format_id`, in half the time

@@ -46,7 +46,8 @@ class Measures:
         if name not in self._sums:
             if not self._has_capacity(name, len(self._sums)):
                 return
-            self._buckets[name], self._sums[name] = [0] * len(BOUNDS), 0.0
+            self._buckets[name] = [0] * len(BOUNDS)
+            self._sums[name] = 0.0
         self._buckets[name][bisect.bisect_left(BOUNDS, value)] += 1
         self._sums[name] += float(value)
 

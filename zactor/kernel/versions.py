@@ -89,7 +89,8 @@ def _other(own: Handler, layout: Layout | None) -> Handler:
         how = reading(own.message, layout.text)
         decode = _decoder(own.message, how)
     except LayoutMismatch as problem:
-        how, decode = Reading(None, ()), functools.partial(_refuse, str(problem))
+        how = Reading(None, ())
+        decode = functools.partial(_refuse, str(problem))
     return msgspec.structs.replace(own, decode=decode, places=how.blobs)
 
 

@@ -25,7 +25,9 @@ class GroupAdmin(Generic[S]):
     recovery: Message[Survived] = Recover()
 
     def __init__(self, door: Caller, peers: Sequence[Ref[Any]], give_up_s: float = 10.0) -> None:
-        self._caller, self._peers, self._give_up_s = door, tuple(peers), give_up_s
+        self._caller = door
+        self._peers = tuple(peers)
+        self._give_up_s = give_up_s
         self._client = SessionClient(door, self._peers, give_up_s)  # no session is opened
 
     async def status(self) -> list[tuple[str, S | Failure]]:

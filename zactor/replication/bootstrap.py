@@ -113,7 +113,8 @@ class Founding(Generic[A, R]):
     @property
     def here(self) -> PeerIdentity:
         """The identity of this member."""
-        actor, known = self._actor, self._known
+        actor = self._actor
+        known = self._known
         if not actor.has_group:
             return PeerIdentity(known.token, known.genesis, known.lineage, founders=known.founders)
         leads = actor.core.leadership is not None
@@ -141,7 +142,8 @@ class Founding(Generic[A, R]):
             actor.after(0.0, Seek())
 
     async def _heed_setback(self) -> None:
-        actor, known = self._actor, self._known
+        actor = self._actor
+        known = self._known
         setback = await read_setback(actor)
         if setback is None:
             return
@@ -245,12 +247,16 @@ class Founding(Generic[A, R]):
         actor = self._actor
         await actor.leave()
         await self._alone_with_the_file()
-        old, new = self._known, PeerMemory(draw_token(actor.rng), lineage=here.lineage)
+        old = self._known
+        new = PeerMemory(draw_token(actor.rng), lineage=here.lineage)
         aside = f"given-up.{old.token:08x}"
         because = f"{name} is of a group that has replaced this one; changes that only this log has are lost"
         actor.log.warning("log_given_up", kept_in=aside, commands=actor.applied, because=because)
         actor.forget_log()
-        self._known, self._joined, self._is_older, self.doubt = new, here, False, None
+        self._known = new
+        self._joined = here
+        self._is_older = False
+        self.doubt = None
         await self._when_writable(lambda: set_aside(actor.disk, old, replace(new, aside=aside)))
         await self._when_writable(lambda: finish_setting_aside(actor.disk))
         await clear_setback(actor)
@@ -272,7 +278,8 @@ class Founding(Generic[A, R]):
             await actor.sleep(3 * actor.election_timeout / 1e9)  # its majority may have gone a moment ago
         self._check_alone(await self._ask_all())
         # The new lineage comes first. After a crash in between nobody leads, and the command is given again.
-        self._is_recovering, self.doubt = True, _RECOVERING
+        self._is_recovering = True
+        self.doubt = _RECOVERING
         try:
             lineage = next_lineage(self._known.lineage, actor.wall_ns(), actor.applied)
             await actor.leave()
@@ -285,7 +292,8 @@ class Founding(Generic[A, R]):
         actor.log.warning("goes_on_alone", floor=lineage[0], because="an operator gave up the others")
 
     def _check_alone(self, heard: dict[str, PeerIdentity | None]) -> None:
-        actor, me = self._actor, self.here
+        actor = self._actor
+        me = self.here
         cannot = f"{actor.ref.name} cannot go on alone"
         if not actor.has_group or self._is_recovering:
             raise Refused(f"{cannot}: it {'is being recovered' if self._is_recovering else self.lack}")
@@ -312,7 +320,8 @@ class Founding(Generic[A, R]):
                 await actor.sleep(SEEK_S)
 
     async def _join_group(self, heard: dict[str, PeerIdentity | None]) -> None:
-        name, joined = self._actor.ref.name, self._joined
+        name = self._actor.ref.name
+        joined = self._joined
         is_known = name in (joined.followed or joined.genesis) and joined.genesis.get(name) != self._known.token
         self.is_lost |= is_known and joined.progress[:1] != (0,)
         self._note(())

@@ -202,7 +202,9 @@ class SessionClient:
         """
         wait_s = to_seconds(wait_s)
         message = Watch(body=body, at_least=at_least, wait_ns=int(wait_s * 1e9))
-        route, backoff, failures = self._route, None, 0
+        route = self._route
+        backoff = None
+        failures = 0
         while True:
             target = route.watched(self._door.now_ns())
             try:
@@ -235,7 +237,8 @@ class SessionClient:
                 return await answer
             except RETRIED as error:
                 await self._failed(target, error, backoff)
-            target, number = None, number + 1
+            target = None
+            number = number + 1
 
     async def open(self) -> None:
         """Open the session now, rather than with the first change."""
@@ -256,7 +259,8 @@ class SessionClient:
 
     async def close(self) -> None:
         """End the session, and free what it held. A host that is unreachable or full ends it after its lease."""
-        session, self._session = self._session, None
+        session = self._session
+        self._session = None
         if session is not None:
             try:
                 await self._door.ask(self._route.current, EndSession(session=session.number))
@@ -341,7 +345,9 @@ class _Submit:
     )
 
     def __init__(self, door: Caller, route: Route, session: _Session) -> None:
-        self.door, self.route, self.session = door, route, session
+        self.door = door
+        self.route = route
+        self.session = session
         self.is_closed = self.may_be_done = False
         self._sequence = session.take()
         self._bodies: list[bytes] = []
@@ -456,7 +462,8 @@ class _Change:
 
     async def _session(self) -> _Session:
         """A session with room in its window. Raises `Overloaded` when that has not moved for too long."""
-        client, first = self._client, (0, 0)
+        client = self._client
+        first = (0, 0)
         backoff = client._new_backoff()
         while not (session := await client._opened()).has_capacity():
             if (session.number, session.low) != first:
@@ -471,7 +478,8 @@ class _Change:
         return session
 
     def _let_go(self) -> None:
-        submit, self._submit = self._submit, None
+        submit = self._submit
+        self._submit = None
         if submit is not None:
             submit.let_go()
 

@@ -51,10 +51,13 @@ class DiskPace:
         """Note that saves are durable. `has_more`: later ones are in progress. `is_electing`: no leader is known."""
         took_ns = 0 if self._began_ns is None else now_ns - self._began_ns
         if self._outrun_ns and not self._is_outrun(took_ns):
-            self._outrun_ns, self.is_behind = 0, False
+            self._outrun_ns = 0
+            self.is_behind = False
         self._slow_count = self._slow_count + 1 if took_ns >= SLOW_NS else 0
         self._began_ns = now_ns if has_more else None
-        self._ended_ns, self._took_ns, self._quorum_ns = now_ns, took_ns, None
+        self._ended_ns = now_ns
+        self._took_ns = took_ns
+        self._quorum_ns = None
         if is_electing:
             self.on_election(now_ns)
 
@@ -87,7 +90,8 @@ class DiskPace:
         """
         if self._began_ns is None or not self._is_outrun(now_ns - self._began_ns):
             return False
-        before_ns, self._outrun_ns = self._outrun_ns, self._outrun_ns + step_ns
+        before_ns = self._outrun_ns
+        self._outrun_ns = self._outrun_ns + step_ns
         self.is_behind = self._outrun_ns >= STALLED_NS
         return self._outrun_ns // STALLED_NS > before_ns // STALLED_NS
 

@@ -16,7 +16,8 @@ HEARTBEAT_NS_MIN = 10**6
 
 def wrong_settings(setting: Callable[[str], int]) -> Iterator[tuple[str, str]]:
     """Yield the times and sizes with which no group can work, each with what is expected."""
-    heartbeat, timeout = setting("heartbeat"), setting("election_timeout")
+    heartbeat = setting("heartbeat")
+    timeout = setting("election_timeout")
     if heartbeat < HEARTBEAT_NS_MIN:
         yield "heartbeat", f"expected at least 1ms, found {format_duration(heartbeat)}"
     elif timeout < 3 * heartbeat:

@@ -80,7 +80,8 @@ def renamed(node: str, first: Iterable[str], now: Collection[str]) -> str:
     names = {each.partition("/")[0] for each in now}
     if len(names) != 1 or len({each.partition("/")[0] for each in first}) != 1:
         return node
-    name, number = names.pop(), node.partition("/")[2] or "0"
+    name = names.pop()
+    number = node.partition("/")[2] or "0"
     return name if number == "0" and f"{name}/0" not in now else f"{name}/{number}"
 
 

@@ -25,7 +25,8 @@ class LogClock:
         The clock does not go further: its own entries would then end leases too early, if the other leader's clock was
         drawn back. The time that the entry was in progress is lost.
         """
-        self._time_ns, self._at_ns = time_ns, now_ns
+        self._time_ns = time_ns
+        self._at_ns = now_ns
 
     def read(self, now_ns: int, wall_ns: int) -> int:
         """Return the time for a new entry."""

@@ -135,7 +135,8 @@ class LogFiles(Generic[H]):
     def _lost_end(self) -> str:
         """After all journals were read: describe the one that is shorter than it was, or return ""."""
         known = self._length.known
-        file, size = f"{JOURNAL}{known.number}", self._sizes.get(known.number)
+        file = f"{JOURNAL}{known.number}"
+        size = self._sizes.get(known.number)
         if size is None:
             return f"{file} is missing" if known.size and known.number >= self.snapshot_number else ""
         return describe_loss(file, size, known.size) if size < known.size else ""
@@ -189,7 +190,8 @@ class LogFiles(Generic[H]):
         await self._remove_older()
 
     async def _remove_older(self) -> None:
-        switched, self._switched = self._switched, None
+        switched = self._switched
+        self._switched = None
         if switched is not None and switched.number > self._length.known.number:
             self._length.note(switched)  # the sync of the snapshot has made it durable
         await remove_older(self._disk, self.snapshot_number)
@@ -275,9 +277,11 @@ class LogFiles(Generic[H]):
         """
         assert self._next is not None, "there is no journal to switch to"
         await self._carry(self._next, records)
-        self._journal, self._next = self._next, None
+        self._journal = self._next
+        self._next = None
         self.number += 1
-        self._older_size, self._switched = 0, self.length
+        self._older_size = 0
+        self._switched = self.length
         if self._adopted_index == index:
             await self._disk.synced()
             await self._remove_older()
@@ -319,7 +323,8 @@ class LogFiles(Generic[H]):
         snapshot = await read_snapshot(self._disk, TAKEN)
         head = self._check_head(snapshot, TAKEN)
         await self._disk.synced()
-        self._incoming_size, self._incoming_index = snapshot.size, head.index
+        self._incoming_size = snapshot.size
+        self._incoming_index = head.index
         return head, snapshot.hand_over()
 
     async def adopt(self) -> None:
@@ -332,5 +337,6 @@ class LogFiles(Generic[H]):
         number = self.number + 1
         await self._disk.rename(TAKEN, f"{SNAPSHOT}{number}")
         await self._disk.sync_folder()
-        self.snapshot_number, self.snapshot_size = number, self._incoming_size
+        self.snapshot_number = number
+        self.snapshot_size = self._incoming_size
         self._adopted_index = self._incoming_index

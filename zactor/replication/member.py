@@ -124,7 +124,8 @@ class Member(Actor, Generic[C]):
 
     def _begin_empty(self, service: Service) -> None:
         self._core = self._served = self._lineage = None
-        self._floor, self._is_leaderless = 0, False
+        self._floor = 0
+        self._is_leaderless = False
         self._service = service
         self._saving = Saving(self, self._files[0], self.send_to, self.go_on)
         self._snapshots = Snapshots(self, *self._files)
@@ -344,7 +345,8 @@ class Member(Actor, Generic[C]):
 
     def relink(self, others: Iterable[Ref[Any]]) -> None:
         """Take these as the peers in the topology."""
-        before, self._refs = self._refs, {other.name: other for other in others}
+        before = self._refs
+        self._refs = {other.name: other for other in others}
         for name, other in self._refs.items():
             if name not in before:
                 self.watch(other)
@@ -392,9 +394,11 @@ class Member(Actor, Generic[C]):
             self._is_late = True
             self._timer = self.after(0.0, Tick())
             return
-        was_late, self._is_late = self._is_late, False
+        was_late = self._is_late
+        self._is_late = False
         self._is_patient = self.allow_for_delays(now_ns, was_late=was_late)
-        step_ns, self._ticked_ns = min(now_ns - self._ticked_ns, self.heartbeat), now_ns
+        step_ns = min(now_ns - self._ticked_ns, self.heartbeat)
+        self._ticked_ns = now_ns
         if self._core.leadership is not None and not was_late and self._saving.pace.should_hand_over(now_ns, step_ns):
             self.leave_to_faster_disks(f"its disk is {self._saving.pace.trouble(now_ns) or 'slow'}, and others are not")
         if self._may_tick:
@@ -528,7 +532,8 @@ class Member(Actor, Generic[C]):
                 self.send_while_held()
                 self._arm()
             return
-        core, service = self.core, self._service
+        core = self.core
+        service = self._service
         reads = service.reads
         reads.ask()
         has_more = True

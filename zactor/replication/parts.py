@@ -20,7 +20,8 @@ def in_parts(items: Iterable[T], size_of: Callable[[T], int], part_size: int = 2
         size += size_of(item)
         if size >= part_size:
             yield part
-            part, size = [], 0
+            part = []
+            size = 0
     if part:
         yield part
 

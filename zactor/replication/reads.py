@@ -143,7 +143,8 @@ class Reads:
         """At the end of a turn, ask the core once for all queries."""
         if not self._turn:
             return
-        asked, self._turn = self._turn, []
+        asked = self._turn
+        self._turn = []
         if self._actor.read_barrier(self._token + 1):
             self._token += 1
             self._rounds[self._token] = asked
@@ -180,7 +181,8 @@ class Reads:
         """Ask the leader once for all queries that wait now. Later ones are the next round."""
         actor = self._actor
         asked_ns = actor.now_ns()
-        asked, self._fetched = self._fetched, []
+        asked = self._fetched
+        self._fetched = []
         try:
             index = await actor.ask(*actor.ask_leader())
         except Failure as error:
@@ -265,6 +267,7 @@ class Reads:
 
     def restart(self) -> None:
         """End all watches: the state is that of a snapshot, whose machine does not know them. Clients ask again."""
-        watches, self._watches = self._watches, {}
+        watches = self._watches
+        self._watches = {}
         for _, later in watches.values():
             later.reply(b"")

@@ -143,8 +143,10 @@ class Regrouping(Generic[A]):
 
     def look(self) -> None:
         """Remember the changes of the topology that are carried out. At the leader, begin the next one."""
-        actor, members = self._actor, self.members
-        followed, eligible = actor.followed, self.eligible
+        actor = self._actor
+        members = self.members
+        followed = actor.followed
+        eligible = self.eligible
         self.leaving &= actor.nodes if actor.now_ns() < self._leaving_ns else set()
         self._welcomed &= eligible - members
         dropped = (followed - eligible) & members

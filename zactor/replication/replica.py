@@ -159,7 +159,9 @@ class RequestHandler:
     def take(self) -> list[PendingChange]:
         """Remove and return as many of the waiting changes as fit into one batch."""
         if self._waiting_size <= BATCH_SIZE:
-            taken, self._waiting, self._waiting_size = self._waiting, [], 0
+            taken = self._waiting
+            self._waiting = []
+            self._waiting_size = 0
             return taken
         size = count = 0
         for change in self._waiting:
@@ -167,7 +169,8 @@ class RequestHandler:
             if size > BATCH_SIZE and count:
                 break
             count += 1
-        taken, self._waiting = self._waiting[:count], self._waiting[count:]
+        taken = self._waiting[:count]
+        self._waiting = self._waiting[count:]
         self._waiting_size -= sum(len(change.record) for change in taken)
         return taken
 

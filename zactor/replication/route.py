@@ -54,7 +54,8 @@ class Route:
         self._targets = tuple(targets)
         self.first_attempt_s = self.attempt_s(0)
         if self.current not in self._targets:
-            self.current, self._is_named = self._targets[0], False
+            self.current = self._targets[0]
+            self._is_named = False
 
     @property
     def is_of_many(self) -> bool:
@@ -95,7 +96,8 @@ class Route:
             return self._is_named  # others have found out more since
         self._is_named = False
         if not isinstance(error, NotLeader):
-            self._suspected, self._named = target, 0
+            self._suspected = target
+            self._named = 0
             self.current = self._next(target)
             return False
         leader = next((each for each in self._targets if each.name == error.detail), None)

@@ -80,7 +80,9 @@ class Saving:
         send_to: Callable[[str, Message[None]], None],
         go_on: Callable[[], None],
     ) -> None:
-        self._actor, self._send_to, self._go_on = actor, send_to, go_on
+        self._actor = actor
+        self._send_to = send_to
+        self._go_on = go_on
         self._storage = storage
         self._write_id = 0
         self._writes: deque[_Write] = deque()
@@ -136,7 +138,8 @@ class Saving:
 
         Returns whether this is the first such save.
         """
-        is_still_full, self.is_full = self.is_full, True
+        is_still_full = self.is_full
+        self.is_full = True
         if not is_still_full:
             self._actor.log.error("log_full", because=str(error), rule="a peer with free space leads")
         self._refused = [each.save for each in self._writes]
@@ -148,7 +151,8 @@ class Saving:
 
     def retry(self) -> None:
         """Retry the saves that had no free space."""
-        refused, self._refused = self._refused, []
+        refused = self._refused
+        self._refused = []
         for number, write in refused:
             self.save(number, write)
 

@@ -53,13 +53,17 @@ class Service:
     # --- life
     def start(self, index: int, applied: int, time_ns: int) -> None:
         """Begin with the state of the snapshot on the disk, if there is one."""
-        self.applied, self.applied_index, self.time_ns = applied, index, time_ns
+        self.applied = applied
+        self.applied_index = index
+        self.time_ns = time_ns
         self._clock = LogClock(time_ns)
         self.machine.events()
 
     def restored(self, index: int, applied: int, time_ns: int) -> None:
         """Go on with the state of another peer's snapshot."""
-        self.applied, self.applied_index, self.time_ns = applied, index, time_ns
+        self.applied = applied
+        self.applied_index = index
+        self.time_ns = time_ns
         self._clock.heard(time_ns, self._actor.now_ns())
         self.machine.events()
         self.reads.restart()

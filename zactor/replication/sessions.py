@@ -232,7 +232,9 @@ class Sessions:
         for place, payload in enumerate(records):
             record: Record = decoded(_decode_record, payload, "a record of the log cannot be read")
             if isinstance(record, Changed):
-                number, sequence, bodies = record.session, record.sequence, record.bodies
+                number = record.session
+                sequence = record.sequence
+                bodies = record.bodies
                 session = sessions.get(number)
                 if session is not None and session.answers.get(sequence) is _MAKING:
                     self._make(run, entries, answers)
@@ -344,7 +346,8 @@ def _encode_sessions(held: list[tuple[int, int, list[tuple[int, Answers]]]]) -> 
         for sequence, some in answers:
             if size >= PART_SIZE:
                 yield encode(SessionPart(number, acknowledged_below, part))
-                part, size = {}, 0
+                part = {}
+                size = 0
             part[sequence] = some
             size += sum(map(len, some)) + ANSWER_SIZE * len(some)
         yield encode(SessionPart(number, acknowledged_below, part))

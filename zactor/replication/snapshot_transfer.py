@@ -193,7 +193,8 @@ class Snapshots(Generic[H]):
             self._is_taking = False
 
     async def _write_now(self) -> int:
-        actor, storage = self._actor, self._storage
+        actor = self._actor
+        storage = self._storage
         grown = storage.grown
         await storage.prepare()
         async with actor.saving.hold():
@@ -207,7 +208,8 @@ class Snapshots(Generic[H]):
         with contextlib.closing(parts):
             await storage.write_snapshot(head, parts)
         self._log.compact(head.index)
-        because, rule = f"journal of {grown} bytes", self._log.rule
+        because = f"journal of {grown} bytes"
+        rule = self._log.rule
         actor.log.info("snapshot_taken", index=head.index, bytes=storage.snapshot_size, because=because, rule=rule)
         return head.index
 
@@ -231,9 +233,12 @@ class Snapshots(Generic[H]):
             del self._sending[name]
 
     async def _send_chunks(self, name: str) -> None:
-        actor, storage = self._actor, self._storage
+        actor = self._actor
+        storage = self._storage
         target = self._log.target(name)
-        number, size, offset = storage.snapshot_number, storage.snapshot_size, 0
+        number = storage.snapshot_number
+        size = storage.snapshot_size
+        offset = 0
         actor.log.info("snapshot_sent", to=name, number=number, bytes=size, rule=self._log.rule)
         while offset < size:
             data = await storage.read_chunk(number, offset, CHUNK_SIZE)

@@ -18,9 +18,12 @@ from zactor.storage.disk import Disk
 from zactor.storage.journal import record, scan
 
 READ_SIZE = 1 << 20
-JOURNAL, SNAPSHOT = "journal.", "snapshot."
+JOURNAL = "journal."
+SNAPSHOT = "snapshot."
 UNFINISHED = "snapshot.tmp"
-_HEAD, _PART, _END = b"h", b"p", b"e"
+_HEAD = b"h"
+_PART = b"p"
+_END = b"e"
 
 
 class SnapshotTrailer(msgspec.Struct, frozen=True, array_like=True):
@@ -63,7 +66,8 @@ class Incoming:
         if source != self._source:
             if offset:
                 return 0
-            self._source, self._size = source, 0
+            self._source = source
+            self._size = 0
             await self._disk.remove(self._file)
         if source != self._source or offset != self._size:
             return self._size
@@ -77,7 +81,8 @@ class Incoming:
 
     def end(self) -> None:
         """End the snapshot after its last chunk. The next chunk belongs to another one."""
-        self._source, self._size = None, 0
+        self._source = None
+        self._size = 0
 
     async def give_up(self) -> None:
         """Discard the snapshot."""
@@ -99,7 +104,8 @@ async def read_snapshot(disk: Disk, file: str) -> Snapshot:
             break
     if rest or len(payloads) < 2 or payloads[0][:1] != _HEAD or payloads[-1][:1] != _END:
         raise Corrupt(f"{file} is not whole: it can be read up to {size} bytes")
-    head, end = payloads.popleft()[1:], _decode_end(payloads.pop()[1:])
+    head = payloads.popleft()[1:]
+    end = _decode_end(payloads.pop()[1:])
     if end != SnapshotTrailer(len(payloads), sum(map(len, payloads)) - len(payloads)):
         raise Corrupt(f"{file} has other parts than it says")
     return Snapshot(head, payloads, size)
@@ -112,7 +118,8 @@ async def write_snapshot(disk: Disk, number: int, head: bytes, parts: Iterable[b
     written = await _write(disk, _HEAD, head)
     for part in parts:
         written += await _write(disk, _PART, part)
-        count, size = count + 1, size + len(part)
+        count = count + 1
+        size = size + len(part)
     written += await _write(disk, _END, encode(SnapshotTrailer(count, size)))
     await disk.synced()
     await disk.rename(UNFINISHED, f"{SNAPSHOT}{number}")

@@ -52,8 +52,11 @@ class Promise:
 
     def settle(self, value: Any, error: BaseException | None) -> None:
         """Set the result, and wake all that wait for it."""
-        self.is_done, self.value, self.error = True, value, error
-        waiters, self.waiters = self.waiters, []
+        self.is_done = True
+        self.value = value
+        self.error = error
+        waiters = self.waiters
+        self.waiters = []
         for waiter in waiters:
             waiter.wake(self)
 
@@ -82,7 +85,9 @@ class CommandPromise(Promise):
 
     def __init__(self, execution: Execution, command: RunCommand, number: int, details: Any) -> None:
         Promise.__init__(self, execution)
-        self.command, self.number, self.details = command, number, details
+        self.command = command
+        self.number = number
+        self.details = details
         self.key = ""
         self.attempt = 1
         self.due_ns = NO_TIME
@@ -111,7 +116,8 @@ class Branch(Promise):
 
     def __init__(self, execution: Execution, coroutine: Coroutine[Any, Any, Any]) -> None:
         Promise.__init__(self, execution)
-        self._coroutine, self._context = coroutine, contextvars.copy_context()
+        self._coroutine = coroutine
+        self._context = contextvars.copy_context()
         self.awaited: Promise | None = None
         self.interruption: BaseException | None = None
         execution.branches[self] = None
@@ -131,7 +137,8 @@ class Branch(Promise):
 
     def advance(self) -> None:
         """Run the coroutine until it waits or ends."""
-        error, self.interruption = self.interruption, None
+        error = self.interruption
+        self.interruption = None
         try:
             awaited = self._call(self._coroutine.send if error is None else self._coroutine.throw, error)
         except StopIteration as end:
@@ -168,7 +175,8 @@ class Join(Promise):
 
     def __init__(self, execution: Execution, parts: Iterable[Promise], count: int, *, ends_at_error: bool) -> None:
         Promise.__init__(self, execution)
-        self._count, self._ends_at_error = count, ends_at_error
+        self._count = count
+        self._ends_at_error = ends_at_error
         self._parts = dict.fromkeys(parts)
         for part in self._parts:
             if not part.is_done:
@@ -189,7 +197,8 @@ class Join(Promise):
 
     def leave(self) -> None:
         """Wait for no part any more."""
-        parts, self._parts = self._parts, {}
+        parts = self._parts
+        self._parts = {}
         for part in parts:
             if not part.is_done:
                 part.remove_waiter(self)

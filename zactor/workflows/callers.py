@@ -63,7 +63,8 @@ def answer_askers(context: Any, askers: Table[Any, str], result: Callable[[], An
 def follow_asks(context: Any, execution: Execution, path: AskPath) -> None:
     """Send a probe along each ask that a run awaits. Fail one ask of a ring (Chandy, Misra and Haas 1983)."""
     for promise in execution.awaited:
-        edge, command = (context.name, promise.key), promise.command
+        edge = (context.name, promise.key)
+        command = promise.command
         if edge in path:
             ring = path[path.index(edge) :]
             text = " -> ".join(asker for asker, _ in (*ring, edge))

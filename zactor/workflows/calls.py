@@ -214,7 +214,8 @@ class RunCalls:
         elif recorded.arguments is not None and not call.has_new_arguments:
             fingerprint = self._fingerprint(call, real)
             if fingerprint != recorded.arguments:
-                old, new = _digests_in(recorded.arguments), _digests_in(fingerprint)
+                old = _digests_in(recorded.arguments)
+                new = _digests_in(fingerprint)
                 if differing := self._differing(_arguments_of(call, real), old, new, number):
                     self.changed_arguments[number] = ChangedArguments(recorded, command, differing)
 

@@ -74,7 +74,8 @@ class RunCheck:
     def _check_signals(self, tables: RunTables) -> None:
         for key, _ in tables.signals:
             if key[1] not in self._signal_wires:
-                name, kind = key[1].rpartition(".")[2], type(self._entity).__name__
+                name = key[1].rpartition(".")[2]
+                kind = type(self._entity).__name__
                 hint = f"receive it; or, to leave it unread, write `signals = ({name},)` in {kind}"
                 raise UnreadableRun(f"the signal {name} waits, and {kind} takes no such signal any more: {hint}")
 
@@ -138,7 +139,8 @@ class RunCheck:
 
 
 def _other_arguments(changed: ChangedArguments, position: int) -> RunDiffers:
-    old, new = changed.old, changed.new
+    old = changed.old
+    new = changed.new
     if new.sort == STEP:
         what = "other arguments" if changed.digests[position] is None else f"another value as argument {position + 1}"
         marked = (
@@ -156,10 +158,12 @@ def _other_arguments(changed: ChangedArguments, position: int) -> RunDiffers:
 @contextlib.contextmanager
 def _later() -> Iterator[None]:
     """Move the clock of the module `time`, so that a time in seconds or days differs. This process is thrown away."""
-    wall_ns, wall_s = time.time_ns, time.time
+    wall_ns = time.time_ns
+    wall_s = time.time
     time.time_ns = lambda: wall_ns() + LATER_NS
     time.time = lambda: wall_s() + LATER_NS / 1e9
     try:
         yield
     finally:
-        time.time_ns, time.time = wall_ns, wall_s
+        time.time_ns = wall_ns
+        time.time = wall_s

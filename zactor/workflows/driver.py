@@ -141,7 +141,8 @@ class RunDriver:
     )
 
     def __init__(self, entity: Any, context: Any = None) -> None:
-        self._entity, self._context = entity, context or entity._cell.durable.stepping()
+        self._entity = entity
+        self._context = context or entity._cell.durable.stepping()
         self._state: dict[str, Any] = vars(entity)
         self.header = read_header(self._state[HEADER]) if HEADER in self._state else RunHeader()
         self._values = RunValues(self._context, self._state, self.header.status)
@@ -164,14 +165,16 @@ class RunDriver:
             )
         if self.header.status == UNSTARTED:
             body = stored_value(message, type(message).__name__)
-            self.header.status, self.header.started_ns = RUNNING, self._now_ns
+            self.header.status = RUNNING
+            self.header.started_ns = self._now_ns
             self._context.cell.measured().count("runs_started", 1)
             self._renew()
             self.take(BeginArrival(body))
 
     def signal(self, message: Message[Any]) -> None:
         """Keep a signal until a `receive` takes it. One that comes before the start waits for the `retention`."""
-        header, name = self.header, type(message).__name__
+        header = self.header
+        name = type(message).__name__
         if header.status in ENDED:
             raise RunEnded(f"{self._context.name} has ended, so it takes no {name}")
         body = stored_value(message, name)
@@ -270,7 +273,8 @@ class RunDriver:
 
     def take(self, arrival: RunArrival | None = None, *, is_watchdog: bool = False) -> None:
         """Let the run go on as far as it can."""
-        header, arrivals = self.header, self._arrivals
+        header = self.header
+        arrivals = self._arrivals
         if ARRIVALS in self._state and header.status == RUNNING:
             arrivals.read(self._state.pop(ARRIVALS))
         if arrival is not None:
@@ -429,7 +433,8 @@ class RunDriver:
 
     def _check_streams(self, step: CommandPromise, error: str) -> None:
         """Park the run before the next attempt of a step, if the last one has used up an argument."""
-        call, kernel = step.details, self._context.cell.kernel
+        call = step.details
+        kernel = self._context.cell.kernel
         used = call.used_up(may_run_on=error.startswith(TimeoutError.__name__))
         index = -1 if used is None else call.streams.index(used)
         if kernel.tap is not None:  # a replay has no attempts
@@ -443,7 +448,8 @@ class RunDriver:
 
     # --- effects
     def _send(self, execution: Execution, encoded: dict[int, WrappedValue]) -> None:
-        outputs, execution.outputs = execution.outputs, []
+        outputs = execution.outputs
+        execution.outputs = []
         for promise in outputs:
             sort = promise.command.sort
             if sort == STEP:
@@ -474,7 +480,9 @@ class RunDriver:
 
     def _attempt_again(self, step: CommandPromise) -> None:
         """Make sure that an attempt runs, unless it may be what ends the process again and again."""
-        context, name, before = self._context, step.command.name, self._state.get(LOSSES, {}).get(step.key, 0)
+        context = self._context
+        name = step.command.name
+        before = self._state.get(LOSSES, {}).get(step.key, 0)
         losses = context.step_runner().losses_after(context.name, name, step.key, before)
         self._given.add(step)
         if losses == KILLS:
@@ -497,13 +505,15 @@ class RunDriver:
                     context.effect(context.hold, _withdraw_if_abandoned, runner, step)
 
     def _ask(self, promise: CommandPromise, message: WrappedValue) -> None:
-        context, target = self._context, promise.command.target
+        context = self._context
+        target = promise.command.target
         if ":" not in target:  # it may be plain
             self._add_ask(promise, promise.details)
         context.tell(Ref(target), DurableAsk(message=message, asker=context.name, key=promise.key))
 
     def _add_ask(self, promise: CommandPromise, message: Message[Any] | None) -> None:
-        context, command = self._context, promise.command
+        context = self._context
+        command = promise.command
         job = StepJob(context.name, context.post, command.name, promise.key, 1, message, target=command.target)
         job.timeout_ns = max(0, command.span_ns)
         context.effect(context.step_runner().add, job)
@@ -528,7 +538,8 @@ class RunDriver:
             self._context.release()
 
     def _set_alarm(self, due_ns: int) -> None:
-        header, timers = self.header, self._context.timers
+        header = self.header
+        timers = self._context.timers
         if due_ns != header.alarm_ns:
             if header.alarm:
                 timers.cancel(header.alarm)
@@ -562,7 +573,8 @@ class RunDriver:
 
         The event does not pass the tap. Older recordings lack it, and their replay would differ.
         """
-        context, kernel = self._context, self._context.cell.kernel
+        context = self._context
+        kernel = self._context.cell.kernel
         reason = readable(Secret.masked(f"{type(error).__name__}: {error}"))[:1000]
         fields = stamps(kernel.hlc, kernel.current) | {"key": context.key, "error": reason}
         context.effect(context.hold, kernel.world.log, "info", context.cell.name, "run_refused", fields)
@@ -581,7 +593,8 @@ class RunDriver:
 
     def _fail(self, execution: Execution, turn: RunTurn, error: BaseException, *, has_waited: bool) -> None:
         """Park the run for a turn that has failed, unless it can go on without that turn."""
-        cause, woken = execution.call_of_error(error), execution.woken
+        cause = execution.call_of_error(error)
+        woken = execution.woken
         is_reopened = cause is not None and reopen(execution, cause, self._state[HISTORY], self._arrivals)
         is_full = isinstance(error, HistoryFull | TurnFull)
         is_timeout = woken is not None and woken.error is error and woken.command.span_ns != NO_TIME
@@ -633,7 +646,9 @@ class RunDriver:
     def result(self, asked: type[Message[Any]] = GetResult) -> Any:
         """Answer `GetResult`, or the first message. Raises `NotYet` for an asker that is to wait."""
         self._check_started()
-        header, name, asker = self.header, self._context.name, self._context.asker
+        header = self.header
+        name = self._context.name
+        asker = self._context.asker
         if header.status in ENDED:
             self._values.check()
             return result_of(name, header.status, self._state[HISTORY])
@@ -672,7 +687,8 @@ class RunDriver:
         return table
 
     def _log_commit(self, execution: Execution, turn: RunTurn) -> None:
-        context, has_result = self._context, turn.event in (RETURNED, RAISED)
+        context = self._context
+        has_result = turn.event in (RETURNED, RAISED)
         fields = {"key": context.key, "turn": execution.turns, "waits_for": turn.waits_for, "place": turn.place}
         if has_result and execution.woken is not None and execution.woken.command.sort == STEP:
             fields["idempotency_key"] = execution.woken.key
@@ -686,7 +702,9 @@ class RunDriver:
 def new_execution(entity: Any, address: str, nonce: str) -> Execution:
     """Return an execution on a new object, with the settings and links of an entity and its own containers."""
     kind: Any = type(entity)
-    workflow, about, given = kind.__new__(kind), describe(kind), vars(entity)
+    workflow = kind.__new__(kind)
+    about = describe(kind)
+    given = vars(entity)
     own = vars(workflow)
     own["_cell"] = entity._cell
     for name in (*about.links, *about.topics):
@@ -707,9 +725,12 @@ def _withdraw_if_abandoned(runner: StepRunner, step: CommandPromise) -> None:
 
 def status_of(header: RunHeader, last: RunTurn | None) -> RunStatus:
     """Return the status of a run by its header and the last row of its history."""
-    place, waits_for, error = header.place, "", header.error
+    place = header.place
+    waits_for = ""
+    error = header.error
     if header.status == RUNNING and last is not None:
-        place, waits_for = last.place, last.waits_for
+        place = last.place
+        waits_for = last.waits_for
     elif header.status == REFUSED and last is not None:
         error = error_text(last.outcome)
     return RunStatus(header.status, place, waits_for, header.started_ns, header.ended_ns, error)

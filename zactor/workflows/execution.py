@@ -62,15 +62,14 @@ class RunDiffers(Exception):
 
     def __init__(self, did: str, old_place: str, does: str, new_place: str, targets: str = "") -> None:
         super().__init__(did, old_place, does, new_place)
-        self.place, self.targets = new_place or old_place, targets
+        self.place = new_place or old_place
+        self.targets = targets
         self.sort = did, does.partition(":")[0], new_place  # the same for all runs that differ in this way
 
     def __str__(self) -> str:
         did, old_place, does, new_place = self.args
-        now, before = (
-            f" ({new_place})" if new_place else "",
-            f"; the old line was {old_place}" if old_place else "",
-        )
+        now = f" ({new_place})" if new_place else ""
+        before = f"; the old line was {old_place}" if old_place else ""
         return f"{did} here; the new code {does}{now}{before}{self.targets}"
 
 
@@ -86,7 +85,9 @@ class Execution:
     """One run of `workflow`, which is an object for this execution alone."""
 
     def __init__(self, workflow: Any, address: str, nonce: str) -> None:
-        self.workflow, self.address, self.nonce = workflow, address, nonce
+        self.workflow = workflow
+        self.address = address
+        self.nonce = nonce
         workflow._execution = self
         self.calls = RunCalls(workflow, address, nonce)
         self.is_live = self.is_closed = self._is_unloaded = False
@@ -152,10 +153,14 @@ class Execution:
             shorten_functions(turn.commands)
         if self.awaited:
             command = next(iter(self.awaited)).command
-            turn.waits_for, turn.place = str(command), command.place
+            turn.waits_for = str(command)
+            turn.place = command.place
 
     def _take(self, turn: RunTurn) -> None:
-        self.now_ns, self._commands, self._given, self._rng = turn.at_ns, [], 0, None
+        self.now_ns = turn.at_ns
+        self._commands = []
+        self._given = 0
+        self._rng = None
         self.turns += 1
         if self.new_errors or self.abandoned:
             self.new_errors = {}

@@ -31,7 +31,8 @@ from zactor.workflows.rewriting import rewrite_run
 
 def take_message(entity: Any, message: Message[Any]) -> Any:
     """Handle a first message or a signal."""
-    driver, kind = RunDriver(entity), type(message)
+    driver = RunDriver(entity)
+    kind = type(message)
     if kind in entity._signal_classes and (kind not in entity._first or driver.header.status != UNSTARTED):
         return driver.signal(message)
     ask = entity._cell.kernel.current.ask

@@ -32,7 +32,8 @@ def encoded_outputs(execution: Execution) -> dict[int, WrappedValue]:
 
 def count_outputs(execution: Execution, encoded: dict[int, WrappedValue], sent: SentAmounts | None) -> SentAmounts:
     """Return what a handler has sent with this turn. Raises `TurnFull` and `HandlerFull`."""
-    alone, together = SentAmounts(), SentAmounts(sent)
+    alone = SentAmounts()
+    together = SentAmounts(sent)
     has_room = True
     for promise in execution.outputs:
         command = promise.command

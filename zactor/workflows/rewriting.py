@@ -15,7 +15,8 @@ from zactor.workflows.run_values import RunValues
 
 def rewrite_run(entity: Any, message: RewriteRun) -> bool:
     """Handle a `RewriteRun`. Return whether anything was written. Raises `Refused` if the code does not fit the run."""
-    context, state = entity._cell.durable.stepping(), vars(entity)
+    context = entity._cell.durable.stepping()
+    state = vars(entity)
     if HEADER not in state:
         return False
     header = read_header(state[HEADER])

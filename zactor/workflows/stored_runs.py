@@ -99,7 +99,8 @@ def _run(key: str, attributes: bytes, found: list[tuple[str, Any]], shapes: byte
 
 def described(run: StoredRun) -> dict[str, Any]:
     """Return a run for people: its status, the line where it waits, its history, and the signals that wait."""
-    status, turns = run.status(), [read_turn(row) for row in run.history]
+    status = run.status()
+    turns = [read_turn(row) for row in run.history]
     shown: dict[str, Any] = {"status": status.status or "not started"}
     shown |= {name: getattr(status, name) for name in ("place", "waits_for", "error") if getattr(status, name)}
     shown |= {name: _time(at) for name, at in (("started", status.started_ns), ("ended", status.ended_ns)) if at}

@@ -37,7 +37,8 @@ def step_turn(execution: Execution, ended: StepEnded, now_ns: int) -> RunTurn | 
 
 def answer_turn(promise: CommandPromise, answered: AskAnswered, now_ns: int) -> RunTurn:
     """Return the turn for the answer to an ask."""
-    command, execution = promise.command, promise.execution
+    command = promise.command
+    execution = promise.execution
     if execution.size > SIZE_MAX and not promise.waiters and (execution.is_cancelled or execution.has_ended):
         too_late = TooLarge(f"the answer of {command.target} came when the history was full")
         return RunTurn(now_ns, RAISED, promise.number, stored_error(too_late))  # the answer would take the reserve

@@ -135,7 +135,8 @@ class LessonProposer(Actor):
     def chosen(self, message: Chosen) -> None:
         """Stop proposing, and answer the users: a value is chosen."""
         self._shell.do(self._proposer.on_chosen(message))
-        asked, self._asked = self._asked, []
+        asked = self._asked
+        self._asked = []
         for later in asked:
             later.reply(message.value)
 
@@ -178,7 +179,8 @@ class LessonLearner(Actor):
             if theirs != acceptors:
                 yield "acceptors", f"expected those of {proposer.name!r}, {', '.join(sorted(theirs)) or 'nobody'}"
             for name in ("phase1", "phase2"):
-                mine, other = placed.settings[name], proposer.settings.get(name)
+                mine = placed.settings[name]
+                other = proposer.settings.get(name)
                 if mine != other:
                     yield name, f"expected the same as {proposer.name!r} has, {other}, found {mine}"
 

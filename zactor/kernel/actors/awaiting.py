@@ -46,7 +46,8 @@ def advice_for(error: BaseException) -> str:
     for each in _causes(error):
         if isinstance(each, DirectAwait):  # the library has raised an error of its own for it
             return str(each)
-    places, trace = [], error.__traceback__
+    places = []
+    trace = error.__traceback__
     while trace is not None:
         if trace.tb_frame.f_code is Wait.__await__.__code__:
             return ""  # it is the result of a call, of a thread or of an ask
@@ -59,7 +60,8 @@ def advice_for(error: BaseException) -> str:
 
 
 def _causes(error: BaseException) -> Iterator[BaseException]:
-    waiting, seen = [error], set()
+    waiting = [error]
+    seen = set()
     while waiting:
         each = waiting.pop()
         if id(each) not in seen:

@@ -32,7 +32,8 @@ class Dispatcher:
     """Gives one actor its messages, in batches and within the limits of its handlers."""
 
     def __init__(self, kernel: Kernel, cell: Cell) -> None:
-        self._kernel, self._cell = kernel, cell
+        self._kernel = kernel
+        self._cell = cell
         self.batch_max = max(handler.batch for handler in cell.handlers.values())
         self._running: Counter[str] = Counter()  # the places that are taken, by handler
         self._queues: dict[str, tuple[int, OrderedDict[int, Mail]]] = {}  # by handler: its limit, and who waits
@@ -47,7 +48,8 @@ class Dispatcher:
 
     def take(self, budget: int, end_ns: int) -> None:
         """Begin the messages that have waited for a place, then take those of the mailbox until that time."""
-        kernel, cell = self._kernel, self._cell
+        kernel = self._kernel
+        cell = self._cell
         self._blocked_at = 0
         if self.count:
             self._begin_queued()
@@ -84,7 +86,8 @@ class Dispatcher:
 
     def handler_of(self, mail: Mail) -> Handler | None:
         """Return the handler that a message will get, also one that must be converted to or from an `Opaque` first."""
-        message, handlers = mail.message, self._cell.handlers
+        message = mail.message
+        handlers = self._cell.handlers
         handler = handlers.get(message.__class__) or handlers.get(Opaque)
         if handler is None and message.__class__ is Opaque and message.name in self._cell.wires:
             return handlers.get(self._cell.wires[message.name].message)
@@ -103,7 +106,8 @@ class Dispatcher:
             limit, queue = self._queues[name]
             if queue or self._running[name] >= limit:
                 self._arrivals += 1
-                queue[self._arrivals], self._keys[mail.id] = mail, (name, self._arrivals)
+                queue[self._arrivals] = mail
+                self._keys[mail.id] = (name, self._arrivals)
                 self._counted(1)
                 return
         self._begin(handler, mail)
@@ -141,7 +145,8 @@ class Dispatcher:
             cell.limit = cell.capacity
 
     def _begin_queued(self) -> None:
-        kernel, cell = self._kernel, self._cell
+        kernel = self._kernel
+        cell = self._cell
         budget = cell.turn_messages
         for name, (limit, queue) in self._queues.items():
             while queue and budget and self._running[name] < limit and not cell.held:
@@ -155,7 +160,8 @@ class Dispatcher:
 
     # --- handlers
     def _begin(self, handler: Handler | None, mail: Mail) -> None:
-        kernel, cell = self._kernel, self._cell
+        kernel = self._kernel
+        cell = self._cell
         if self._admit(handler, [mail]):
             assert handler is not None
             kernel.current = mail
@@ -165,15 +171,19 @@ class Dispatcher:
                 kernel.life.failed(cell, mail, error, "handler")
             if handler.concurrency:
                 self._hold_place(handler, mail)
-        kernel._last, kernel.current = mail, NOTHING
+        kernel._last = mail
+        kernel.current = NOTHING
 
     def _admit(self, handler: Handler | None, mails: list[Mail]) -> list[Mail]:
         """Count messages as handled, and return those to begin. Expired and unreadable ones become dead letters."""
-        kernel, cell = self._kernel, self._cell
-        kind, now_ns = None if handler is None else handler.message, kernel.now_ns
+        kernel = self._kernel
+        cell = self._cell
+        kind = None if handler is None else handler.message
+        now_ns = kernel.now_ns
         kernel.handled += len(mails)
         cell.handled += len(mails)
-        admitted, size = [], 0
+        admitted = []
+        size = 0
         for mail in mails:
             size += mail.size
             if mail.ask is not None and mail.ask.deadline_ns <= now_ns:
@@ -191,7 +201,8 @@ class Dispatcher:
         task = next(reversed(self._cell.tasks or ()), None)
         if task is None or task.mail is not mail:
             return
-        name, ask = handler.function.__qualname__, mail.ask
+        name = handler.function.__qualname__
+        ask = mail.ask
         numbers = tuple(ask.waiting) if isinstance(ask, BatchAsk) else ()
         if isinstance(ask, BatchAsk):
             self.batches |= dict.fromkeys(numbers, ask)
@@ -211,7 +222,8 @@ class Dispatcher:
             return handler, 1
         if handler.concurrency and self._running[handler.function.__qualname__] >= handler.concurrency:
             return handler, 0
-        kind, count = handler.message, 0
+        kind = handler.message
+        count = 0
         for mail in islice(mailbox, handler.batch):
             if mail.message.__class__ is not kind and self.handler_of(mail) is not handler:
                 return handler, count
@@ -229,7 +241,8 @@ class Dispatcher:
         return kernel.now_ns < self._fills_until_ns
 
     def _begin_batch(self, handler: Handler, mails: list[Mail]) -> None:
-        kernel, cell = self._kernel, self._cell
+        kernel = self._kernel
+        cell = self._cell
         self._fills_until_ns = 0
         mails = self._admit(handler, mails)
         if not mails:
@@ -254,7 +267,8 @@ class Dispatcher:
 
     def _promise(self, handler: Handler, mails: list[Mail], messages: list[Any]) -> Mail:
         """Call a batch handler with a `Later` for each message. Return the cause of what it sends."""
-        kernel, cell = self._kernel, self._cell
+        kernel = self._kernel
+        cell = self._cell
         if cell.laters is None:
             cell.laters = {}
         promised = cell.laters
@@ -273,7 +287,8 @@ class Dispatcher:
 
 def _as_one(mails: list[Mail]) -> Mail:
     """Return the mail that stands for a batch. It has the ids of its first message, and the latest deadline."""
-    first, asks = mails[0], {mail.id: mail.ask for mail in mails if mail.ask is not None}
+    first = mails[0]
+    asks = {mail.id: mail.ask for mail in mails if mail.ask is not None}
     latest = max(asks.values(), key=lambda ask: ask.deadline_ns, default=None)
     has_tells = len(asks) < len(mails)
     deadline_ns = ENDLESS_NS if latest is None or has_tells else latest.deadline_ns

@@ -56,7 +56,8 @@ class Following:
         cell.linked = tuple(dict.fromkeys((*(cell.linked or ()), *names)))
         if cell.actor is None:
             return
-        added, staying = [each for each in names if each not in before], set(names)
+        added = [each for each in names if each not in before]
+        staying = set(names)
         for process in sorted({kernel.peers.process_of(each) for each in added}):
             kernel.peers.greet(process)
         notice = LinkChanged(

@@ -63,7 +63,8 @@ class LeaderWatch(Actor):
             self._lost_ns = self._cell.kernel.now_ns
 
     def _look(self, _pause: Wait | None) -> None:
-        cell, kernel = self._cell, self._cell.kernel
+        cell = self._cell
+        kernel = self._cell.kernel
         instances = kernel.routing.instances(self.node)
         for name in sorted((cell.watching or set()).difference(instances)):
             self.unwatch(Ref(name))

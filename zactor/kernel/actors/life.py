@@ -236,7 +236,8 @@ class Lifecycle:
             for child in list(cell.children.values()):
                 self.stop_now(child, because)
             if cell.children:  # it goes on when the last of them has gone
-                cell.held, self.leaving[cell] = True, because
+                cell.held = True
+                self.leaving[cell] = because
                 return
         self._leave(cell, because)
 
@@ -246,8 +247,10 @@ class Lifecycle:
         if coroutine is None:
             self._remove(cell, because)
             return
-        kernel, before = self._kernel, self._kernel.current
-        cell.held, self.leaving[cell] = True, because
+        kernel = self._kernel
+        before = self._kernel.current
+        cell.held = True
+        self.leaving[cell] = because
         self._end_handlers(cell, ActorStopped(f"{cell.name}: {because}"))
         left_ns = kernel.stopping.left_ns(cell)
         kernel.current = NOTHING
@@ -291,18 +294,23 @@ class Lifecycle:
             because = self.leaving.pop(cell, because)
         if self._kernel.waits.threads:
             self._kernel.waits.threads.pop(cell, None)
-        parent, error = cell.parent, ActorStopped(f"{cell.name}: {because}")
+        parent = cell.parent
+        error = ActorStopped(f"{cell.name}: {because}")
         self._abandon(cell, error)
         left = cell.mailbox if cell.dispatcher is None and cell.deferred is None else list(cell.waiting_mail())
         if cell.bytes:
             self._kernel.free(cell, cell.bytes)
         # Leave no cycle for the garbage collector: actor, cell and ref lose their references to each other.
-        cell.limit, cell.mailbox, cell.held, cell.dispatcher = 0, (), True, None
+        cell.limit = 0
+        cell.mailbox = ()
+        cell.held = True
+        cell.dispatcher = None
         cell.deferred = None
         cell.must_defer = False
         for mail in left:
             self._kernel.dead_letter("stopped", mail, cell.name, error)
-        waiters, cell.waiters = cell.waiters, None
+        waiters = cell.waiters
+        cell.waiters = None
         for wait, _, mail in waiters or ():
             self._kernel.dead_letter("stopped", mail, cell.name, error)
             self._kernel.settle(wait, None, error)
@@ -354,7 +362,8 @@ class Lifecycle:
 
     def _end_handlers(self, cell: Cell, error: Failure) -> None:
         """Close suspended handlers, and fail the asks that they serve."""
-        tasks, cell.tasks = cell.tasks, None
+        tasks = cell.tasks
+        cell.tasks = None
         for task in tasks or ():
             if task.mail.ask is not None:
                 self._kernel.serving.pop(task.mail.ask.id, None)
@@ -431,7 +440,8 @@ class Lifecycle:
         """Log an error of a handler, and return the failure for its asker. `name` is that of an entity."""
         text = readable(f"{one_line(name) or cell.name}: {type(error).__name__}: {_text(error)}{_advice(error)}")
         rendered = _rendered(error)
-        cell.last_error, self.has_failed = text, True
+        cell.last_error = text
+        self.has_failed = True
         self._kernel.log(
             "error",
             cell,

@@ -67,7 +67,8 @@ def waves(receivers: Mapping[str, Iterable[str]]) -> list[list[str]]:
 def _peel(edges: dict[str, list[str]]) -> list[list[str]]:
     """Remove and return the names to which no edge leads, again and again (Kahn 1962)."""
     counts = Counter(target for targets in edges.values() for target in targets)
-    found, wave = [], [name for name in edges if not counts[name]]
+    found = []
+    wave = [name for name in edges if not counts[name]]
     while wave:
         found.append(wave)
         wave = []
@@ -132,11 +133,13 @@ class _NodeStop:
     """The stop of one node. Its own mail comes first, then that of its children, generation by generation."""
 
     def __init__(self, cell: Cell, because: str, now_ns: int, timeout_ns: int) -> None:
-        self.cell, self.because = cell, because
+        self.cell = cell
+        self.because = because
         self.end_ns = now_ns + timeout_ns
         self._mail_ns = timeout_ns if cell.kind.on_stop is Actor.on_stop else int(timeout_ns * MAIL_SHARE)
         self._until_ns = now_ns + self._mail_ns
-        self._generation, self._backlogs = [cell], [_Backlog(cell, now_ns)]
+        self._generation = [cell]
+        self._backlogs = [_Backlog(cell, now_ns)]
         self._given_up: list[_Backlog] = []
         self.is_linked = False  # another node of its wave may still need it
         self.awaits_tells = False  # nodes of this process that have stopped may have told its entities something
@@ -242,12 +245,14 @@ class Stopping:
         yield from self._kernel.publishing.subscribers_of(cell.name)
 
     def _begin(self, names: list[str], because: str, *, is_wave: bool = False) -> None:
-        kernel, now_ns = self._kernel, self._kernel.world.now_ns()
+        kernel = self._kernel
+        now_ns = self._kernel.world.now_ns()
         cells = [kernel.cells[name] for name in names if name in kernel.cells and kernel.cells[name] not in self.stops]
         linked = {name for cell in cells for name in self._receivers(cell) if name != cell.name}
         for cell in cells:
             stop = self.stops[cell] = _NodeStop(cell, because, now_ns, self.timeouts_ns.get(cell.name, STOP_TIMEOUT_NS))
-            stop.is_linked, stop.awaits_tells = cell.name in linked, is_wave and cell.sharding is not None
+            stop.is_linked = cell.name in linked
+            stop.awaits_tells = is_wave and cell.sharding is not None
             if cell in self.steps:
                 self.steps[cell].begin_stop(now_ns)
             if cell.mailbox:
@@ -256,7 +261,8 @@ class Stopping:
 
     def _look(self, working: list[_NodeStop], idle: list[_NodeStop]) -> None:
         """Stop the nodes that are done. Those that others of the wave link to go on until all are."""
-        kernel, now_ns = self._kernel, self._kernel.world.now_ns()
+        kernel = self._kernel
+        now_ns = self._kernel.world.now_ns()
         still = [stop for stop in working if stop.works(now_ns)]
         done = set(working) - set(still)
         waiting = []

@@ -64,7 +64,8 @@ def _notify(kernel: Kernel, cell: Cell, wait: Wait, notify: Callable[[Wait], Non
         notify(wait)
     except FAILURES as error:
         kernel.life.failed(cell, mail, error, "handler")
-    kernel._last, kernel.current = mail, NOTHING
+    kernel._last = mail
+    kernel.current = NOTHING
 
 
 def ask_now(kernel: Kernel, cell: Cell) -> None:
@@ -76,7 +77,8 @@ def ask_now(kernel: Kernel, cell: Cell) -> None:
             if asked is not None:
                 kernel.ask(cell, *asked, timeout_ns, wait)
         except FAILURES as error:
-            wait.done, wait.error = True, error
+            wait.done = True
+            wait.error = error
             if wait.is_awaited or wait.notify is not None:
                 resume(kernel, cell, wait)
             else:
@@ -164,7 +166,8 @@ def go_on(
                 raise
         except FAILURES as error:
             kernel.life.failed(cell, mail, error, "on_start" if mail is NOTHING else "handler")
-    kernel._last, kernel.current = mail, NOTHING
+    kernel._last = mail
+    kernel.current = NOTHING
 
 
 def _returned(kernel: Kernel, cell: Cell, mail: Mail, value: Any) -> None:

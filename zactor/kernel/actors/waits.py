@@ -278,13 +278,15 @@ class Waits:
         disk = self._disk(cell)
         if disk.in_flight or cell.actor is None:
             return
-        wanted, disk.wanted = disk.wanted, []
+        wanted = disk.wanted
+        disk.wanted = []
         numbers = [each for each in wanted if isinstance(each, int)]
         waits = [each for each in wanted if isinstance(each, Wait)]
         files = tuple(disk.dirty)
         disk.dirty = {}
         disk.in_flight = True
-        disk.synced_cause, disk.cause = disk.cause, NOTHING
+        disk.synced_cause = disk.cause
+        disk.cause = NOTHING
         self.token = token = self.token + 1
         self.syncs[token] = (cell, cell.generation, numbers[-1] if numbers else None, waits)
         self._kernel.world.begin(token, Sync(cell.folder, files))

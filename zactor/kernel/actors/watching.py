@@ -40,7 +40,8 @@ class Watching:
     # --- watchers here
     def watch(self, cell: Cell, name: str) -> None:
         """Let an actor here watch another, in whatever process that is."""
-        kernel, peers = self._kernel, self._kernel.peers
+        kernel = self._kernel
+        peers = self._kernel.peers
         process = peers.process_of(name)
         if self._is_here(name):
             self.watchers.setdefault(name, {})[cell.name] = None
@@ -55,7 +56,8 @@ class Watching:
             self.notice(cell.name, Down(ref=Ref(name), reason=reason, final=True))
             return
         self._far.setdefault(name, set()).add(cell.name)
-        link, gone = peers.links.get(process), peers.gone(process)
+        link = peers.links.get(process)
+        gone = peers.gone(process)
         if link is not None and link.is_open:
             kernel.mailroom.post_control(link, "$watch", name, cell.name, None)
         elif link is None or not link.is_reachable or link.is_over:

@@ -60,7 +60,11 @@ def ask(
         wait = Wait(cell, number, deadline_ns, target, parent, depth, message)
     else:
         wait = promised
-        wait.id, wait.deadline_ns, wait.target, wait.parent, wait.depth = number, deadline_ns, target, parent, depth
+        wait.id = number
+        wait.deadline_ns = deadline_ns
+        wait.target = target
+        wait.parent = parent
+        wait.depth = depth
         wait.message = message
     if flags or cell.ask_flags:
         wait.flags = flags | cell.ask_flags
@@ -105,7 +109,8 @@ def ask_for(
     kernel: Kernel, cell: Cell, later: Later[Any], target: Ref[Any], message: Message[Any], timeout_ns: int
 ) -> Wait:
     """`Actor.ask` on behalf of the message that a `Later` answers."""
-    before, kernel.current = kernel.current, later.mail
+    before = kernel.current
+    kernel.current = later.mail
     try:
         wait = kernel.ask(cell, target, message, timeout_ns)
     finally:
@@ -173,7 +178,8 @@ def answer(kernel: Kernel, cell: Cell, ask: Wait | RemoteAsk | None, value: Any,
 
 def _elements(cell: Cell, batch: BatchAsk, value: Any) -> Sequence[Any]:
     """Return the answers that a batch handler has returned. Raises TypeError unless there is one for each message."""
-    count, kind = len(batch.mails), batch.mails[0].message.__class__
+    count = len(batch.mails)
+    kind = batch.mails[0].message.__class__
     if value is None and kind.answer in (None, type(None)):
         return [None] * count
     if is_array(value) and value.ndim:  # as a model returns it: a row for each message

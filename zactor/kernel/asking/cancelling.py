@@ -65,7 +65,8 @@ def cancel_ask(kernel: Kernel, wait: Wait, withdraws: bool = True) -> None:
 
 def post_cancel(kernel: Kernel, wait: Wait, withdraws: bool) -> None:
     """Tell the process that works on an ask that the asker has withdrawn it, or is gone."""
-    target, asker = wait.target, wait.cell.name
+    target = wait.target
+    asker = wait.cell.name
     if target is None or (link := target.peer) is None:
         return
     if not withdraws:
@@ -101,7 +102,8 @@ def given_up(kernel: Kernel, name: str, number: int, process: str, withdraws: bo
     cell = kernel.cells.get(name)
     if cell is None or cell.kind._durability is not None:
         return False
-    dispatcher, task = cell.dispatcher, kernel.serving.get(number)
+    dispatcher = cell.dispatcher
+    task = kernel.serving.get(number)
     ask: Wait | RemoteAsk | None = None
     if dispatcher is not None and (batch := dispatcher.batches.get(number)) is not None:
         return _leave_batch(kernel, cell, batch, number, process, withdraws)
@@ -218,7 +220,8 @@ def cancel(kernel: Kernel, cell: Cell, number: int) -> None:
 
 def _cancel_handler(kernel: Kernel, cell: Cell, task: Task, number: int) -> None:
     del kernel.serving[number]  # it is cancelled only once
-    wait, ask = task.wait, task.mail.ask
+    wait = task.wait
+    ask = task.mail.ask
     assert ask is not None
     if ask.flags & FINISHING:
         return

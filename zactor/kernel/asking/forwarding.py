@@ -53,10 +53,16 @@ def forward(
         relayed.notify = partial(_ended, done, tag)
         return relayed
     mail = without_ask(kernel.current) if later is None else later.mail
-    parent, link, now_ns = mail.ask, target.peer, kernel.world.now_ns()
-    deadline_ns, depth, flags = now_ns + DAY_NS, 1, SHIELDED
+    parent = mail.ask
+    link = target.peer
+    now_ns = kernel.world.now_ns()
+    deadline_ns = now_ns + DAY_NS
+    depth = 1
+    flags = SHIELDED
     if parent is not None:
-        deadline_ns, depth, flags = parent.deadline_ns, parent.depth + 1, SHIELDED | parent.flags & PASSED_FLAGS
+        deadline_ns = parent.deadline_ns
+        depth = parent.depth + 1
+        flags = SHIELDED | parent.flags & PASSED_FLAGS
     number = kernel.sequence + 1
     wait = Wait(cell, number, deadline_ns, target, parent, depth, message, flags)
     if link is not None and target.cell is None and post_ask(kernel, link, wait, mail, now_ns):
@@ -66,7 +72,8 @@ def forward(
         if deadline_ns < kernel.waits.first_deadline_ns or not kernel.waits.first_deadline_ns:
             kernel.waits.watch_deadline(deadline_ns)
     else:
-        before, kernel.current = kernel.current, mail
+        before = kernel.current
+        kernel.current = mail
         try:
             wait = kernel.ask(cell, target, message, deadline_ns - now_ns, None, flags)
         finally:
@@ -81,7 +88,9 @@ def _ended(done: Callable[[Any, Any, Any], None], tag: Any, wait: Wait) -> None:
 
 def post_ask(kernel: Kernel, link: PeerLink, wait: Wait, cause: Mail, now_ns: int) -> bool:
     """Add the ask of an `Opaque` to the open frame of a link, as `PeerLink.tell` does. False: use `deliver`."""
-    lane, message, target = link.mail, wait.message, wait.target
+    lane = link.mail
+    message = wait.message
+    target = wait.target
     batch = lane.batch
     count = batch.count
     assert isinstance(message, Opaque)
@@ -90,7 +99,8 @@ def post_ask(kernel: Kernel, link: PeerLink, wait: Wait, cause: Mail, now_ns: in
     kind = message.name if message.layout is None else message.name + message.layout.mark
     if kind not in lane.kinds:
         return False
-    number, parent = wait.id, wait.parent
+    number = wait.id
+    parent = wait.parent
     if wait.flags and (parent is None or parent.chain is not None):  # `asking`, written out for speed
         chain = () if parent is None else parent.chain
         asked: Any = (wait.deadline_ns - now_ns, chain, message.is_idempotent, True, wait.flags & SENT_FLAGS, False)
@@ -120,7 +130,9 @@ def post_answer(kernel: Kernel, cell: Cell, ask: RemoteAsk, answer: Opaque) -> b
         return False
     if len(lane.frames) > FRAMES_MAX:  # the asker may not be reading
         return False
-    batch, cause, load = lane.batch, kernel.current, cell.load() if ask.wants_load else None
+    batch = lane.batch
+    cause = kernel.current
+    load = cell.load() if ask.wants_load else None
     try:
         body = unwrap(answer)[1]
         batch.add(kind, "", cell.name, ask.id, cause.id, cause.root, kernel.hlc, body, None, (), LETTER_BYTES, load)

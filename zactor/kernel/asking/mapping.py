@@ -96,7 +96,8 @@ class MapTask:
     __slots__ = ("ask", "attempts", "deadline_ns", "error", "is_done", "message", "refusals", "value")
 
     def __init__(self, message: Message[Any], deadline_ns: int) -> None:
-        self.message, self.deadline_ns = message, deadline_ns
+        self.message = message
+        self.deadline_ns = deadline_ns
         self.attempts = self.refusals = 0
         self.is_done = False
         self.ask: Any = None
@@ -118,7 +119,8 @@ class TaskWindow:
     """
 
     def __init__(self, transport: TaskTransport, options: MapOptions) -> None:
-        self.transport, self.options = transport, options
+        self.transport = transport
+        self.options = options
         self.done: deque[MapTask] = deque()
         self.is_closed = False
         self.open_count = 0
@@ -176,7 +178,9 @@ class TaskWindow:
         if self.is_closed:
             return
         del self._in_flight[task]
-        task.ask, task.value, task.error = None, outcome.value, outcome.error
+        task.ask = None
+        task.value = outcome.value
+        task.error = outcome.error
         if task.error is None or not self._is_repeated(task):
             self._finish(task)
             if self.done:
@@ -378,7 +382,9 @@ class _ActorTransport:
     """Sends the tasks of a handler. Each attempt is an ordinary ask, so a recording has all of them."""
 
     def __init__(self, kernel: Kernel, cell: Cell, target: Ref[Any]) -> None:
-        self._kernel, self._cell, self._target = kernel, cell, target
+        self._kernel = kernel
+        self._cell = cell
+        self._target = target
         self._mail = kernel.current
         self._news: Wait | None = None
 
@@ -387,7 +393,8 @@ class _ActorTransport:
 
     def ask(self, message: Message[Any], timeout_ns: int, ended: Ended) -> Wait:
         wait = self._kernel.ask(self._cell, self._target, message, timeout_ns, None, PATIENT)
-        wait.notify, wait.mail = ended, self._mail
+        wait.notify = ended
+        wait.mail = self._mail
         return wait
 
     def cancel(self, ask: Wait) -> None:
@@ -396,7 +403,8 @@ class _ActorTransport:
 
     def after(self, pause_ns: int, function: Callable[[], None]) -> None:
         pause = self._kernel.waits.sleep(self._cell, pause_ns)
-        pause.notify, pause.mail = lambda _pause: function(), self._mail
+        pause.notify = lambda _pause: function()
+        pause.mail = self._mail
 
     def input_of(self, window: TaskWindow, messages: Iterable[Any] | AsyncIterable[Any]) -> TaskInput:
         if isinstance(messages, AsyncIterable):
@@ -408,7 +416,8 @@ class _ActorTransport:
         return self._news
 
     def wake(self) -> None:
-        news, self._news = self._news, None
+        news = self._news
+        self._news = None
         if news is not None:
             news.done = True
             resume(self._kernel, self._cell, news)

@@ -78,7 +78,8 @@ def ask_as(cell: Cell, mail: Mail, target: Ref[Any], numbers: Chain, deadline_ns
     kernel: Kernel = cell.kernel
     kernel.sequence = number = kernel.sequence + 1
     wait = kernel.pending[number] = Wait(cell, number, deadline_ns, target, RemoteAsk("", 0, NEVER_NS, numbers), 2)
-    wait.message, wait.chain = mail.message, (*numbers, (mail.sender.name, number))
+    wait.message = mail.message
+    wait.chain = (*numbers, (mail.sender.name, number))
     cell.outstanding += 1
     kernel.waits.watch_deadline(deadline_ns)
     attempt = Mail(mail.message, number, mail.id, mail.root or number, kernel.hlc, mail.sender, wait)

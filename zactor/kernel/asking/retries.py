@@ -69,11 +69,14 @@ class _Attempts:
     """The attempts of one ask. `result` has the id of the latest one, by which it is cancelled or found in a ring."""
 
     def __init__(self, kernel: Kernel, result: Wait, mail: Mail) -> None:
-        self._kernel, self._result, self._mail = kernel, result, mail
+        self._kernel = kernel
+        self._result = result
+        self._mail = mail
         self._pauses_ns = pauses_ns()
 
     def ask(self, _pause: Wait | None = None) -> None:
-        kernel, result = self._kernel, self._result
+        kernel = self._kernel
+        result = self._result
         if result.awaited and not result.is_awaited:
             return  # its handler was cancelled
         if result.flags & WITHDRAWN:
@@ -83,14 +86,22 @@ class _Attempts:
         assert result.target is not None
         assert result.message is not None
         attempt = kernel.ask(result.cell, result.target, result.message, result.deadline_ns - kernel.now_ns)
-        attempt.notify, attempt.mail = self._ended, self._mail
-        result.id, result.depth, result.chain = attempt.id, attempt.depth, None
+        attempt.notify = self._ended
+        attempt.mail = self._mail
+        result.id = attempt.id
+        result.depth = attempt.depth
+        result.chain = None
 
     def _ended(self, attempt: Wait) -> None:
-        kernel, result, pause_ns = self._kernel, self._result, next(self._pauses_ns)
+        kernel = self._kernel
+        result = self._result
+        pause_ns = next(self._pauses_ns)
         if is_passing(attempt.error) and kernel.now_ns + pause_ns < result.deadline_ns:
             pause = kernel.waits.sleep(result.cell, pause_ns)
-            pause.notify, pause.mail = self.ask, self._mail
+            pause.notify = self.ask
+            pause.mail = self._mail
             return
-        result.done, result.value, result.error = True, attempt.value, attempt.error
+        result.done = True
+        result.value = attempt.value
+        result.error = attempt.error
         resume(kernel, result.cell, result)

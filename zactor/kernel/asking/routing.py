@@ -122,7 +122,8 @@ class Routing:
 
     def take(self, target: Ref[Any], mail: Mail, wait: Wait | None) -> str | None:
         """Take a message for an address. Return why there is no capacity for it, or None."""
-        kernel, message = self._kernel, mail.message
+        kernel = self._kernel
+        message = mail.message
         try:
             name, _, slot = parse_address(target.name)
             if is_stream(message):
@@ -210,7 +211,8 @@ class _NodeRoutes:
     """The messages for one node, and what is known of its leaders."""
 
     def __init__(self, kernel: Kernel, name: str) -> None:
-        self.kernel, self.name = kernel, name
+        self.kernel = kernel
+        self.name = name
         self.count = 0
         self.counts: Counter[str] = Counter()  # by place
         self.waiters: deque[Any] = deque()
@@ -241,7 +243,8 @@ class _NodeRoutes:
         """Give a message its outcome."""
         if routed.is_over:
             return
-        kernel, routed.is_over = self.kernel, True
+        kernel = self.kernel
+        routed.is_over = True
         kernel.routing.waiting -= 1
         self.count -= 1
         if (left := self.counts.pop(routed.place) - 1) > 0:
@@ -255,13 +258,15 @@ class _NodeRoutes:
             reason = "unhandled" if isinstance(error, Unhandled | Forbidden) else "stopped"
             kernel.dead_letter(reason, routed.mail, self.name + routed.place)
         if self.waiters and self.count <= NODE_MESSAGES_MAX >> 1 and left <= KEY_MESSAGES_MAX >> 1:
-            waiters, self.waiters = self.waiters, deque()
+            waiters = self.waiters
+            self.waiters = deque()
             kernel.mailroom.release(waiters)
 
     def fail(self, routed: RoutedMessage, error: Failure) -> None:
         """End a message that gets no further attempt. An earlier one may have taken effect."""
         if routed.open and routed.sort in (ASKED, SENT):
-            cause, error = error, OutcomeUnknown(f"{self.name}{routed.place} may have done it or not: {error}")
+            cause = error
+            error = OutcomeUnknown(f"{self.name}{routed.place} may have done it or not: {error}")
             error.__cause__ = cause
         self.finish(routed, None, error)
 
@@ -319,7 +324,8 @@ class _NodeRoutes:
     def _look(self, due_ns: int) -> None:
         if due_ns != self._look_ns:
             return
-        self._look_ns, now_ns = 0, self.kernel.now_ns
+        self._look_ns = 0
+        now_ns = self.kernel.now_ns
         busy = [route for route in self._routes if route.messages]
         for route in busy:
             route.go_on()
@@ -343,7 +349,8 @@ class _NodeRoutes:
                 self.fail(routed, ActorStopped(f"there is no node {self.name}"))
             elif routed.wait is not None and routed.wait.deadline_ns <= kernel.now_ns:
                 self.expire(routed)  # its asker has gone, so the kernel does not
-        before, kernel.current = kernel.current, NOTHING
+        before = kernel.current
+        kernel.current = NOTHING
         for name in instances:
             if name not in self._asked:
                 self._asked.add(name)
@@ -395,7 +402,9 @@ class _ShardRoute:
     """The session with one shard (go-back-N). `heard_ns`: when its leader last answered, or got work after a rest."""
 
     def __init__(self, node: _NodeRoutes, shard: int) -> None:
-        self._node, self._kernel, self.shard = node, node.kernel, shard
+        self._node = node
+        self._kernel = node.kernel
+        self.shard = shard
         self.leader: Ref[Any] | None = None
         self.messages: OrderedDict[int, RoutedMessage] = OrderedDict()
         self.heard_ns = self._term = self._last = self._round = 0
@@ -439,7 +448,9 @@ class _ShardRoute:
             else:
                 self._term = term
         elif term is not None and (self.leader is None or term > self._term):
-            self.leader, self._term, self.heard_ns = Ref(name), term, self._kernel.now_ns
+            self.leader = Ref(name)
+            self._term = term
+            self.heard_ns = self._kernel.now_ns
             self._go_back()
 
     def go_on(self) -> None:
@@ -465,7 +476,8 @@ class _ShardRoute:
             elif self._forgotten and routed.sort not in (INSPECTED, WAITING):
                 self._node.fail(routed, ActorStopped("its shard has dropped the session in which this was asked"))
         if self._forgotten:
-            self._session, self._forgotten = self._new_session(int(self._forgotten[1:12], 16) + 1), ""
+            self._session = self._new_session(int(self._forgotten[1:12], 16) + 1)
+            self._forgotten = ""
         self._unsent = deque(self.messages.values())
         self._send()
 
@@ -488,14 +500,18 @@ class _ShardRoute:
 
     def _attempt(self, leader: Ref[Any], routed: RoutedMessage) -> bool:
         """Send a message. Return False if the leader has no capacity for it."""
-        kernel, mail, sort, number = self._kernel, routed.mail, routed.sort, routed.number
+        kernel = self._kernel
+        mail = routed.mail
+        sort = routed.sort
+        number = routed.number
         if sort == TOLD:
             numbers = (*routed.given, (routed.place, 0))
         elif sort in (INSPECTED, WAITING):
             numbers = (("$", 0), (sort, 0), (routed.place, 0))
         else:
             self._session = self._session or self._new_session(0)
-            lowest, previous = next(iter(self._ordered)), next(reversed(self._flying), 0)
+            lowest = next(iter(self._ordered))
+            previous = next(reversed(self._flying), 0)
             how = REPEATED if routed.open and sort == ASKED else sort
             numbers = ((self._session, number), (how, lowest), (routed.place, previous), *routed.given)
         deadline_ns = kernel.now_ns + TELL_NS if routed.wait is None else routed.wait.deadline_ns
@@ -510,12 +526,14 @@ class _ShardRoute:
             attempt.message = _ACKNOWLEDGEMENT  # its answer does not have the type of the message's answer
         if number in self._ordered:
             self._flying[number] = None
-        routed.open, routed.newest = routed.open + 1, attempt.id
+        routed.open = routed.open + 1
+        routed.newest = attempt.id
         attempt.notify = partial(self._answered, routed, self._round)
         return True
 
     def _answered(self, routed: RoutedMessage, in_round: int, attempt: Wait) -> None:
-        error, is_current = attempt.error, in_round == self._round
+        error = attempt.error
+        is_current = in_round == self._round
         if is_current:
             self.heard_ns = self._kernel.now_ns
         if isinstance(error, NotYet):

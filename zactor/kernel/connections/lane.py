@@ -147,9 +147,11 @@ class FrameBuilder:
         """Return the names and letters as encoded at the end of a frame, and begin again. Blobs travel beside it."""
         if self.bodies:
             self.fold()
-        letters, known = self.letters, len(self.names)
+        letters = self.letters
+        known = len(self.names)
         if known != self._head_names:
-            self._head, self._head_names = encode(list(self.names)), known
+            self._head = encode(list(self.names))
+            self._head_names = known
         # Joined now and not when it is sent: a flood that waits is faster in large pieces than in many small ones.
         whole = b"".join((self._head, _COUNTS[len(letters)], *letters))
         letters.clear()
@@ -157,7 +159,8 @@ class FrameBuilder:
         if self.blobs:
             self.blobs = []
         if known > NAMES_KEPT:
-            self.names, self._head_names = {}, -1
+            self.names = {}
+            self._head_names = -1
         return whole
 
 
@@ -303,7 +306,9 @@ class Lane:
 
     def _sealed(self) -> Closed:
         batch = self.batch
-        messages, blobs, size = batch.count - self.controls, batch.blobs, batch.size
+        messages = batch.count - self.controls
+        blobs = batch.blobs
+        size = batch.size
         self.controls = 0
         return batch.close(), blobs, messages, size, self.last_ask
 
@@ -343,13 +348,16 @@ class Lane:
         """
         if self.batch.letters:
             self.close()
-        frames, self.frames = self.frames, deque()
+        frames = self.frames
+        self.frames = deque()
         self._closed_messages = self._closed_bytes = 0
         expired = []
         for rest, blobs, *_ in frames:
-            whole, first = decode_frame(frame(0, 0, (0, 0, 0), rest)), 0
+            whole = decode_frame(frame(0, 0, (0, 0, 0), rest))
+            first = 0
             for letter in unfolded(whole.letters):
-                pieces, first = tuple(blobs[first : first + letter.blobs]), first + letter.blobs
+                pieces = tuple(blobs[first : first + letter.blobs])
+                first = first + letter.blobs
                 names = whole.names[letter.kind], whole.names[letter.target], whole.names[letter.sender]
                 ask = letter.ask
                 left = 0 if ask is None else left_ns(letter.id)

@@ -175,7 +175,8 @@ class PeerLink:
         self.rights = rights  # of a client with its own key; None: it may do all that members may
         self.life = life  # the number of the client's life in this session, chosen by the side that answers
         self.is_reachable = True  # by the book
-        self.ours, self.theirs = CLOSED, NEW
+        self.ours = CLOSED
+        self.theirs = NEW
         self.because = ""  # why it was refused, or is gone
         self.has_moved = False  # a node has left the process: refs are looked up for each message
         self.paused: dict[str, deque[Any]] = {}  # by full actor there: the senders that wait for room
@@ -267,7 +268,8 @@ class PeerLink:
         elif self.is_welcome and source not in self.sources:
             return None
         self._step("a client says HELLO" if self.is_client else "it says HELLO")
-        self.protocol, self.reads_objects = protocol, reads_objects
+        self.protocol = protocol
+        self.reads_objects = reads_objects
         self.heard_ns = now_ns
         self.sources.add(source)
         key = self.us.key if self.rights is None else ""
@@ -296,7 +298,9 @@ class PeerLink:
         if welcome is None:
             return None
         if is_answer:
-            self.life, self.protocol, self.reads_objects = welcome.life, welcome.protocol, welcome.reads_objects
+            self.life = welcome.life
+            self.protocol = welcome.protocol
+            self.reads_objects = welcome.reads_objects
             self._step("it says WELCOME")
             self.heard_ns = now_ns
             self.sources.add(source)
@@ -311,10 +315,13 @@ class PeerLink:
     def _end(self, event: str, because: str, *, stays: bool | None = None) -> SessionLost:
         """End the session by that event. Messages for a process that never greeted stay, unless `stays` is False."""
         stays = self.theirs == NEW if stays is None else stays
-        lanes, sources, waiters = self.counted_lanes(), self.sources, []
+        lanes = self.counted_lanes()
+        sources = self.sources
+        waiters = []
         waiting = in_flight = 0
         if not stays:
-            waiting, in_flight = self.outbox_messages, sum(lane.in_flight for lane in lanes)
+            waiting = self.outbox_messages
+            in_flight = sum(lane.in_flight for lane in lanes)
             if self.ours == PARTING and self.theirs == LEAVING:
                 in_flight = 0  # all messages have arrived; only the last acknowledgements are missing
             waiters = self.turn_away()
@@ -350,7 +357,8 @@ class PeerLink:
 
     def replace(self, incarnation: int) -> None:
         """Begin again with another incarnation of the process."""
-        self.incarnation, self.session = incarnation, 1
+        self.incarnation = incarnation
+        self.session = 1
         self._step("replaced")
 
     def read_book(self, gone: str | None, *, is_reachable: bool) -> None:
@@ -503,7 +511,8 @@ class PeerLink:
         count = batch.count
         if count >= lane.quota:
             return 0
-        names, wire = batch.names, message.signed
+        names = batch.names
+        wire = message.signed
         if id == batch.next and (hlc, cause, root, wire, target, sender, ask) == batch.like:
             return self._tell_alike(message, id, ask is not None)
         known = len(names)
@@ -525,7 +534,8 @@ class PeerLink:
             batch.fold()
         batch.letters.append(letter)
         batch.count = count + 1
-        batch.next, batch.like = id + 1, (hlc, cause, root, wire, target, sender, ask)
+        batch.next = id + 1
+        batch.like = (hlc, cause, root, wire, target, sender, ask)
         batch.size = size = batch.size + size
         if ask is not None:
             lane.last_ask = id
@@ -535,11 +545,13 @@ class PeerLink:
 
     def _tell_packed(self, message: Message[Any], id: int, like: tuple[Any, ...]) -> int:  # noqa: A002
         """Do a `tell` for a class whose messages are prepared for the encoder."""
-        lane, (wire, pack) = self.mail, signed_and_packer(message.__class__)
+        lane = self.mail
+        (wire, pack) = signed_and_packer(message.__class__)
         if pack is None or wire not in lane.kinds:
             return 0
         hlc, cause, root, _, target, sender, ask = like
-        batch, like = lane.batch, (hlc, cause, root, wire, target, sender, ask)
+        batch = lane.batch
+        like = (hlc, cause, root, wire, target, sender, ask)
         count = batch.count + 1
         try:
             if id == batch.next and like == batch.like:
@@ -548,7 +560,8 @@ class PeerLink:
         except Exception:  # `post` raises it again with the reason
             return 0
         if batch.letters:
-            batch.next, batch.like = id + 1, like
+            batch.next = id + 1
+            batch.like = like
         return count
 
     def _tell_alike(self, message: Any, id: int, is_ask: bool) -> int:  # noqa: A002
@@ -596,7 +609,8 @@ class PeerLink:
                 ):
                     lane.keep(leaving)
                     break
-                lane.sequence, lane.asked = sequence, last_ask
+                lane.sequence = sequence
+                lane.asked = last_ask
                 lane.unacknowledged.append((sequence, size, messages, last_ask))
                 lane.unacknowledged_bytes += size
                 lane.sent_bytes += size
@@ -644,7 +658,8 @@ class PeerLink:
             if bulk.unacknowledged:
                 bulk.window.acknowledged(frame.acknowledged[BULK], now_ns)
             if self._is_shut:
-                self._is_shut, self.stirs = False, True
+                self._is_shut = False
+                self.stirs = True
         if theirs == LEAVING or self.ours == PARTING:
             self.stirs = True
         sequence = frame.sequence

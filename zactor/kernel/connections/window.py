@@ -52,7 +52,9 @@ class Window:
     def sent(self, frame: int, in_flight: int, now_ns: int) -> None:
         """Note that a frame was sent, with so many bytes in flight."""
         if not self._frame:
-            self._frame, self._in_flight, self._left_ns = frame, in_flight, now_ns
+            self._frame = frame
+            self._in_flight = in_flight
+            self._left_ns = now_ns
         elif in_flight > self._in_flight:
             self._in_flight = in_flight
 
@@ -66,10 +68,12 @@ class Window:
             self._began_ns = now_ns
             return
         if not self._shortest_ns:
-            self._shortest_ns, self._began_ns = trip_ns, now_ns
+            self._shortest_ns = trip_ns
+            self._began_ns = now_ns
             self._near_ns = NEAR_NS * max(self._in_flight, BLOCKS_BYTES) // BLOCKS_BYTES
         elif self.bytes > BLOCKS_BYTES and now_ns - self._began_ns > ROUTE_NS:
-            self.bytes, self._shortest_ns = BLOCKS_BYTES, 0
+            self.bytes = BLOCKS_BYTES
+            self._shortest_ns = 0
             return
         self._shortest_ns = min(self._shortest_ns, trip_ns)
         self._follow(trip_ns)

@@ -58,7 +58,8 @@ class BusyPeers:
                 for name in kernel.routing.instances(cell.name.partition("/")[0]):
                     process = kernel.peers.nodes.get(name, "")
                     patience_ns[process] = max(patience_ns.get(process, 0), cell.sharding.hung_after_ns)
-        key, because = kernel.peers.us.key, because[:BECAUSE_LENGTH_MAX]
+        key = kernel.peers.us.key
+        because = because[:BECAUSE_LENGTH_MAX]
         return {
             process: greeting(0, BUSY, BusySign(key, because, keeps_shards=not is_disk and busy_ns < limit_ns))
             for process, limit_ns in patience_ns.items()

@@ -119,7 +119,8 @@ class DeadLetterCounts:
         """Log the sums."""
         kernel = self._kernel
         kernel.publishing.settle()
-        sums, self._sums = self._sums, {}
+        sums = self._sums
+        self._sums = {}
         totals = kernel.dead.copy()
         for (reason, *_), (count, _) in sums.items():
             totals[reason] -= count

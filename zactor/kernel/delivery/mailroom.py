@@ -234,7 +234,8 @@ class Mailroom:
                 kind, body, blobs = unwrap(message)
                 layout = message.layout
             else:
-                kind, (body, blobs) = message.wire, split(message)
+                kind = message.wire
+                (body, blobs) = split(message)
                 layout = None if kind[:1] == "$" else layout_of(message.__class__)
             if layout is not None:
                 kind += layout.mark
@@ -280,7 +281,8 @@ class Mailroom:
         if error is None:
             load = cell.load() if ask.wants_load and cell is not None else None
             try:
-                body, layout = value, None
+                body = value
+                layout = None
                 blobs: tuple[bytes, ...] = ()
                 if value.__class__ is Opaque:
                     (_, body, blobs), layout = unwrap(value), value.layout
@@ -302,7 +304,8 @@ class Mailroom:
         """Give the new capacity on a lane to the senders that wait for it, if frames were sent."""
         for lane in link.lanes:
             if lane.waiters and not lane.full():
-                waiters, lane.waiters = lane.waiters, deque()
+                waiters = lane.waiters
+                lane.waiters = deque()
                 self.release(waiters)
 
     # --- capacity
@@ -386,7 +389,8 @@ class Mailroom:
     # --- in
     def take(self, link: PeerLink, frame: Frame, size: int, blobs: Sequence[bytes]) -> None:
         """Deliver the letters of a frame of `size` bytes. A bad letter does not affect the others."""
-        names, letters = frame.names, frame.letters
+        names = frame.names
+        letters = frame.letters
         if len(letters) == 1 and not (blobs or letters[0].count):
             self._take_letter(link, names, letters[0], size, ())
             return
@@ -411,14 +415,18 @@ class Mailroom:
 
     def take_allowed(self, link: PeerLink, rights: Rights, frame: Frame, size: int, blobs: Sequence[bytes]) -> None:
         """Deliver the letters of a client that its rights allow, and refuse all others."""
-        names, allowed, pieces = frame.names, [], list(blobs)
+        names = frame.names
+        allowed = []
+        pieces = list(blobs)
         if len(frame.letters) + sum(letter.count for letter in frame.letters) > FRAME_LETTERS:
             self._kernel.peers.note_rejection(f"key {rights.name}", "bad letter", "too many messages in a frame")
             return
         first = 0
         for letter in frame.letters:
             try:
-                kind, target, sender = names[letter.kind], names[letter.target], names[letter.sender]
+                kind = names[letter.kind]
+                target = names[letter.target]
+                sender = names[letter.sender]
                 because = rights.objection(link.process, kind, target, sender, letter)
             except IndexError:  # `take` reports it
                 because = ""
@@ -460,11 +468,14 @@ class Mailroom:
 
         This is the main cost of a message from another process for its receiver, so the code is written out for speed.
         """
-        kernel, count, asked = self._kernel, letter.count, letter.ask
+        kernel = self._kernel
+        count = letter.count
+        asked = letter.ask
         cell = kernel.cells[names[letter.target]]
         kind = names[letter.kind]
         handler = cell.wires.get(kind)
-        mailbox, sender = cell.mailbox, names[letter.sender]
+        mailbox = cell.mailbox
+        sender = names[letter.sender]
         name = kind.partition(MARK)[0] if handler is None else ""  # then the first message came as an `Opaque`
         if name in cell.wires or (handler is not None and handler.places is not None):
             return False
@@ -486,15 +497,22 @@ class Mailroom:
             return False
         if len(messages) != count:
             return False
-        number, cause, root, stamp = letter.id, letter.cause, letter.root, letter.hlc
+        number = letter.id
+        cause = letter.cause
+        root = letter.root
+        stamp = letter.hlc
         if asked is None:
             for message in messages:
                 number += 1
                 mailbox.append(Mail(message, number, cause, root, stamp, sender, None, size))
         else:
-            first, chain = self._asked(link, sender, number, asked), asked.chain
+            first = self._asked(link, sender, number, asked)
+            chain = asked.chain
             typed = None if handler is None else handler.message
-            process, deadline_ns, wants_load, flags = first.process, first.deadline_ns, first.wants_load, first.flags
+            process = first.process
+            deadline_ns = first.deadline_ns
+            wants_load = first.wants_load
+            flags = first.flags
             for message in messages:
                 number += 1
                 ask = RemoteAsk(process, number, deadline_ns, (*chain, (sender, number)), wants_load, typed, flags)
@@ -538,7 +556,9 @@ class Mailroom:
         """Deliver one letter. Return whether it was a message for an actor."""
         kernel = self._kernel
         try:
-            kind, target, sender = names[letter.kind], names[letter.target], names[letter.sender]
+            kind = names[letter.kind]
+            target = names[letter.target]
+            sender = names[letter.sender]
             if letter.blobs != len(bulk):
                 raise IndexError
         except IndexError:

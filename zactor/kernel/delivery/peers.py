@@ -141,7 +141,8 @@ class Peers:
         for process in [name for name in self.links if name not in entries and not name.startswith("@")]:
             self.lose(self.links[process], f"{process} is no part of the topology any more", final=True)
             self.links.pop(process).has_moved = True  # refs may keep the link, and the process may come back
-        before, self._entries = self._entries, entries
+        before = self._entries
+        self._entries = entries
         for name, process in self.nodes.items():
             if nodes.get(name) != process and process in self.links:
                 self.links[process].has_moved = True
@@ -160,7 +161,8 @@ class Peers:
             function()
         if links:
             self._kernel.following.on_book(links)
-        early, self._early = self._early, {}
+        early = self._early
+        self._early = {}
         for source, hello in early.values():
             self._on_hello(source, hello, is_late=True)
 
@@ -290,7 +292,8 @@ class Peers:
         """Send all letters that were posted in this pass."""
         kernel = self._kernel
         send = kernel.world.send if kernel.tap is None else kernel.ship
-        due, self.due = self.due, {}
+        due = self.due
+        self.due = {}
         for link in due:
             kernel.shipped += link.flush(send, kernel.now_ns)
             if kernel.backlogs.readers:
@@ -388,12 +391,16 @@ class Peers:
         except UNDECODABLE as problem:
             self.note_rejection(source, "bad HELLO", str(problem))
             return False
-        process, incarnation, expected = hello.process, hello.incarnation, hello.expected
+        process = hello.process
+        incarnation = hello.incarnation
+        expected = hello.expected
         route = ConnectionRoute.parse(source)
         if route is None or (process, incarnation, CONTROL) != route[:3] or not route.token:
             self.note_rejection(source, "false name", f"calls itself {process!r} {incarnation}")
             return False
-        us, link, rights = self.us, self.links.get(process), self.rights_of(source)
+        us = self.us
+        link = self.links.get(process)
+        rights = self.rights_of(source)
         if rights is not None and (process[:1] != "@" or (link is not None and link.rights != rights)):
             self.note_rejection(source, "false name", f"key {rights.name} calls itself {process!r}")
             return False
@@ -532,7 +539,9 @@ class Peers:
     def _lost(
         self, link: PeerLink, lost: SessionLost, *, again: bool, final: bool = False, is_parting: bool = False
     ) -> None:
-        kernel, process, because = self._kernel, link.process, lost.because
+        kernel = self._kernel
+        process = link.process
+        because = lost.because
         asks = self._asks_of(link)
         if not lost.stays:
             # One death ends several sessions: the connection breaks, the book says that the process has ended, and

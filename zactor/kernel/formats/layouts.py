@@ -119,7 +119,8 @@ def _node(annotation: Any, within: tuple[Any, ...]) -> Node:
     """A type as plain values. A struct within itself is its name."""
     if annotation == Bulk:
         return "Bulk"
-    origin, arguments = typing.get_origin(annotation), typing.get_args(annotation)
+    origin = typing.get_origin(annotation)
+    arguments = typing.get_args(annotation)
     if origin is typing.Annotated:
         return _node(arguments[0], within)
     if isinstance(annotation, typing.TypeVar) or annotation is Any:
@@ -237,7 +238,8 @@ def _plan(writer: Node, kind: Any, within: tuple[Any, ...]) -> Mapper | None:
         kind = typing.get_args(kind)[0]
     if kind in within or _bare(writer) == _bare(_node(kind, ())):
         return None
-    origin, arguments = typing.get_origin(kind), typing.get_args(kind)
+    origin = typing.get_origin(kind)
+    arguments = typing.get_args(kind)
     if origin in (typing.Union, types.UnionType) or (isinstance(writer, list) and writer[0] == "union"):
         return _plan_union(writer, arguments if origin in (typing.Union, types.UnionType) else (kind,), within)
     own = origin or kind
@@ -311,7 +313,8 @@ def _needed(kind: Any) -> set[str]:
     """The fields that have no default."""
     if not issubclass(kind, msgspec.Struct):
         return {name for name, _, _ in fields_of(kind)} - _defaults(kind).keys()
-    names, defaults = kind.__struct_encode_fields__, kind.__struct_defaults__
+    names = kind.__struct_encode_fields__
+    defaults = kind.__struct_defaults__
     with_one = zip(names[len(names) - len(defaults) :], defaults, strict=True)
     return set(names) - {name for name, default in with_one if default is not msgspec.NODEFAULT}
 

@@ -82,7 +82,8 @@ def capacity_of(kind: type[Actor]) -> tuple[HandlerCapacity, ...]:
 
 
 def _described(handlers: dict[str, Handler]) -> HandlerCapacity:
-    first, messages = next(iter(handlers.values())), tuple(handlers)
+    first = next(iter(handlers.values()))
+    messages = tuple(handlers)
     if first.batch and first.message is not Opaque:  # a balancer takes batches, and works on none
         # One batch more than can run: it forms at the worker meanwhile.
         return HandlerCapacity(messages, first.batch * (1 + (first.concurrency or 1)), first.batch, first.wait_ns > 0)
@@ -108,9 +109,11 @@ def answered_locally(kernel: Kernel, target: Ref[Any], wait: Wait) -> bool:
     if link is None:
         value, error = _answer(kernel, type(wait.message), target.name, wait.cell.name)
     elif not link.is_open or link.is_leaving:  # its version is known only after the greeting
-        value, error = None, ConnectionLost(f"{link.process} is not connected", "not sent")
+        value = None
+        error = ConnectionLost(f"{link.process} is not connected", "not sent")
     elif link.protocol < PROTOCOL_MIN:
-        value, error = None, Unhandled(f"{link.process} runs an older version of zactor")
+        value = None
+        error = Unhandled(f"{link.process} runs an older version of zactor")
     else:
         return False
     kernel.unsent += 1

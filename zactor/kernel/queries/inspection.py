@@ -116,7 +116,8 @@ def _awaited(wait: Wait) -> str | None:
     if wait.operation is not None:
         names: dict[type, str] = {InThread: "a thread", Call: "a library", Listen: "its port", Hear: "its port"}
         return names.get(type(wait.operation), "its disk")
-    waits, disk = wait.cell.kernel.waits, wait.cell.disk
+    waits = wait.cell.kernel.waits
+    disk = wait.cell.disk
     if wait.cell.durable is not None:
         return "its disk"
     if disk is not None and (wait in disk.wanted or any(wait in sync[-1] for sync in waits.syncs.values())):

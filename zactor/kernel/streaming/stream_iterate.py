@@ -32,12 +32,14 @@ class IterationHandle:
         self._cell = cell
         iteration = Iteration(self._kernel.waits.threads_of(cell))
         self._first: Iterate | None = Iterate(source, values, named, iteration)
-        self._next, self._last = Iterate(source, (), {}, iteration), Iterate(source, (), {}, iteration, is_last=True)
+        self._next = Iterate(source, (), {}, iteration)
+        self._last = Iterate(source, (), {}, iteration, is_last=True)
         self.has_ended = False
 
     def step(self) -> Wait:
         """Begin to take the next item. The result is a list with the item, or an empty one at the end."""
-        operation, self._first = self._first or self._next, None
+        operation = self._first or self._next
+        self._first = None
         return self._kernel.waits.operate(self._cell, operation, None)
 
     async def finish(self) -> None:

@@ -100,7 +100,8 @@ def _list_decoder(kind: Any) -> tuple[Layout | None, Callable[[bytes], list[Any]
 
 def read_items(kind: Any, part: StreamPart, add: Callable[[list[Any]], None]) -> None:
     """Decode a part and `add` its items. Raises as `read_answer` does, after it has added those before the bad one."""
-    layout, items = part.layout, None
+    layout = part.layout
+    items = None
     if kind is Opaque:
         items = [Opaque(name="", body=body, blobs=part.blobs, layout=layout) for body in _bodies(part.items)]
     elif not part.blobs:

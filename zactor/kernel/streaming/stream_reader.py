@@ -45,7 +45,9 @@ class StreamInflow:
     """The parts of one stream that its reader has not taken. `on_news` is called when `take` has a new result."""
 
     def __init__(self, kernel: Kernel, wait: Wait, timeout_ns: int) -> None:
-        self._kernel, self.wait, self._timeout_ns = kernel, wait, timeout_ns
+        self._kernel = kernel
+        self.wait = wait
+        self._timeout_ns = timeout_ns
         self.on_news: Callable[[], None] = _nothing
         self.unread: deque[Any] = deque()  # the reader's decoded items: it makes progress while they become fewer
         self._ready: deque[StreamPart] = deque()
@@ -139,7 +141,8 @@ class StreamInflow:
         self._consumed_bytes += self._taken_bytes
         self._taken_items = self._taken_bytes = self._seen_unread = 0
         self.deadline_ns = self._kernel.world.now_ns() + self._timeout_ns
-        items, size = self._consumed_items - self._told.items, self._consumed_bytes - self._told.size
+        items = self._consumed_items - self._told.items
+        size = self._consumed_bytes - self._told.size
         if items >= WINDOW_ITEMS // 2 or size >= WINDOW_BYTES // 2:
             self._send_credit()
 
@@ -171,7 +174,8 @@ class StreamInflow:
     def close(self, error: Failure) -> None:
         """Cancel the handler, and drop what has arrived. The reader gets the error, unless it has had all items."""
         if self._ready or self.unread or not self.has_ended:
-            self.has_ended, self._error = True, error
+            self.has_ended = True
+            self._error = error
         self._ready.clear()
         self._early.clear()
         self.unread.clear()
@@ -192,7 +196,8 @@ class StreamItems(Generic[A]):
     """The decoded items of one stream: what the readers of actors, clients and tests share."""
 
     def __init__(self, inflow: StreamInflow) -> None:
-        self._inflow, self._unread = inflow, inflow.unread
+        self._inflow = inflow
+        self._unread = inflow.unread
         self._kind = inflow.wait.message.__class__
         self._failure: Failure | None = None  # the reader's own: a bad item, or `close`
 
@@ -295,7 +300,8 @@ class _Batches:
         return self.wait
 
     def __call__(self) -> None:
-        kernel, wait = self._cell.kernel, self.wait
+        kernel = self._cell.kernel
+        wait = self.wait
         if wait is None or wait.id not in kernel.pending:
             return
         try:

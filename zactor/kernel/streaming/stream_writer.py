@@ -47,7 +47,9 @@ class StreamWriter:
 
     def __init__(self, cell: Cell, mail: Mail, generator: AsyncGenerator[Any, None]) -> None:
         self._kernel: Kernel = cell.kernel
-        self._cell, self._mail, self._generator = cell, mail, generator
+        self._cell = cell
+        self._mail = mail
+        self._generator = generator
         self._item_kind = item_kind(mail.message.__class__)
         self._layout = answer_layout(self._item_kind)
         self.iterations: list[IterationHandle] = []  # those of `self.iterate`, which end with the handler
@@ -68,7 +70,8 @@ class StreamWriter:
 
     async def run(self) -> int:
         """Send all items of the generator, and return their count."""
-        ask, streams = self._mail.ask, self._kernel.streams
+        ask = self._mail.ask
+        streams = self._kernel.streams
         if ask is None:
             raise Refused(f"{type(self._mail.message).__name__} is a Stream, and nobody reads it")
         streams.sources[ask.process, ask.id] = self
@@ -130,7 +133,8 @@ class StreamWriter:
             except BaseException as thrown:
                 error = thrown
                 self._note(thrown)
-            self._run, self._run_began_ns = 0, self._kernel.now_ns
+            self._run = 0
+            self._run_began_ns = self._kernel.now_ns
             try:
                 wait = step.send(None) if error is None else step.throw(error)
             except StopIteration as ready:
@@ -193,7 +197,8 @@ class StreamWriter:
             return
         kernel = self._kernel
         part = StreamPart(self._parts, len(self._bodies), joined(self._bodies), blobs, self._layout)
-        self._bodies, self._part_bytes = [], ARRAY_BYTES
+        self._bodies = []
+        self._part_bytes = ARRAY_BYTES
         self._parts += 1
         self._items += part.count
         self._bytes += part.size
@@ -236,10 +241,13 @@ class StreamWriter:
 
     def _grant(self) -> None:
         """Let a waiting handler go on, if the window and the outbox have room."""
-        kernel, wait, credit = self._kernel, self._waiting, self._credit
+        kernel = self._kernel
+        wait = self._waiting
+        credit = self._credit
         if wait is None or wait.id not in kernel.pending:
             return
-        items_max, bytes_max = credit.items + WINDOW_ITEMS, credit.size + WINDOW_BYTES
+        items_max = credit.items + WINDOW_ITEMS
+        bytes_max = credit.size + WINDOW_BYTES
         if self._is_ending:
             if credit.parts >= self._large_parts:
                 kernel.streams.settle(wait, None, None)

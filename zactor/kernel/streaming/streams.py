@@ -44,13 +44,15 @@ class StreamRelay:
     """Passes the parts of a worker's stream to the reader of `mail`, and its credit back."""
 
     def __init__(self, cell: Cell, mail: Mail) -> None:
-        self._cell, self._mail = cell, mail
+        self._cell = cell
+        self._mail = mail
         self.number = 0  # of the ask to the worker
         self.has_parts = False
 
     def reading(self) -> int:
         """Return `has_parts` to the actor. It changes between turns, so it is recorded as a clock is."""
-        tap, value = self._cell.kernel.tap, int(self.has_parts)
+        tap = self._cell.kernel.tap
+        value = int(self.has_parts)
         return value if tap is None else int(tap.reading(self._cell, value))
 
     def on_part(self, part: StreamPart) -> None:
@@ -85,7 +87,8 @@ class Streams:
             name = message.name if message.__class__ is Opaque else type(message).__name__
             raise TypeError(f"{name} is no Stream, so it has one answer: use ask in place of stream")
         inflow = StreamInflow(self._kernel, Wait(cell, 0), timeout_ns)
-        inflow.wait.reader, inflow.wait.notify = inflow, inflow.on_answer
+        inflow.wait.reader = inflow
+        inflow.wait.notify = inflow.on_answer
         current = self._kernel.current
         self._ask(inflow.wait, without_ask(current), target, message, SHIELDED * is_shielded(current))
         self.inflows[inflow.wait.id] = inflow
@@ -104,7 +107,8 @@ class Streams:
 
     def iterate(self, cell: Cell, source: Any, values: tuple[Any, ...], named: dict[str, Any]) -> LibraryItems[Any]:
         """Do an `Actor.iterate`."""
-        handle, ask = IterationHandle(cell, source, values, named), self._kernel.current.ask
+        handle = IterationHandle(cell, source, values, named)
+        ask = self._kernel.current.ask
         writer = None if ask is None else self.sources.get((ask.process, ask.id))
         if isinstance(writer, StreamWriter):
             writer.iterations = [*(each for each in writer.iterations if not each.has_ended), handle]
@@ -112,7 +116,8 @@ class Streams:
 
     def relay(self, cell: Cell, later: Later[Any], target: Ref[Any], message: Opaque) -> Wait:
         """Ask a worker for the stream that `later` answers. Its parts go to the reader; the result is only its end."""
-        mail, before = later.mail, getattr(later, "relay", None)
+        mail = later.mail
+        before = getattr(later, "relay", None)
         if before is not None and (before.has_parts or before.number in self._kernel.pending):
             raise RuntimeError("this stream was forwarded before: its reader would get items twice")
         wait = Wait(cell, 0)
@@ -125,7 +130,8 @@ class Streams:
 
     def _ask(self, wait: Wait, cause: Mail, target: Ref[Any], message: Any, flags: int) -> None:
         kernel = self._kernel
-        before, kernel.current = kernel.current, cause
+        before = kernel.current
+        kernel.current = cause
         try:
             kernel.ask(wait.cell, target, message, 2 * ENDLESS_NS, wait, flags)
         finally:
@@ -162,7 +168,8 @@ class Streams:
 
     def send_part(self, cell: Cell, mail: Mail, part: StreamPart) -> None:
         """Send a part to the asker of a message."""
-        kernel, ask = self._kernel, mail.ask
+        kernel = self._kernel
+        ask = mail.ask
         if isinstance(ask, Wait):
             if ask.reader is not None and ask.id in kernel.pending:
                 ask.reader.on_part(part)
@@ -186,7 +193,8 @@ class Streams:
 
     def flush(self, cell: Cell, mail: Mail) -> None:
         """Send the parts for the asker of a message now. Cancel its handler if that asker is gone."""
-        kernel, ask = self._kernel, mail.ask
+        kernel = self._kernel
+        ask = mail.ask
         assert ask is not None, "only asks are answered by parts"
         if isinstance(ask, Wait) and (ask.reader is None or ask.id not in kernel.pending):
             kernel.given_up(cell.name, ask.id, "")

@@ -40,7 +40,9 @@ class Audience:
             subscriber = self.subscribers[name] = Subscriber(next(self._orders))
         else:
             self._unlist(name, subscriber)
-        subscriber.interests, subscriber.process, subscriber.is_away = interests, process, False
+        subscriber.interests = interests
+        subscriber.process = process
+        subscriber.is_away = False
         self.of_process[process] += 1
         self.keyed += sum(each.key != "*" for each in interests)
         for key in _keys(interests):
@@ -63,7 +65,8 @@ class Audience:
 
     def wanting(self, topic: str, kind: type, key: str) -> list[str]:
         """Return the subscribers that want a message, in the order in which they came."""
-        everybody, names = self.subscribers, self._by_key.get(None, {}) | self._by_key.get(key, {})
+        everybody = self.subscribers
+        names = self._by_key.get(None, {}) | self._by_key.get(key, {})
         found = [name for name in names if wants(everybody[name].interests, topic, kind, key)]
         return sorted(found, key=lambda name: everybody[name].order)
 

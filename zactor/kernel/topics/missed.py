@@ -14,7 +14,8 @@ import msgspec
 
 from zactor.topics import Interests, wants
 
-DROPPED, PUBLISHED = "$dropped", "$published"
+DROPPED = "$dropped"
+PUBLISHED = "$published"
 
 KEYS_MAX = 10_000
 """Most keys of one topic and class that a publisher counts singly. All further ones have one count together."""

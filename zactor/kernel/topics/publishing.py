@@ -170,7 +170,8 @@ class Publishing:
 
     def spread(self, fan: _Fan, mail: Mail, body: bytes, blobs: tuple[bytes, ...]) -> None:
         """Give a message to its receivers. This is the main cost of a publisher, so it is written out for speed."""
-        kernel, number = self._kernel, mail.id
+        kernel = self._kernel
+        number = mail.id
         for cell in fan.cells:
             kernel.unsent -= 1
             if len(cell.mailbox) < cell.capacity and not cell.waiters:
@@ -198,7 +199,9 @@ class Publishing:
 
     def _post(self, way: _Way, mail: Mail, body: bytes, blobs: tuple[bytes, ...]) -> bool:
         """Begin a letter. Return False if there is no capacity, or nobody to take it."""
-        kernel, link, lane = self._kernel, way.link, way.lane
+        kernel = self._kernel
+        link = way.link
+        lane = way.lane
         if link is None or link.is_over:
             return self._shut(way, "peer lost")
         if link.is_leaving or link.has_said_bye:
@@ -214,12 +217,14 @@ class Publishing:
         numbers = mail.id, mail.cause, mail.root, mail.hlc
         lane.post(way.kind, way.audience, way.sender, numbers, msgspec.Raw(body), None, blobs, is_message=True)
         if lane.batch.letters and not blobs:
-            lane.batch.next, lane.batch.like = mail.id + 1, (way, mail.hlc, mail.cause, mail.root)
+            lane.batch.next = mail.id + 1
+            lane.batch.like = (way, mail.hlc, mail.cause, mail.root)
         kernel.peers.touch(link)
         return True
 
     def _shut(self, way: _Way, reason: str) -> bool:
-        way.shut, way.reason = self._kernel.hlc, reason
+        way.shut = self._kernel.hlc
+        way.reason = reason
         way.has_untold = way.link is not None and way.link.is_client
         self._log_soon()
         return False
@@ -269,7 +274,8 @@ class Publishing:
         return fan
 
     def _fan(self, publisher: str, outlet: _Outlet, names: Iterable[str], message: Message[Any]) -> _Fan:
-        kernel, kind = self._kernel, message.__class__
+        kernel = self._kernel
+        kind = message.__class__
         fan = _Fan([], [], not bulk_fields(kind) and packer(kind) is None)
         far: dict[PeerLink | None, list[str]] = {}
         for name in names:
@@ -379,7 +385,9 @@ class Publishing:
                     continue
                 if each.sent > each.done:
                     unsure[name] = unsure.get(name, 0) + each.sent - each.done
-                each.is_away, each.sent, each.done = True, 0, 0
+                each.is_away = True
+                each.sent = 0
+                each.done = 0
                 if process[:1] == "@":
                     outlet.remove(name)
                     outlet.untold.pop(name, None)  # its next session begins with the count of all messages

@@ -65,7 +65,8 @@ class Subscribing:
         """Subscribe an actor here until it stops, wherever the publisher runs now or later."""
         self._kernel.ledger.is_on = True
         feed = self.feeds.setdefault((publisher, cell.name), SubscriptionFeed(cell, interests))
-        feed.interests, feed.process = interests, ""
+        feed.interests = interests
+        feed.process = ""
         self._publishers.setdefault(cell.name, {})[publisher] = None
         self._subscribers.setdefault(publisher, {})[cell.name] = feed
         self._announce(publisher, feed)
@@ -105,7 +106,9 @@ class Subscribing:
     def _announce(self, publisher: str, feed: SubscriptionFeed) -> None:
         process = self._kernel.peers.process_of(publisher)
         if process != feed.process and self._tell(process, publisher, feed.cell.name, feed.interests, feed.last):
-            feed.process, feed.came, feed.reported = process, 0, (0, feed.reported[1])
+            feed.process = process
+            feed.came = 0
+            feed.reported = (0, feed.reported[1])
 
     def _tell(self, process: str, publisher: str, name: str, interests: Interests, after: int) -> bool:
         kernel = self._kernel
@@ -144,8 +147,12 @@ class Subscribing:
     # --- messages
     def take(self, link: PeerLink, names: list[str], letter: Letter, size: int, bulk: tuple[bytes, ...]) -> None:
         """Deliver all messages of a letter, each of `size` bytes, to all subscribers that it names."""
-        kernel, kind, publisher = self._kernel, names[letter.kind], names[letter.sender]
-        count, targets, layout = 1 + letter.count, targets_of(names[letter.target]), link.layouts.get(kind)
+        kernel = self._kernel
+        kind = names[letter.kind]
+        publisher = names[letter.sender]
+        count = 1 + letter.count
+        targets = targets_of(names[letter.target])
+        layout = link.layouts.get(kind)
         kernel.received += letter.count
         kernel.unsent -= count * (len(targets) - 1)
         decoded: dict[type, list[Mail]] = {}  # all mailboxes hold the same mail, unless it can change
@@ -187,7 +194,8 @@ class Subscribing:
     def _deliver(self, feed: SubscriptionFeed, mail: list[Mail], size: int) -> None:
         cell = feed.cell
         if cell.mailbox.__class__ is tuple:  # its first message
-            cell.mailbox, cell.limit = deque(), cell.capacity
+            cell.mailbox = deque()
+            cell.limit = cell.capacity
         if (
             cell.deferred is not None and mail and cell.deferred.takes(feed.process, mail[0])
         ):  # they keep their order with tells
@@ -229,7 +237,8 @@ class Subscribing:
                 self._report_soon()
 
     def _report(self, publisher: str, feed: SubscriptionFeed) -> None:
-        cell, link = feed.cell, self._kernel.peers.links.get(feed.process)
+        cell = feed.cell
+        link = self._kernel.peers.links.get(feed.process)
         waiting = cell.waiting_count() + sum(task.mail.sender == publisher for task in cell.tasks or ())
         done = feed.came - waiting
         if link is not None and done > feed.reported[0]:
@@ -239,7 +248,9 @@ class Subscribing:
 
 
 def _as_mail(messages: list[Any], publisher: str, letter: Letter, size: int) -> list[Mail]:
-    cause, root, stamp = letter.cause, letter.root, letter.hlc
+    cause = letter.cause
+    root = letter.root
+    stamp = letter.hlc
     return [
         Published(message, number, cause, root, stamp, publisher, None, size)
         for number, message in enumerate(messages, letter.id)
