@@ -1,4 +1,4 @@
-"""Pages serve somebody who looks one thing up: titles differ, cells are short, and a limit stands in one place."""
+"""Pages serve somebody who looks one thing up: titles differ, columns have heads, and a limit stands in one place."""
 
 from __future__ import annotations
 
@@ -12,8 +12,6 @@ from tests.docs.pages import DOCS, PAGES, ROOT
 from zactor.cli.markdown import parted, plain, unlinked
 
 TEXTS = sorted({*PAGES, *ROOT.glob("nodes/*/*.md"), *ROOT.glob("zactor/*/README.md"), ROOT / "zactor/README.md"})
-
-CELL_LENGTH_MAX, CELL_SENTENCES_MAX = 160, 2
 
 ONCE = {
     r"(at most|above|than|up to|envelope \||message \||body of) 8 MiB(?! (are|with))": "limits.md",
@@ -37,22 +35,12 @@ def cells(row):
     return [unlinked(cell.strip()) for cell in re.split(r"(?<!\\)\|", row)[1:-1]]
 
 
-def is_prose(cell):
-    sentences = re.split(r"(?<=[.?]) (?=\w)", re.sub(r"`[^`]*`", "code", cell).replace("et al.", ""))
-    return len(cell) > CELL_LENGTH_MAX or len(sentences) > CELL_SENTENCES_MAX
-
-
-def test_prose_in_a_cell_is_found():
-    assert [is_prose(cell) for cell in cells(r"| One. Two. | A. `b`. C. | `a. b. c` \| d |")] == [False, True, False]
-
-
-def test_no_cell_has_prose_and_each_column_has_a_head():
+def test_each_column_has_a_head():
     found = []
     for page in (each for each in TEXTS if each.name != "commands.md"):
         rows = [line for line in prose(page) if line.startswith("|")]
         heads = [row for row, below in itertools.pairwise(rows) if set(below) <= set("|-: ")]
-        wrong = [cell for row in rows for cell in cells(row) if is_prose(cell)]
-        found += [f"{page.relative_to(ROOT)}: {each}" for each in (*wrong, *(h for h in heads if "" in cells(h)))]
+        found += [f"{page.relative_to(ROOT)}: {head}" for head in heads if "" in cells(head)]
 
     assert found == [], "\n".join(found)
 

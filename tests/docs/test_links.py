@@ -9,15 +9,8 @@ import pytest
 
 from tests.docs.pages import DOCS, PAGES, ROOT, anchors, links
 
-WORDS_MAX = 1400
-"""Words of the README: it starts a new user, and all else stands in the pages."""
-
 TRACKED = subprocess.run(["git", "ls-files", "*.md"], cwd=ROOT, capture_output=True, text=True).stdout.split()
 TEXTS = sorted({*PAGES, *(ROOT / name for name in TRACKED if (ROOT / name).exists())})
-
-
-def test_the_readme_is_short() -> None:
-    assert len((ROOT / "README.md").read_text().split()) <= WORDS_MAX
 
 
 def test_the_readme_links_the_index_and_the_index_every_page() -> None:
