@@ -20,7 +20,7 @@ from zactor.message import decoder, encode
 from zactor.replication.logfiles import PART_SIZE_MAX, LogFiles, UnusableLog
 from zactor.replication.snapshots import JOURNAL, SNAPSHOT, numbers, read_snapshot
 from zactor.storage.disk import Disk
-from zactor.storage.journal import LostEnd
+from zactor.storage.journal import DamagedRecord, LostEnd
 from zactor.storage.length import choices_when_alone
 
 from .ballots import ZERO, Ballot
@@ -149,7 +149,10 @@ class PaxosStorage(LogFiles[PaxosHead]):
             return self.head()
         # A snapshot gets its name when it is complete. Older ones are deleted soon.
         number = snapshots[-1]
-        snapshot = await read_snapshot(self._disk, f"{SNAPSHOT}{number}")
+        try:
+            snapshot = await read_snapshot(self._disk, f"{SNAPSHOT}{number}")
+        except Corrupt as error:
+            raise UnusableLog(str(error)) from None
         head = self._check_head(snapshot, f"{SNAPSHOT}{number}")
         restore(snapshot.hand_over())
         self._restored(number, snapshot.size)
@@ -160,6 +163,8 @@ class PaxosStorage(LogFiles[PaxosHead]):
             payloads = await self._open(number).recover(self._least_size(number))
         except LostEnd as error:
             raise Corrupt(f"{error}; {choices_when_alone()}") from None
+        except DamagedRecord as error:
+            raise UnusableLog(str(error)) from None
         self._sizes[number] = self._journal.size
         if not payloads:  # a crash came after its name was durable, and before its first record
             await self._append_first(self._journal, number)

@@ -18,7 +18,7 @@ from zactor.replication.identity import PeerMemory, write_down
 from zactor.replication.logfiles import PART_SIZE_MAX, LogFiles, UnusableLog
 from zactor.replication.snapshots import JOURNAL, SNAPSHOT, numbers, read_snapshot
 from zactor.storage.disk import Disk
-from zactor.storage.journal import Hole, LostEnd
+from zactor.storage.journal import DamagedRecord, Hole, LostEnd
 from zactor.storage.length import choices_when_alone
 
 from .core import HardState, RaftSave
@@ -102,6 +102,8 @@ class RaftStorage(LogFiles[RaftHead]):
             members, torn_size = await self._read_journals(journals, replay, damaged)
         except LostEnd as error:
             raise Corrupt(f"{error}; {choices_when_alone()}") from None
+        except DamagedRecord as error:
+            raise UnusableLog(str(error)) from None
         if lost_end := self._lost_end():
             damaged += [lost_end] * (lost_end not in damaged)
             replay.lose_end(self._length.known.facts)

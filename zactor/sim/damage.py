@@ -6,7 +6,7 @@ from typing import Any
 
 from zactor.entities.store import PLACEMENT_NAME
 from zactor.kernel.cell import Cell
-from zactor.replication.snapshots import JOURNAL, numbers
+from zactor.replication.snapshots import JOURNAL, SNAPSHOT, numbers
 from zactor.sim.disk import Files, Key, Machine
 from zactor.sim.heap import IntegerRng
 from zactor.storage.journal import HEADER, scan
@@ -36,6 +36,23 @@ def cut_journals(files: Files, rng: IntegerRng) -> bool:
         files[key] = content[:size] if rng.percent(70) else content[:size].ljust(len(content), b"\0")
         is_cut = True
     return is_cut
+
+
+def flip_log(files: Files, rng: IntegerRng) -> bool:
+    """Flip a bit in a record of one journal or snapshot. Return whether there was such a file."""
+    sizes = {
+        (folder, file): scan(content).size
+        for (folder, file), content in sorted(files.items())
+        if file.startswith((JOURNAL, SNAPSHOT))
+    }
+    with_records = [key for key, size in sizes.items() if size]
+    if not with_records:
+        return False
+    key = rng.pick(with_records)
+    flipped = bytearray(files[key])
+    flipped[rng.below(sizes[key])] ^= 1 << rng.below(8)
+    files[key] = bytes(flipped)
+    return True
 
 
 def flip_blocks(hosts: list[tuple[Machine, Cell]], rng: IntegerRng) -> list[tuple[Machine, Key]]:

@@ -55,6 +55,7 @@ class SimulatedProcess:
         self.world: ProcessWorld | None = None
         self.bound = False
         self.gone: str | None = None
+        self.failure = ""  # why one of its nodes has failed last
         self.restarts = Restarts()
         self.ready: set[str] = set()  # its nodes that are ready, in this incarnation
 
@@ -196,6 +197,7 @@ class SimLauncher:
         else:
             member.ready.discard(node)
         if state == "failed":
+            member.failure = because
             self._sim.push(self._sim.now_ns, self._fail, world, because)
 
     def _fail(self, world: ProcessWorld, because: str) -> None:

@@ -11,10 +11,11 @@ from typing import NamedTuple, cast
 
 from zactor.entities.store import ShardHost
 from zactor.kernel.cell import Cell
+from zactor.replication.logfiles import MEND
 from zactor.replication.member import Member
 from zactor.replication.messages import Recover
 from zactor.replication.resizing import LetGo, MayGo, Welcome
-from zactor.sim.damage import cut_journals, flip_blocks
+from zactor.sim.damage import cut_journals, flip_blocks, flip_log
 from zactor.sim.disk import Files, Machine
 from zactor.sim.heap import SECOND_NS, WALL_NS
 from zactor.sim.operator import OPERATOR, SimOperator, Steps
@@ -154,8 +155,10 @@ class Procedures:
 
     def _flip_copies(self, name: str, _fault: Fault) -> Steps[bool]:
         """Flip a bit in each copy of each shard, and wait until all those files are written again."""
-        if not self._can_repair(name) or not self._topology.nodes[name.partition("/")[0]].sharding:
+        if not self._can_repair(name):
             return False
+        if not self._topology.nodes[name.partition("/")[0]].sharding:
+            return (yield from self._flip_members(name))
         self._nemesis.calm()
         yield from self._operator.until_healthy()
         hosts = [self._operator.cells()[each] for each in self._replicas_of(name)]
@@ -164,6 +167,38 @@ class Procedures:
             lambda: next((f"{'/'.join(key)} is not repaired" for machine, key in flipped if key in machine.files), "")
         )
         return bool(flipped)
+
+    def _flip_members(self, name: str) -> Steps[bool]:
+        """Flip a bit in the files of each member of a group. The next member follows when the group is healthy."""
+        operator = self._operator
+        if not isinstance(operator.actor(name), Member):
+            return False
+        self._nemesis.calm()
+        is_flipped = False
+        for member in self._replicas_of(name):
+            yield from operator.until_healthy()
+            yield from operator.stop([member])
+            files = self._machine(member).copy(member)
+            is_flipped |= flip_log(files, self._rng)
+            self._machine(member).put_back(files, member)
+            yield from self._start_damaged(member)
+        return is_flipped
+
+    def _start_damaged(self, name: str) -> Steps[None]:
+        """Start a member. If it refuses its files, follow its advice and remove its folder."""
+        operator = self._operator
+        (process_name,) = self._nemesis.processes([name])
+        process = self._launcher.members[process_name]
+        process.failure = ""
+        operator.start([name])
+        yield from operator.until(
+            lambda: "" if operator.actor(name) or MEND in process.failure else f"{name} is not ready: {process.failure}"
+        )
+        if MEND in process.failure:
+            self._sim.acted["folder_refused"] += 1
+            yield from operator.stop([name])
+            self._machine(name).put_back({}, name)
+            operator.start([name])
 
     def _lose_host(self, name: str, _fault: Fault) -> Steps[bool]:
         """Let the computer of a replica die with its disk. After a while an empty one takes its place."""

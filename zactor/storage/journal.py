@@ -86,6 +86,13 @@ class LostEnd(Corrupt):
 LostEnd.wire = Corrupt.wire  # other processes get only the text
 
 
+class DamagedRecord(Corrupt):
+    """A record of a journal is damaged, and no crash explains that."""
+
+
+DamagedRecord.wire = Corrupt.wire
+
+
 class Hole(msgspec.Struct, frozen=True):
     """Damage in the middle of a journal: so many bytes at that offset, with whole records behind them."""
 
@@ -235,7 +242,7 @@ class Journal:
         """Return the records of a journal that is only read. A closed one has no torn end. Raises `Corrupt`."""
         found = scan(content, self._origin)
         if found.size < len(content) and (is_closed or holds_record(content[found.size :])):
-            raise Corrupt(f"{self.file}: the record at offset {found.size} is damaged or misplaced, and no torn end")
+            raise self._damage_at(found.size)
         self.size = found.size
         if found.size < known_size:
             raise LostEnd(describe_loss(self.file, found.size, known_size))
@@ -370,9 +377,12 @@ class Journal:
         await self._check_reading(rest)
         # A torn write leaves nothing valid behind it; anything else was on the disk before, and is damaged.
         if len(rest) > TORN_SIZE_MAX or holds_record(rest):
-            raise Corrupt(f"{self.file}: the record at offset {self.size} is damaged or misplaced, and no torn end")
+            raise self._damage_at(self.size)
         self.torn_size = len(rest.rstrip(b"\0") if self._ahead else rest)
         await self.cut(self.size)
+
+    def _damage_at(self, offset: int) -> DamagedRecord:
+        return DamagedRecord(f"{self.file}: the record at offset {offset} is damaged or misplaced, and no torn end")
 
     async def _check_reading(self, rest: bytes) -> None:
         if await self._disk.read(self.file, self.size, len(rest)) != rest:
