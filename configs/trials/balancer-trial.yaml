@@ -1,5 +1,5 @@
 # A balancer and its workers in trouble, while their number changes. Users want orders at most once, send bursts for
-# batches and for large answers, tell jobs, and cancel requests.
+# batches and for large answers that they read late, tell jobs, and cancel requests.
 # For trials. Run with: zactor sim configs/trials/balancer-trial.yaml
 name: balancer-trial
 nodes:

@@ -13,8 +13,11 @@ LARGE = bytes(70_000)
 READ_NS = 1_500_000_000
 """The time after which each reader leaves."""
 
-FLOODS, FLOOD_BYTES = 20, 3 << 20
+FLOODS, FLOOD_BYTES = 26, 3 << 20
 """A burst: so many streams at once, each with an item of this size. Their reader falls behind at 48 MiB."""
+
+PAUSES_S = (0.0, 2.0, 2.5)
+"""Times for which the reader of a burst takes no large item. Faults then meet a reader that is behind."""
 
 AGE_MAX = 8
 """Seconds after which a handler has surely outlived its reader: that has left, or was found silent, long before."""
@@ -182,6 +185,7 @@ class Reader(Workload):
         operation = self.invoke(function, FLOODS)
         streams = [self.stream(getattr(self, function), Flood(), timeout_s=3) for _ in range(FLOODS)]
         until_ns = self.now_ns() + 2 * READ_NS
+        await self._pause_reading(self.rng.choice(PAUSES_S))
         try:
             while streams and self.now_ns() < until_ns:
                 got = [(number.index, len(number.filler)) async for number in streams[0]]
@@ -197,6 +201,15 @@ class Reader(Workload):
         finally:
             for stream in streams:
                 stream.close()
+
+    async def _pause_reading(self, seconds: float) -> None:
+        """Leave large items at their senders, as a gateway with slow callers does."""
+        backlogs = self._cell.kernel.backlogs
+        backlogs.pause(True)
+        try:
+            await self.sleep(seconds)
+        finally:
+            backlogs.pause(False)
 
     def _order(self) -> tuple[Count, int | None]:
         """Draw a message, and the number of items after which the reader leaves."""

@@ -22,6 +22,9 @@ HOLD_S = 3_600.0
 BURST_COUNT, PICTURE_BYTES = 30, 3 << 20
 """A burst of 90 MiB. Three workers give it faster than one reader takes it, so the reader falls behind."""
 
+PAUSES_S = (0.0, 4.0, 8.0)
+"""Times for which the reader of a burst takes no large answer. Faults then meet a reader that is behind."""
+
 
 class BalancerWorkload(Workload):
     """One user, who makes a request up to `rest_ms` after the last one ended.
@@ -98,10 +101,11 @@ class BalancerWorkload(Workload):
                 await self.send(self.target, Order(number=self._next()), 0.2)
 
     async def _pictures(self) -> None:
-        """Ask for all pictures at once."""
+        """Ask for all pictures at once, and be slow to read them."""
         operation = self.invoke("job", BURST_COUNT)  # no function of its own: each of those is tried after the faults
         picture: Any = Picture(size_bytes=PICTURE_BYTES)
-        asks = [self.ask(self.target, picture, 10.0) for _ in range(BURST_COUNT)]
+        asks = [self.ask(self.target, picture, 12.0) for _ in range(BURST_COUNT)]
+        await self._pause_reading(self.rng.choice(PAUSES_S))
         sizes = []
         while asks:
             try:
@@ -115,6 +119,15 @@ class BalancerWorkload(Workload):
             return
         self.log.info("burst_read")
         self.answered(operation)
+
+    async def _pause_reading(self, seconds: float) -> None:
+        """Leave large answers at their senders, as a gateway with slow callers does."""
+        backlogs = self._cell.kernel.backlogs
+        backlogs.pause(True)
+        try:
+            await self.sleep(seconds)
+        finally:
+            backlogs.pause(False)
 
     async def _hold(self) -> None:
         """Cancel a request wherever it is by then: in flight, in a queue, or in its handler."""
