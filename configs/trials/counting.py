@@ -14,7 +14,7 @@ READ_NS = 1_500_000_000
 """The time after which each reader leaves."""
 
 FLOODS, FLOOD_BYTES = 26, 3 << 20
-"""A burst: so many streams at once, each with an item of this size. Their reader falls behind at 48 MiB."""
+"""A burst: so many streams at once, each with an item of this size. Their reader falls behind at 16 MiB."""
 
 PAUSES_S = (0.0, 2.0, 2.5)
 """Times for which the reader of a burst takes no large item. Faults then meet a reader that is behind."""

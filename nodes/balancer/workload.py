@@ -19,8 +19,9 @@ CERTAIN = (Overloaded, DeadlineExceeded, NoService)
 HOLD_S = 3_600.0
 """The timeout of a request that is cancelled. It outlasts each run, so that only the cancellation ends the request."""
 
-BURST_COUNT, PICTURE_BYTES = 30, 3 << 20
-"""A burst of 90 MiB. Three workers give it faster than one reader takes it, so the reader falls behind."""
+BURST_COUNT = 45
+PICTURE_BYTES = 2 << 20
+"""A burst of 90 MiB. It has more requests than the workers hold, so some still wait when its reader is behind."""
 
 PAUSES_S = (0.0, 4.0, 8.0)
 """Times for which the reader of a burst takes no large answer. Faults then meet a reader that is behind."""

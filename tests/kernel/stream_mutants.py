@@ -101,7 +101,7 @@ MUTANTS = (
         "burst: a writer goes on waiting for a reader that is lost",
         "zactor/kernel/delivery/peers.py",
         "        self._kernel.backlogs.forget(link)\n",
-        "        if link.is_client:\n            self._kernel.backlogs.forget(link)\n",
+        "        if link.has_said_bye:\n            self._kernel.backlogs.forget(link)\n",
     ),
 )
 

@@ -322,13 +322,15 @@ MUTANTS = (
         "burst: a balancer goes on waiting for a reader that is lost",
         "zactor/kernel/delivery/backlogs.py",
         "                self._decide_on_bulk()\n            self._resume(link.process)\n",
-        "                self._decide_on_bulk()\n                self._resume(link.process)\n",
+        "                self._decide_on_bulk()\n            else:\n                self._resume(link.process)\n",
+        3,
     ),
     Mutant(
         "burst: a deferred request whose caller has gone stays",
         CORE,
         "elif self._again.pop(request.number, None) is None and self._deferred.pop(request.number, None) is None:",
         "elif self._again.pop(request.number, None) is None and request.number not in self._deferred:",
+        3,
     ),
     Mutant(
         "jobs: one on a connection that ends is dropped without a word",
