@@ -28,7 +28,7 @@ DELIVERY, SESSIONS = (f"zactor/durability/{stem}.py" for stem in ("delivery", "o
 REPLICA, COPY, RECORDS, TABLE, BLOCKS, PLACEMENT = (
     f"nodes/entities/{stem}.py" for stem in ("replica", "copy", "records", "table", "blocks", "placement")
 )
-STEPS, DRIVER = "zactor/durability/step_runner.py", "zactor/workflows/driver.py"
+STEPS, EFFECTS = "zactor/durability/step_runner.py", "zactor/workflows/effects.py"
 
 FEW_SESSIONS = Mutant("a shard keeps two sessions", SESSIONS, "> SESSIONS_MAX:", "> 2:")
 """No mistake: the trial has too few callers for a shard to drop a session, unless it keeps so few."""
@@ -131,20 +131,21 @@ MUTANTS = (
     # --- steps
     _before(
         "the step of a workflow starts before its commit",
-        DRIVER,
-        "        context.effect(context.step_runner().add, job)\n\n    def _attempt_again",
+        EFFECTS,
+        "        context.effect(context.step_runner().add, job)\n\n    def attempt_again",
         "        if context.step_runner()._jobs.setdefault(job.key, job) is job:\n"
         "            return context.effect(context.step_runner()._admit, job)\n",
         7,
     ),
     _before(
         "the result of an old attempt resumes a later await whose attempt was lost",
-        DRIVER,
+        EFFECTS,
         "        if losses != HELD:\n",
-        "        old, is_lost = self._execution.woken, step.key not in context.step_runner()._jobs\n"
+        "        old, is_lost = run.execution.woken, step.key not in context.step_runner()._jobs\n"
         "        timeout_ns = step.details.options.timeout_ns\n"
-        "        is_over = self._now_ns - self._execution.now_ns > timeout_ns and step.attempt == 1\n"
+        "        is_over = run.now_ns - run.execution.now_ns > timeout_ns and step.attempt == 1\n"
         "        if is_lost and is_over and old and old.command.name == name and old.value:\n"
+        "            from zactor.durability.step_runner import StepEnded, stored_value\n"
         "            ended = StepEnded(step=name, key=step.key, attempt=1, body=stored_value(old.value, name))\n"
         "            return context.effect(context.post, ended)\n",
         1,

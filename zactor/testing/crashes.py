@@ -8,7 +8,7 @@ from zactor.sim.launcher import SimLauncher
 from zactor.sim.world import Log, ProcessWorld, Simulation
 from zactor.supervision import Restarts
 from zactor.topology.trials import Fault
-from zactor.workflows.driver import TURN_COMMITTED
+from zactor.workflows.run_events import TURN_COMMITTED
 
 
 def crash_after_turns(sim: Simulation, launcher: SimLauncher, nodes: set[str], struck: Callable[[Fault], None]) -> None:

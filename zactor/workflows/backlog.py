@@ -21,7 +21,7 @@ from zactor.workflows.limits import ARRIVALS_SIZE_MAX
 
 
 class Arrived(msgspec.Struct, frozen=True, gc=False):
-    """An arrival with its time. `has_waited`: it came in an earlier handler."""
+    """An arrival with its time. `has_waited`: it came in an earlier transaction."""
 
     at_ns: int
     arrival: RunArrival
@@ -29,16 +29,16 @@ class Arrived(msgspec.Struct, frozen=True, gc=False):
 
 
 class Backlog(deque[Arrived]):
-    """The arrivals that one handler has not taken yet."""
+    """The arrivals that one transaction has not taken yet."""
 
     __slots__ = ()
 
     def read(self, table: Table[int, bytes]) -> None:
-        """Add the stored ones."""
+        """Add the arrivals that earlier transactions have stored."""
         self.extend(Arrived(key & WALL_MASK, read_arrival(row), has_waited=True) for key, row in table.items())
 
     def write(self, table: Table[int, bytes], run_size: int) -> list[RunArrival]:
-        """Add all to the stored ones. Return the new results and answers for which there is no room."""
+        """Store all arrivals. Return the new results and answers for which there is no room."""
         left_out: list[RunArrival] = []
         size = sum(map(len, table.values())) if run_size > ARRIVALS_SIZE_MAX else 0
         for each in self:

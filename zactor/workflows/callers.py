@@ -5,20 +5,34 @@ A workflow that asks is a row in the table `ASKERS` of the run that it waits for
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from itertools import islice
 from typing import Any, TypeAlias
 
 from zactor.durability.durable_asks import AskProbe, DurableAsk, answer_of, failure_of
 from zactor.durability.stored_errors import error_from
 from zactor.errors import ActorFailed, AskCycle, Failure, Overloaded
+from zactor.kernel.addresses import NotYet
 from zactor.message import Message, Ref
 from zactor.table import Table
 from zactor.values.stored import loads
 from zactor.workflows.execution import Execution
-from zactor.workflows.history import ASK, DONE, REFUSED, last_turn, stored
+from zactor.workflows.history import (
+    ASK,
+    ASKERS,
+    DONE,
+    ENDED,
+    HEADER,
+    HISTORY,
+    PARKED,
+    REFUSED,
+    RUNNING,
+    last_turn,
+    stored,
+)
 from zactor.workflows.limits import ASK_OVERHEAD, ASKERS_MAX, SentAmounts
-from zactor.workflows.messages import GetResult, RunCancelled
+from zactor.workflows.messages import GetResult, RunCancelled, RunParked
+from zactor.workflows.run_state import RunState
 
 ANSWERS_MAX = 1_000
 """Workflows that one handler answers at the end of a run."""
@@ -30,7 +44,43 @@ AskPath: TypeAlias = tuple[tuple[str, str], ...]
 """Asks of which each waits for the run of the next one. Each is the address of its run, and its key."""
 
 
-def result_of(address: str, status: str, history: Mapping[int, bytes]) -> Any:
+def result_of(run: RunState, asked: type[Message[Any]] = GetResult) -> Any:
+    """Answer `GetResult`, or the first message. Raises `NotYet` for an asker that is to wait."""
+    run.check_started()
+    header = run.header
+    name = run.context.name
+    asker = run.context.asker
+    if header.status in ENDED:
+        run.values.check()
+        return _outcome_of(name, header.status, run.attributes[HISTORY])
+    if asker is not None:
+        _add_asker(name, run.table(ASKERS), asker, asked)
+        probe(run, ((asker.asker, asker.key),))
+    elif header.status == PARKED:
+        at = f" at {header.place}" if header.place else ""
+        raise RunParked(f"{name} is parked{at}, see `zactor lost`: {header.error}")
+    raise NotYet(f"{name} has not ended")
+
+
+def probe(run: RunState, path: AskPath) -> None:
+    """Follow the asks of this run, if the last ask of a path waits for it."""
+    if run.header.status == RUNNING and path[-1] in run.attributes.get(ASKERS, ()):
+        execution = run.load()
+        run.attributes[HEADER] = stored(run.header)
+        if execution is not None:
+            _follow_asks(run.context, execution, path)
+
+
+def answer_askers(run: RunState) -> None:
+    """Answer the workflows that wait for the end. The timer brings those that are left, and then the erasure."""
+    if askers := run.attributes.get(ASKERS):
+        _answer_some(run, askers)
+    if not askers:
+        run.attributes.pop(ASKERS, None)
+    run.set_alarm(run.now_ns if askers else max(run.now_ns, run.header.ended_ns + run.entity.retention))
+
+
+def _outcome_of(address: str, status: str, history: Mapping[int, bytes]) -> Any:
     """Return the result of a run that has ended. Raises its `Refused`, or `RunCancelled`."""
     turn = last_turn(history)
     assert turn is not None, "a turn has ended it"
@@ -39,19 +89,21 @@ def result_of(address: str, status: str, history: Mapping[int, bytes]) -> Any:
     raise error_from(turn.outcome) if status == REFUSED else RunCancelled(f"{address} was cancelled")
 
 
-def add_asker(address: str, askers: Table[Any, str], ask: DurableAsk, asked: type[Message[Any]]) -> None:
+def _add_asker(address: str, askers: Table[Any, str], ask: DurableAsk, asked: type[Message[Any]]) -> None:
     """Note a workflow that waits for the end of a run. Raises `Overloaded`."""
     if len(askers) >= ASKERS_MAX:
         raise Overloaded(f"{ASKERS_MAX:,} workflows wait for {address} already")
     askers[ask.asker, ask.key] = asked.wire
 
 
-def answer_askers(context: Any, askers: Table[Any, str], result: Callable[[], Any], sent: SentAmounts) -> None:
-    """Answer and remove as many askers as the outboxes take from this handler."""
+def _answer_some(run: RunState, askers: Table[Any, str]) -> None:
+    """Answer and remove as many askers as the outboxes take from this transaction."""
+    context = run.context
+    sent = SentAmounts(run.sent)
     for (asker, key), wire in list(islice(askers.items(), ANSWERS_MAX)):
         try:
             handler = context.cell.wires.get(wire)
-            answer = answer_of(key, GetResult if handler is None else handler.message, result())
+            answer = answer_of(key, GetResult if handler is None else handler.message, result_of(run))
         except (Failure, TypeError) as problem:
             answer = failure_of(key, problem if isinstance(problem, Failure) else ActorFailed(str(problem)))
         if not sent.add(asker, len(stored(answer)) + ASK_OVERHEAD):
@@ -60,7 +112,7 @@ def answer_askers(context: Any, askers: Table[Any, str], result: Callable[[], An
         del askers[asker, key]
 
 
-def follow_asks(context: Any, execution: Execution, path: AskPath) -> None:
+def _follow_asks(context: Any, execution: Execution, path: AskPath) -> None:
     """Send a probe along each ask that a run awaits. Fail one ask of a ring (Chandy, Misra and Haas 1983)."""
     for promise in execution.awaited:
         edge = (context.name, promise.key)

@@ -1,10 +1,12 @@
-"""Says which call a command is: the real function of a step, the fingerprint of its arguments, and its key. Pure.
+"""Says which call a command is: a step's real function, its arguments' fingerprint, and its idempotency key. Pure.
 
-A replay accepts a recorded command under a former name, and gives that command the present name. `Execution` then
-compares the two as always. Invariant: a recorded step keeps its key, whatever is renamed. Read `RunCalls.identify`.
+The name of a function is not enough: two functions share a name, and one function gets a new name. So the history has
+the function's path. A replay accepts a recorded command under a former name, and gives that command the present name.
+`Execution` then compares the two as always. Read `RunCalls.identify`.
 
-A key is the nonce of the run, a mark, and the number of the command. A state that is restored gives the same numbers
-again, maybe to other calls. So the mark is a checksum of the call.
+An idempotency key is the nonce of the run, a mark, and the number of the command. The number alone would not do: a
+restored state gives the same numbers again, maybe to other calls. So the mark is a checksum of the call. The row keeps
+the mark, so a recorded step keeps its idempotency key, whatever is renamed.
 """
 
 from __future__ import annotations

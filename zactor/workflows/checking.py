@@ -1,4 +1,9 @@
-"""Tries new code on stored runs, without effects: their values, their commands, and the arguments of these. Pure."""
+"""Tries new code on stored runs, without effects: their values, their commands, and the arguments of these. Pure.
+
+A replay gives a step the recorded result, whatever its arguments are now. So new code could get the result of another
+call, and the check compares fingerprints of the arguments. One comparison would refuse every step that takes a time.
+So a run whose arguments differ is replayed twice, and only a difference that repeats counts.
+"""
 
 from __future__ import annotations
 
@@ -11,9 +16,9 @@ from typing import Any
 from zactor.kernel import events
 from zactor.values.changes import are_current, decode_shapes
 from zactor.workflows.calls import ChangedArguments
-from zactor.workflows.driver import DIFFERS, new_execution
 from zactor.workflows.execution import RunDiffers
 from zactor.workflows.history import ENDED, PARKED, STEP, UNSTARTED
+from zactor.workflows.run_state import DIFFERS, new_execution
 from zactor.workflows.run_values import RunTables, UnreadableRun, migrated
 from zactor.workflows.stored_runs import StoredRun
 
@@ -47,8 +52,10 @@ class RunCheck:
         if header.status == PARKED and header.error.startswith(DIFFERS):
             return
         is_waiting = header.status not in (UNSTARTED, *ENDED)
-        self.checked += is_waiting
-        self._unshaped += run.shapes is None
+        if is_waiting:
+            self.checked += 1
+        if run.shapes is None:
+            self._unshaped += 1
         try:
             tables = self._tables_of(run)
             if header.status not in ENDED:
@@ -56,7 +63,8 @@ class RunCheck:
             if is_waiting:
                 self._replay(run, tables)
         except RunDiffers as differs:
-            self.only_parked &= header.status == PARKED
+            if header.status != PARKED:
+                self.only_parked = False
             self._counts[differs.sort] += 1
             self._examples.setdefault(differs.sort, (f"{self._node}:{run.key}", differs))
 
@@ -72,9 +80,9 @@ class RunCheck:
         return migrated(tables, run.shapes, run.header.status)[0]
 
     def _check_signals(self, tables: RunTables) -> None:
-        for key, _ in tables.signals:
-            if key[1] not in self._signal_wires:
-                name = key[1].rpartition(".")[2]
+        for (_, wire), _ in tables.signals:
+            if wire not in self._signal_wires:
+                name = wire.rpartition(".")[2]
                 kind = type(self._entity).__name__
                 hint = f"receive it; or, to leave it unread, write `signals = ({name},)` in {kind}"
                 raise UnreadableRun(f"the signal {name} waits, and {kind} takes no such signal any more: {hint}")

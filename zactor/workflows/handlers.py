@@ -1,4 +1,4 @@
-"""The handlers of a workflow's entity. Each gives its message to a `RunDriver`."""
+"""The handlers of a workflow's entity. A message that can move the run goes to a `RunDriver`."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from zactor.kernel.addresses import WAITING
 from zactor.kernel.cell import chain_of
 from zactor.message import Message
 from zactor.workflows.arrivals import AnswerArrival, StepArrival
+from zactor.workflows.callers import probe, result_of
 from zactor.workflows.driver import RunDriver
 from zactor.workflows.history import UNSTARTED
 from zactor.workflows.messages import (
@@ -27,19 +28,20 @@ from zactor.workflows.messages import (
     StartRun,
 )
 from zactor.workflows.rewriting import rewrite_run
+from zactor.workflows.run_state import RunState
 
 
 def take_message(entity: Any, message: Message[Any]) -> Any:
     """Handle a first message or a signal."""
     driver = RunDriver(entity)
     kind = type(message)
-    if kind in entity._signal_classes and (kind not in entity._first or driver.header.status != UNSTARTED):
+    if kind in entity._signal_classes and (kind not in entity._first or driver.run.header.status != UNSTARTED):
         return driver.signal(message)
     ask = entity._cell.kernel.current.ask
     if ask is None or (WAITING, 0) not in chain_of(ask):  # else it has started a run, which may be erased by now
         driver.start(message)
     is_awaited = kind.answer not in (None, type(None)) and entity._cell.durable.stepping().is_asked
-    return driver.result(kind) if is_awaited else None
+    return result_of(driver.run, kind) if is_awaited else None
 
 
 def _start(entity: Any, message: StartRun) -> RunStatus:
@@ -49,13 +51,13 @@ def _start(entity: Any, message: StartRun) -> RunStatus:
     except Unhandled as problem:  # the caller's mistake, and no failure of the workflow
         raise Refused(str(problem)) from None
     driver.start(first)
-    return driver.status()
+    return driver.run.status()
 
 
 def _cancel(entity: Any, _message: CancelRun) -> RunStatus:
     driver = RunDriver(entity)
     driver.cancel()
-    return driver.status()
+    return driver.run.status()
 
 
 def _step_ended(entity: Any, message: StepEnded) -> None:
@@ -70,13 +72,13 @@ HANDLERS: dict[Any, Callable[[Any, Any], Any]] = {
     StartRun: _start,
     CancelRun: _cancel,
     EraseRun: lambda entity, _message: RunDriver(entity).erase(),
-    GetStatus: lambda entity, _message: RunDriver(entity).status(),
-    GetResult: lambda entity, _message: RunDriver(entity).result(),
+    GetStatus: lambda entity, _message: RunState(entity).status(),
+    GetResult: lambda entity, _message: result_of(RunState(entity)),
     RewriteRun: rewrite_run,
     StepEnded: _step_ended,
     StepsInterrupted: lambda entity, message: RunDriver(entity, own_context(entity)).excuse(message.attempts),
     AskAnswered: _ask_answered,
-    AskProbe: lambda entity, message: RunDriver(entity).probe(message.path),
+    AskProbe: lambda entity, message: probe(RunState(entity), message.path),
     RunAlarm: lambda entity, _message: RunDriver(entity, own_context(entity)).alarm(),
     ResumeRun: lambda entity, _message: RunDriver(entity).resume(),
 }

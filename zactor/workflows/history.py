@@ -19,8 +19,12 @@ ENTRIES_MAX = 10_000
 SIZE_MAX = 12 << 20
 """Bytes of a history beyond which the run gives no more commands. `limits.py` has the other limits."""
 
-HEADER, HISTORY, SIGNALS, ARRIVALS, ASKERS = "_run", "_history", "_signals", "_arrivals", "_askers"
-"""The attributes of the entity. All but the first are tables, and exist only once they are needed."""
+# The attributes of the entity. All but the first are tables, and exist only once they are needed.
+HEADER = "_run"
+HISTORY = "_history"
+SIGNALS = "_signals"
+ARRIVALS = "_arrivals"
+ASKERS = "_askers"
 
 LOSSES = "_losses"
 """An attribute while attempts were lost or repeated since the last turn: their counts of losses, by their keys."""
@@ -33,8 +37,13 @@ VERBS = ("step", "ask", "sleep", "receive", "tell", "publish", "patched")
 STARTED, RETURNED, RAISED, RETRYING, CANCELLED = range(5)
 """Sorts of events: the first message; the result or the exception of a command; a failed attempt; a cancellation."""
 
-UNSTARTED, RUNNING, PARKED, DONE, REFUSED, WITHDRAWN = "", "running", "parked", "done", "refused", "cancelled"
-"""The statuses of a run. One that is not started only has signals that came early."""
+# The statuses of a run. One that is not started only has signals that came early.
+UNSTARTED = ""
+RUNNING = "running"
+PARKED = "parked"
+DONE = "done"
+REFUSED = "refused"
+WITHDRAWN = "cancelled"
 
 ENDED = (DONE, REFUSED, WITHDRAWN)
 
@@ -46,8 +55,9 @@ ALL_STEPS = 1
 SAME_FUNCTION = "="
 """Stands for the `function` of the step before in the same row, so that a row has room for thousands of steps."""
 
-KEYS_BY_NAME, KEYS_BY_CALL = 1, 2
-"""Formats of the keys of steps. Their mark is a checksum of the function's name, or of the whole call."""
+# Formats of the keys of steps. Their mark is a checksum of the function's name, or of the whole call.
+KEYS_BY_NAME = 1
+KEYS_BY_CALL = 2
 
 
 class RunCommand(msgspec.Struct, array_like=True, gc=False):

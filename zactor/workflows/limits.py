@@ -13,8 +13,9 @@ from zactor.kernel.addresses import channel_of
 RESULTS_SIZE_MAX = 16 << 20
 """Bytes of a history with the results of the commands that were given below `history.SIZE_MAX`."""
 
-RESERVE_ENTRIES, RESERVE_SIZE = 1_000, 2 << 20
-"""The room that a run gets beyond all limits of its history when it is cancelled."""
+# The room that a run gets beyond all limits of its history when it is cancelled.
+RESERVE_ENTRIES = 1_000
+RESERVE_SIZE = 2 << 20
 
 SIGNALS_SIZE_MAX = 16 << 20
 """Bytes of the signals that wait for their `receive`."""

@@ -2,12 +2,23 @@
 
 from __future__ import annotations
 
+from typing import Any, NamedTuple
+
 from zactor.durability.durable_asks import WrappedValue, wrapped
 from zactor.errors import Failure
 from zactor.kernel.topics.publishing import check_topic
+from zactor.message import Message, Ref
+from zactor.topics import Topic
 from zactor.workflows.execution import Execution
 from zactor.workflows.history import ASK, PUBLISH, STEP, TELL
 from zactor.workflows.limits import ASK_OVERHEAD, SentAmounts, outbox_full
+
+
+class ToldMessage(NamedTuple):
+    """The details of a `tell` or a `publish`."""
+
+    target: Ref[Any] | Topic[Any]
+    message: Message[Any]
 
 
 class HandlerFull(Exception):
@@ -21,9 +32,9 @@ def encoded_outputs(execution: Execution) -> dict[int, WrappedValue]:
         command = promise.command
         if command.sort != STEP:
             try:
-                encoded[promise.number] = wrapped(promise.details if command.sort == ASK else promise.details[1])
+                encoded[promise.number] = wrapped(promise.details if command.sort == ASK else promise.details.message)
                 if command.sort == PUBLISH:
-                    check_topic(type(execution.workflow), command.target, type(promise.details[1]))
+                    check_topic(type(execution.workflow), command.target, type(promise.details.message))
             except (TypeError, Failure) as problem:
                 execution.fatal_place = command.place
                 raise type(problem)(f"{command.place}: {problem}") from None
@@ -37,10 +48,11 @@ def count_outputs(execution: Execution, encoded: dict[int, WrappedValue], sent: 
     has_room = True
     for promise in execution.outputs:
         command = promise.command
-        if command.sort == ASK or (command.sort == TELL and not promise.details[0].drop):
+        if command.sort == ASK or (command.sort == TELL and not promise.details.target.drop):
             value = encoded[promise.number]
             size = len(value.body) + (len(value.layout) + ASK_OVERHEAD if command.sort == ASK else 0)
-            has_room &= together.add(command.target, size)
+            if not together.add(command.target, size):
+                has_room = False
             if not alone.add(command.target, size):
                 execution.fatal_place = command.place
                 raise outbox_full(command.target)

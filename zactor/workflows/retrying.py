@@ -1,7 +1,8 @@
 """Prepares a run that the error of a step or an ask parks, so that `zactor lost retry` makes that call again. Pure.
 
-Invariant: no stored turn has shown the code that error. Then the call can have another result, and nothing that the run
-has done contradicts it. Three ways lead there:
+A history cannot be rewound, since its commands have had effects. So a call is made again only under one condition:
+no stored turn has shown the code that error. Then the call can have another result, and nothing that the run has done
+contradicts it. Three ways lead there:
 
 - The error came in the turn that parks the run. That turn is not stored.
 - It came earlier, when nobody awaited the step. Its row becomes that of a failed attempt: see `reopen`.

@@ -6,10 +6,10 @@ from typing import Any
 
 from zactor.errors import Refused
 from zactor.kernel import events
-from zactor.workflows.driver import new_execution
 from zactor.workflows.execution import RunDiffers
 from zactor.workflows.history import HEADER, HISTORY, PARKED, RUNNING, read_header, shorten_functions, stored
 from zactor.workflows.messages import RewriteRun
+from zactor.workflows.run_state import new_execution
 from zactor.workflows.run_values import RunValues
 
 

@@ -1,8 +1,9 @@
 """The shapes of the values in a run: its messages, results, exceptions and signals, which are bytes in its tables.
 
-They follow the rule of attributes (`zactor.values.changes`). The entry `RUN_SHAPES` says how their classes were, and
-runs with the same classes share it. While the code has those shapes, no value is looked at. Else all are written again,
-in the same record as the new shapes. Invariant: a run never has values of two shapes of one class.
+Rename a field while a run waits, and a plain replay would read the field's default without a word. So these values
+follow the rule of attributes (`zactor.values.changes`). The entry `RUN_SHAPES` says how their classes were, and runs
+with the same classes share that entry. While the code has those shapes, no value is looked at. Else all values are
+written again, in the same record as the new shapes. Invariant: a run never has values of two shapes of one class.
 
 `migrated` is pure, and the check of new code uses it, too. `RunValues` applies it in the handlers of a run.
 """
@@ -108,7 +109,8 @@ class _Rewriter:
             if self._has_shapes:
                 raise
             return key, body  # the version before has left it unread, too
-        return (key[0], loads(body).wire, *key[2:]), body
+        number, _old_wire = key
+        return (number, loads(body).wire), body
 
     def arrival(self, row: bytes) -> bytes:
         arrival = read_arrival(row)
@@ -144,7 +146,7 @@ class _Rewriter:
 
 _decoded = functools.lru_cache(maxsize=256)(decode_shapes)
 
-_current_by_host: weakref.WeakKeyDictionary[Any, dict[bytes, bool]] = weakref.WeakKeyDictionary()
+_current_by_runtime: weakref.WeakKeyDictionary[Any, dict[bytes, bool]] = weakref.WeakKeyDictionary()
 """Whether the code has some shapes, for each start of a node."""
 
 
@@ -215,7 +217,7 @@ class RunValues:
     def _is_current(self) -> bool:
         if self._shapes is None:
             return False
-        known = _current_by_host.setdefault(self._context.cell.durable, {})
+        known = _current_by_runtime.setdefault(self._context.cell.durable, {})
         if self._shapes not in known:
             known[self._shapes] = are_current(_decoded(self._shapes))
         return known[self._shapes]

@@ -36,10 +36,10 @@ def signals_in(classes: list[type]) -> list[type[Message[Any]]]:
         if "receive" in code.co_names:
             found |= dict.fromkeys(_received(code, names))
         inner = [(each, names) for each in code.co_consts if isinstance(each, CodeType)]
-        for each in (*inner, *_named(code, names)):
-            if each[0] not in seen:
-                seen.add(each[0])
-                todo.append(each)
+        for other, its_names in (*inner, *_named(code, names)):
+            if other not in seen:
+                seen.add(other)
+                todo.append((other, its_names))
     return [each for each in found if isinstance(each, type) and issubclass(each, Message)]
 
 

@@ -18,7 +18,6 @@ from zactor.entities import rows
 from zactor.units import format_duration
 from zactor.values.codec import decode_any
 from zactor.values.stored import loads
-from zactor.workflows.driver import status_of
 from zactor.workflows.history import (
     ARRIVALS,
     CANCELLED,
@@ -41,6 +40,7 @@ from zactor.workflows.history import (
     spell_out_functions,
 )
 from zactor.workflows.messages import RunStatus
+from zactor.workflows.run_state import status_of
 
 _read_row = msgspec.msgpack.Decoder(tuple[bytes, bytes]).decode
 
@@ -77,8 +77,8 @@ def runs_in(page: Iterable[tuple[bytes, bytes]], shared: Mapping[str, bytes]) ->
 
 
 def run_of(key: str, entries: Entries) -> StoredRun | None:
-    """Return the run in the copy of an entity, or None for another entity."""
-    found = [each for each in entries.values.items() if each[0][0] == ROW]
+    """Return the run in the export of an entity, or None for another entity."""
+    found = [(name, row) for name, row in entries.values.items() if name.startswith(ROW)]
     return _run(key, entries.values[ATTRIBUTES], found, entries.values.get(RUN_SHAPES))
 
 
@@ -89,7 +89,8 @@ def _run(key: str, attributes: bytes, found: list[tuple[str, Any]], shapes: byte
 
     def table(name: str) -> list[tuple[Any, bytes]]:
         prefix = state.get(name, " ")
-        return sorted((loads(row[0]), decode_any(row[1])) for each, row in found if each.startswith(prefix))
+        own = (row[:2] for entry, row in found if entry.startswith(prefix))
+        return sorted((loads(row_key), decode_any(value)) for row_key, value in own)
 
     history = [row for _, row in table(HISTORY)]
     signals = table(SIGNALS) if SIGNALS in state else []

@@ -27,6 +27,7 @@ from zactor.workflows.calls import Call, call_of
 from zactor.workflows.execution import ContinueAsNew, Execution
 from zactor.workflows.history import ASK, NO_TIME, PUBLISH, RECEIVE, SLEEP, STEP, TELL, RunCommand
 from zactor.workflows.limits import RUN_SIZE_MAX
+from zactor.workflows.outputs import ToldMessage
 from zactor.workflows.signals import message_classes, signals_in
 
 A = TypeVar("A")
@@ -257,14 +258,14 @@ class Workflow(Actor):
         call = call_of(message)
         message = call.subject
         command = RunCommand(TELL, type(message).__name__, _name_of("tell", target, message), _caller())
-        self._execution.command(command, (target, detached(message)), call)
+        self._execution.command(command, ToldMessage(target, detached(message)), call)
 
     def publish(self, topic: Topic[M], message: M) -> None:
         """Send a message to the subscribers of a topic when this turn is committed, at most once."""
         call = call_of(message)
         message = call.subject
         command = RunCommand(PUBLISH, type(message).__name__, getattr(topic, "name", ""), _caller())
-        self._execution.command(command, (topic, detached(message)), call)
+        self._execution.command(command, ToldMessage(topic, detached(message)), call)
 
     def patched(self, name: str) -> bool:
         """Return whether this run takes the new branch of a change. It is False for a run that passed here before.

@@ -1,0 +1,144 @@
+"""Does the commands of a run's turns: it begins steps, and sends messages.
+
+A step that began before its turn is committed could be forgotten by a crash, with its effect in the world. So nothing
+here acts at once: each command becomes an effect of the transaction, and the runner or the outbox waits for the commit.
+A crash after the commit loses the attempt instead. `repeat_lost` makes up for that, when the run's watchdog is due.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from zactor.durability.durable_asks import DurableAsk, WrappedValue
+from zactor.durability.lost_steps import HELD, KILLS, killer_text
+from zactor.durability.step_runner import StepJob, StepRunner
+from zactor.message import Message, Ref
+from zactor.workflows.awaiting import CommandPromise
+from zactor.workflows.execution import Execution
+from zactor.workflows.history import ASK, LOSSES, STEP, TELL
+from zactor.workflows.run_state import RunState
+
+
+class RunEffects(msgspec.Struct):
+    """The effects of one run in one transaction. `given` has the steps that the runner has got from it."""
+
+    run: RunState
+    given: set[CommandPromise] = set()
+
+    def send(self, execution: Execution, encoded: dict[int, WrappedValue]) -> None:
+        """Do the commands of the turn that was just stored, in their order."""
+        run = self.run
+        outputs = execution.outputs
+        execution.outputs = []
+        for promise in outputs:
+            sort = promise.command.sort
+            if sort == STEP:
+                self.attempt(promise)
+            elif sort == ASK:
+                self.ask(promise, encoded[promise.number])
+            elif sort == TELL:
+                run.context.tell(*promise.details)
+            else:
+                run.context.publish(*promise.details)
+
+    def attempt(self, step: CommandPromise) -> None:
+        """Give the runner the next attempt of a step."""
+        run = self.run
+        context = run.context
+        function, values, named = step.details.for_attempt(run.entity)
+        self.given.add(step)
+        job = StepJob(
+            context.name,
+            context.post,
+            step.command.name,
+            step.key,
+            step.attempt,
+            function,
+            values,
+            named,
+            step.details.options.timeout_ns,
+        )
+        context.effect(context.step_runner().add, job)
+
+    def attempt_again(self, step: CommandPromise) -> None:
+        """Make sure that an attempt runs, unless it may be what ends the process again and again."""
+        run = self.run
+        context = run.context
+        name = step.command.name
+        before = run.attributes.get(LOSSES, {}).get(step.key, 0)
+        losses = context.step_runner().losses_after(context.name, name, step.key, before)
+        self.given.add(step)
+        if losses == KILLS:
+            run.park(None, killer_text(name), step.command.place)
+            return
+        if losses != before:
+            run.attributes.setdefault(LOSSES, {})[step.key] = losses
+        if losses != HELD:
+            self.attempt(step)
+
+    def end_pause(self, execution: Execution, step: CommandPromise) -> None:
+        """Begin the attempt that follows on a pause."""
+        execution.end_pause(step)
+        losses = self.run.attributes.setdefault(LOSSES, {})
+        if step.key in losses:  # the pause was over before the replay
+            self.attempt_again(step)
+        else:
+            losses[step.key] = 0
+            self.attempt(step)
+
+    def repeat_lost(self, execution: Execution) -> None:
+        """Give the runner all steps and asks in flight again. It begins only those that a crash has lost."""
+        for promise in list(execution.in_flight):
+            if promise.command.sort != STEP:
+                self._add_ask(promise, None)
+            elif promise not in self.given:
+                self.attempt_again(promise)
+            if self.run.execution is None:  # that step has parked the run
+                return
+
+    def withdraw(self, steps: list[CommandPromise], *, at_once: bool) -> None:
+        """Cancel the steps that are still abandoned. Unless `at_once`, one that has a place begins with its commit."""
+        context = self.run.context
+        runner = context.step_runner()
+        for step in dict.fromkeys(steps):
+            if step.is_abandoned and not step.is_done:
+                if at_once:
+                    context.effect(runner.withdraw, step.key)
+                else:
+                    context.effect(context.hold, _withdraw_if_abandoned, runner, step)
+
+    def check_streams(self, step: CommandPromise, error: str) -> None:
+        """Park the run before the next attempt of a step, if the last one has used up an argument."""
+        run = self.run
+        call = step.details
+        kernel = run.context.cell.kernel
+        used = call.used_up(may_run_on=error.startswith(TimeoutError.__name__))
+        index = -1 if used is None else call.streams.index(used)
+        if kernel.tap is not None:  # a replay has no attempts
+            index = kernel.tap.reading(run.context.cell, index)
+        if index >= 0:
+            what = f"its argument {call.describe(call.streams[index])} is used up for the next attempt"
+            hint = "give the step a list or a path; a retry makes the argument again if `run` has made it"
+            run.park(None, f"the step {step.command.name} has failed, and {what}: {hint}. {error}", step.command.place)
+
+    def ask(self, promise: CommandPromise, message: WrappedValue) -> None:
+        """Send an ask through the outbox, which keeps it in order with the run's tells."""
+        context = self.run.context
+        target = promise.command.target
+        if ":" not in target:  # it may be plain
+            self._add_ask(promise, promise.details)
+        context.tell(Ref(target), DurableAsk(message=message, asker=context.name, key=promise.key))
+
+    def _add_ask(self, promise: CommandPromise, message: Message[Any] | None) -> None:
+        context = self.run.context
+        command = promise.command
+        job = StepJob(context.name, context.post, command.name, promise.key, 1, message, target=command.target)
+        job.timeout_ns = max(0, command.span_ns)
+        context.effect(context.step_runner().add, job)
+
+
+def _withdraw_if_abandoned(runner: StepRunner, step: CommandPromise) -> None:
+    if step.is_abandoned:  # a later turn of the same commit may have awaited it again
+        runner.withdraw(step.key)
