@@ -26,7 +26,7 @@ UNITS = (
 )
 
 VALUES, CALLS, EXECUTION = (f"zactor/workflows/{stem}.py" for stem in ("run_values", "calls", "execution"))
-DRAINING = "zactor/durability/draining.py"
+STEP_RUNNER = "zactor/durability/step_runner.py"
 
 MUTANTS = (
     Mutant(
@@ -58,11 +58,11 @@ MUTANTS = (
         1,
     ),
     Mutant(
-        "a stop waits for steps only half of its time",
-        DRAINING,
-        "if runner.is_busy and now_ns < drain.until_ns:",
-        "if runner.is_busy and now_ns < drain.until_ns - self._timeout_ns // 2:",
-        2,
+        "a stop waits only for the newest step",
+        STEP_RUNNER,
+        "_has_ended(job) for job in self._running)",
+        "_has_ended(job) for job in list(self._running)[-1:])",
+        1,
     ),
 )
 
