@@ -6,7 +6,6 @@ It does not depend on the simulator: whoever runs the clients passes on their lo
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
@@ -17,6 +16,7 @@ from zactor.judges.judge import judge_named, model_named
 from zactor.judges.verdict import Verdict
 from zactor.judges.workload import ANSWERED, BAD_ANSWER, FAILED, FINISHED, INVOKED, UNKNOWN
 from zactor.plugins import registry
+from zactor.sim.tracebacks import places_in
 
 ENOUGH_AFTER = 3
 """The number of operations of each client that must succeed after the healing."""
@@ -31,14 +31,10 @@ MISTAKES = frozenset(
 ) | {"DirectAwait"}  # fmt: skip
 
 
-_FRAME = re.compile(r'^  File "(.+)", line ([0-9]+)', re.MULTILINE)
-_OWN = str(Path(__file__).resolve().parents[1])
-
-
 def _place(traceback: str) -> str:
     """Return the place in the code of actors where an error was raised."""
-    places = [f", {file}:{line}" for file, line in _FRAME.findall(traceback) if not file.startswith(_OWN)]
-    return places[-1] if places else ""
+    places = places_in(traceback)
+    return f", {places[-1]}" if places else ""
 
 
 class ClientHistory:

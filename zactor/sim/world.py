@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import heapq
 import random
-import re
 from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -34,6 +33,7 @@ from zactor.sim.escapes import StandIns, timed_stand_in
 from zactor.sim.heap import Heap, IntegerRng
 from zactor.sim.network import Network
 from zactor.sim.trace import BOOK, DISK, PASS, TIMER, Trace
+from zactor.sim.tracebacks import repeatable
 from zactor.storage.statefolder import StateNote, carry_out, noting
 from zactor.world import Append, Call, InThread, Listen, Operation, PortOperation, Read, Say, Sync, SyncFolder, Write
 
@@ -47,8 +47,6 @@ MESSAGE_NS = 400
 """The least time that a message takes. Without it, a flood of messages would take no simulated time."""
 
 BLOCKED = "its loop is blocked by the fault `busy`"
-
-_PLACE = re.compile(r'File "(?:[^"]*/)?([^"]*)", line (\d+)')
 
 Log = tuple[int, str, str, str, dict[str, Any]]
 """True time, level, node, event, fields."""
@@ -215,7 +213,7 @@ class ProcessWorld:
         )
         self.kernel.boot = sim.boots[process]
         self.kernel.observer = self._observed
-        self.kernel.life.told = _places
+        self.kernel.life.told = repeatable
         self._push = self.kernel.mailroom.push
         self.kernel.mailroom.push = self._pushed  # type: ignore[method-assign]
         self.kernel.mail = self._told  # type: ignore[assignment]
@@ -520,11 +518,6 @@ class ProcessWorld:
         self._trace.log(sim.now_ns, self.number, event, node, fields)
         for listen in sim.listen:
             listen((sim.now_ns, level, node or self.process, event, fields))
-
-
-def _places(traceback: str) -> str:
-    """Return the files and lines of a traceback, for the hash: they must not depend on checkout or Python."""
-    return "\n".join(f"{file}:{line}" for file, line in _PLACE.findall(traceback))
 
 
 def _end_tasks(cell: Cell) -> None:
