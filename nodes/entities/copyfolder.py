@@ -144,7 +144,7 @@ class CopyFolder:
         storage = self._copy.storage
         await self.mark(memory)
         if is_first:
-            found = await self._copy.found(Members((self.identity,)))
+            found = await self._copy.storage.found(Members((self.identity,)))
         else:
             await storage.begin(Members(()), HardState())
             found = RaftDiskState(HardState(), storage.head(members=Members(())), [], 0, [])
@@ -157,7 +157,7 @@ class CopyFolder:
         assert self.memory is not None, "it was marked"
         await self._empty(replace(self.memory, state="given up"))
         self._copy.storage.forget()
-        return await self._copy.found(Members((self.identity,)))
+        return await self._copy.storage.found(Members((self.identity,)))
 
     async def drop_replaced(self) -> None:
         """Remove the files of the copy before this one."""

@@ -11,7 +11,7 @@ from zactor.errors import Corrupt, Refused
 from zactor.replication.snapshot_transfer import SnapshotPart, Snapshots, TakeSnapshot
 
 if TYPE_CHECKING:
-    from .replica import ShardReplica
+    from .copy import ShardCopy
 
 SHARE = 16
 """No merge begins before the journal has this part of the file's size. So merges write at most 16 times as much."""
@@ -27,7 +27,7 @@ class DamagedSnapshot(Refused):
 class ShardCutting(RaftSnapshots):
     """Links the sorted files of one copy with its log."""
 
-    _actor: ShardReplica
+    _actor: ShardCopy
 
     def head(self) -> RaftHead:
         """Return the head of a snapshot of the table as it is now."""
@@ -46,7 +46,7 @@ class ShardCutting(RaftSnapshots):
 class ShardSnapshots(Snapshots[RaftHead]):
     """Merges, sends and receives the sorted files of one copy."""
 
-    _actor: ShardReplica
+    _actor: ShardCopy
     _is_suspect = False  # a file is damaged, or another copy has found it so
     _refused: tuple[object, Refused] | None = None  # the last snapshot that was not installed, and why
 
@@ -81,7 +81,7 @@ class ShardSnapshots(Snapshots[RaftHead]):
         except Corrupt as error:
             self._due = self._storage.grown + self._actor.snapshot_bytes
             self._actor.log.warning("snapshot_failed", because=str(error))
-        self._actor.note_repair()
+        self._actor.block_damage.on_changed()
 
     async def _write_now(self) -> int:
         actor = self._actor

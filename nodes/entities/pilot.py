@@ -37,7 +37,7 @@ class GroupPilot:
         self._transfer_ns = 0  # until when a handover is in progress
         self._has_given_up = False
         self._marks = ((copy.now_ns(), copy.core.commit_index),) * 2  # the commit index at two times
-        self._full = tuple(copy.without_free_space)
+        self._full = tuple(copy.disk_space.full_nodes)
         self._said = LeaderReport(copy.core.term, (0, 0), (), (), (), is_settled=False)
         self.is_steering = True
 
@@ -58,7 +58,7 @@ class GroupPilot:
     def check(self, now_ns: int) -> None:
         """Begin to steer if a member has fallen silent or behind, or if the disk of one has become full or free."""
         full = self._full
-        self._full = tuple(self._copy.without_free_space)
+        self._full = tuple(self._copy.disk_space.full_nodes)
         if not self.is_steering:
             self.is_steering = full != self._full or len(self._current(now_ns)) < len(self._raft.members.all)
 
@@ -198,12 +198,12 @@ class GroupPilot:
         copy = self._copy
         census = self._census
         copies = census.copies_of(copy.shard)
-        full = copy.without_free_space
+        full = copy.disk_space.full_nodes
         return [
             each.identity
             for number, each in copies.items()
             if each.identity in self._raft.members.voters
-            and not (each.flaw or each.is_unfit or copy.node_of(each.identity) in full)
+            and not (each.flaw or each.is_unfit or copy.roster.node_of(each.identity) in full)
             and not (number == census.me and self._has_given_up)
             and (may_be_aside or not census.reports[number].is_aside)
         ]

@@ -232,7 +232,7 @@ class ShardPlacement(Actor):
         last = census.reports.get(census.me)
         held = dict(last.held) if last else {}
         for shard, copy in self._living().items():
-            if (summary := copy.summary()) is None:
+            if (summary := copy.condition.summary()) is None:
                 held.pop(shard, None)
             else:
                 held[shard] = summary
@@ -266,7 +266,7 @@ class ShardPlacement(Actor):
 
     @property
     def _wary(self) -> list[int]:
-        return [shard for shard, copy in self._living().items() if copy.is_wary]
+        return [shard for shard, copy in self._living().items() if copy.candidacy.is_wary]
 
     def _living(self) -> dict[int, ShardCopy]:
         return {shard: copy for shard, copy in self._copies.items() if copy._cell is not None}
@@ -379,7 +379,7 @@ class ShardPlacement(Actor):
             for shard in copies.keys() - held.keys():
                 self._order(copies[shard], CreateCopy(is_first=True))
             if len(held) == census.shards:
-                has_rows = any(copy.has_rows for copy in copies.values())
+                has_rows = any(copy.condition.has_rows for copy in copies.values())
                 is_open = len(census.names) == 1
                 self._remember(replace(memory, genesis=new_token(self), has_rows=has_rows, is_open=is_open))
         else:
@@ -441,16 +441,16 @@ class ShardPlacement(Actor):
         """Show how many copies it has, and a line for each shard that it leads and that lags or moves."""
         if not self._is_running:
             return "reads its copies"
-        leaders = {shard: each.leader for shard, copy in self._living().items() if (each := copy.summary())}
+        leaders = {shard: each.leader for shard, copy in self._living().items() if (each := copy.condition.summary())}
         return verdicts.status_of(self.census, {shard: each.lags for shard, each in leaders.items() if each})
 
     def early_warnings(self, down: frozenset[str]) -> dict[str, str]:  # noqa: ARG002
         """Name the shards that are stopped, that one more loss would stop, that move, or that are damaged here."""
         if self._warnings is None:
             self._warnings = verdicts.warnings_of(self.census, self._wary)
-        damage = [f"shard {shard}: {text}" for shard, copy in self._living().items() if (text := copy.damage)]
+        damage = [f"shard {shard}: {text}" for shard, copy in self._living().items() if (text := copy.condition.damage)]
         found = self._warnings | ({"state_damaged": damage[0]} if damage else {})
-        if oversize := next(filter(None, [copy.oversize for copy in self._living().values()]), ""):
+        if oversize := next(filter(None, [copy.condition.oversize for copy in self._living().values()]), ""):
             found["shard_too_large"] = oversize
         if "starting" in self._due_ns and "state_outdated" in found:
             found["starting"] = found.pop("state_outdated")

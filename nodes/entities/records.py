@@ -17,13 +17,14 @@ from zactor.entities.store import RowChanges
 from zactor.errors import Failure, Refused
 from zactor.replication.messages import NoSpace
 from zactor.replication.parts import decoded
+from zactor.replication.protocols import InstalledHead
 from zactor.replication.reads import Reads
 from zactor.replication.replica import CallbackAnswer
 from zactor.replication.service import Service
 from zactor.replication.statemachine import StateMachine
 
 if TYPE_CHECKING:
-    from .replica import ShardReplica
+    from .copy import ShardCopy
 
 PART_SIZE = 1 << 20
 """Most bytes of changes in one entry."""
@@ -104,7 +105,7 @@ class RecordService(Service):
 
     reads: Confirmations
 
-    def __init__(self, actor: ShardReplica) -> None:
+    def __init__(self, actor: ShardCopy) -> None:
         machine = cast("StateMachine", _NoClients())
         super().__init__(actor, machine, lease_ns=actor.lease)
         self.reads = Confirmations(actor, machine)
@@ -151,7 +152,7 @@ class RecordService(Service):
         self.applied += 1
         self._batch = None
         if known is not None and self._dones:
-            self._copy.commit_after_rest(self._began_ns)
+            self._copy.committer.commit_after_rest(self._began_ns)
         for done in dones:
             done()
 
@@ -166,7 +167,11 @@ class RecordService(Service):
         """The index of the log that the table stands for. Entries behind it may be the parts of one record."""
         return self.joiner.first_index - 1 if self.joiner.first_index else self.applied_index
 
-    def restored(self, index: int, applied: int, time_ns: int) -> None:
+    def restored(self, head: InstalledHead) -> None:
         """Go on with the state of another copy's snapshot."""
-        super().restored(index, applied, time_ns)
+        super().restored(head)
         self.joiner = PartJoiner()
+
+    def check_writable(self) -> None:
+        """Refuse the sessions of clients."""
+        raise Refused(f"{self._copy.ref.name} is a copy of a shard, and has no sessions; ask the entity")

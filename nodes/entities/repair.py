@@ -122,11 +122,11 @@ class BlockRepair:
                 await self._repair(block, file)
         finally:
             self._is_running = False
-        copy.note_repair()
+        copy.block_damage.on_changed()
         patches = copy.table.patches
         unwritten = [patch for block, patch in patches.items() if not block.is_lost or patch.gaps != [block.span]]
         if unwritten and all(patch.is_final for patch in unwritten):
-            copy.rewrite()
+            copy.snapshotter.rewrite()
         if unwritten or any(patch.is_awaited for patch in patches.values()):
             self._plan(RETRY_S)
 
@@ -168,7 +168,7 @@ class BlockRepair:
         report = census.copies_of(copy.shard).get(number_of(name))
         if state or report is None or not report.gives_rows:
             return None
-        asked = copy.stamped(FetchRows(first=span.first, last=span.last, index=copy.storage.snapshot_index))
+        asked = copy.roster.stamped(FetchRows(first=span.first, last=span.last, index=copy.storage.snapshot_index))
         try:
             index, content = await self._slices(name, asked)
         except Failure as error:
@@ -180,7 +180,7 @@ class BlockRepair:
 
     async def _slices(self, name: str, asked: FetchRows) -> tuple[int, bytes]:
         copy = self._copy
-        target = copy.ref_of(copy.node_of(name))
+        target = copy.roster.ref_of(copy.roster.node_of(name))
         first = await copy.ask(target, asked, timeout_s=ANSWER_S)
         content = bytearray(first.content)
         while len(content) < first.size:
@@ -224,6 +224,6 @@ class BlockRepair:
             raise Refused("a merge has replaced the file meanwhile")
         for block, content in contents.items():
             if not block.is_lost and not block.is_in(content):
-                copy.met_damage(block)
+                copy.block_damage.on_found(block)
         found = SpanRows(*table.known_rows(span, contents))
         return span, copy.records.whole_index, msgspec.msgpack.encode(found)

@@ -56,7 +56,7 @@ class Scrubber:
         flaws = [await self._check_rows(file) if file else "", await self._check_journal()]
         if any(flaws) and copy.table.file == file:  # else a merge has replaced both files meanwhile
             copy.log.error("file_damaged", shard=copy.shard, because=max(flaws), rule="a merge writes it again")
-            copy.rewrite()
+            copy.snapshotter.rewrite()
         await self._check_note()
         copy.scrubbed()
         copy.after(PAUSE_S, Scrub())
@@ -86,7 +86,7 @@ class Scrubber:
             if table.file != file:
                 return ""
             if not is_readable:
-                copy.met_damage(block)
+                copy.block_damage.on_found(block)
             elif not is_whole:
                 flaw = f"{file}: one of the two copies of the block at offset {block.offset} is damaged"
             elif block in table.patches:

@@ -46,17 +46,17 @@ class PaxosPeer(ServingMember[MultiPaxos], PaxosMember):
         """Go on as the only acceptor of a new lineage. Raises `Refused`, `DiskFull`."""
         if not self.is_proposer:
             raise Refused(f"{self.ref.name} is a learner, which never leads; recover a replica")
-        await self._founding.recover(self._stand_alone)
-        return Survived(self.applied_index, self.time_ns)
+        await self.founding.recover(self._stand_alone)
+        return Survived(self.applied_index, self.log_service.time_ns)
 
     async def _stand_alone(self) -> None:
         """Make a snapshot that names only this acceptor. Others begin with it, and never see the acceptors before."""
         self.core.choose_all()
-        self.go_on()
-        while self._snapshots.is_active:
+        self.core_driver.go_on()
+        while self.snapshotter.is_active:
             await self.sleep(LOOK_S)
         self.core.stand_alone()
-        self.core.collect(await self._snapshots.take_now())
+        self.core.collect(await self.snapshotter.take_now())
 
 
 class Replica(PaxosPeer):

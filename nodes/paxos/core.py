@@ -232,6 +232,11 @@ class MultiPaxos:
         """The time when `tick` has something to do."""
         return self.leadership.deadline_ns if self.leadership is not None else self._stand_ns
 
+    @property
+    def is_outrun(self) -> bool:
+        """Whether the other acceptors have chosen values that are not yet durable here."""
+        return self.slots.chosen > self.durable_slot
+
     def _stand(self, *, because: str) -> None:
         self.wait_for_leader()
         if not self.is_proposer:

@@ -15,9 +15,9 @@ from zactor.context import Later
 from zactor.errors import Refused, UserError
 from zactor.message import Envelope, Message, Ref, Refs, decoder, encode
 from zactor.replication import member
+from zactor.replication.batches import BULK_SIZE
 from zactor.replication.identity import PeerIdentity, finish_setting_aside
 from zactor.replication.lineage import Superseded
-from zactor.replication.member import BULK_SIZE
 from zactor.replication.saving import Full
 from zactor.replication.service import Service
 
@@ -116,20 +116,20 @@ class PaxosMember(member.Member[MultiPaxos]):
         name = self.machine_name
         self._storage = PaxosStorage(self.disk, name, (self.phase1, self.phase2))
         self._reconfiguring = Reconfiguring(self)
-        self._regrouping = PaxosRegrouping(self)
+        self.regrouping = PaxosRegrouping(self)
         others = (*self.peers, *self.other_acceptors)
         self._storage.is_alone = not others
         self.set_up(others, self.service(), self._storage, PaxosSnapshots(self, self._storage))
-        self.quorums_of(name for name in (self.ref.name, *self._refs) if self.may_accept(name))
+        self.quorums_of(name for name in (self.ref.name, *self.roster.refs) if self.may_accept(name))
         await finish_setting_aside(self.disk)
         await self.find_group(PaxosFounding(self, self._storage), await self._storage.recover(self.sessions.restore))
 
     @on
     def link_changed(self, change: LinkChanged) -> None:  # noqa: ARG002
         """Take the peers of a changed topology."""
-        self.relink((*self.peers, *self.other_acceptors))
+        self.roster.relink((*self.peers, *self.other_acceptors))
         if self._core is not None:
-            self._core.change_peers(tuple(sorted(self.nodes)))
+            self._core.change_peers(tuple(sorted(self.roster.nodes)))
 
     @property
     def machine_name(self) -> str:
@@ -154,12 +154,12 @@ class PaxosMember(member.Member[MultiPaxos]):
         separate = [peer.name for peer in self.other_acceptors]
         if node == self.own_name:
             return self.is_acceptor
-        return node in (separate if separate or not self.is_replica else self._refs)
+        return node in (separate if separate or not self.is_replica else self.roster.refs)
 
     def begin(self, found: PaxosDiskState, identity: str, first: Iterable[str]) -> None:
         """Start the core with that identity and the state from the disk. `first`: the group's first acceptors."""
         head = found.head
-        peers = tuple(sorted([self.ref.name, *self._refs]))
+        peers = tuple(sorted([self.ref.name, *self.roster.refs]))
         slots = Slots(found.promised, found.chosen, head.index, found.accepted)
         settings = PaxosSettings(self.heartbeat, self.election_timeout)
         self._core = paxos = MultiPaxos(
@@ -175,8 +175,8 @@ class PaxosMember(member.Member[MultiPaxos]):
             is_proposer=self.is_proposer,
             is_replica=self.is_replica,
         )
-        paxos.leaving = self._regrouping.leaving
-        self._service.start(head.index, head.applied, head.time_ns)
+        paxos.leaving = self.regrouping.leaving
+        self.log_service.start(head.index, head.applied, head.time_ns)
         if found.torn_size:
             self.log.warning("journal_cut", bytes=found.torn_size, because="a_write_was_torn")
         if found.lost_end:
@@ -189,17 +189,17 @@ class PaxosMember(member.Member[MultiPaxos]):
             commands=head.applied,
             role=paxos.role,
         )
-        self.go_on()
+        self.core_driver.go_on()
 
     # --- what others may see
     def status(self) -> str:
         """Show its role, and how far it has come."""
         if self._core is None:
-            return f"joining: it {self._founding.lack}"
+            return f"joining: it {self.founding.lack}"
         paxos = self._core
         role = "proposer" if paxos.role == "replica" else paxos.role  # `paxos status --json` keeps the former word
         line = f"{role}, ballot {shown(paxos.slots.promised)}, chosen {paxos.slots.chosen}, {self.applied} commands"
-        return f"{line}; {self.trouble}" if self.trouble else line
+        return f"{line}; {self.group_health.trouble}" if self.group_health.trouble else line
 
     @property
     def progress(self) -> tuple[int, int]:
@@ -223,14 +223,18 @@ class PaxosMember(member.Member[MultiPaxos]):
         envelope: Envelope,
     ) -> None:
         """Handle a message of a peer in some ballot."""
-        if message.lineage != self._lineage:
-            self.meet_other_lineage(message.lineage, envelope.sender)
+        if message.lineage != self.lineage_guard.current:
+            self.lineage_guard.meet_other(message.lineage, envelope.sender)
             return
-        if self._core is None or envelope.sender is None or self._snapshots.is_installing:
+        if self._core is None or envelope.sender is None or self.snapshotter.is_installing:
             return
-        if self._saving.is_full and isinstance(message, PrepareSlots):
+        if self.saving.is_full and isinstance(message, PrepareSlots):
             return  # it could not make the promise durable, and would accept nothing meanwhile
-        if self._founding.doubt and isinstance(message, PrepareSlots) and not self.may_help(envelope.sender.name):
+        if (
+            self.founding.doubt
+            and isinstance(message, PrepareSlots)
+            and not self.founding.may_help(envelope.sender.name)
+        ):
             return
         self._core.step(envelope.sender.name, message, self.now_ns())
 
@@ -255,9 +259,9 @@ class PaxosMember(member.Member[MultiPaxos]):
                 chosen=message.chosen,
                 values=encode(message.values),
             )
-        ref = self._refs.get(target) or self._refs.get(self.node_of(target))
+        ref = self.roster.refs.get(target) or self.roster.refs.get(self.roster.node_of(target))
         if ref is not None:  # else the node is no longer in this topology, which is as if it were down
-            self.tell(ref, self.stamped(message) if self._floor else message)
+            self.tell(ref, self.roster.stamped(message) if self.lineage_guard.floor else message)
 
     # --- what the core says
     def order(self, body: bytes) -> tuple[int, Ballot] | None:
@@ -275,7 +279,7 @@ class PaxosMember(member.Member[MultiPaxos]):
     def save(self, ready: PaxosReady) -> None:
         """Begin to make promises and values durable."""
         if ready.save is not None:
-            self._saving.save(ready.save.number, partial(self._storage.save, ready.save))
+            self.saving.save(ready.save.number, partial(self._storage.save, ready.save))
 
     def on_synced(self, write_id: int) -> None:
         """Go on after a sync. A scout may lead now, and its timeouts count from now, however long the sync took."""
@@ -289,9 +293,9 @@ class PaxosMember(member.Member[MultiPaxos]):
             if self.is_replica:
                 for each in ready.chosen:
                     if each.value != NO_OP and decode_quorums(each.value) is None:
-                        self._service.apply(each.slot, each.ballot, each.value)
-                self._service.has_applied(ready.chosen[-1].slot)
-            self._snapshots.look()
+                        self.log_service.apply(each.slot, each.ballot, each.value)
+                self.log_service.has_applied(ready.chosen[-1].slot)
+            self.snapshotter.look()
         self._look_whether_to_serve()
         return bool(ready.chosen)
 
@@ -310,24 +314,13 @@ class PaxosMember(member.Member[MultiPaxos]):
         return self.core.quorums.has_phase2(self._acceptors_without(nodes))
 
     def _acceptors_without(self, nodes: Container[str]) -> list[str]:
-        return [name for name in self.core.quorums.acceptors if self.node_of(name) not in nodes]
+        return [name for name in self.core.quorums.acceptors if self.roster.node_of(name) not in nodes]
 
     # --- the leader
     def let_another_lead(self) -> None:
         """Hand over to another leader, if one can lead: the disk of this one is full or slow."""
-        if self.core.quorums.has_phase1(self._acceptors_without({*self.without_free_space, self.own_name})):
+        if self.core.quorums.has_phase1(self._acceptors_without({*self.disk_space.full_nodes, self.own_name})):
             self.core.resign(helps=False)
-
-    @property
-    def is_outrun(self) -> bool:
-        """Whether values are chosen that are not durable here."""
-        paxos = self.core
-        return paxos.slots.chosen > paxos.durable_slot
-
-    def send_while_held(self) -> None:
-        """Send the messages of the core that wait for no save."""
-        for target, message in self.core.take_send_now():
-            self.send_to(target, message)
 
     def index_question(self) -> ReadIndex:
         """Return the query to a leader for the slot up to which all is chosen."""
@@ -336,31 +329,31 @@ class PaxosMember(member.Member[MultiPaxos]):
     @on
     def read_index(self, message: ReadIndex, envelope: Envelope) -> Later[int]:
         """Tell a follower the slot up to which all is chosen. Raises `NotLeader`."""
-        self.check_lineage(message.lineage, envelope.sender)
-        return self._service.reads.read_index()
+        self.lineage_guard.check(message.lineage, envelope.sender)
+        return self.log_service.reads.read_index()
 
     @on(interleave=True)
     async def snapshot_chunk(self, message: SnapshotChunk, envelope: Envelope) -> int:
         """Store a part of the leader's snapshot. Raises `NotLeader`, `Refused`, `DiskFull`."""
         assert envelope.sender is not None, "peers have names"
-        self._snapshots.check()
-        self.check_lineage(message.lineage, envelope.sender)
+        self.snapshotter.check()
+        self.lineage_guard.check(message.lineage, envelope.sender)
         if not self.core.hear_snapshot(envelope.sender.name, message.ballot, self.now_ns()):
             raise self.not_leader()
-        return await self._snapshots.take_chunk(message, envelope.sender.name)
+        return await self.snapshotter.take_chunk(message, envelope.sender.name)
 
     # --- who takes part
     @on
     def hello(self, message: Hello) -> PeerIdentity:  # noqa: ARG002
         """Answer with the identity of this peer."""
-        return self._founding.here
+        return self.founding.here
 
     # --- operators
     @on
     def report(self, message: Status) -> PaxosStatus:  # noqa: ARG002
         """Return the status of this peer. Raises `Refused` while it has no group."""
         if self._core is None:
-            raise Refused(f"{self.ref.name} {self._founding.lack}")
+            raise Refused(f"{self.ref.name} {self.founding.lack}")
         paxos = self._core
         return PaxosStatus(
             name=self.ref.name,
@@ -373,7 +366,7 @@ class PaxosMember(member.Member[MultiPaxos]):
             applied=self.applied,
             digest=self.sessions.digest(),
             lineage=self.lineage,
-            trouble=self.trouble,
+            trouble=self.group_health.trouble,
         )
 
     @on
@@ -389,7 +382,7 @@ class PaxosMember(member.Member[MultiPaxos]):
     @on(interleave=True)
     async def take_snapshot_now(self, message: TakeSnapshotNow) -> int:  # noqa: ARG002
         """Write a snapshot, and delete the slots before it. Raises `Refused`, `DiskFull`."""
-        return await self._snapshots.take_now()
+        return await self.snapshotter.take_now()
 
 
 Member = PaxosMember  # the former name, which programs may import

@@ -41,12 +41,12 @@ class Reconfiguring:
             because = actor.core.reconfigure(quorums)
             if because:
                 raise Refused(f"the acceptors cannot be changed now: {because}")
-            actor.go_on()
+            actor.core_driver.go_on()
         while not self._are_there(quorums):
             if actor.now_ns() > until_ns:
                 raise Unavailable("the new acceptors were proposed, and have not promised anything yet")
             await actor.sleep(LOOK_S)
-        return tuple(map(actor.node_of, quorums.acceptors))
+        return tuple(map(actor.roster.node_of, quorums.acceptors))
 
     def _are_there(self, quorums: Quorums) -> bool:
         """Return whether a leader has the promises of the new acceptors. Before that it still needs the old ones."""
@@ -73,7 +73,7 @@ class Reconfiguring:
                 names.append(actor.core.identity)
                 continue
             try:
-                here = await actor.ask(actor.ref_of(node), Hello(), timeout_s=ASK_S)
+                here = await actor.ask(actor.roster.ref_of(node), Hello(), timeout_s=ASK_S)
             except Failure as error:
                 raise Refused(f"{node} does not say who it is: {error}") from error
             if here.lineage != actor.lineage:

@@ -39,7 +39,7 @@ class PaxosSnapshots:
         if not actor.core.is_replica:
             return self._storage.head(self._slots.collected)
         index = actor.applied_index
-        return self._storage.head(index, actor.applied, actor.time_ns, actor.core.configs.as_of(index))
+        return self._storage.head(index, actor.applied, actor.log_service.time_ns, actor.core.configs.as_of(index))
 
     async def switch(self, head: PaxosHead) -> None:
         """Go on in the next journal, with the slots behind that snapshot. Raises `DiskFull`."""
@@ -70,7 +70,7 @@ class PaxosSnapshots:
 
     def target(self, name: str) -> Ref[Any]:
         """Return the peer of that name."""
-        return self._actor.ref_of(name)
+        return self._actor.roster.ref_of(name)
 
     def ended(self, name: str, *, is_sent: bool) -> None:
         """Note that the snapshot was sent to a peer, or could not be."""
@@ -94,6 +94,6 @@ class PaxosSnapshots:
             await storage.adopt()
             actor.core.install(head.index, head.configs)
             actor.sessions.restore(parts)
-            actor.restored(head)
+            actor.log_service.restored(head)
             await self.switch(head)
         actor.log.info("snapshot_installed", index=head.index, by=source, rule=self.rule)

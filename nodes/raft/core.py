@@ -262,6 +262,11 @@ class Raft:
         return self.leadership.deadline_ns if self.leadership is not None else self._election_ns
 
     @property
+    def is_outrun(self) -> bool:
+        """Whether the other peers have committed entries that are not yet durable here."""
+        return self.commit_index > self.durable_index
+
+    @property
     def _may_stand(self) -> bool:
         """Return whether it may run for leader. So may a removed voter, if the entry that removed it may not be
         committed (thesis 4.2.2).

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.context import Later
 from zactor.errors import Failure, Refused
+from zactor.message import Message
 from zactor.replication.bootstrap import Founding
 from zactor.replication.identity import PeerIdentity, PeerMemory, genesis, has_formed
 from zactor.replication.messages import NotLeader
@@ -29,6 +30,10 @@ BEHIND_MAX = 64
 """Most entries that a learner may lack when it becomes a voter (thesis 4.2.1)."""
 
 
+class ClaimName(Message[None]):
+    """A timer message: the group knows this node by another identity than its folder does."""
+
+
 class Joining(Founding["RaftPeer", RaftDiskState]):
     """Membership of one Raft peer: finds or forms its group, adds and removes nodes."""
 
@@ -37,6 +42,7 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
     def __init__(self, actor: RaftPeer, storage: RaftStorage) -> None:
         super().__init__(actor)
         self._storage = storage
+        self._is_claiming_name = False
         self._refusal = ""  # why it was not taken in, when that was last logged
         self._waiting: list[tuple[str, Later[Any]]] = []  # who joins, or ""
 
@@ -61,7 +67,7 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
             if here is None or not here.genesis:
                 continue
             try:
-                joined = await actor.ask(actor.ref_of(name), request, timeout_s=JOIN_S)
+                joined = await actor.ask(actor.roster.ref_of(name), request, timeout_s=JOIN_S)
             except NotLeader:
                 continue
             except Failure as error:
@@ -89,27 +95,35 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
         )
         return is_current and raft.me not in raft.members.all and self._actor.own_name in self._actor.regrouping.members
 
-    async def claim_name(self, raft: Raft) -> None:
-        """Ask the leader to know this node by the name that its folder has."""
+    def check_name(self, raft: Raft) -> None:
+        """Begin to claim the folder's identity, if the group knows this node by another."""
+        if not self._is_claiming_name and self.is_misnamed(raft):
+            self._is_claiming_name = True
+            self._actor.after(0.0, ClaimName())
+
+    async def claim_name(self) -> None:
+        """Ask the leader to know this node by the identity that its folder has."""
         actor = self._actor
-        try:
-            leader = actor.ref_of(actor.node_of(raft.leader))
-            await actor.ask(leader, Join(identity=raft.me, lineage=actor.lineage), timeout_s=JOIN_S)
-        except Failure as error:
-            actor.log.info("not_taken_in", by=raft.leader, because=str(error))
+        if (raft := actor.raft) is not None:
+            try:
+                leader = actor.roster.ref_of(actor.roster.node_of(raft.leader))
+                await actor.ask(leader, Join(identity=raft.me, lineage=actor.lineage), timeout_s=JOIN_S)
+            except Failure as error:
+                actor.log.info("not_taken_in", by=raft.leader, because=str(error))
+        self._is_claiming_name = False
 
     # --- at the leader
     def join(self, message: Join) -> Later[Joined]:
         """Add a node without a state, in the place of its former self. Raises `NotLeader`, `NotInvited`, `Refused`."""
         raft = self._actor.leading()
         regrouping = self._actor.regrouping
-        node = self._actor.node_of(message.identity)
+        node = self._actor.roster.node_of(message.identity)
         if message.identity not in raft.members.all:
             is_invited = self._actor.takes_in_all or node in regrouping.members | regrouping.awaited
             if not is_invited or node in regrouping.leaving:
                 raise NotInvited(f"{node} is no member of this group; say: zactor raft add {node}")
             self._check_removal(node)
-            self._change(raft, *with_newcomer(raft.members, message.identity, self._actor.node_of))
+            self._change(raft, *with_newcomer(raft.members, message.identity, self._actor.roster.node_of))
             self._actor.log.info("peer_replaced", identity=message.identity, because="its folder is new to the group")
         later: Later[Joined] = self._actor.later()
         self._waiting.append((message.identity, later))
@@ -120,7 +134,7 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
         raft = self._actor.leading()
         self._actor.regrouping.leaving.discard(node)
         if node not in self._actor.regrouping.members:
-            self._actor.ref_of(node)
+            self._actor.roster.ref_of(node)
             self._change(raft, raft.members.voters, (*raft.members.learners, node))
         return self._when_settled()
 
@@ -129,9 +143,9 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
         raft = self._actor.leading()
         if node in self._actor.regrouping.members:
             self._check_removal(node)
-            self._change(raft, *without_node(raft.members, node, self._actor.node_of))
+            self._change(raft, *without_node(raft.members, node, self._actor.roster.node_of))
         else:
-            self._actor.ref_of(node)
+            self._actor.roster.ref_of(node)
         return self._when_settled()
 
     def _check_removal(self, node: str) -> None:
@@ -175,7 +189,7 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
             if progress.match_index + BEHIND_MAX < raft.log.last_index:
                 continue
             regrouping = self._actor.regrouping
-            if self._actor.node_of(name) not in regrouping.alive() - regrouping.leaving:
+            if self._actor.roster.node_of(name) not in regrouping.alive() - regrouping.leaving:
                 continue  # the group would need a larger majority, without another peer for it
             learners = tuple([each for each in raft.members.learners if each != name])
             if isinstance(raft.change_members((*raft.members.voters, name), learners), int):

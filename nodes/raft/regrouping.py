@@ -21,12 +21,12 @@ class RaftRegrouping(Regrouping["RaftPeer"]):
     def voters(self) -> set[str]:
         """The nodes whose votes count."""
         members = self._actor.core.members
-        return set(map(self._actor.node_of, (*members.voters, *members.outgoing)))
+        return set(map(self._actor.roster.node_of, (*members.voters, *members.outgoing)))
 
     @property
     def members(self) -> set[str]:
         """The voters and the learners."""
-        return set(map(self._actor.node_of, self._actor.core.members.all))
+        return set(map(self._actor.roster.node_of, self._actor.core.members.all))
 
     @property
     def _is_settled(self) -> bool:
@@ -36,7 +36,9 @@ class RaftRegrouping(Regrouping["RaftPeer"]):
     @property
     def _known(self) -> dict[str, Progress]:
         leadership = self._actor.core.leadership
-        return {self._actor.node_of(name): each for name, each in leadership.progress.items()} if leadership else {}
+        return (
+            {self._actor.roster.node_of(name): each for name, each in leadership.progress.items()} if leadership else {}
+        )
 
     def _heard(self) -> list[tuple[str, int, bool]]:
         return [(node, each.heard_ns, bool(each.round or each.match_index)) for node, each in self._known.items()]
@@ -69,8 +71,8 @@ class RaftRegrouping(Regrouping["RaftPeer"]):
             # Thesis 3.10: a leader that removed itself would leave the others waiting for an election timeout.
             raft.transfer(actor.best_voter(self.alive().difference(removing)))
             return
-        voters = tuple([name for name in raft.members.voters if actor.node_of(name) not in removing])
-        learners = [name for name in raft.members.learners if actor.node_of(name) not in removing]
+        voters = tuple([name for name in raft.members.voters if actor.roster.node_of(name) not in removing])
+        learners = [name for name in raft.members.learners if actor.roster.node_of(name) not in removing]
         wanted = voters, (*learners, *sorted(adding))
         if wanted != (raft.members.voters, raft.members.learners):
             raft.change_members(*wanted)

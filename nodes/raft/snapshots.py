@@ -40,7 +40,7 @@ class RaftSnapshots:
         term = log.term(index)
         assert term is not None, "what was applied is in the log, or in the snapshot before"
         return self._storage.head(
-            index, term, members=log.members_at(index), applied=actor.applied, time_ns=actor.time_ns
+            index, term, members=log.members_at(index), applied=actor.applied, time_ns=actor.log_service.time_ns
         )
 
     async def switch(self, head: RaftHead) -> None:
@@ -66,7 +66,7 @@ class RaftSnapshots:
 
     def target(self, name: str) -> Ref[Any]:
         """Return the member of that name. Raises `Refused`."""
-        return self._actor.ref_of(self._actor.node_of(name))
+        return self._actor.roster.ref_of(self._actor.roster.node_of(name))
 
     def ended(self, name: str, *, is_sent: bool) -> None:
         """Note that the snapshot was sent to a peer, or could not be."""
@@ -96,7 +96,7 @@ class RaftSnapshots:
                 await storage.adopt()
                 raft.install(head.members, head.index, head.term)
                 self.restore(parts)
-                actor.restored(head)
+                actor.log_service.restored(head)
                 await storage.switch(head, raft.hard_state, ())
             actor.log.info("snapshot_installed", index=head.index, by=source, rule=self.rule)
         actor.send_to(source, SnapshotTaken(term=raft.term, last_index=head.index))

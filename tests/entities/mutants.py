@@ -34,7 +34,7 @@ FEW_SESSIONS = Mutant("a shard keeps two sessions", SESSIONS, "> SESSIONS_MAX:",
 """No mistake: the trial has too few callers for a shard to drop a session, unless it keeps so few."""
 
 _LOADED = "        self.is_loaded = True\n"
-_STARTED = "            self._candidacy.begin_wary()\n"
+_STARTED = "            self.candidacy.begin_wary()\n"
 
 
 def _after(name: str, file: str, line: str, added: str, seed: int = 0) -> Mutant:
@@ -50,7 +50,7 @@ MUTANTS = (
     _after(
         "the leader's own sync commits",
         COPY,
-        '"""Let the host run the shard."""\n',
+        '"""Let the shard run in this process."""\n',
         "        self.core.leadership.on_persisted = lambda: self.core.commit(self.core.durable_index)\n",
         1,
     ),
@@ -58,10 +58,9 @@ MUTANTS = (
     _before(
         "a shard outlives the term of a copy that has lost its majority",
         COPY,
-        "    def run_shard(self) -> None:\n",
-        "    def has_stopped_serving(self):\n"
-        "        is_alone = self._store and not self.core.leader and self.core.term == self._store.term\n"
-        "        return super(ShardReplica if is_alone else ShardCopy, self).has_stopped_serving()\n\n",
+        "        has_stopped = super().has_stopped_serving()\n",
+        "        if self.replica.store and not self.core.leader and self.core.term == self.replica.store.term:\n"
+        "            return super().has_stopped_serving()\n",
         2,
     ),
     _after(

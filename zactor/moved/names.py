@@ -82,6 +82,11 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
         "zactor.replication.service": "Host=Service",
         "zactor.replication.snapshot_transfer": "TakeSnapshot",
     },
+    "zactor.replication.member": {
+        "zactor.replication.batches": "BULK_SIZE",
+        "zactor.replication.coretimer": "READS_NS=LOOK_NS TICK_NS",
+        "zactor.replication.protocols": "CoreReady Headed=InstalledHead InstalledHead Ready=CoreReady",
+    },
     "zactor.replication.storage": {
         "zactor.replication.logfiles": "Storage=LogFiles",
         "nodes.files.metaserver.migrate": "Batch",
@@ -305,7 +310,7 @@ RENAMED: dict[str, dict[str, str]] = {
     "zactor.replication.client": {"Door": "Caller", "Patience": "RetryBudget"},
     "zactor.replication.identity": {"Here": "PeerIdentity", "Known": "PeerMemory"},
     "zactor.replication.logfiles": {"Head": "SnapshotHead"},
-    "zactor.replication.member": {"Files": "MemberFiles", "Ready": "CoreReady"},
+    "zactor.replication.member": {"Files": "MemberFiles", "Host": "ServingMember"},
     "zactor.replication.replica": {
         "Answer": "AnswerReceiver",
         "Change": "PendingChange",

@@ -19,6 +19,10 @@ if TYPE_CHECKING:
     from .replica import PendingChange
 
 
+BULK_SIZE = 64 << 10
+"""Entries of this many bytes travel by the bulk lane, so that heartbeats do not queue behind them."""
+
+
 class CommandBatch(msgspec.Struct, frozen=True, array_like=True):
     """The body of a command: records of sessions, all at one time."""
 

@@ -135,7 +135,7 @@ class Founding(Generic[A, R]):
         await self._heed_setback()
         if self._known.identity and found is not None:
             self._is_older |= actor.log_files.doubt is EndDoubt.LOST
-            self.doubt = ElectionDoubt() if actor.others or self._is_older else None
+            self.doubt = ElectionDoubt() if actor.roster.others or self._is_older else None
             self._take_part(found)
             self.suspect()
         else:
@@ -163,7 +163,7 @@ class Founding(Generic[A, R]):
     def _take_part(self, found: R) -> None:
         self._wanted = self._joined.progress if self._joined.leads else ()
         self._found, self._joined = None, PeerIdentity(0, {})
-        self._actor.enter(self._known.lineage)
+        self._actor.lineage_guard.enter(self._known.lineage)
         self.take_part(found, self._known)
 
     async def remember(self, **changes: Any) -> None:
@@ -187,9 +187,17 @@ class Founding(Generic[A, R]):
         self._is_writing = True
 
     # --- with a log
+    def may_help(self, candidate: str) -> bool:
+        """Return whether this member may give a vote or a promise to the node `candidate`."""
+        doubt = self.doubt
+        if doubt is None or candidate in doubt.favoured:
+            return True
+        # A Paxos proposer that is no acceptor has no log to doubt, and asks the favoured acceptors, too.
+        return bool(doubt.favoured and doubt.because) and not self._actor.may_accept(candidate)
+
     def suspect(self) -> None:
         """Ask the peers soon whether the log here still counts, unless that is in progress."""
-        if not self._is_inquiring and not self._is_recovering and (self._actor.others or self._is_older):
+        if not self._is_inquiring and not self._is_recovering and (self._actor.roster.others or self._is_older):
             self._is_inquiring = True
             self._actor.after(0.0, Inquire())
 
@@ -216,7 +224,7 @@ class Founding(Generic[A, R]):
                 actor.log.warning("torn_end_given_up", because=self.doubt.because, rule="it counts as unacknowledged")
                 actor.log_files.end_doubt()
             end = actor.log_files.doubt
-            doubt = doubt_of(actor.ref.name, self.here, heard, actor.voters, actor.can_commit_without, end)
+            doubt = doubt_of(actor.ref.name, self.here, heard, actor.regrouping.voters, actor.can_commit_without, end)
             if doubt.because and doubt.because != self.doubt.because:
                 actor.log.warning("state_outdated", because=doubt.because)
             self.doubt = doubt
@@ -245,14 +253,14 @@ class Founding(Generic[A, R]):
 
     async def _give_up(self, name: str, here: PeerIdentity) -> None:
         actor = self._actor
-        await actor.leave()
+        await actor.lineage_guard.leave()
         await self._alone_with_the_file()
         old = self._known
         new = PeerMemory(draw_token(actor.rng), lineage=here.lineage)
         aside = f"given-up.{old.token:08x}"
         because = f"{name} is of a group that has replaced this one; changes that only this log has are lost"
         actor.log.warning("log_given_up", kept_in=aside, commands=actor.applied, because=because)
-        actor.forget_log()
+        actor.lineage_guard.forget_log()
         self._known = new
         self._joined = here
         self._is_older = False
@@ -274,7 +282,7 @@ class Founding(Generic[A, R]):
     async def recover(self, stand_alone: Callable[[], Awaitable[None]]) -> None:
         """Begin a new lineage, whose only member this one is after `stand_alone`. Raises `Refused`, `DiskFull`."""
         actor = self._actor
-        if actor.hears_leader:
+        if actor.group_health.hears_leader:
             await actor.sleep(3 * actor.election_timeout / 1e9)  # its majority may have gone a moment ago
         self._check_alone(await self._ask_all())
         # The new lineage comes first. After a crash in between nobody leads, and the command is given again.
@@ -282,12 +290,12 @@ class Founding(Generic[A, R]):
         self.doubt = _RECOVERING
         try:
             lineage = next_lineage(self._known.lineage, actor.wall_ns(), actor.applied)
-            await actor.leave()
+            await actor.lineage_guard.leave()
             await self.remember(lineage=lineage, followed=(actor.ref.name,))
             await stand_alone()
         finally:
             self._is_recovering = False
-            actor.enter(self._known.lineage)
+            actor.lineage_guard.enter(self._known.lineage)
         await self._end_doubt()
         actor.log.warning("goes_on_alone", floor=lineage[0], because="an operator gave up the others")
 
@@ -303,7 +311,7 @@ class Founding(Generic[A, R]):
             if here is not None and is_related(me, here) and here.lineage >= me.lineage and here.progress[:1] != (0,):
                 fix = "recover the one that has more" if here.progress > me.progress else f"stop {name} to give it up"
                 raise Refused(f"{cannot}: {name} has its log, too; {fix}")
-        if actor.hears_leader and not me.leads:
+        if actor.group_health.hears_leader and not me.leads:
             raise Refused(f"{cannot}: {actor.not_leader()}")
 
     # --- without a log
@@ -354,7 +362,7 @@ class Founding(Generic[A, R]):
 
     async def _ask_all(self) -> dict[str, PeerIdentity | None]:
         heard: dict[str, PeerIdentity | None] = {}
-        asked = [(ref.name, self._actor.ask(ref, self.hello, timeout_s=ASK_S)) for ref in self._actor.others]
+        asked = [(ref.name, self._actor.ask(ref, self.hello, timeout_s=ASK_S)) for ref in self._actor.roster.others]
         for name, answer in asked:
             try:
                 heard[name] = await answer

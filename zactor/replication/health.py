@@ -1,4 +1,4 @@
-"""What is wrong with a member or its settings, as texts for an operator. Nothing here changes anything."""
+"""The troubles of a member and the errors in its settings, as sentences for an operator."""
 
 from __future__ import annotations
 
@@ -7,8 +7,10 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.units import format_duration
 
+from .protocols import Core
+from .regrouping import SILENT_TIMEOUTS
+
 if TYPE_CHECKING:
-    from .bootstrap import Founding
     from .member import Member
 
 HEARTBEAT_NS_MIN = 10**6
@@ -28,34 +30,70 @@ def wrong_settings(setting: Callable[[str], int]) -> Iterator[tuple[str, str]]:
             yield name, f"expected more than {setting(name)}"
 
 
-def warnings_of(member: Member[Any], founding: Founding[Any, Any], down: frozenset[str]) -> dict[str, str]:
-    """Return the early warnings of a member, while the actors `down` are down."""
-    if founding.is_lost:
-        return {"state_lost": "it started with an empty folder, and no leader has brought it the log yet"}
-    if not member.has_group:
-        return {"no_group": f"it {founding.lack}"} if founding.is_kept_waiting else {}
-    found = member.regrouping.warnings() if member.is_serving else {}
-    if founding.doubt and founding.doubt.because:
-        found["state_outdated"] = founding.doubt.because
-    away = (member.nodes & down) | (member.voters - member.nodes)
-    without = f"without {', '.join(sorted(away))}"
-    if away and not member.can_commit_without(away):
-        return found | {"quorum_lost": f"{without} there is no quorum"}
-    is_at_risk = bool(away) and not all(member.can_commit_without({*away, name}) for name in member.nodes)
-    if member.trouble and "state_outdated" not in found and not is_at_risk:  # else the peers that are down explain it
-        found["no_leader"] = member.trouble
-    if is_at_risk:
-        found["quorum_at_risk"] = f"{without}, one more failure ends the quorum"
-    return found
+class GroupHealth:
+    """The health of a group as one member sees it. `led_ns`: when the group was last seen to have a leader."""
 
+    def __init__(self, member: Member[Any]) -> None:
+        self._member = member
+        self._is_leaderless = False
+        self.led_ns = 0
 
-def trouble_of(member: Member[Any], founding: Founding[Any, Any], *, is_leaderless: bool) -> str:
-    """Return why a member keeps out of elections, or has been without a leader for long; else ""."""
-    if founding.doubt is not None and founding.doubt.because:
-        return founding.doubt.because
-    if not is_leaderless:
-        return ""
-    missing = ", ".join(sorted(member.voters - member.nodes))
-    if missing:
-        return f"it has no leader, and the topology lacks the members {missing}; put them back, or recover a peer"
-    return f"it has no leader: no majority of {', '.join(sorted(member.voters))} has its log, or it was removed"
+    @property
+    def hears_leader(self) -> bool:
+        """Whether the member leads, or has heard a leader within two election timeouts."""
+        member = self._member
+        if not member.has_group:
+            return False
+        core: Core = member.core
+        return core.leadership is not None or member.now_ns() - core.leader_heard_ns < 2 * member.election_timeout
+
+    def look_for_leader(self, now_ns: int) -> None:
+        """Note whether the group has been without a leader for longer than an election explains."""
+        if self.hears_leader:
+            self.led_ns = now_ns
+            self._member.founding.on_leader_heard()
+        self._is_leaderless = now_ns - self.led_ns > SILENT_TIMEOUTS * self._member.election_timeout
+
+    @property
+    def trouble(self) -> str:
+        """The reason why the member keeps out of elections, or has been without a leader for long; else ""."""
+        doubt = self._member.founding.doubt
+        if doubt is not None and doubt.because:
+            return doubt.because
+        if not self._is_leaderless:
+            return ""
+        voters = self._member.regrouping.voters
+        missing = ", ".join(sorted(voters - self._member.roster.nodes))
+        if missing:
+            return f"it has no leader, and the topology lacks the members {missing}; put them back, or recover a peer"
+        return f"it has no leader: no majority of {', '.join(sorted(voters))} has its log, or it was removed"
+
+    def warnings(self, down: frozenset[str]) -> dict[str, str]:
+        """Return the member's early warnings, while the actors `down` are down."""
+        member = self._member
+        founding = member.founding
+        if founding.is_lost:
+            return {"state_lost": "it started with an empty folder, and no leader has brought it the log yet"}
+        if not member.has_group:
+            return {"no_group": f"it {founding.lack}"} if founding.is_kept_waiting else {}
+        found = member.regrouping.warnings() if member.is_serving else {}
+        if founding.doubt and founding.doubt.because:
+            found["state_outdated"] = founding.doubt.because
+        if of_quorum := self._warning_of_quorum(down):
+            return found | of_quorum  # the absent peers also explain a missing leader
+        if self.trouble and "state_outdated" not in found:
+            found["no_leader"] = self.trouble
+        return found
+
+    def _warning_of_quorum(self, down: frozenset[str]) -> dict[str, str]:
+        member = self._member
+        nodes = member.roster.nodes
+        away = (nodes & down) | (member.regrouping.voters - nodes)
+        if not away:
+            return {}
+        without = f"without {', '.join(sorted(away))}"
+        if not member.can_commit_without(away):
+            return {"quorum_lost": f"{without} there is no quorum"}
+        if not all(member.can_commit_without({*away, node}) for node in nodes):
+            return {"quorum_at_risk": f"{without}, one more failure ends the quorum"}
+        return {}

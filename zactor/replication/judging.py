@@ -16,7 +16,9 @@ T = TypeVar("T")
 
 def group_of(member: Member[Any]) -> str:
     """Return a name that all members of a group have in common: the first of the nodes that they link."""
-    return min([name.partition("/")[0] for name in member.nodes if member.may_accept(name)], default=member.own_name)
+    return min(
+        [name.partition("/")[0] for name in member.roster.nodes if member.may_accept(name)], default=member.own_name
+    )
 
 
 def members(actors: Mapping[str, Actor], kind: type[M]) -> Iterator[tuple[str, M]]:

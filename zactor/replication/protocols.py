@@ -53,6 +53,10 @@ class Core(Protocol):
     def leader_heard_ns(self) -> int:
         """The time when another member that leads was last heard."""
 
+    @property
+    def is_outrun(self) -> bool:
+        """Whether the other members have committed entries that are not yet durable here."""
+
     def follow(self, leader: str, *, because: str, rule: str) -> None:
         """Stop leading or running for leader."""
 
@@ -68,8 +72,11 @@ class Core(Protocol):
     def read_barrier(self, token: int) -> bool:
         """Find the index up to which the log is surely committed. Return False if this member does not lead."""
 
-    def ready(self) -> Any:
+    def ready(self) -> CoreReady:
         """Return the actions to do now: a `CoreReady`."""
+
+    def take_send_now(self) -> Iterable[Sent]:
+        """Return only the `send_now` of the next `ready`, for a member that cannot save at the moment."""
 
 
 class MemberFiles(snapshot_transfer.SnapshotFiles[Any], saving.JournalFiles, Protocol):

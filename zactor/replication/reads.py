@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.context import Later
 from zactor.errors import Failure, Overloaded, Refused
-from zactor.message import Message
+from zactor.message import Message, Ref
 from zactor.replication.statemachine import StateMachine, WatchAnswer, Watched
 
 from .messages import Query, Unavailable, Watch
@@ -95,7 +95,7 @@ class Reads:
         """Answer a `Query`. Raises `NotLeader` where there is no group, and `Unavailable`."""
         if not self._actor.has_group:
             raise self._actor.not_leader()
-        if self._actor.applied < self._actor.floor and message.level != "eventual":
+        if self._actor.applied < self._actor.lineage_guard.floor and message.level != "eventual":
             raise Unavailable(f"{self._actor.ref.name} was restored or recovered, and waits for its first leader")
         later: Later[bytes] = self._actor.later()
         if message.level == "session" and self._actor.applied < message.at_least:
@@ -145,11 +145,15 @@ class Reads:
             return
         asked = self._turn
         self._turn = []
-        if self._actor.read_barrier(self._token + 1):
+        if self.begin_barrier(self._token + 1):
             self._token += 1
             self._rounds[self._token] = asked
         else:
             self._fail(asked)
+
+    def begin_barrier(self, token: int) -> bool:
+        """Let the core confirm that this member still leads. Return False if the member knows that it does not."""
+        return self._actor.has_group and bool(self._actor.core.read_barrier(token))
 
     def answer(self, reads: Iterable[tuple[int, int]]) -> None:
         """Answer reads: all up to their indices is applied here."""
@@ -184,7 +188,7 @@ class Reads:
         asked = self._fetched
         self._fetched = []
         try:
-            index = await actor.ask(*actor.ask_leader())
+            index = await actor.ask(*self.question_for_leader())
         except Failure as error:
             self._fail_fetched(asked, error)
         else:
@@ -195,6 +199,14 @@ class Reads:
         self._is_fetching = False
         if self._fetched:
             self._fetch()
+
+    def question_for_leader(self) -> tuple[Ref[Any], Message[int], float]:
+        """Return the target, message and timeout of the ask for the commit index. Raises `NotLeader`."""
+        actor = self._actor
+        if not actor.has_group or not actor.core.leader:
+            raise actor.not_leader()
+        leader = actor.roster.ref_of(actor.roster.node_of(actor.core.leader))
+        return leader, actor.roster.stamped(actor.index_question()), actor.election_timeout / 1e9
 
     @staticmethod
     def _fail_fetched(asked: Iterable[tuple[int, Query, Later[bytes]]], error: Failure) -> None:
@@ -218,7 +230,7 @@ class Reads:
         A peer that hears no leader learns nothing new. So its watchers are sent on to another one at once.
         """
         now_ns = self._actor.now_ns()
-        self.expire(now_ns, now_ns if self._actor.hears_leader else NEVER_NS)
+        self.expire(now_ns, now_ns if self._actor.group_health.hears_leader else NEVER_NS)
 
     def expire(self, now_ns: int, watches_ns: int) -> None:
         """End the queries whose time is over by `now_ns`, and the watches whose time is over by `watches_ns`."""
@@ -240,7 +252,7 @@ class Reads:
             later.fail(Refused("this state machine has nothing that can be watched"))
         elif len(self._watches) + len(self._for_commands) >= WAITING_MAX:
             later.fail(Overloaded(f"{WAITING_MAX} watches wait here already"))
-        elif self._actor.applied < (at_least := max(message.at_least, self._actor.floor)):
+        elif self._actor.applied < (at_least := max(message.at_least, self._actor.lineage_guard.floor)):
             self._for_commands.add(at_least, until_ns, message, later)
         else:
             self._watch(message, until_ns, later)

@@ -9,9 +9,10 @@ the topology is carried out by whoever leads, also after a restart.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
+from zactor.message import Message
 from zactor.replication.resizing import ResizeVerdict
 
 if TYPE_CHECKING:
@@ -24,6 +25,12 @@ LEAVING_NS = 10 * 10**9
 """The time for which a node counts as leaving after `up` has last said so. `up` may have been killed."""
 
 A = TypeVar("A", bound="Member[Any]")
+
+
+class FollowNodes(Message[None]):
+    """A timer message: write down the nodes of the topology that the group has followed."""
+
+    nodes: tuple[str, ...]
 
 
 class Regrouping(Generic[A]):
@@ -43,7 +50,7 @@ class Regrouping(Generic[A]):
 
     def let_go(self, going: Sequence[str]) -> ResizeVerdict:
         """Remove these nodes. The verdict is yes when the group needs them no more."""
-        peers = self._actor.nodes.intersection(going)
+        peers = self._actor.roster.nodes.intersection(going)
         self.leaving |= peers
         self._leaving_ns = self._actor.now_ns() + LEAVING_NS
         self._welcomed -= peers
@@ -75,7 +82,9 @@ class Regrouping(Generic[A]):
             return ResizeVerdict(
                 "yes"
             )  # its node has no leader that could say so; the node of the leader is asked, too
-        return None if actor.is_serving else ResizeVerdict("pass", actor.trouble or str(actor.not_leader()))
+        return (
+            None if actor.is_serving else ResizeVerdict("pass", actor.group_health.trouble or str(actor.not_leader()))
+        )
 
     def _is_alike(self, node: str) -> bool:
         """Return whether a node is a replica of one that may count in quorums. It may not be linked yet."""
@@ -119,22 +128,32 @@ class Regrouping(Generic[A]):
             for node, heard_ns, has_answered in self._heard()
             if (has_answered or timeouts > 1) and heard_ns > max(since_ns, self._down_ns.get(node, since_ns))
         }
-        return {*found, actor.own_name}.difference(actor.without_free_space)
+        return {*found, actor.own_name}.difference(actor.disk_space.full_nodes)
 
     # --- the topology
     @property
     def eligible(self) -> set[str]:
         """The nodes of the topology that may count in quorums."""
-        return {node for node in self._actor.nodes if self._actor.may_accept(node)}
+        return {node for node in self._actor.roster.nodes if self._actor.may_accept(node)}
+
+    @property
+    def followed(self) -> set[str]:
+        """The nodes of the last topology that the group has followed."""
+        known = self._actor.founding.known
+        return set(map(self._actor.roster.node_of, known.followed or known.genesis))
+
+    def follow_nodes(self, nodes: Iterable[str]) -> None:
+        """Write down soon that the group has followed the topology to these nodes."""
+        self._actor.after(0.0, FollowNodes(nodes=tuple(sorted(nodes))))
 
     def on_linked(self, nodes: set[str]) -> None:
         """Note new nodes of the topology. They are awaited even if they left so briefly that `followed` has them."""
-        self._welcomed |= (nodes & self.eligible & self._actor.followed) - self.members
+        self._welcomed |= (nodes & self.eligible & self.followed) - self.members
 
     @property
     def awaited(self) -> set[str]:
         """The nodes that are to become members."""
-        return ((self.eligible - self._actor.followed) | self._welcomed) - self.leaving
+        return ((self.eligible - self.followed) | self._welcomed) - self.leaving
 
     def may_found(self, founders: Collection[str]) -> bool:
         """Return whether these nodes are enough to begin the group: a majority of its voters, with valid quorums."""
@@ -145,14 +164,14 @@ class Regrouping(Generic[A]):
         """Remember the changes of the topology that are carried out. At the leader, begin the next one."""
         actor = self._actor
         members = self.members
-        followed = actor.followed
+        followed = self.followed
         eligible = self.eligible
-        self.leaving &= actor.nodes if actor.now_ns() < self._leaving_ns else set()
+        self.leaving &= actor.roster.nodes if actor.now_ns() < self._leaving_ns else set()
         self._welcomed &= eligible - members
         dropped = (followed - eligible) & members
         now = (eligible & (followed | members)) | dropped
         if now != followed and self._is_settled:
-            actor.follow_nodes(now)
+            self.follow_nodes(now)
         if actor.is_serving and actor.core.leadership is not None:
             self._change(self.awaited - members, dropped)
 

@@ -17,6 +17,7 @@ from .batches import Proposed, decode_batch, encode_batch
 from .lineage import floor_above
 from .logclock import LogClock
 from .messages import Deposed, NoSpace
+from .protocols import InstalledHead
 from .reads import Reads
 from .replica import AnswerReceiver, CallbackAnswer, PendingChange, RequestHandler
 from .sessions import Sessions, encode_skip
@@ -44,6 +45,8 @@ class Service:
         self.reads = Reads(actor, machine)
         self.applied = self.applied_index = self.time_ns = 0
         self.is_serving = False
+        self.leadership: object | None = None
+        """The leadership of the core under which the service last began."""
         self._proposed = Proposed()
         self._clock = LogClock(0)
         self.floor = 0
@@ -59,16 +62,22 @@ class Service:
         self._clock = LogClock(time_ns)
         self.machine.events()
 
-    def restored(self, index: int, applied: int, time_ns: int) -> None:
-        """Go on with the state of another peer's snapshot."""
-        self.applied = applied
-        self.applied_index = index
-        self.time_ns = time_ns
-        self._clock.heard(time_ns, self._actor.now_ns())
+    def restored(self, head: InstalledHead) -> None:
+        """Go on from the leader's snapshot, which the state machine has just loaded."""
+        self.applied = head.applied
+        self.applied_index = head.index
+        self.time_ns = head.time_ns
+        self._clock.heard(head.time_ns, self._actor.now_ns())
         self.machine.events()
         self.reads.restart()
 
     # --- what clients want
+    def check_writable(self) -> None:
+        """Raise `NotLeader` or `NoSpace` if this member can take no change now."""
+        self._actor.leading()
+        if (error := self._actor.disk_space.refusal) is not None:
+            raise error
+
     def propose(self, order: Callable[[bytes], tuple[int, object] | None], no_space: NoSpace | None) -> None:
         """Put the waiting changes into the log as one entry. Call this when the entry before is on this peer's disk.
 
@@ -142,6 +151,7 @@ class Service:
     # --- who leads
     def begin(self) -> None:
         """Begin to answer clients: all is applied that was committed before this peer led."""
+        self.leadership = self._actor.core.leadership
         self.is_serving = True
         self.replica.begin()
 
@@ -157,7 +167,7 @@ class Service:
         """Refuse all waiting changes: none of them enters the log."""
         while self._rewinds:
             self._rewinds.pop().fail(error)
-        self.floor = self._actor.floor
+        self.floor = self._actor.lineage_guard.floor
         while self.replica.waiting:
             self.replica.refuse(self.replica.take(), error)
 

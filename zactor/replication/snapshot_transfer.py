@@ -245,7 +245,7 @@ class Snapshots(Generic[H]):
             chunk = self._log.chunk(number, offset, size, data) if data else None
             if chunk is None:
                 raise Refused("this peer leads no more, or has a newer snapshot")
-            offset = await actor.ask(target, actor.stamped(chunk), timeout_s=CHUNK_S)
+            offset = await actor.ask(target, actor.roster.stamped(chunk), timeout_s=CHUNK_S)
 
     # --- taken over
     def check(self) -> None:

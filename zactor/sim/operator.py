@@ -153,7 +153,7 @@ class SimOperator:
             if isinstance(actor, Member) and actor.applied < applied.get(name.partition("/")[0], 0):
                 return f"{name} does not catch up: {actor.status()}"
             if isinstance(actor, Member) and actor.is_serving:
-                for late in sorted((self.added & actor.regrouping.eligible) - actor.voters):
+                for late in sorted((self.added & actor.regrouping.eligible) - actor.regrouping.voters):
                     return f"{late} does not count in the quorums of {name}"
         return ""
 

@@ -308,17 +308,19 @@ class Procedures:
         self._nemesis.calm()
         yield from operator.until_healthy()
         survivor = operator.actor(name)
-        if not isinstance(survivor, Member) or not survivor.is_proposer or len(survivor.voters) < LEAST - 1:
+        if not isinstance(survivor, Member) or not survivor.is_proposer or len(survivor.regrouping.voters) < LEAST - 1:
             return False
-        others = sorted(survivor.nodes - {name})
+        others = sorted(survivor.roster.nodes - {name})
         kept_ns = sim.now_ns
-        applied = max([actor.applied for actor in map(operator.actor, survivor.nodes) if isinstance(actor, Member)])
+        applied = max(
+            [actor.applied for actor in map(operator.actor, survivor.roster.nodes) if isinstance(actor, Member)]
+        )
         yield from operator.until(lambda: "" if survivor.applied >= applied else f"{name} does not catch up")
         lost_ns = sim.now_ns
         yield from operator.stop([name])
         yield from operator.pause(0, 1200)
         # One may only be out of reach. It never starts, and so asks nobody whether its log still counts.
-        cut_off = [others.pop()] if len(survivor.voters) >= LEAST and self._rng.bits(1) else []
+        cut_off = [others.pop()] if len(survivor.regrouping.voters) >= LEAST and self._rng.bits(1) else []
         everybody = [process for process in sim.processes if process != OPERATOR]
         shut = self._shut(cut_off, everybody)
         yield from operator.stop(others)

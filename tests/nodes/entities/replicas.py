@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
+from nodes.entities.copy import ShardCopy
 from nodes.entities.replica import ShardReplica
+from nodes.raft.actor import RaftPeer
+from nodes.raft.membership import Joining
+from nodes.raft.messages import RaftRpc, SnapshotChunk
 from zactor.actor import link, on
 from zactor.context import Later
 from zactor.entities.store import NotCached
 from zactor.errors import Corrupt, Failure, Refused
 from zactor.kernel.addresses import Sharding
-from zactor.message import Message, Refs
+from zactor.message import Envelope, Message, Refs
+from zactor.replication.coretimer import CoreTimer
+from zactor.replication.roster import Roster
 from zactor.testing.stage import Stage
 
 Rows = list[tuple[bytes, bytes]]
@@ -56,26 +63,51 @@ class RowHost:
             later.fail(Refused(because))
 
 
-class HostedReplica(ShardReplica):
+class SoundOnlyTimer(CoreTimer):
+    def _may_tick(self, core):
+        return super()._may_tick(core) and not self._member.condition.flaw  # a placement would replace the copy
+
+
+class HostedReplica(ShardCopy):
+    """A copy without a placement: it finds its group by its links, as a plain Raft peer does."""
+
     peers: Refs[Any] = link(overflow="drop", own=True, follow=True)
     merge_bytes: int = 1 << 10
     shards: int = 1
 
-    def find_host(self):
-        return RowHost(self.merge_bytes, len(self.peers) + 1, self.shards)
+    _roster_class = Roster
+    _timer_class = SoundOnlyTimer
+    _is_shard = False
+    supervision = RaftPeer.supervision
+    send_to = RaftPeer.send_to
+    look_around = RaftPeer.look_around
+    look_at_the_group = RaftPeer.look_at_the_group
+    let_another_lead = RaftPeer.let_another_lead
+    serve = ShardCopy.run_shard
+    wants_other_leader = ShardCopy.step_down
 
-    def others_at_start(self):
-        return self.peers
+    async def on_start(self):
+        self.host = RowHost(self.merge_bytes, len(self.peers) + 1, self.shards)
+        self.replica = ShardReplica(self)
+        self.condition = SimpleNamespace(flaw="")
+        self.placement = SimpleNamespace(note_change=lambda: None)
+        self.candidacy = SimpleNamespace(hold_back=lambda: None)
+        self.repair = SimpleNamespace(begin=lambda: False)
+        await self.open_files(self._new_joining)
 
-    def new_joining(self):
-        joining = super().new_joining()
+    def _new_joining(self):
+        joining = Joining(self, self.storage)
         if not self.peers:
-            joining._write = lambda members, _term: self.found(members)
+            joining._write = lambda members, _term: self.storage.found(members)
         return joining
 
-    @property
-    def _may_tick(self):
-        return super()._may_tick and not (self._damage and self.can_rejoin)  # a placement would replace it
+    @on
+    def rpc(self, message: RaftRpc, envelope: Envelope) -> None:
+        RaftPeer.rpc(self, message, envelope)
+
+    @on(interleave=True)
+    async def snapshot_chunk(self, message: SnapshotChunk, envelope: Envelope) -> int:
+        return await RaftPeer.snapshot_chunk(self, message, envelope)
 
     def _later(self):
         if self.host.store is None:

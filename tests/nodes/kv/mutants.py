@@ -222,7 +222,7 @@ MUTANTS = (
     Mutant(
         "a snapshot is as late as the time of day, not as the log",
         SNAPSHOTS,
-        "time_ns=actor.time_ns",
+        "time_ns=actor.log_service.time_ns",
         "time_ns=actor.wall_ns()",
     ),
     Mutant(
@@ -335,10 +335,10 @@ MUTANTS = (
     ),
     Mutant(
         "what had no room on the leader's disk is said to be refused",
-        MEMBER,
-        "        is_still_full = saving.on_full(error)\n",
-        "        is_still_full = saving.on_full(error)\n"
-        "        self._service.replica.refuse(self._service._proposed.give_up(), NoSpace(''))\n",
+        "zactor/replication/diskspace.py",
+        "        is_still_full = member.saving.on_full(error)\n",
+        "        is_still_full = member.saving.on_full(error)\n"
+        "        member.log_service.replica.refuse(member.log_service._proposed.give_up(), NoSpace(''))\n",
     ),
     Mutant(
         "a leader reads without asking whether it still leads (thesis 6.4)",
@@ -516,8 +516,8 @@ MUTANTS = (
     Mutant(
         "after a start commands are counted from the beginning",
         ACTOR,
-        "self._service.start(head.index, head.applied, head.time_ns)",
-        "self._service.start(head.index, 0, head.time_ns)",
+        "self.log_service.start(head.index, head.applied, head.time_ns)",
+        "self.log_service.start(head.index, 0, head.time_ns)",
     ),
     Mutant(
         "after a start entries are counted for commands",
@@ -540,8 +540,8 @@ MUTANTS = (
     Mutant(
         "after a start the log is as late as the time of day",
         ACTOR,
-        "self._service.start(head.index, head.applied, head.time_ns)",
-        "self._service.start(head.index, head.applied, self.wall_ns())",
+        "self.log_service.start(head.index, head.applied, head.time_ns)",
+        "self.log_service.start(head.index, head.applied, self.wall_ns())",
     ),
     Mutant(
         "after a start the term of the snapshot's last entry is forgotten",

@@ -1,0 +1,91 @@
+"""How the copies of a shard address each other.
+
+A copy that is replaced keeps the name of its actor, but has forgotten its votes and entries. If the new copy answered a
+message for the old one, the leader would count a member that no longer exists. So each copy has a random token, and
+the field `lineage` of each message holds a *stamp*: the sender's token, the receiver's token, and then the lineage.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+from msgspec.structs import replace
+
+from zactor.message import Ref
+from zactor.replication.lineage import Lineage
+from zactor.replication.roster import M, Roster
+
+from .census import number_in
+from .reports import identity_of, number_of, token_of
+
+if TYPE_CHECKING:
+    from .copy import ShardCopy
+
+ANY_COPY = 0
+"""Stands for the receiver's token in a request for whichever copy a process has."""
+
+
+class CopyRoute(msgspec.Struct, frozen=True):
+    """The way to another copy: the number of its process, its actor, and the stamp of messages to it."""
+
+    number: int
+    ref: Ref[Any]
+    stamp: Lineage
+
+
+class CopyRoster(Roster):
+    """The other copies of one shard. They come from the members of the group, and not from links."""
+
+    _member: ShardCopy
+
+    def __init__(self, copy: ShardCopy) -> None:
+        super().__init__(copy)
+        self.routes: dict[str, CopyRoute] = {}  # by identity
+        self._sources: dict[Lineage, str] = {}  # the identity for each stamp that was checked
+
+    def follow_members(self) -> None:
+        """Take the present members of the group as the peers."""
+        refs = map(self._actor_of, self._member.core.members.all)
+        self.refs = {ref.name: ref for ref in refs if ref.name != self._member.own_name}
+
+    def _actor_of(self, identity: str) -> Ref[Any]:
+        return self._member.placement.copy_ref(number_of(identity), self._member.shard)
+
+    def node_of(self, identity: str) -> str:
+        """Return the name of a member's actor."""
+        return self._actor_of(identity).name if identity else ""
+
+    def ref_of(self, node: str) -> Ref[Any]:
+        """Return the ref of a member's actor."""
+        return self.refs.get(node) or Ref(node)
+
+    def stamped(self, message: M) -> M:
+        """Return a request for whichever copy a process has."""
+        return replace(message, lineage=self._stamp_for(ANY_COPY))  # type: ignore[type-var]
+
+    def add_route(self, identity: str) -> CopyRoute:
+        """Return the way to a member, and keep it in `routes`."""
+        route = CopyRoute(number_of(identity), self._actor_of(identity), self._stamp_for(token_of(identity)))
+        self.routes[identity] = route
+        return route
+
+    def _stamp_for(self, token: int) -> Lineage:
+        return token_of(self._member.core.me), token, *self._member.lineage
+
+    def source_of(self, stamp: Lineage, sender: Ref[Any] | None) -> str:
+        """Return the identity of the member that has sent a message; "" if the message is not for this copy."""
+        if self._member.candidacy.is_superseded:
+            return ""
+        return self._sources.get(stamp) or self._check_stamp(stamp, sender)
+
+    def _check_stamp(self, stamp: Lineage, sender: Ref[Any] | None) -> str:
+        copy = self._member
+        if not copy.has_group or sender is None or len(stamp) < 2:
+            return ""
+        sender_token, receiver_token, *lineage = stamp
+        if tuple(lineage) != copy.lineage or receiver_token not in (ANY_COPY, token_of(copy.core.me)):
+            return ""
+        process, *_ = sender.name.rsplit("/", 2)  # a copy is a grandchild of its process's cell
+        self._sources[stamp] = identity_of(number_in(process), sender_token)
+        return self._sources[stamp]

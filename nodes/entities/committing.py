@@ -1,0 +1,103 @@
+"""The way of a shard's records into the log of its copy, with two short cuts.
+
+The usual way of a Raft peer takes several turns: one to propose and begin the save, and one after the sync to apply.
+For a call to an entity those turns cost more than a fast sync does. So the only member of a group saves and applies
+within the shard's own turn, and a follower saves within the turn that brought the entries. Both take the usual way
+whenever another save is in progress, or the storage declines to sync at once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING
+
+from nodes.raft.core import RaftReady
+from zactor.entities.store import RowChanges, wake
+
+from .pacing import pacer_of, rest
+from .replica import LeaderStore
+
+if TYPE_CHECKING:
+    from .copy import ShardCopy
+
+
+class RecordCommitter:
+    """Commits the records of one copy's shard, and confirms the shard's reads."""
+
+    def __init__(self, copy: ShardCopy) -> None:
+        self._copy = copy
+        self._kernel = copy._cell.kernel
+        self._pacer = pacer_of(copy.host)
+        self._is_woken = False
+
+    def keep(self, store: LeaderStore, changes: RowChanges, done: Callable[[], None]) -> None:
+        """Commit a record together with all that wait, as soon as the pacer of the process allows."""
+        is_first = self._copy.records.keep(changes, done)
+        if is_first and self._pacer.ask(self._kernel, partial(self._commit_soon, store)):
+            self._commit()
+
+    def commit_after_rest(self, began_ns: int) -> None:
+        """Commit the records that came during the last commit, which lasted from `began_ns` until now."""
+        store = self._copy.replica.store
+        assert store is not None, "records are discarded with their store"
+        rest(self._kernel, began_ns, partial(self._commit_soon, store))
+
+    def _commit_soon(self, store: LeaderStore) -> None:
+        if store.is_open:
+            wake(self._copy, lambda: self._commit() if store.is_open else None)
+
+    def _commit(self) -> None:
+        copy = self._copy
+        raft = copy.core
+        copy.records.may_propose = True
+        is_alone = raft.leadership is not None and not raft.leadership.progress
+        if not is_alone or raft.log.last_index != copy.applied_index or not self.is_disk_idle:
+            self.wake_copy()
+            return
+        copy.records.propose(copy.order, None)
+        ready = raft.ready()
+        if self.save_now(ready):
+            copy.apply(raft.ready())
+        else:
+            copy.save(ready)
+            copy.core_timer.arm(raft)
+
+    @property
+    def is_disk_idle(self) -> bool:
+        """Whether `save_now` would overtake no other save, and no snapshot."""
+        saving = self._copy.saving
+        return not (saving.is_writing or saving.is_held or saving.is_full)
+
+    def save_now(self, ready: RaftReady) -> bool:
+        """Make a save durable before returning, if it only appends and the storage can. Return whether it is done."""
+        copy = self._copy
+        raft = copy.core
+        save = ready.save
+        if save is None or save.first_index <= copy.saved_index or not copy.storage.save_now(raft.hard_state, save):
+            return False
+        copy.saved_index = save.first_index + len(save.entries) - 1
+        raft.persisted(save.number)
+        return True
+
+    def confirm(self, done: Callable[[], None]) -> None:
+        """Call `done` when a majority has confirmed that this copy leads (Raft thesis 6.4)."""
+        raft = self._copy.core
+        records = self._copy.records
+        if raft.leadership is not records.leadership:
+            return  # the shard ends in the copy's next turn
+        is_only_voter = raft.members.voters == (raft.me,) and not raft.members.outgoing
+        if is_only_voter and records.reads.is_idle:
+            done()
+        else:
+            records.reads.confirm(done)
+            self.wake_copy()
+
+    def wake_copy(self) -> None:
+        """Give the copy a turn soon. At the end of that turn the actions of its core are carried out."""
+        if not self._is_woken:
+            self._is_woken = True
+            wake(self._copy, self._on_woken)
+
+    def _on_woken(self) -> None:
+        self._is_woken = False

@@ -1,0 +1,98 @@
+"""The condition of one copy, as its placement reports it to the other processes and to operators."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from nodes.raft.messages import EntryType
+from zactor.replication.diskpace import DiskTrouble
+from zactor.replication.snapshots import JOURNAL
+from zactor.storage.length import EndDoubt
+from zactor.units import format_size
+
+from .copyfolder import CopyFolder
+from .reports import CopyReport, Flaw
+
+if TYPE_CHECKING:
+    from .copy import ShardCopy
+
+SHARD_SIZE_MAX = 1 << 30
+"""Bytes of a shard's file. Beyond them its journal, which is in memory, has more than 64 MiB, and moves take long."""
+
+
+class CopyCondition:
+    """Collects the flaws of one copy, and describes them."""
+
+    def __init__(self, copy: ShardCopy, folder: CopyFolder) -> None:
+        self._copy = copy
+        self._folder = folder
+        self.flaw: Flaw = ""
+        self.disk_trouble: DiskTrouble = ""
+        self.lost_at_start = ""  # the damage that the start found in the journal
+        self.unfit_until_ns = 0  # the shard could not run in this process, so the copy avoids leading; or 0
+
+    def summary(self) -> CopyReport | None:
+        """Return the copy's part of its process's report; None if the folder has no copy."""
+        copy = self._copy
+        raft = copy.raft
+        if raft is None:
+            return self._summary_of_files() if self.flaw else None
+        takes_part = raft.is_whole or len(raft.members.voters) > 1  # else no leader can bring the lost entries
+        return CopyReport(
+            raft.me,
+            self._folder.lineage,
+            copy.progress,
+            raft.members.voters,
+            flaw=self.flaw or ("" if takes_part else "damaged"),
+            takes_part=takes_part,
+            is_unfit=bool(self.unfit_until_ns),
+            leader=copy.pilot.summary() if copy.pilot is not None else None,
+            loss=self.loss,
+            disk="full" if copy.saving.is_full else self.disk_trouble,
+            gives_rows=True,
+        )
+
+    def _summary_of_files(self) -> CopyReport:
+        """Describe a copy whose flaw keeps it out of the group."""
+        folder = self._folder
+        found = folder.found
+        if found is None:
+            loss, _, _ = folder.damage.partition("; remove this folder")
+            return CopyReport(folder.identity, folder.lineage, (-1, 0), flaw=self.flaw, takes_part=False, loss=loss)
+        last_term = found.entries[-1].term if found.entries else found.head.term
+        last_index = found.head.index + len(found.entries)
+        return CopyReport(folder.identity, folder.lineage, (last_term, last_index), flaw=self.flaw, takes_part=False)
+
+    @property
+    def damage(self) -> str:
+        """The reason why the files, or some of their keys, cannot be read; or ""."""
+        if self._folder.damage or not self._copy.has_group:
+            return self._folder.damage
+        return self._copy.block_damage.warning or self.loss
+
+    @property
+    def loss(self) -> str:
+        """The reason why the log may lack entries that the copy has acknowledged; or ""."""
+        copy = self._copy
+        if not copy.has_group or (copy.core.is_whole and copy.storage.doubt is not EndDoubt.LOST):
+            return ""
+        return self.lost_at_start or f"{JOURNAL}{copy.storage.number} has lost entries"
+
+    @property
+    def has_rows(self) -> bool:
+        """Whether the copy has rows. A copy whose files were not read may have some."""
+        copy = self._copy
+        if not copy.has_group or copy.table.blocks:
+            return True
+        log = copy.core.log
+        return any(entry.kind is EntryType.COMMAND for entry in log.slice(log.first_index, log.last_index))
+
+    @property
+    def oversize(self) -> str:
+        """The warning for a file above `SHARD_SIZE_MAX`, or "". Nothing is refused for the size."""
+        size = self._copy.storage.snapshot_size
+        if size <= SHARD_SIZE_MAX:
+            return ""
+        limit = format_size(SHARD_SIZE_MAX)
+        fix = "erase entities, or deal the keys to more shards with `zactor save` and `zactor restore`"
+        return f"shard {self._copy.shard} has {format_size(size)}, and should have {limit} at most; {fix}"

@@ -1,0 +1,47 @@
+"""A subclass of a peer that was written for 0.2.0 can call and override what has moved into the peer's parts."""
+
+import pytest
+
+from nodes.paxos import PaxosPeer
+from nodes.raft import RaftPeer
+from zactor import Refused
+from zactor.moved.members import MEMBER_OF_A_GROUP
+from zactor.replication import OpenSession
+
+both = pytest.mark.parametrize("kind", [RaftPeer, PaxosPeer])
+
+
+def started(virtual, kind):
+    virtual.add("kv", kind, machine="kv.store")
+    virtual.run(2.0)
+    return virtual.actor("kv")
+
+
+@both
+def test_each_former_name_can_be_read(virtual, kind):
+    peer = started(virtual, kind)
+
+    assert [name for name in MEMBER_OF_A_GROUP if not hasattr(peer, name)] == []
+    assert (peer.nodes, peer.voters, peer.hears_leader, peer.no_space) == ({"kv"}, {"kv"}, True, None)
+    assert peer.ref_of("kv") == kind.ref_of(peer, "kv") == peer.ref
+
+
+@both
+def test_an_override_of_a_former_method_or_property_is_heeded(virtual, kind):
+    class ReadOnly(kind):
+        def check_writable(self):
+            super().check_writable()
+            raise Refused("this store is closed")
+
+        @property
+        def trouble(self):
+            return super().trouble or "closed"
+
+    class Derived(ReadOnly):
+        pass
+
+    peer = started(virtual, Derived)
+
+    assert peer.status().endswith("; closed")
+    with pytest.raises(Refused, match="this store is closed"):
+        virtual.ask("kv", OpenSession())
