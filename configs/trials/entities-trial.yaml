@@ -67,6 +67,6 @@ sim:
     transfers: [old_folder]
   sometimes:
     [answered_again, told_again, message_set_aside, snapshot_taken, snapshot_installed, snapshot_failed, log_cut, log_full,
-    copy_removed, transfer_begun, step_failed]
+    copy_removed, transfer_begun, step_failed, bundle_repeated, bundle_split]
   judges: [linearizable, ./payments/statements.py:books_balance, entities.is_safe, ./payments/transfers.py:StepsAreInTime]
   settles: [entities.at_rest, entities.are_erased]

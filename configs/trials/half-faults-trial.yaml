@@ -8,4 +8,4 @@ sim:
   also: [busy, stall_disk, wrong_clock]
   operators:
     accounts: [lose_folder, old_folder, cut_journal, flip_copies, lose_host, split, replicas]
-  sometimes: [journal_damaged, block_repaired]
+  sometimes: [journal_damaged, block_repaired, bundle_repeated, bundle_split]

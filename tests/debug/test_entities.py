@@ -14,6 +14,7 @@ import pytest
 from tests.debug import recorded_kinds as kinds
 from tests.debug.recorded_kinds import Add, Approve, Buy, Draw, Fill, Place, Remind, Sign
 from tests.entities.memory import memory_placement
+from tests.view.test_readers import rows_of
 from zactor import ActorFailed, GetResult, Secret, UserError, start_of
 from zactor.cli.commands import replay as replay_command
 from zactor.cli.commands.trace import trace
@@ -23,6 +24,7 @@ from zactor.entities import host
 from zactor.kernel.addresses import Sharding
 from zactor.message import format_id
 from zactor.plugins import registry
+from zactor.recording import scan
 from zactor.recording.file import Mapped
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
@@ -281,6 +283,24 @@ def test_a_trace_names_entities_and_hides_routers(shop, traced):
     rows = [row[1:3] for row in traced(shop, shop.approve)]
     assert rows[:2] == [("Approve", run), ("StepEnded", run)]
     assert rows[-3:] == [("RunAlarm", run), ("Add", "carts:gifts"), ("AskAnswered", run)]
+
+
+def test_a_call_from_the_middle_of_a_bundle_is_traced_and_replayed_alone(open_shop, traced, replay, monkeypatch):
+    shop = open_shop()
+    shop.ask("carts:first", Add(item="tea"))
+    outside = shop.virtual.outside("@client")
+    items = ("tea", "poison", "x" * 1000, "salt")
+    waits = [outside.ask(outside.to(f"carts:{number}"), Add(item=item), 20) for number, item in enumerate(items)]
+    shop.end()
+    path = shop.folder / "carts.1.rec"
+    assert b"$calls" in path.read_bytes()
+
+    assert traced(shop, waits[1].id) == [(0, "Add", "carts:1", "carts:1: ValueError: poison")]
+    assert traced(shop, waits[2].id) == [(0, "Add", "carts:2", "")]
+    assert [each["inputs"] for each in replay(shop, "carts:2") if "inputs" in each] == [1]
+    rows = rows_of(scan.RecordingScan(path))
+    monkeypatch.setattr(scan, "compiled", lambda: None)
+    assert rows == rows_of(scan.RecordingScan(path))
 
 
 def test_a_run_is_traced_by_its_address(shop, traced):

@@ -119,7 +119,7 @@ def test_a_frame_of_letters_that_share_no_name_is_taken_after_one_that_left_name
     link.flush(wire.send)
 
     assert len(wire.frames[1].letters) == FRAME_LETTERS
-    assert len(wire.frames[1].names) == NAMES_MAX
+    assert len(wire.frames[1].names) == NAMES_MAX - 1  # a bundle has one more
 
 
 def test_a_frame_is_closed_when_it_is_full_and_the_first_of_a_pass_are_smaller() -> None:

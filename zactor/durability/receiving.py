@@ -21,7 +21,7 @@ from zactor.durability.state_store import DurableRequest
 from zactor.errors import Corrupt, Failure, OutcomeUnknown, Overloaded, Refused, Unhandled
 from zactor.kernel.addresses import INSPECTED, REPEATED, SENT, OutOfOrder, SessionDropped
 from zactor.kernel.asking.numbered import Numbering
-from zactor.kernel.cell import Published, sender_name
+from zactor.kernel.cell import Mail, Published, sender_name
 from zactor.kernel.formats.wire import TOLD
 from zactor.kernel.tap import digest_of
 from zactor.message import detached
@@ -37,12 +37,13 @@ Reply: TypeAlias = tuple[Any, Failure | None]
 class Receiving:
     """The way of the messages into one shell."""
 
-    __slots__ = ("_kernel", "_shell", "_store", "inbox", "publications")
+    __slots__ = ("_kernel", "_last_done", "_shell", "_store", "inbox", "publications")
 
     def __init__(self, shell: DurableShell) -> None:
         self._shell = shell
         self._store = shell.store
         self._kernel = shell.cell.kernel
+        self._last_done = 0  # the id of the last repeated call that had been done
         self.inbox = Inbox(shell.entries)
         self.publications = Publications(shell.cell, shell.entries)
 
@@ -127,8 +128,9 @@ class Receiving:
     def _in_session(self, request: DurableRequest, numbering: Numbering) -> Reply:
         verdict = self.inbox.judge(numbering)
         is_asked = numbering.sort != SENT
-        if numbering.sort == REPEATED:  # else a later leader could take its earlier attempt for new
-            self._shell.must_write = True
+        if numbering.sort == REPEATED:
+            self._shell.must_write = True  # else a later leader could take its earlier attempt for new
+            self._note_repeated(request.mail, verdict)
         if verdict != "new":
             return self._not_new(numbering, verdict)
         if numbering.idempotency:
@@ -139,6 +141,13 @@ class Receiving:
         if is_asked:
             return value, error
         return ACKNOWLEDGED, error if isinstance(error, Corrupt) else None
+
+    def _note_repeated(self, mail: Mail, verdict: Verdict) -> None:
+        """Count the bundles that come again: several calls were done, or only the first ones. Their ids count on."""
+        if mail.size and mail.id == self._last_done + 1 and verdict in ("done", "new"):
+            self._store.note("bundle_repeated" if verdict == "done" else "bundle_split")
+        if verdict == "done":
+            self._last_done = mail.id
 
     def _not_new(self, numbering: Numbering, verdict: Verdict) -> Reply:
         name = self._shell.cell.name

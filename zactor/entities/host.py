@@ -42,6 +42,7 @@ from zactor.kernel.addresses import (
 )
 from zactor.kernel.asking.numbered import routed_numbering
 from zactor.kernel.cell import Cell, Mail, Published, Wait, sender_name
+from zactor.kernel.delivery.bundles import AnswerBundles
 from zactor.kernel.queries import inspection
 from zactor.kernel.runtime import class_of
 from zactor.message import Message, Ref, decoder
@@ -142,6 +143,7 @@ class EntityHost:
         self.interruption = ""
         self.strikes = Strikes(self)
         self.outboxes = EntityOutboxes(self)
+        self.answers = AnswerBundles(cell)
         self.tap: EntityTap = EntityRecorder(self)
         self.subscriber = None if self.is_keyed else CopiedSubscriber(self)
         self.fed = 0  # the id of the last message that came from no mailbox

@@ -534,7 +534,7 @@ class Shard:
         turns = self.commits.turns
         if not turns or not turns[0].is_committed:
             return
-        shell.release()
+        self.host.answers.release(self.commits.take_committed(), shell.answer)
         if shell.delivery.due:
             shell.delivery.flush()
         if shell.must_write or self.commits.held or ((self._waiting or self.timers.is_due) and not self._fetches):

@@ -344,6 +344,9 @@ class Kernel:
             self.arm()
             raise
         self.turning = None
+        routes = self.routing.due
+        if routes:
+            self.routing.flush()
         peers = self.peers
         if peers.due:
             peers.flush()
@@ -356,7 +359,7 @@ class Kernel:
         if self.tap is not None:
             self.tap.flush()
         self.busy_ns += now_ns - began_ns
-        self.armed = more = bool(queue or peers.due or waits.commits)
+        self.armed = more = bool(queue or routes or peers.due or waits.commits)
         return more
 
     def ship(self, process: str, lane: int, frame: bytes, blobs: list[bytes]) -> bool:

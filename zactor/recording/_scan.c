@@ -190,6 +190,35 @@ static void copies(Scan *scan, Message message, Reader more, uint64_t count, int
     }
 }
 
+/* The calls of a bundle. `message` has the id of the first one, and all that they have in common. */
+static void calls(Scan *scan, Reader *reader, const Text *names, uint64_t known, int came, Message message)
+{
+    array(reader), skip(reader, 2);
+    for (uint64_t count = array(reader); count && !reader->bad; count--, message.id++) {
+        uint64_t fields = array(reader), kind = number(reader), sender = number(reader);
+        message.cause = number(reader), number(reader), message.body = body(scan, reader);
+        skip(reader, fields - 5);
+        if (reader->bad || kind >= known || sender >= known) {
+            spoil(reader);
+            return;
+        }
+        message.kind = name(scan, names[kind]), message.sender = name(scan, names[sender]);
+        copies(scan, message, *reader, 0, came);
+    }
+}
+
+/* The answers of a bundle. `answer` has all that they have in common. */
+static void answers(Scan *scan, Reader *reader, Answer answer)
+{
+    for (uint64_t count = array(reader); count && !reader->bad; count--) {
+        uint64_t fields = array(reader);
+        number(reader), answer.id = number(reader), number(reader), answer.body = body(scan, reader);
+        skip(reader, fields - 4);
+        if (!reader->bad)
+            add(scan, &scan->answers, &answer, sizeof answer);
+    }
+}
+
 static void letter(Scan *scan, Reader *reader, const Text *names, uint64_t known, int came, uint64_t at)
 {
     uint64_t fields = array(reader), kind = number(reader), target = number(reader), sender = number(reader), count = 0;
@@ -203,6 +232,13 @@ static void letter(Scan *scan, Reader *reader, const Text *names, uint64_t known
     skip(reader, fields > 9 ? fields - 9 : 0);
     if (reader->bad || kind >= known || target >= known || sender >= known || count > LETTERS_MAX) {
         spoil(reader);
+    } else if (fields > 14 && IS(names[kind], "$calls")) {
+        message.flags |= ASK, message.target = name(scan, names[target]);
+        skip(&more, count), calls(scan, &more, names, known, came, message);
+        reader->bad |= more.bad;
+    } else if (fields > 14 && IS(names[kind], "$answers")) {
+        skip(&more, count + 1), answers(scan, &more, (Answer){.at = at, .flags = FAR | (came ? 0 : LEFT)});
+        reader->bad |= more.bad;
     } else if (names[kind].size && *names[kind].bytes == '$') {
         Text word = {names[kind].bytes, names[kind].size < 6 ? 0 : 6};
         Answer answer = {message.id, at, message.body, FAR | (came ? 0 : LEFT) | (IS(word, "$error") ? FAILED : 0)};

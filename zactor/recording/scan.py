@@ -22,7 +22,7 @@ import crc32c
 import msgspec
 
 from zactor.errors import UserError
-from zactor.kernel.formats.wire import decode_frame, targets_of, unfolded
+from zactor.kernel.formats.wire import decode_frame, targets_of, unbundled, unfolded
 from zactor.message import UNDECODABLE, Opaque
 from zactor.recording.compile import compiled_path
 from zactor.recording.extract import each_row
@@ -220,7 +220,7 @@ class Scanner:
 
     def _frame(self, content: bytes, heard_ns: int, *, came: bool) -> None:
         frame = decode_frame(content)
-        for letter in frame.letters:
+        for letter in unbundled(frame.letters):
             kind = frame.names[letter.kind]
             if kind[:6] in ("$reply", "$error"):
                 flags = FAR | LEFT * (not came) | FAILED * (kind[:6] == "$error")

@@ -20,7 +20,7 @@ from heapq import heappush
 from typing import TYPE_CHECKING, Any
 
 from zactor.kernel.formats.layouts import MARK
-from zactor.kernel.formats.wire import CONTROL, LANES, ConnectionRoute, decode_frame
+from zactor.kernel.formats.wire import CONTROL, LANES, ConnectionRoute, decode_frame, unbundled
 from zactor.sim.heap import IntegerRng
 
 if TYPE_CHECKING:
@@ -324,4 +324,4 @@ class Network:
 def _kinds_in(frame: bytes) -> set[bytes]:
     """Return the names of the messages in a frame. A frame that cannot be decoded is a bug of zactor itself."""
     decoded = decode_frame(frame)
-    return {decoded.names[letter.kind].partition(MARK)[0].encode() for letter in decoded.letters}
+    return {decoded.names[letter.kind].partition(MARK)[0].encode() for letter in unbundled(decoded.letters)}

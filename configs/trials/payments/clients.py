@@ -29,6 +29,11 @@ MOODS = ("quick", "quick", "quick", "slow", "slow", "late", "late", "down", "dec
 
 READING_S, PATIENCE_S = 6, 20
 
+BURSTS = 0.3
+"""The share of its rounds in which a client adds a burst."""
+
+BURST_CALLS = 6
+
 RESULT_S = 50
 """A step that was lost three times waits until its process has run for 20 s, and then for its watchdog."""
 
@@ -60,6 +65,15 @@ class Customer(Workload):
                 if only_reads:
                     await self.sleep(self.every_s / (count + 1))
                 self.operate(0 if only_reads else self.rng.random())
+            if not only_reads and self.rng.random() < BURSTS:
+                self.burst()
+
+    def burst(self) -> None:
+        """Write several accounts in one turn, so that their shard gets one bundle. Some of the handlers fail."""
+        for party in self.rng.choices(self.rng.choice((ACCOUNTS[:5], ACCOUNTS[:5], ACCOUNTS[5:])), k=BURST_CALLS):
+            self.orders += 1
+            name = f"{self.number}.{self.orders}"
+            self.begin(party, Swap(note=name, fails=self.rng.random() < 0.15), "swap", name, False)
 
     def operate(self, luck: float) -> None:
         self.orders += 1

@@ -189,6 +189,7 @@ class Account(Party, durable=True, keyed=True, snapshot_bytes=4096):
     """A party for each key."""
 
     ledger: Ref[Statement]
+    turn_messages = 3  # so a bundle takes several commits, and a fault can come between them
 
     @on
     def close(self, message: Close) -> str:

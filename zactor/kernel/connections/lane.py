@@ -16,7 +16,9 @@ from msgspec import Raw
 from zactor.errors import TooLarge
 from zactor.kernel.connections.window import WINDOW_FRAMES, Window
 from zactor.kernel.formats.wire import (
+    ANSWERS,
     BULK,
+    CALLS,
     FRAME_BYTES,
     FRAME_LETTERS,
     FRAME_SIZE_MAX,
@@ -24,8 +26,10 @@ from zactor.kernel.formats.wire import (
     PROTOCOL_VERSION,
     Asked,
     Asking,
+    CallBundle,
     Letter,
     decode_frame,
+    unbundled,
     unfolded,
 )
 from zactor.message import MESSAGE_SIZE_MAX, Load, encode
@@ -129,6 +133,21 @@ class FrameBuilder:
         self.size += size
         self.count += 1
         return size
+
+    def add_bundle(
+        self, kind: str, actor: str, first_id: int, hlc: int, count: int, calls: CallBundle | None, answers: object
+    ) -> None:
+        """Encode a letter with `count` calls for an actor, or answers from it. `names` has their names already."""
+        names = self.names
+        kind_index = names.setdefault(kind, len(names))
+        index = names.setdefault(actor, len(names))
+        letter = encode((kind_index, index, index, first_id, 0, 0, hlc, None, None, 0, None, 0, (), calls, answers))
+        if self.bodies:
+            self.fold()
+        self.letters.append(letter)
+        self.next = 0
+        self.size += len(letter)
+        self.count += count
 
     def fold(self) -> None:
         """Write the collected bodies into the last letter."""
@@ -297,6 +316,32 @@ class Lane:
             self.close()
         return size
 
+    def make_room(self, count: int) -> int:
+        """Begin a new frame if a bundle of so many would not fit into the open one. Return how many fit."""
+        if self.batch.count and self.batch.count + count > FRAME_LETTERS:
+            self.close()
+        return min(count, FRAME_LETTERS)
+
+    def post_calls(self, target: str, last_id: int, hlc: int, bundle: CallBundle) -> None:
+        """Add a bundle of calls, after `make_room`."""
+        batch = self.batch
+        count = len(bundle.calls)
+        batch.add_bundle(CALLS, target, last_id - count + 1, hlc, count, bundle, None)
+        self.last_ask = last_id
+        if batch.count >= FRAME_LETTERS or batch.size >= FRAME_BYTES:
+            self.close()
+
+    def post_answers(self, sender: str, hlc: int, answers: list[tuple[str, int, int, Raw]]) -> None:
+        """Add a bundle of at most `FRAME_LETTERS` answers: the kind, the id, the root and the body of each."""
+        count = self.make_room(len(answers))
+        batch = self.batch
+        names = batch.names
+        rows = [(names.setdefault(kind, len(names)), number, root, body) for kind, number, root, body in answers]
+        batch.add_bundle(ANSWERS, sender, 0, hlc, count, None, rows)
+        self.controls += count
+        if batch.count >= FRAME_LETTERS or batch.size >= FRAME_BYTES:
+            self.close()
+
     def close(self) -> None:
         """Close the open batch as a whole frame."""
         self.keep(self._sealed(), is_last=True)
@@ -382,7 +427,7 @@ class Lane:
             self.close()
         for rest, *_ in self.frames:
             whole = decode_frame(frame(0, 0, (0, 0, 0), rest))
-            for letter in whole.letters:
+            for letter in unbundled(whole.letters):
                 if letter.ask is not None or whole.names[letter.kind][:1] != "$":
                     yield whole.names[letter.kind], whole.names[letter.target], whole.names[letter.sender], letter
 

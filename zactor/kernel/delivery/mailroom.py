@@ -34,6 +34,7 @@ from zactor.kernel.cell import MAILBOX_BYTES, SENT_FLAGS, Cell, Mail, RemoteAsk,
 from zactor.kernel.connections.link import PeerLink
 from zactor.kernel.connections.rights import Rights
 from zactor.kernel.delivery.backlogs import CONTROL_FRAMES_MIN
+from zactor.kernel.delivery.bundles import take_answers, take_calls
 from zactor.kernel.delivery.deferring import DeferredWork
 from zactor.kernel.formats.layouts import MARK, answer_layout, layout_of, signed
 from zactor.kernel.formats.wire import (
@@ -53,6 +54,7 @@ from zactor.kernel.formats.wire import (
     lane_of,
     split,
     split_answer,
+    unbundled,
     unfolded,
     unsplit,
     unwrap,
@@ -418,6 +420,7 @@ class Mailroom:
         names = frame.names
         allowed = []
         pieces = list(blobs)
+        frame.letters = list(unbundled(frame.letters))  # each call has its own rights
         if len(frame.letters) + sum(letter.count for letter in frame.letters) > FRAME_LETTERS:
             self._kernel.peers.note_rejection(f"key {rights.name}", "bad letter", "too many messages in a frame")
             return
@@ -567,7 +570,12 @@ class Mailroom:
             )
             return False
         if kind[:1] == "$":
-            self._take_control(link, kind, target, sender, letter, bulk)
+            if letter.calls is not None:
+                take_calls(kernel, link, names, letter, self._take_letter, MAILBOX_BYTES)
+            elif letter.answers is not None:
+                take_answers(kernel, link, names, letter, self._take_letter)
+            else:
+                self._take_control(link, kind, target, sender, letter, bulk)
             return False
         kernel.received += 1
         ask = None if letter.ask is None else self._asked(link, sender, letter.id, letter.ask)

@@ -226,7 +226,11 @@ class Peers:
         if frame.sequence == 0 and frame.letters:
             return self._on_greeting(source, frame, size)
         entry = entry or self._further_lane(source)
-        if frame.version != (self.us.protocols[1] if entry is None else entry[0].protocol):
+        if entry is None:  # a client that was forgotten still speaks the version that it has agreed on
+            is_spoken = self.us.protocols[0] <= frame.version <= self.us.protocols[1]
+        else:
+            is_spoken = frame.version == entry[0].protocol
+        if not is_spoken:
             self.note_rejection(source, "wrong version", f"speaks version {frame.version} of the protocol")
             return False
         if entry is None:

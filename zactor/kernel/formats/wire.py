@@ -28,7 +28,7 @@ from zactor.values.bulk import split as split
 from zactor.values.bulk import split_answer as split_answer
 from zactor.values.bulk import unsplit as unsplit
 
-PROTOCOLS = (3, 4)
+PROTOCOLS = (3, 5)
 """The lowest and the highest version of the protocol between kernels that this one speaks. Two kernels use the highest
 one that both know, as their greetings say. Greetings are only ever extended at the end."""
 
@@ -36,6 +36,9 @@ PROTOCOL_VERSION = PROTOCOLS[1]
 
 STREAMS_PROTOCOL = 4
 """The first version that has streams."""
+
+BUNDLES_PROTOCOL = 5
+"""The first version that has bundles of calls and of answers."""
 
 ENDLESS_NS = 1 << 61
 """A deadline from which on an ask has none: 73 years. The reader of a stream cancels it instead."""
@@ -46,8 +49,8 @@ FRAME_LETTERS = 128
 NAMES_KEPT = 8
 """Names that a batch keeps for its next frame, since an actor that sends seldom mostly needs the same ones."""
 
-NAMES_MAX = 3 * FRAME_LETTERS + NAMES_KEPT
-"""Most names in a frame: those of its letters, and those that were kept."""
+NAMES_MAX = 3 * FRAME_LETTERS + NAMES_KEPT + 1
+"""Most names in a frame: those of its letters, those that were kept, and the kind of its bundles."""
 
 FRAME_BYTES = 256 << 10
 """Bytes after which a frame is closed. One more message may come on top."""
@@ -202,6 +205,55 @@ Several = typing.Annotated[list[T], msgspec.Meta(max_length=FRAME_LETTERS)]
 """A list with at most as many elements as a frame may have letters."""
 
 
+CALLS = "$calls"
+"""The kind of a letter with a bundle of calls for one shard. Each call counts as a letter of its frame."""
+
+ANSWERS = "$answers"
+"""The kind of a letter with a bundle of answers."""
+
+BUNDLED_BODY_BYTES = 16 << 10
+"""Most bytes of a message or an answer in a bundle. A larger one gains nothing there, and has a letter of its own."""
+
+BUNDLE_BYTES = 128 << 10
+"""Bytes of bodies after which a bundle is closed."""
+
+
+class Call(msgspec.Struct, array_like=True, gc=False):
+    """One attempt of a router in a bundle. `kind` and `sender` are indices into the names of the frame.
+
+    The fields from `sort` on are the chain of the ask: see `addresses.ROUTED`. `number` is 0 outside of the session.
+    """
+
+    kind: _Index
+    sender: _Index
+    cause: _Id
+    root: _Id
+    body: msgspec.Raw
+    left_ns: int
+    sort: _Name
+    place: _Name
+    given: typing.Annotated[tuple[tuple[_Name, _Id], ...], msgspec.Meta(max_length=2)]
+    number: _Id = 0
+    previous: _Id = 0
+
+
+class CallBundle(msgspec.Struct, array_like=True, gc=False):
+    """The calls of one pass for one shard. The first call has the id of the letter, and the others count on."""
+
+    session: _Name
+    lowest: _Id
+    calls: Several[Call]
+
+
+class Answer(msgspec.Struct, array_like=True, gc=False):
+    """One answer in a bundle. `kind` is an index into the names of the frame, and `id` is that of the ask."""
+
+    kind: _Index
+    id: _Id
+    root: _Id
+    body: msgspec.Raw
+
+
 class Letter(msgspec.Struct, array_like=True, gc=False):
     """A message with its envelope. `kind`, `target` and `sender` are indices into the names of its frame."""
 
@@ -221,6 +273,8 @@ class Letter(msgspec.Struct, array_like=True, gc=False):
     same."""
     more: msgspec.Raw = NO_MORE
     """The array of their bodies."""
+    calls: CallBundle | None = None  # only in a letter of the kind `CALLS`
+    answers: Several[Answer] | None = None  # only in a letter of the kind `ANSWERS`
 
 
 class Frame(msgspec.Struct, array_like=True, gc=False):
@@ -275,8 +329,41 @@ _bodies: Callable[[msgspec.Raw], list[msgspec.Raw]] = decoder(Several[msgspec.Ra
 
 def unfolded(letters: list[Letter]) -> Iterator[Letter]:
     """Yield each message in a letter of its own. Raises `msgspec.MsgspecError` if `more` is no array of bodies."""
-    for letter in letters:
+    for letter in unbundled(letters):
         yield letter if not letter.count else msgspec.structs.replace(letter, count=0, more=NO_MORE)
         if letter.count:
             for number, body in enumerate(_bodies(letter.more), letter.id + 1):
                 yield msgspec.structs.replace(letter, id=number, body=body, count=0, more=NO_MORE)
+
+
+def unbundled(letters: list[Letter]) -> Iterator[Letter]:
+    """Yield the letters, with an ordinary letter for each call and each answer of a bundle."""
+    for letter in letters:
+        if letter.calls is not None:
+            for number, call in enumerate(letter.calls.calls, letter.id):
+                yield letter_of_call(letter, letter.calls, call, number)
+        elif letter.answers is not None:
+            for answer in letter.answers:
+                yield letter_of_answer(letter, answer)
+        else:
+            yield letter
+
+
+def chain_of_call(bundle: CallBundle, call: Call) -> Chain:
+    """Return the chain that a call would have as an ordinary ask."""
+    if call.number:
+        return (bundle.session, call.number), (call.sort, bundle.lowest), (call.place, call.previous), *call.given
+    if call.sort == TOLD:
+        return *call.given, (call.place, 0)
+    return ("$", 0), (call.sort, 0), (call.place, 0)
+
+
+def letter_of_call(letter: Letter, bundle: CallBundle, call: Call, number: int) -> Letter:
+    """Return the call with the id `number` as an ordinary ask."""
+    asked = Asked(call.left_ns, chain_of_call(bundle, call))
+    return Letter(call.kind, letter.target, call.sender, number, call.cause, call.root, letter.hlc, call.body, asked)
+
+
+def letter_of_answer(letter: Letter, answer: Answer) -> Letter:
+    """Return an answer of a bundle as an ordinary reply."""
+    return Letter(answer.kind, letter.target, letter.sender, answer.id, answer.id, answer.root, letter.hlc, answer.body)
