@@ -63,8 +63,13 @@ class Line:
     qty: int = 1
 
 class Gateway:
-    def __init__(self, name):
-        self.name, self.lock = name, threading.Lock()
+    def __init__(self, name, api_key=""):
+        self.name, self.api_key, self.lock, self.last = name, api_key, threading.Lock(), ""
+    def book(self):
+        self.last = "booked"
+        return things.book()
+
+BY_REGION, IN_ORDER = dict(eu=Gateway(None), us=Gateway(None)), [Gateway("first")]
 
 def bare(function):
     def wrapper(*values, **named):
@@ -217,6 +222,15 @@ ROWS = {
         other_arguments("hotels", "flights"),
         other_arguments("things.book, hotels", "things.book, flights"),
         other_arguments("Api('a').book", "Api('b').book"),
+        other_arguments("Gateway('eu').book", "Gateway('us').book"),
+        other_arguments("BY_REGION['eu'].book", "BY_REGION['us'].book"),
+        other_arguments("things.book, BY_REGION['eu']", "things.book, BY_REGION['us']"),
+        Case(
+            made("IN_ORDER[0].book"),
+            ('[Gateway("first")]', '[Gateway("canary"), Gateway("first")]'),
+            "another value",
+            ("IN_ORDER[0].book", "new_arguments(IN_ORDER[0].book)"),
+        ),
         other_arguments("things.book, Spot('rome')", "things.book, Spot('oslo')"),
         other_arguments("things.book, functools.partial(decline, 1)", "things.book, functools.partial(decline, 2)"),
         other_arguments("lambda: hotels.book()", "lambda: flights.book()"),
@@ -332,9 +346,10 @@ ROWS = {
             ("    qty: int = 1\n", "    tags: list[str] = dataclasses.field(default_factory=list)\n    qty: int = 1\n"),
         ),
     ],
-    ("An argument is a secret, a client, or a time that differs in each replay.", "free"): [
+    ("An argument is a secret, a client with new credentials, or a time that differs in each replay.", "free"): [
         Case(made("things.book, self.token, f'Bearer {self.token.reveal()}'"), ("first-token", "second-token")),
-        free("things.book, Gateway('a')", "things.book, Gateway('b')"),
+        free("things.book, Gateway('a', api_key='old')", "things.book, Gateway('a', api_key='new')"),
+        free("Gateway('db://ada:old@eu').book", "Gateway('db://ada:new@eu').book"),
         free("things.book, 1, datetime(2020, 1, 1)", "things.book, 1, datetime.now()"),
         free("things.book, 1, 5", "things.book, 1, int(clock.time())"),
     ],

@@ -2,9 +2,18 @@
 
 from __future__ import annotations
 
+import io
+import operator
 import random
 import threading
+import urllib.request
+import zoneinfo
+from email.message import EmailMessage
 from typing import Any
+from xml.etree import ElementTree
+
+import numpy
+import pytest
 
 from tests.values.samples import module
 from zactor import Secret
@@ -20,7 +29,7 @@ class Nowhere:
     def names_of_global(self, _value: Any) -> tuple[str, ...]:
         return ()
 
-    names_in_run = names_of_global
+    places_of = names_of_global
 
 
 def digest(value: Any) -> int:
@@ -77,6 +86,33 @@ def test_a_digest_is_stored_and_so_never_changes() -> None:
     names = vars(module("", "fingerprinted"))
 
     assert digest(eval(f"[{', '.join(each for each in LEAVES if each != 'len')}, {{'b', 'a'}}]", names)) == 2722379337
+
+
+def mail_to(name: str) -> EmailMessage:
+    mail = EmailMessage()
+    mail["To"] = name
+    mail.set_content("Hello")
+    return mail
+
+
+MAKERS = {
+    "mail": mail_to,
+    "text file": io.StringIO,
+    "binary file": lambda name: io.BytesIO(name.encode()),
+    "memory": lambda name: memoryview(name.encode()),
+    "view": lambda name: {1: name}.values(),
+    "iterator": lambda name: map(str, [name]),
+    "zone": zoneinfo.ZoneInfo,
+    "numpy's number": lambda name: numpy.int64(ord(name[0])),
+    "request": lambda name: urllib.request.Request(f"http://localhost/{name}"),
+    "XML": ElementTree.Element,
+    "caller": operator.methodcaller,
+}
+
+
+@pytest.mark.parametrize("make", MAKERS.values(), ids=MAKERS)
+def test_an_object_counts_by_content_that_no_attribute_shows(make) -> None:
+    assert digest(make("UTC")) == digest(make("UTC")) != digest(make("CET"))
 
 
 def test_secrets_do_not_count() -> None:

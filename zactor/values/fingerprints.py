@@ -1,7 +1,7 @@
 """Digests of the arguments of a call: equal values have the same one in every process. Pure.
 
 A digest has the names of classes, fields and members, and no order of keys or fields. Secrets do not count, and a
-resource such as a client counts only by the variable that holds it. Making a digest never raises, and uses up no
+resource such as a client counts by its place and its labels. Making a digest never raises, and uses up no
 iterator. `has_digest` finds out whether a value had a digest before a change of its classes that keeps its meaning:
 a class, a field or a member has another name, or a class has gained fields with defaults.
 """
@@ -12,7 +12,6 @@ import dataclasses
 import enum
 import functools
 import itertools
-import sys
 from collections import deque
 from collections.abc import Collection, Iterator
 from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
@@ -23,6 +22,7 @@ from crc32c import crc32c
 
 from zactor.values.classes import attributes_in, base_of, base_value, field_names, fields_in, generic_of, own_fields
 from zactor.values.comparing import is_handle, same
+from zactor.values.opaque_objects import hidden_content, is_of_python, labels_of
 from zactor.values.plain import EXACT, PLAIN, encode, encoded
 from zactor.values.renames import aliases_of, former_names_of
 from zactor.values.secret import BLANK, is_secret
@@ -60,8 +60,8 @@ class Surroundings(Protocol):
     def names_of_global(self, value: Any) -> tuple[str, ...]:
         """Return the names by which the code knows an object that is there without its run."""
 
-    def names_in_run(self, value: Any) -> tuple[str, ...]:
-        """Return the attributes of `self` that hold an object."""
+    def places_of(self, resource: object) -> tuple[str, ...]:
+        """Return the expressions by which the code can reach a resource, such as `clients['eu']` or `self.hotels`."""
 
 
 def digest_of_argument(value: Any, seed: int, around: Surroundings) -> int:
@@ -124,7 +124,9 @@ class _Digester:
         self._secrets = around.secrets
         self._past = past
         self._known: dict[int, tuple[Any, Any]] = {}  # by identity; each value is held, so nothing else gets that
+        self._resources: set[int] = set()  # by identity
         self._resource_count = 0
+        self._open_objects = 0  # objects whose attributes are being read
         self.renamed: dict[Any, tuple[str, ...]] = {}
         self.with_defaults: dict[type, dict[str, None]] = {}
 
@@ -143,10 +145,14 @@ class _Digester:
         if identity not in self._known:
             self._known[identity] = value, _CYCLE
             parts = self._parts(value)
+            if parts is _RESOURCE:
+                self._resources.add(identity)
+                if not self._open_objects:  # else its holder is a resource, too, and only the holder counts
+                    parts = self._resource(value)
             self._known[identity] = value, parts if parts is _RESOURCE else (crc32c(encoded(parts)),)
-        form = self._known[identity][1]
-        if form is _RESOURCE:
+        if identity in self._resources:
             self._resource_count += 1
+        _, form = self._known[identity]
         return form
 
     def _text(self, text: str) -> str | bytes:
@@ -203,25 +209,35 @@ class _Digester:
         """Return an object of any other class. Steps may change a global one, so only its name counts."""
         if is_handle(value) and (names := self._around.names_of_global(value)):
             return self._name(names[0], names)
-        parts = _RESOURCE
-        if value.__class__.__module__.partition(".")[0] in sys.stdlib_module_names:
-            text = "" if is_handle(value) else repr(value)
-            if text and " at 0x" not in text:
-                parts = self._text(text)  # type: ignore[assignment]
-        elif not hasattr(value, "_cell"):  # else it is an actor
-            parts = self._attributes(value)
-        if parts is _RESOURCE and (names := self._around.names_in_run(value)):
-            return self._name(names[0], names)
-        return parts
+        if hasattr(value, "_cell"):  # an actor
+            return _RESOURCE
+        kind = value.__class__
+        if is_of_python(kind) and not is_handle(value) and " at 0x" not in (text := repr(value)):
+            return self._text(text)
+        if (content := hidden_content(value)) is not None:
+            return kind.__name__, self._form(content)
+        return _RESOURCE if is_of_python(kind) else self._attributes(value)
+
+    def _resource(self, value: Any) -> Any:
+        """Return the parts that stand for a resource: where the code finds it, and its labels."""
+        if hasattr(value, "_cell"):  # the class of a workflow may get another name
+            return _RESOURCE
+        places = self._around.places_of(value)
+        place = self._name(places[0], places) if places else self._class_name(value.__class__)
+        return place, [(name, self._text(label)) for name, label in labels_of(value)]
 
     def _attributes(self, value: Any) -> Any:
         """Return the attributes of an object. One that holds a resource, such as a lock, is a resource."""
         before = self._resource_count
         attributes = []
+        self._open_objects += 1
         for name, item in attributes_in(value).items():
             attributes.append((name, self._form(item)))
             if self._resource_count > before:
-                return _RESOURCE
+                break
+        self._open_objects -= 1
+        if self._resource_count > before:
+            return _RESOURCE
         return self._class_name(value.__class__), sorted(attributes)
 
     def _pairs(self, mapping: Any) -> Any:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import enum
 import functools
 import typing
+from collections.abc import Collection
 from types import CodeType, ModuleType
 from typing import Any
 
@@ -12,6 +14,12 @@ from zactor.durability.step_functions import RealCall
 from zactor.values.secret import holds_secret, texts_of_secrets
 from zactor.values.stored import dumps
 from zactor.workflows.user_code import frames_of_run
+
+PLACE_DEPTH_MAX = 3
+"""Attributes and items in the place of a resource. `services.clients['eu'].charges` has three."""
+
+PLACE_ITEMS_MAX = 100
+"""Items of a container in which a resource is looked for. Each step with a resource pays for the search."""
 
 
 class RunSurroundings:
@@ -47,12 +55,33 @@ class RunSurroundings:
                     found |= {f"{name}.{each}": None for each in names if attributes.get(each) is value}
         return tuple(sorted(found))
 
-    def names_in_run(self, value: Any) -> tuple[str, ...]:
-        """Return the attributes of `self` that hold an object."""
+    def places_of(self, resource: object) -> tuple[str, ...]:
+        """Return the shortest expressions by which the code can reach a resource: `clients['eu']`, `self.hotels`."""
+        names: dict[str, None] = {}
+        level: dict[str, object] = {}
         for frame in frames_of_run():
+            own_names = _names_in(frame.f_code)
+            names |= dict.fromkeys(own_names)
+            level |= {name: frame.f_globals[name] for name in own_names if name in frame.f_globals}
             if isinstance(workflow := frame.f_locals.get("self"), self._kind):
-                return tuple(sorted(f"self.{name}" for name, each in vars(workflow).items() if each is value))
+                level["self"] = workflow
+        for _ in range(PLACE_DEPTH_MAX):
+            level = {place + suffix: part for place, holder in level.items() for suffix, part in _parts(holder, names)}
+            if places := sorted(place for place, part in level.items() if part is resource):
+                return tuple(places)
         return ()
+
+
+def _parts(holder: object, names: Collection[str]) -> list[tuple[str, object]]:
+    """Return the items of a container, or the attributes that the code names, each with the suffix that selects it."""
+    if isinstance(holder, dict | list | tuple) and len(holder) > PLACE_ITEMS_MAX:
+        return []
+    if isinstance(holder, dict):
+        return [(f"[{key!r}]", item) for key, item in list(holder.items()) if isinstance(key, str | int | enum.Enum)]
+    if isinstance(holder, list | tuple):
+        return [(f"[{index}]", item) for index, item in enumerate(holder)]
+    attributes = getattr(holder, "__dict__", {})
+    return [(f".{name}", attributes[name]) for name in names if name in attributes]
 
 
 @functools.lru_cache(maxsize=1024)
